@@ -134,10 +134,6 @@ fn prepare(
         "local-member-id" => format_args!("{:x}", member.member_id),
         "shards" => member.shards,
     );
-    if member.founders.is_empty() && !config.peer_flags().is_empty() {
-        log!(Warn, "this member is alone, so its peer flags are checked and change nothing",
-             "flags" => config.peer_flags());
-    }
     log_defragmentation(&config);
     Ok(Start { config, data_dir, grant })
 }

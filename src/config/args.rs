@@ -256,8 +256,8 @@ fn unrecognized(variable: &str) -> Warning {
     Warning::new("unrecognized environment variable").field("environment-variable", variable)
 }
 
-/// One warning for each flag that was given and changes nothing, one for all peer flags; an
-/// exit for the first that is not built and was given something else than its default.
+/// One warning for each flag that was given and changes nothing; an exit for the first that is
+/// not built and was given something else than its default.
 pub(super) fn check_support(settings: &Settings, warnings: &mut Vec<Warning>) -> Result<(), Exit> {
     for (name, text) in table::DEPRECATED {
         if settings.is_given(name) {
@@ -266,7 +266,7 @@ pub(super) fn check_support(settings: &Settings, warnings: &mut Vec<Warning>) ->
     }
     for (flag, _) in settings.changed() {
         match flag.support {
-            Support::Built | Support::Own | Support::Hidden | Support::Peer => {}
+            Support::Built | Support::Own | Support::Hidden => {}
             Support::Ignored(why) => warnings.push(
                 Warning::new("the flag is accepted and changes nothing")
                     .field("flag", &format!("--{}", flag.name))

@@ -22,13 +22,6 @@ pub enum Shown {
 }
 
 impl Config {
-    /// The given flags that only matter among several members.
-    #[must_use]
-    pub fn peer_flags(&self) -> String {
-        let given = self.settings.changed().filter(|(flag, _)| flag.support == Support::Peer);
-        given.map(|(flag, _)| format!("--{}", flag.name)).collect::<Vec<_>>().join(" ")
-    }
-
     /// Names and values of all settings in use.
     #[must_use]
     pub fn describe(&self) -> Vec<(&'static str, Shown)> {

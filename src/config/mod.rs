@@ -219,6 +219,10 @@ pub struct Config {
     pub warn_apply_ns: u64,
     /// Unary calls that take longer are logged.
     pub warn_unary_ns: u64,
+    /// Time between two comparisons of the store with other members; 0: there are none.
+    pub corrupt_check_ms: u64,
+    /// The same for the hashes of compactions; 0: there are none.
+    pub compact_hash_check_ms: u64,
     /// The feature gates.
     pub gates: Gates,
     /// Cores to run on; `None`: all that there are.

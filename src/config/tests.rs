@@ -287,7 +287,17 @@ fn harmless_flags_are_accepted_with_a_warning() {
     for (text, expect) in texts.iter().zip(expect) {
         assert!(text.contains(expect), "{text} {expect}");
     }
-    assert_eq!(config.peer_flags(), "--peer-auto-tls --peer-skip-client-san-verification");
+}
+
+#[test]
+fn comparisons_with_other_members_are_off_unless_asked_for() {
+    let times = |args: &[&str]| {
+        let config = config(args);
+        (config.corrupt_check_ms, config.compact_hash_check_ms)
+    };
+    assert_eq!(times(&["--compact-hash-check-time=1s"]), (0, 0));
+    assert_eq!(times(&["--corrupt-check-time=2s"]), (2_000, 0));
+    assert_eq!(times(&["--feature-gates=CompactHashCheck=true"]), (0, 60_000));
 }
 
 #[test]
@@ -540,13 +550,10 @@ fn flags_page() -> String {
         _ => None,
     });
     let own = rows(|flag| (flag.support == flag::Support::Own).then_some(flag.help));
-    let peers = all().filter(|flag| flag.support == flag::Support::Peer);
-    let peers: Vec<String> = peers.map(|flag| format!("`--{}`", flag.name)).collect();
     include_str!("flags_page.md")
         .replace("{refused}\n", &refused)
         .replace("{ignored}\n", &ignored)
         .replace("{own}\n", &own)
-        .replace("{peers}", &peers.join(", "))
 }
 
 #[test]

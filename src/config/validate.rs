@@ -94,14 +94,8 @@ pub(super) fn config(
     check_advertised(&advertise_client)?;
     let auto_compaction = auto_compaction(settings)?;
     let gates = gates(settings, warnings)?;
-    check_hash_time(settings)?;
-    let name = group.name.clone();
-    if name == DEFAULT_NAME {
-        warnings.push(Warning::new(
-            "this member has the default name: give each member its own name, with --name or with \
-             the key \"name\" in the configuration file",
-        ));
-    }
+    let compact_hash_check_ms = compact_hash_check_ms(settings, &gates)?;
+    let name = name(&group, warnings);
     let data_dir = data_dir(settings, &name, warnings);
     let (client_tls, peer_tls) = listen.tls(settings, warnings)?;
     let (shards, wal_depth, wal_segment_bytes) = own(settings)?;
@@ -109,9 +103,7 @@ pub(super) fn config(
         settings: settings.clone(),
         name,
         data_dir,
-        wal_dir: Some(text_of(settings, "wal-dir"))
-            .filter(|dir| !dir.is_empty())
-            .map(PathBuf::from),
+        wal_dir: wal_dir(settings),
         group,
         heartbeat_ms,
         election_ms,
@@ -123,15 +115,7 @@ pub(super) fn config(
         client_tls,
         peer_tls,
         advertise_client,
-        membership: Membership {
-            // With fewer than none, none is taken.
-            learners_max: match settings.value("max-learners") {
-                Value::Int(most) => usize::try_from(most).unwrap_or(0),
-                other => unreachable!("--max-learners is no number but {other:?}"),
-            },
-            is_strict: flag_is_on(settings, "strict-reconfig-check"),
-            is_forced: flag_is_on(settings, "force-new-cluster"),
-        },
+        membership: membership(settings),
         socket_reuse_port: flag_is_on(settings, "socket-reuse-port"),
         quota_bytes: quota(settings),
         max_txn_ops: usize_of(settings, "max-txn-ops"),
@@ -152,6 +136,8 @@ pub(super) fn config(
         log,
         warn_apply_ns: u64::try_from(ns_of(settings, "warning-apply-duration")).unwrap_or(0),
         warn_unary_ns: warn_unary_ns(settings),
+        corrupt_check_ms: ms_of(settings, "corrupt-check-time")?,
+        compact_hash_check_ms,
         gates,
         cores: u16_of(settings, "cores")?,
         shards,
@@ -163,6 +149,33 @@ pub(super) fn config(
         page_scrub_interval_ms: ms_of(settings, "page-scrub-interval")?,
         checkpoint_records: uint_of(settings, "checkpoint-records").max(1),
     })
+}
+
+fn name(group: &Group, warnings: &mut Vec<Warning>) -> String {
+    let name = group.name.clone();
+    if name == DEFAULT_NAME {
+        warnings.push(Warning::new(
+            "this member has the default name: give each member its own name, with --name or with \
+             the key \"name\" in the configuration file",
+        ));
+    }
+    name
+}
+
+fn membership(settings: &Settings) -> Membership {
+    Membership {
+        // With fewer than none, none is taken.
+        learners_max: match settings.value("max-learners") {
+            Value::Int(most) => usize::try_from(most).unwrap_or(0),
+            other => unreachable!("--max-learners is no number but {other:?}"),
+        },
+        is_strict: flag_is_on(settings, "strict-reconfig-check"),
+        is_forced: flag_is_on(settings, "force-new-cluster"),
+    }
+}
+
+fn wal_dir(settings: &Settings) -> Option<PathBuf> {
+    Some(text_of(settings, "wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from)
 }
 
 fn check_advertised(urls: &[Url]) -> Result<(), String> {
@@ -185,9 +198,10 @@ fn check_fallback(settings: &Settings) -> Result<(), String> {
         .to_owned())
 }
 
-fn check_hash_time(settings: &Settings) -> Result<(), String> {
+fn compact_hash_check_ms(settings: &Settings, gates: &Gates) -> Result<u64, String> {
     match ns_of(settings, "compact-hash-check-time") {
-        ns if ns > 0 => Ok(()),
+        1.. if gates.is_on("CompactHashCheck") => ms_of(settings, "compact-hash-check-time"),
+        1.. => Ok(0),
         ns => {
             let set_to = go::print_duration(ns);
             Err(format!("--compact-hash-check-time must be >0 (set to {set_to})"))

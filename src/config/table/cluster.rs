@@ -12,8 +12,7 @@ pub(super) const CLUSTERING: [Flag; 26] = [
     Flag::new("initial-advertise-peer-urls", Urls, "http://localhost:2380", Built,
         "Where other members reach this one."),
     Flag::new("initial-cluster", Text, "default=http://localhost:2380", Built,
-        "The first members, name=URL,...; counts when the data directory is made.\n\
-         Only a single member is built so far."),
+        "The first members, name=URL,...; counts when the data directory is made."),
     Flag::new("initial-cluster-state", Choice(&["new", "existing"]), "new", Built,
         "Whether the group is new or exists; counts when the data directory is made."),
     Flag::new("initial-cluster-token", Text, "etcd-cluster", Built,

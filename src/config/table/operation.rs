@@ -2,7 +2,7 @@
 
 use super::super::flag::Flag;
 use super::super::flag::Kind::{Bool, Dropped, Duration, Gates, Int, List, Text, Uint};
-use super::super::flag::Support::{Built, Ignored, NotBuilt, Peer};
+use super::super::flag::Support::{Built, Ignored, NotBuilt};
 
 const NO_TRACING: &str = "distributed tracing is not built yet";
 const NO_PASSES: &str = "a compaction does not scan the store";
@@ -52,11 +52,16 @@ pub(super) const FEATURES: [Flag; 10] = [
     Flag::new("feature-gates", Gates, "", Built,
         "Name=true|false,...: CompactHashCheck, FastLeaseKeepAlive, InitialCorruptCheck,\n\
          LeaseCheckpoint, LeaseCheckpointPersist, PriorityRequest, SetMemberLocalAddr,\n\
-         StopGRPCServiceOnDefrag, TxnModeWriteWithSharedBuffer, AllAlpha, AllBeta."),
-    Flag::new("corrupt-check-time", Duration, "0", Peer,
-        "Time between two comparisons with other members."),
-    Flag::new("compact-hash-check-time", Duration, "1m", Peer,
-        "Time between two comparisons of compacted history with other members."),
+         StopGRPCServiceOnDefrag, TxnModeWriteWithSharedBuffer, AllAlpha, AllBeta.\n\
+         CompactHashCheck: the leader compares compacted history with other members.\n\
+         InitialCorruptCheck: a member does not start if its store differs from the others'.\n\
+         SetMemberLocalAddr: a member calls the others from its advertised IP address."),
+    Flag::new("corrupt-check-time", Duration, "0", Built,
+        "Time between two comparisons of the leader's store with those of other members.\n\
+         A difference raises the alarm CORRUPT. 0: no comparisons."),
+    Flag::new("compact-hash-check-time", Duration, "1m", Built,
+        "Time between two comparisons of compacted history with other members.\n\
+         It needs the feature gate CompactHashCheck."),
     Flag::new("compaction-batch-limit", Int, "0", Ignored(NO_PASSES),
         "Most revisions deleted by one step of a compaction."),
     Flag::new("compaction-sleep-interval", Duration, "0", Ignored(NO_PASSES),
@@ -70,7 +75,7 @@ pub(super) const FEATURES: [Flag; 10] = [
         "Defragment at start if that frees as much."),
     Flag::new("max-learners", Int, "1", Built,
         "Most learners of the group."),
-    Flag::new("downgrade-check-time", Duration, "5s", Peer,
+    Flag::new("downgrade-check-time", Duration, "5s", Ignored("there are no downgrades"),
         "Time between two looks at a downgrade under way."),
 ];
 

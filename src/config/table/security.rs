@@ -2,7 +2,7 @@
 
 use super::super::flag::Flag;
 use super::super::flag::Kind::{Bool, List, Origins, Text, Uint};
-use super::super::flag::Support::{Built, Hidden, Peer};
+use super::super::flag::Support::{Built, Hidden};
 
 #[rustfmt::skip]
 pub(super) const SECURITY: [Flag; 27] = [
@@ -27,27 +27,27 @@ pub(super) const SECURITY: [Flag; 27] = [
         "Authorities that may sign certificates of clients. With it every client needs one."),
     Flag::new("auto-tls", Bool, "false", Built,
         "Make the certificate that is shown to clients, if no file holds one."),
-    Flag::new("peer-cert-file", Text, "", Peer,
+    Flag::new("peer-cert-file", Text, "", Built,
         "Certificate shown to other members."),
-    Flag::new("peer-key-file", Text, "", Peer,
+    Flag::new("peer-key-file", Text, "", Built,
         "Key of that certificate."),
-    Flag::new("peer-client-cert-auth", Bool, "false", Peer,
+    Flag::new("peer-client-cert-auth", Bool, "false", Built,
         "Ask other members for a certificate."),
-    Flag::new("peer-client-cert-file", Text, "", Peer,
+    Flag::new("peer-client-cert-file", Text, "", Built,
         "Certificate shown when calling other members."),
-    Flag::new("peer-client-key-file", Text, "", Peer,
+    Flag::new("peer-client-key-file", Text, "", Built,
         "Key of that certificate."),
-    Flag::new("peer-trusted-ca-file", Text, "", Peer,
+    Flag::new("peer-trusted-ca-file", Text, "", Built,
         "Authorities that may sign certificates of members."),
-    Flag::new("peer-cert-allowed-cn", List, "", Peer,
+    Flag::new("peer-cert-allowed-cn", List, "", Built,
         "Common names of which a member's certificate must have one."),
-    Flag::new("peer-cert-allowed-hostname", List, "", Peer,
+    Flag::new("peer-cert-allowed-hostname", List, "", Built,
         "Names of which a member's certificate must hold one."),
-    Flag::new("peer-auto-tls", Bool, "false", Peer,
+    Flag::new("peer-auto-tls", Bool, "false", Built,
         "Make a certificate for other members at start."),
-    Flag::new("peer-crl-file", Text, "", Peer,
+    Flag::new("peer-crl-file", Text, "", Built,
         "Certificates of members that were revoked."),
-    Flag::new("peer-skip-client-san-verification", Bool, "false", Peer,
+    Flag::new("peer-skip-client-san-verification", Bool, "false", Built,
         "Do not compare a member's certificate with its address."),
     Flag::new("self-signed-cert-validity", Uint, "1", Built,
         "Years that a certificate made at start is good for."),
