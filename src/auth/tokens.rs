@@ -45,17 +45,24 @@ impl Tokens {
         (mut random, index): (u128, u64),
         now: Tick,
     ) -> Secret {
-        self.forget(now);
         let mut text = String::with_capacity(LETTERS_COUNT + 21);
         for _ in 0..LETTERS_COUNT {
             text.push(char::from(LETTERS[(random % 52) as usize]));
             random /= 52;
         }
         let token = Secret::new(format!("{text}.{index}").into_bytes());
-        let ends = now.plus_ms(self.ttl_ms);
-        self.by_end.insert((ends, token.clone()));
-        self.held.insert(token.clone(), Held { user, revision, ends });
+        self.remember(token.clone(), user, revision, now);
         token
+    }
+
+    /// Accepts a token from now on, whichever member gave it out.
+    pub fn remember(&mut self, token: Secret, user: Arc<str>, revision: u64, now: Tick) {
+        self.forget(now);
+        if !self.held.contains_key(&token) {
+            let ends = now.plus_ms(self.ttl_ms);
+            self.by_end.insert((ends, token.clone()));
+            self.held.insert(token, Held { user, revision, ends });
+        }
     }
 
     /// Whose token it is, and the auth revision that it was given out at. It lives on by this.

@@ -32,6 +32,36 @@ pub enum Canary {
     VoteBeforeDurable,
     /// The client of an entry that another one replaced is told that it took effect.
     ReplacedEntryAnswered,
+    /// The client of a replaced entry is refused before another entry commits in its place.
+    ReplacedEntryRefusedEarly,
+    /// An append without entries takes the connection for short messages.
+    EmptyAppendOvertakes,
+    /// A member counts the voters before it has applied its log.
+    VotersOfCheckpoint,
+    /// Rights let calls in before they are committed.
+    DecidedRightsLetIn,
+    /// The rights from before a round let its read in.
+    RightsBeforeRound,
+    /// The answer to an earlier round ends a later one.
+    OldAnswerEndsRound,
+    /// An answer that changes nothing waits for no round.
+    UnchangedWithoutRound,
+    /// A leader reads without a round.
+    LeaderReadsWithoutRound,
+    /// A follower answers before it has applied what the leader had.
+    AnswerBeforeApply,
+    /// A member with an empty log votes though others have entries.
+    LostMemberVotes,
+    /// A leader admits a lost member without a barrier entry.
+    AdmittedWithoutBarrier,
+    /// A barrier entry may stand within an operation.
+    BarrierWithinOperation,
+    /// A member that copies a store drops the entries after it.
+    CopyDropsLog,
+    /// A change of members is decided before the one before is applied.
+    TwoMemberChanges,
+    /// A removed member is told so before the others know.
+    RemovedAtOnce,
 }
 
 thread_local! {

@@ -26,12 +26,12 @@ use crate::config::{self, Config, Exit, LogLevel, Stream, shards_by_rule};
 use crate::log;
 use crate::runtime::log::{self as member_log, Field};
 use crate::runtime::names;
-use crate::runtime::peers::join;
+use crate::runtime::peers::{join, recall};
 use crate::runtime::process::probe::{self, Cores, Grant};
 use crate::runtime::process::rlimits::{check_threads, connections_max};
 use crate::runtime::process::signals::available_cores;
 use crate::runtime::routes::default_host;
-use crate::runtime::storage::datadir::{DataDir, Location, NewMember, mark_behind};
+use crate::runtime::storage::datadir::{DataDir, Location, NewMember};
 
 /// Largest configuration file.
 const CONFIG_BYTES_MAX: u64 = 1 << 20;
@@ -117,11 +117,11 @@ fn prepare(
     connections_max(grant.cores).map_err(refuse)?;
     check_threads(grant.cores).map_err(refuse)?;
     let location = Location { root: &config.data_dir, wal_dir: config.wal_dir.as_deref() };
-    let data_dir = DataDir::open(location, || new_member(&config, grant.cores));
+    let data_dir = DataDir::open(location, || {
+        let member = new_member(&config, grant.cores)?;
+        Ok(if member.founders.is_empty() { recall(&config).unwrap_or(member) } else { member })
+    });
     let data_dir = data_dir.map_err(refuse)?;
-    if data_dir.is_new && config.group.existing {
-        mark_behind(&data_dir.root).map_err(refuse)?;
-    }
     for warning in &data_dir.warnings {
         log!(Warn, warning, "data-dir" => data_dir.root.display());
     }
@@ -173,6 +173,7 @@ fn new_member(config: &Config, cores: u16) -> Result<NewMember, String> {
         peer_urls: peer_urls.collect(),
         shards,
         founders: founders.unwrap_or_default(),
+        has_joined: false,
     })
 }
 

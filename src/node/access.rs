@@ -13,9 +13,10 @@
 use std::sync::Arc;
 
 use super::confirmations::is_linearizable;
-use super::mail::{Origin, Submission};
+use super::mail::{Origin, SharedToken, Submission, ToOrderer};
 use super::{Core, Outbox, StepContext};
 use crate::auth::{Pass, Policy};
+use crate::base::canary::{Canary, is_planted};
 use crate::base::limits::PASSWORD_BYTES_MAX;
 use crate::base::reject::{AuthReject, Reject};
 use crate::base::secret::Secret;
@@ -66,10 +67,29 @@ impl Core {
         if is_client && self.ctx.shared.is_learner() && is_linearizable(&request) {
             return out.replies.push((call, Err(Reject::NotForLearner)));
         }
-        if self.ctx.is_alone() || !is_linearizable(&request) {
+        if self.ctx.is_alone() || !(is_linearizable(&request) || self.may_lag(&caller, &request)) {
             return self.admit(call, caller, request, out);
         }
-        self.confirmations.wait(&mut self.ctx, (call, caller, request), out);
+        let is_let_in = is_planted(Canary::RightsBeforeRound) && !self.may_lag(&caller, &request);
+        let caller = if is_let_in { Caller::Member } else { caller };
+        self.confirmations.wait(self.ctx.now, (call, caller, request), out);
+    }
+
+    /// Whether a user would be refused, perhaps only because this member has not applied a change
+    /// of rights yet. Requests of a watch stream keep their order, so they do not wait.
+    fn may_lag(&mut self, caller: &Caller, request: &Request) -> bool {
+        matches!(caller, Caller::User(..))
+            && self.ctx.shared.has_leader()
+            && !matches!(request, Request::Watch(_))
+            && self.policy().admit(caller, request).is_err()
+    }
+
+    /// The committed rights.
+    fn policy(&mut self) -> &mut Policy {
+        if self.policy.directory().word() != self.ctx.shared.access() {
+            self.policy = Policy::new(self.ctx.shared.directory());
+        }
+        &mut self.policy
     }
 
     /// Lets a call in, or refuses it.
@@ -85,10 +105,7 @@ impl Core {
         if access == 0 && !matches!(request, Request::Auth(_)) {
             return self.route(origin, request, out);
         }
-        if self.policy.directory().word() != access {
-            self.policy = Policy::new(self.ctx.shared.directory());
-        }
-        origin.access = self.policy.directory().word();
+        origin.access = self.policy().directory().word();
         match (self.policy.admit(&caller, &request), request) {
             (Ok(_), Request::Auth(request)) => self.auth(origin, caller, request, out),
             (Ok(Pass::Free), request) => self.route(origin, request, out),
@@ -108,8 +125,13 @@ impl Core {
     fn auth(&mut self, origin: Origin, caller: Caller, request: AuthRequest, out: &mut Outbox) {
         let plain = match &request {
             AuthRequest::Authenticate { name, login } => match self.login(name, login) {
-                Ok(Step::Answer(answer)) => {
-                    let revision = self.ctx.shared.committed().0;
+                Ok(Step::Token(token, revision)) if self.ctx.config.shares_tokens => {
+                    let shared = SharedToken { token, user: name.as_str().into(), revision };
+                    return self.ctx.send_orderer(ToOrderer::ShareToken(origin, shared), out);
+                }
+                Ok(Step::Token(token, _)) => {
+                    let (revision, answer) =
+                        (self.ctx.shared.committed().0, AuthAnswer::Token(token));
                     return out.replies.push((origin.call, Ok(Answer::Auth { revision, answer })));
                 }
                 Ok(Step::Against(hash, revision)) => {
@@ -146,7 +168,7 @@ impl Core {
             }
             // It fitted a hash that may not be the user's any more.
             Login::Checked(at, Some(token)) if *at >= account.since => {
-                Ok(Step::Answer(AuthAnswer::Token(token.clone())))
+                Ok(Step::Token(token.clone(), *at))
             }
             Login::Checked(..) => Err(AuthReject::Failed),
         }
@@ -155,7 +177,7 @@ impl Core {
 
 /// What comes next for a login.
 enum Step {
-    Answer(AuthAnswer),
+    Token(Secret, u64),
     Against(Secret, u64),
 }
 

@@ -144,6 +144,8 @@ pub struct Boot {
     pub starts: Vec<ShardStart>,
     /// Whether the member has served from this log.
     pub is_used: bool,
+    /// Whether the data directory says that the member may have forgotten what it acknowledged.
+    pub is_lost: bool,
 }
 
 /// Why a member must not start from what it has.
@@ -200,6 +202,21 @@ impl fmt::Display for Refused {
 
 impl std::error::Error for Refused {}
 
+impl Refused {
+    /// Whether stored bytes are damaged, so that another member's store would help. It would not
+    /// help a disk that cannot be read, or files of another member or release.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        matches!(
+            self,
+            Refused::Log(Corrupt::Entry { .. } | Corrupt::Gap { .. } | Corrupt::Empty)
+                | Refused::Pages(Refusal::Damaged { .. } | Refusal::Cut { .. })
+                | Refused::Damaged { .. }
+                | Refused::Short { .. }
+        )
+    }
+}
+
 impl Boot {
     /// Reads the superblocks, what the first shard keeps for the member, and the log.
     ///
@@ -211,34 +228,34 @@ impl Boot {
         whose: &Whose,
         layout: Layout,
     ) -> Result<Boot, Refused> {
-        let starts = (0..whose.shards).map(|shard| start_of(files, whose, ShardId(shard)));
-        let mut starts: Vec<ShardStart> = starts.collect::<Result<_, _>>()?;
+        let mut starts = starts_of(files, whose)?;
         let first = starts.first().expect("a member has a shard").superblock;
         let meta: Arc<[Entry]> = read_meta(files, &first)?.into();
         for start in &mut starts {
             start.meta = Arc::clone(&meta);
             start.meta_index = first.state.applied.index;
         }
-        let points = starts.iter().map(|start| start.superblock.state.applied);
-        let base = points.min_by_key(|point| point.index).expect("a member has a shard");
-        let known = Known { data_dir: whose.data_dir, base, is_used: whose.is_used };
-        let mut recovered = wal::recover(log, &known).map_err(Refused::Log)?;
-        let last = recovered.last().index;
-        for (shard, start) in starts.iter_mut().enumerate() {
-            start.log_index = last;
-            let applied = start.superblock.state.applied.index;
-            if applied > last {
-                let shard = u16::try_from(shard).expect("shards are few");
-                return Err(Refused::Short { file: FileId(ShardId(shard)), applied, last });
-            }
-        }
+        let mut recovered = log_after(log, whose, &starts)?;
+        starts.iter_mut().for_each(|start| start.log_index = recovered.last().index);
         // What a checkpoint covers is committed, though the log may not say so yet. It is applied
         // before anything else happens, as some shards have it already.
         let newest = starts.iter().map(|start| start.superblock.state.applied.index).max();
         let commit = &mut recovered.hard_state.commit;
         *commit = newest.map_or(*commit, |newest| newest.max(*commit));
         let entries = std::mem::take(&mut recovered.entries);
-        Ok(Boot { recovered, entries, layout, starts, is_used: whose.is_used })
+        Ok(Boot { recovered, entries, layout, starts, is_used: whose.is_used, is_lost: false })
+    }
+
+    /// Reads the superblocks and the log, and no page: what a member with damaged pages keeps.
+    ///
+    /// # Errors
+    /// [`Refused`]: the log is lost too.
+    pub fn recover_log(
+        log: &dyn Medium,
+        files: &dyn PageMedium,
+        whose: &Whose,
+    ) -> Result<Recovered, Refused> {
+        log_after(log, whose, &starts_of(files, whose)?)
     }
 
     /// The oldest checkpoint of any shard: the log is applied from there on.
@@ -256,6 +273,26 @@ impl Boot {
             _ => None,
         })
     }
+}
+
+fn starts_of(files: &dyn PageMedium, whose: &Whose) -> Result<Vec<ShardStart>, Refused> {
+    (0..whose.shards).map(|shard| start_of(files, whose, ShardId(shard))).collect()
+}
+
+/// The log after the oldest checkpoint. It has to reach the newest one.
+fn log_after(log: &dyn Medium, whose: &Whose, starts: &[ShardStart]) -> Result<Recovered, Refused> {
+    let points = starts.iter().map(|start| start.superblock.state.applied);
+    let base = points.min_by_key(|point| point.index).expect("a member has a shard");
+    let known = Known { data_dir: whose.data_dir, base, is_used: whose.is_used };
+    let recovered = wal::recover(log, &known).map_err(Refused::Log)?;
+    let last = recovered.last().index;
+    for ShardStart { superblock, .. } in starts {
+        let applied = superblock.state.applied.index;
+        if applied > last {
+            return Err(Refused::Short { file: FileId(superblock.identity.shard), applied, last });
+        }
+    }
+    Ok(recovered)
 }
 
 fn start_of(files: &dyn PageMedium, whose: &Whose, shard: ShardId) -> Result<ShardStart, Refused> {

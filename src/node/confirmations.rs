@@ -1,10 +1,20 @@
 //! Linearizable reads of this core that wait for a round, where there are other members.
 
+use std::collections::VecDeque;
+
 use super::mail::ToOrderer;
-use super::{Outbox, StepContext};
-use crate::wire::auth::Caller;
+use super::{Outbox, StepContext, election_ms};
+use crate::base::Tick;
+use crate::base::limits::request_timeout_ms;
+use crate::base::reject::Reject;
+use crate::wire::auth::{AuthRequest, Caller, Login};
 use crate::wire::call::{CallId, Request};
 use crate::wire::etcdserverpb::request_op::Request as Op;
+
+/// Reads of one core that wait for a round. One more is refused.
+const WAITING_MAX: usize = 50_000;
+/// A round that takes longer counts as slow.
+const SLOW_ROUND_MS: u64 = 500;
 
 /// A client's call that was not looked at yet: who may read is decided after the round.
 pub(super) type Waiting = (CallId, Caller, Request);
@@ -12,42 +22,55 @@ pub(super) type Waiting = (CallId, Caller, Request);
 /// The reads of one core.
 #[derive(Debug, Default)]
 pub(super) struct Confirmations {
-    /// Those that the round under way confirms, by its number.
-    asked: Option<(u64, Vec<Waiting>)>,
-    /// Those that came since.
-    waiting: Vec<Waiting>,
+    /// Oldest first, each with its time and the number of the round that confirms it.
+    waiting: VecDeque<(Tick, u64, Waiting)>,
     newest: u64,
+    is_under_way: bool,
 }
 
 impl Confirmations {
     /// Holds a read until a round that begins from now on has ended.
-    pub(super) fn wait(&mut self, ctx: &mut StepContext, read: Waiting, out: &mut Outbox) {
-        self.waiting.push(read);
-        self.ask(ctx, out);
+    pub(super) fn wait(&mut self, now: Tick, read: Waiting, out: &mut Outbox) {
+        if self.waiting.len() >= WAITING_MAX {
+            return out.replies.push((read.0, Err(Reject::TooManyRequests)));
+        }
+        self.waiting.push_back((now, self.newest + 1, read));
     }
 
     /// Reads that wait.
     pub(super) fn waiting(&self) -> usize {
-        self.waiting.len() + self.asked.as_ref().map_or(0, |(_, reads)| reads.len())
+        self.waiting.len()
     }
 
     /// A round has ended: the reads that it confirms.
-    pub(super) fn confirmed(
-        &mut self,
-        ctx: &mut StepContext,
-        number: u64,
-        out: &mut Outbox,
-    ) -> Vec<Waiting> {
-        let asked = self.asked.take_if(|(asked, _)| *asked == number);
-        self.ask(ctx, out);
-        asked.map(|(_, reads)| reads).unwrap_or_default()
+    pub(super) fn confirmed(&mut self, ctx: &StepContext, number: u64) -> Vec<Waiting> {
+        self.is_under_way = false;
+        if self.waiting.front().is_some_and(|(since, ..)| since.plus_ms(SLOW_ROUND_MS) < ctx.now) {
+            ctx.metrics.slow_rounds.one();
+        }
+        let count = self.waiting.partition_point(|(_, round, _)| *round <= number);
+        self.waiting.drain(..count).map(|(.., read)| read).collect()
     }
 
-    fn ask(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
-        if self.asked.is_none() && !self.waiting.is_empty() {
-            self.newest += 1;
-            self.asked = Some((self.newest, std::mem::take(&mut self.waiting)));
+    /// Asks for a round for all reads that wait, unless one is under way.
+    pub(super) fn ask(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        if !self.is_under_way && !self.waiting.is_empty() {
+            (self.newest, self.is_under_way) = (self.newest + 1, true);
             ctx.send_orderer(ToOrderer::Confirm(ctx.core, self.newest), out);
+        }
+    }
+
+    /// Refuses reads that have waited as long as a request may take. When the next one is due.
+    pub(super) fn expire(&mut self, ctx: &StepContext, out: &mut Outbox) -> Option<Tick> {
+        loop {
+            let (since, _, (call, ..)) = self.waiting.front()?;
+            let due = since.plus_ms(request_timeout_ms(election_ms(&ctx.config)));
+            if due > ctx.now {
+                return Some(due);
+            }
+            ctx.metrics.unconfirmed_reads.one();
+            out.replies.push((*call, Err(Reject::Timeout)));
+            self.waiting.pop_front();
         }
     }
 }
@@ -63,7 +86,8 @@ pub(super) fn is_linearizable(request: &Request) -> bool {
             )
         }
         Request::MemberList { linearizable } => *linearizable,
-        Request::LeaseTimeToLive { .. } => true,
+        Request::LeaseTimeToLive { .. }
+        | Request::Auth(AuthRequest::Authenticate { login: Login::Unchecked(_), .. }) => true,
         _ => false,
     }
 }

@@ -12,6 +12,7 @@ use crate::base::change::HistoryWindow;
 use crate::base::effect::Effect;
 use crate::base::range::KeyRange;
 use crate::base::record::Record;
+use crate::base::secret::Secret;
 use crate::base::shared::RingIndex;
 use crate::base::{CoreId, LeaseId, RaftIndex, Revision, ShardId, Term};
 use crate::lease::SharedDeadline;
@@ -41,6 +42,17 @@ impl Origin {
     pub fn prepared(self, reply: Reply) -> Prepared {
         Prepared { core: self.core, call: self.call, reply, pruned: None }
     }
+}
+
+/// The simple token of a login, for other members.
+#[derive(Clone, Debug)]
+pub struct SharedToken {
+    /// What the client shows.
+    pub token: Secret,
+    /// Whose it is.
+    pub user: Arc<str>,
+    /// The auth revision of the login.
+    pub revision: u64,
 }
 
 /// A read under way: the core that assembles it and its number there.
@@ -239,6 +251,10 @@ pub enum ToOrderer {
     Confirm(CoreId, u64),
     /// Answers to calls of other members.
     AnswerMembers(Vec<(CallId, Reply)>),
+    /// Answers to calls of this member itself.
+    AnswerItself(Vec<(CallId, Reply)>),
+    /// Give the token of a login to the other members, then to its client.
+    ShareToken(Origin, SharedToken),
     /// A call of another member was not evaluated before the term ended.
     ReturnToMember(CallId),
     /// Answer a question that any member can answer by itself.
@@ -296,6 +312,8 @@ pub enum ToCore {
     LeaseKeys(Origin, LeaseAsk, Guard),
     /// The lease was kept alive through this core. With this it can do so by itself.
     SharedDeadline(LeaseId, Arc<SharedDeadline>),
+    /// Answer with the HashKV at a revision.
+    Hash(Origin, Revision),
     /// The words that cores share have moved.
     Ring,
 }

@@ -5,19 +5,22 @@
 //! client ◀─ follower ◀─ Answer ─ leader        the follower waits until it has applied as much
 //! ```
 //!
-//! A call is never sent twice: if no answer can come any more, the client is told that.
+//! A write is never sent twice: if no answer can come any more, the client is told that.
 
 use std::collections::BTreeMap;
 
-use super::mail::{Origin, Submission, ToCore};
+use super::mail::{Origin, SharedToken, Submission, ToCore};
 use super::{Outbox, StepContext, Topology};
+use crate::base::canary::{Canary, is_planted};
+use crate::base::kv_hashes::KvHash;
 use crate::base::limits::request_timeout_ms;
 use crate::base::members::{Member, Members, Role};
 use crate::base::reject::Reject;
-use crate::base::{RaftIndex, Term, Tick};
+use crate::base::secret::Secret;
+use crate::base::{RaftIndex, Revision, Term, Tick};
 use crate::config::Url;
 use crate::orderer::Message;
-use crate::wire::call::{CallId, MemberRequest, Reply};
+use crate::wire::call::{CallId, MemberRequest, Reply, Request};
 use crate::wire::etcdserverpb as pb;
 
 /// All addresses of one member together. With more they are refused.
@@ -38,10 +41,20 @@ pub enum PeerMessage {
     Unevaluated(u32),
     /// This member has no log, and others have one. May it take part?
     Admit,
-    /// It may, from this term of the sender's on.
-    Admitted(Term),
+    /// It may, from this term of the sender's on. It votes once it holds this entry.
+    Admitted(Term, RaftIndex),
     /// The leader no longer keeps entries up to this one, and the member seems to lack it.
     OutOfReach(RaftIndex),
+    /// The sender's disk is full.
+    DiskFull,
+    /// What is your HashKV at this revision?
+    AskHash(Revision),
+    /// The answer. `None`: the sender does not have that revision.
+    Hash(Revision, Option<KvHash>),
+    /// A client has logged in at the sender.
+    Token(SharedToken),
+    /// The sender knows that token now.
+    TokenKnown(Secret),
 }
 
 /// How a member describes itself, before anything else that it says in its present life.
@@ -49,6 +62,8 @@ pub enum PeerMessage {
 pub struct Greeting {
     /// Its ID.
     pub member: u64,
+    /// Random, another one for each of its starts.
+    pub life: u64,
     /// Its name.
     pub name: String,
     /// Where it serves clients.
@@ -70,6 +85,8 @@ struct Forwarded {
 pub(super) struct ForwardedCalls {
     calls: BTreeMap<u32, Forwarded>,
     next: u32,
+    /// Calls that came back unevaluated. They wait for another leader, or for the next tick.
+    returned: Vec<Submission>,
     /// Answers that wait until this member has applied as much as the leader had.
     answers: BTreeMap<(RaftIndex, u32), (Origin, Reply)>,
 }
@@ -77,7 +94,7 @@ pub(super) struct ForwardedCalls {
 impl ForwardedCalls {
     /// Calls that are not answered.
     pub(super) fn len(&self) -> usize {
-        self.calls.len() + self.answers.len()
+        self.calls.len() + self.answers.len() + self.returned.len()
     }
 
     /// Sends a call to the leader.
@@ -88,7 +105,7 @@ impl ForwardedCalls {
         submission: Submission,
         out: &mut Outbox,
     ) {
-        if self.calls.len() >= FORWARDED_MAX {
+        if self.len() >= FORWARDED_MAX {
             return ctx.answer(submission.origin(), Err(Reject::TooManyRequests), out);
         }
         self.next = self.next.wrapping_add(1);
@@ -109,11 +126,15 @@ impl ForwardedCalls {
         self.release(ctx, out);
     }
 
-    /// The member that was asked does not lead. The call goes back to the core that took it.
-    pub(super) fn unevaluated(&mut self, ctx: &mut StepContext, number: u32, out: &mut Outbox) {
-        if let Some(call) = self.calls.remove(&number) {
-            let core = call.submission.origin().core;
-            ctx.send_core(core, ToCore::Returned(None, call.submission), out);
+    /// The member that was asked does not lead.
+    pub(super) fn unevaluated(&mut self, number: u32) {
+        self.returned.extend(self.calls.remove(&number).map(|call| call.submission));
+    }
+
+    /// Gives unevaluated calls back to the cores that took them.
+    pub(super) fn send_again(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        for submission in self.returned.drain(..) {
+            ctx.send_core(submission.origin().core, ToCore::Returned(None, submission), out);
         }
     }
 
@@ -121,7 +142,7 @@ impl ForwardedCalls {
     pub(super) fn release(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
         let visible = ctx.shared.visible_index();
         while let Some(first) = self.answers.first_entry() {
-            if first.key().0 > visible {
+            if first.key().0 > visible && !is_planted(Canary::AnswerBeforeApply) {
                 return;
             }
             let (origin, reply) = first.remove();
@@ -131,10 +152,20 @@ impl ForwardedCalls {
 
     /// The connection to a member broke: what it was asked may have been executed or not.
     pub(super) fn disconnected(&mut self, ctx: &mut StepContext, member: u64, out: &mut Outbox) {
-        let lost = self.calls.extract_if(.., |_, call| call.member == member);
-        let lost: Vec<Origin> = lost.map(|(_, call)| call.submission.origin()).collect();
-        for origin in lost {
-            ctx.answer(origin, Err(Reject::ConnectionLost), out);
+        for (_, Forwarded { submission, .. }) in
+            self.calls.extract_if(.., |_, call| call.member == member)
+        {
+            match submission {
+                // These do no harm if they are executed twice.
+                Submission::Coordinate(
+                    _,
+                    Request::LeaseKeepAlive(_) | Request::LeaseTimeToLive { .. },
+                ) => self.returned.push(submission),
+                _ => {
+                    ctx.metrics.failed_proposals.one();
+                    ctx.answer(submission.origin(), Err(Reject::ConnectionLost), out);
+                }
+            }
         }
     }
 
@@ -145,25 +176,33 @@ impl ForwardedCalls {
     }
 }
 
-/// Members whose calls were evaluated here. The place of each stands for its connection.
+/// Members whose calls may be evaluated here. Each start of a member numbers its calls anew, so
+/// each start counts as another connection.
 #[derive(Debug, Default)]
-pub(super) struct Callers(Vec<u64>);
+pub(super) struct Callers {
+    /// The present life of each member, and its connection.
+    lives: BTreeMap<u64, (u64, u32)>,
+    newest: u32,
+}
 
 impl Callers {
-    /// Names a call of another member as if a client of this one had made it.
-    pub(super) fn origin_of(&mut self, member: u64, number: u32, access: u64) -> Origin {
-        let known = self.0.iter().position(|known| *known == member);
-        let place = known.unwrap_or(self.0.len());
-        if known.is_none() {
-            self.0.push(member);
+    pub(super) fn greeted(&mut self, member: u64, life: u64) {
+        if self.lives.get(&member).is_none_or(|(known, _)| *known != life) {
+            self.newest = self.newest.wrapping_add(1);
+            self.lives.insert(member, (life, self.newest));
         }
-        let connection = u32::try_from(place).expect("members are few");
-        Origin { core: Topology::MEMBERS, call: CallId { connection, call: number }, access }
     }
 
-    /// The member whose call it is.
-    pub(super) fn member_of(&self, call: CallId) -> u64 {
-        self.0[call.connection as usize]
+    /// Names a call of another member as if a client of this one had made it.
+    pub(super) fn origin_of(&self, member: u64, call: u32, access: u64) -> Option<Origin> {
+        let (_, connection) = *self.lives.get(&member)?;
+        Some(Origin { core: Topology::MEMBERS, call: CallId { connection, call }, access })
+    }
+
+    /// Sends a message about a call to its member, unless that has restarted since.
+    pub(super) fn send(&self, call: CallId, message: PeerMessage, out: &mut Outbox) {
+        let found = self.lives.iter().find(|(_, (_, connection))| *connection == call.connection);
+        out.peers.extend(found.map(|(member, _)| (*member, message)));
     }
 }
 
@@ -194,20 +233,4 @@ pub fn described(members: &Members) -> Vec<pb::Member> {
         is_learner: member.role == Role::Learner,
     };
     members.iter().map(describe).collect()
-}
-
-/// Sends an answer to the member whose call it is.
-pub(super) fn answer(
-    ctx: &StepContext,
-    (member, call): (u64, CallId),
-    reply: Reply,
-    out: &mut Outbox,
-) {
-    let index = ctx.shared.visible_index();
-    out.peers.push((member, PeerMessage::Answer(call.call, reply, index)));
-}
-
-/// Tells a member that its call was not evaluated.
-pub(super) fn send_back(member: u64, call: CallId, out: &mut Outbox) {
-    out.peers.push((member, PeerMessage::Unevaluated(call.call)));
 }

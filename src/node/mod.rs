@@ -16,6 +16,7 @@ mod access;
 mod applier;
 mod boot;
 mod confirmations;
+pub mod copy;
 mod downgrade;
 mod etcd_access;
 pub mod import;
@@ -23,6 +24,7 @@ mod leadership;
 mod mail;
 mod member_log;
 mod members;
+mod notice;
 pub mod offline;
 mod reader;
 mod renewer;
@@ -55,9 +57,10 @@ use crate::wire::call::{Answer, CallId, MemberRequest, Reply, Request, WatchMess
 
 pub use access::PasswordWork;
 pub use boot::{Boot, Covered, Refused, ShardStart, Whose};
-pub use mail::{Mail, Origin, Submission, ToCore, ToOrderer, ToShard};
-pub use member_log::{Applied, BootError, MemberLog, MemberMetrics};
+pub use mail::{Mail, Origin, SharedToken, Submission, ToCore, ToOrderer, ToShard};
+pub use member_log::{Applied, BootError, HashCheckSettings, MemberLog, MemberMetrics};
 pub use members::{Greeting, PeerMessage, described};
+pub use notice::{HashCheck, Notice};
 pub use snapshot::{Bucket, Contents, SaveAction, SaveOp, Saved};
 pub use topology::Topology;
 
@@ -86,6 +89,12 @@ pub struct NodeMetrics {
     pub ranges: Counter,
     /// Leases renewed by this core.
     pub renewals: Counter,
+    /// Writes that failed because a leader was lost or missing.
+    pub failed_proposals: Counter,
+    /// Rounds that took long.
+    pub slow_rounds: Counter,
+    /// Reads whose round did not end in time.
+    pub unconfirmed_reads: Counter,
     /// Reads that this core has under way.
     pub reads: Gauge,
     /// Versions forgotten after compactions.
@@ -107,6 +116,9 @@ impl Default for NodeMetrics {
             txns: Counter::default(),
             ranges: Counter::default(),
             renewals: Counter::default(),
+            failed_proposals: Counter::default(),
+            slow_rounds: Counter::default(),
+            unconfirmed_reads: Counter::default(),
             reads: Gauge::default(),
             forgotten: Counter::default(),
             hashes: Histogram::new(10_000_000),
@@ -149,6 +161,10 @@ pub struct NodeConfig {
     pub memtable_bytes: u64,
     /// What changes of members are allowed.
     pub membership: Membership,
+    /// When members compare their hashes.
+    pub hash_checks: HashCheckSettings,
+    /// Whether tokens are simple ones, which other members have to be told.
+    pub shares_tokens: bool,
     /// Records, or bytes of log, behind which a checkpoint is due.
     pub checkpoint_behind: (u64, u64),
     /// Pause between two slices of a checkpoint that has time.
@@ -221,6 +237,15 @@ pub struct Outbox {
     pub lacks_entries: bool,
     /// The member cannot go on: a fault of the machine, in a sentence.
     pub halt: Option<String>,
+    /// That fault is a damaged page, so another member's store would help.
+    pub is_damaged: bool,
+    /// The member has become lost, or is no longer. This has to be durable before any operation of
+    /// the log begins and before any message leaves.
+    pub is_lost: Option<bool>,
+    /// Tokens of logins at other members. They have to count before any message leaves.
+    pub tokens: Vec<SharedToken>,
+    /// Events for the log.
+    pub notices: Vec<Notice>,
     /// Step again at this tick though nothing arrives.
     pub wake_at: Option<Tick>,
     /// Step again at once: there is more to do than one step takes on.
@@ -251,6 +276,13 @@ impl StepContext {
     pub(crate) fn send(&mut self, to: CoreId, mail: Mail, out: &mut Outbox) {
         if to == Topology::MEMBERS {
             return self.send_member(mail, out);
+        }
+        if to == Topology::ITSELF {
+            // A call of its own that found no leader is dropped.
+            if let Mail::Core(ToCore::Answers(replies)) = mail {
+                self.send_orderer(ToOrderer::AnswerItself(replies), out);
+            }
+            return;
         }
         if to == self.core {
             self.own.push_back(mail);
@@ -404,6 +436,12 @@ impl Core {
         }
     }
 
+    /// This member's ID.
+    #[must_use]
+    pub fn member(&self) -> u64 {
+        self.ctx.config.member
+    }
+
     /// The orderer's part, if this core has it.
     #[must_use]
     pub fn member_log(&self) -> Option<&MemberLog> {
@@ -481,6 +519,7 @@ impl Core {
             self.own_mail(out);
         }
         for round in 0.. {
+            self.confirmations.ask(&mut self.ctx, out);
             let mut moved = self.follow_ring(out);
             if let Some(member_log) = &mut self.member_log {
                 moved |= member_log.advance(&mut self.ctx, out);
@@ -498,6 +537,7 @@ impl Core {
         self.background(out);
         self.hub_step(out);
         self.own_mail(out);
+        self.confirmations.ask(&mut self.ctx, out);
         out.more |= !self.ctx.own.is_empty();
         // What that mail began.
         out.more |= self.reader.has_work() || self.shards.iter().any(Applier::has_jobs);
@@ -638,7 +678,9 @@ impl Core {
 
     /// Renews a lease here if this core knows it, else on the orderer's.
     fn keep_alive(&mut self, origin: Origin, id: LeaseId, out: &mut Outbox) {
-        if let Some(ttl_s) = self.renewer.renew(id, self.ctx.now) {
+        if self.ctx.is_alone()
+            && let Some(ttl_s) = self.renewer.renew(id, self.ctx.now)
+        {
             self.ctx.metrics.renewals.one();
             let revision = self.ctx.shared.committed().0;
             self.ctx.answer(origin, Ok(Answer::LeaseKeepAlive { revision, id, ttl_s }), out);
@@ -728,8 +770,7 @@ impl Core {
                 self.submit(submission, out);
             }
             ToCore::Confirmed(number) => {
-                let reads = self.confirmations.confirmed(&mut self.ctx, number, out);
-                for (call, caller, request) in reads {
+                for (call, caller, request) in self.confirmations.confirmed(&self.ctx, number) {
                     self.admit(call, caller, request, out);
                 }
             }
@@ -748,6 +789,7 @@ impl Core {
             }
             ToCore::SharedDeadline(id, deadline) => self.renewer.know(id, deadline),
             ToCore::ReleaseReaders(below) => self.reader.release_readers(&mut self.ctx, below, out),
+            ToCore::Hash(origin, at) => self.reader.hash_kv(&mut self.ctx, origin, at, out),
             ToCore::Ring => {}
         }
     }
@@ -774,6 +816,9 @@ impl Core {
         }
         out.more |= self.reader.background(&mut self.ctx, out);
         if let Some(at) = self.submissions.expire(&mut self.ctx, out) {
+            out.wake(at);
+        }
+        if let Some(at) = self.confirmations.expire(&self.ctx, out) {
             out.wake(at);
         }
         self.snapshot.submit_pending(&mut self.ctx, &mut self.reader, out);

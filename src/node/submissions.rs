@@ -69,6 +69,7 @@ impl Submissions {
                 self.waiting.push_front((since, submission));
                 return Some(due);
             }
+            ctx.metrics.failed_proposals.one();
             ctx.answer(submission.origin(), Err(Reject::NoLeaderInTime), out);
         }
         None

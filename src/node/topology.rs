@@ -17,6 +17,8 @@ impl Topology {
     pub const ORDERER: CoreId = CoreId(0);
     /// Stands for other members, whose calls this one evaluates.
     pub const MEMBERS: CoreId = CoreId(u16::MAX);
+    /// Stands for this member, where it makes a call of its own.
+    pub const ITSELF: CoreId = CoreId(u16::MAX - 1);
 
     /// Places `router`'s shards on `cores` cores. Up to 15 cores the orderer's core owns shards
     /// too; from 16 on it owns none.

@@ -17,11 +17,11 @@ use raft::prelude::{
 use raft::{GetEntriesContext, RaftState, RawNode, StateRole, Storage, StorageError};
 
 use super::GroupConfig;
+use super::election::{Awaiting, ElectionTimer};
 use super::message::{Message, MessageKind};
 use super::tail::{Logged, Tail};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::log::{Entry, HardState};
-use crate::base::prng::Prng;
 use crate::base::{RaftIndex, Term};
 
 /// Entries of one append. Payloads are large, so each travels alone.
@@ -29,6 +29,9 @@ const APPEND_BYTES_MAX: u64 = 0;
 /// Appends under way to one member.
 const APPENDS_IN_FLIGHT_MAX: usize = 4_096;
 
+/// Ticks after which the crate would begin an election by itself: never. It draws from randomness
+/// of its own, and does not know whether this member may lead.
+const NEVER: usize = usize::MAX / 2;
 /// Entries that a member may lack and be in sync. Once it votes, writes may wait for these.
 const IN_SYNC_ENTRIES_MAX: u64 = 500;
 
@@ -137,15 +140,17 @@ pub(super) struct Driver {
     raft: RawNode<RaftLog>,
     unfinished: VecDeque<Unfinished>,
     hard_state: HardState,
-    /// When another election is due. The crate draws it anew with each change of role, from
-    /// randomness of its own, so the driver sets it: a seed repeats a run.
-    election_ticks: usize,
+    election: ElectionTimer,
+    /// Term, role and leader for which that timer was set.
     role: (u64, StateRole, u64),
-    prng: Prng,
+    /// The leader's word that this member is to take over.
+    take_over: Option<RaftMessage>,
+    /// A member is not in sync before it holds this entry: it may still be lost.
+    sync_floor: u64,
     /// Random, another one for each life of the member.
     life: u64,
-    /// Acknowledgements of what the store holds, for a leader that does not know of it.
-    acknowledged: Vec<Message>,
+    /// Term and index of the newest acknowledgement.
+    acknowledged: (u64, u64),
 }
 
 impl std::fmt::Debug for Driver {
@@ -174,6 +179,8 @@ impl Driver {
         let raft_config = raft::Config {
             id: config.member,
             election_tick: config.election_ticks,
+            min_election_tick: NEVER,
+            max_election_tick: NEVER + 1,
             heartbeat_tick: config.heartbeat_ticks,
             applied: base.0.0,
             max_size_per_msg: APPEND_BYTES_MAX,
@@ -187,22 +194,17 @@ impl Driver {
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let raft = RawNode::new(&raft_config, log, &logger)
             .expect("the configuration above is valid for any member and any log");
-        let (unfinished, prng) = (VecDeque::new(), Prng::new(config.seed));
-        let role = (0, StateRole::Follower, 0);
-        let election_ticks = config.election_ticks;
-        let life = config.seed;
-        let mut driver = Driver {
+        Driver {
             raft,
-            unfinished,
+            unfinished: VecDeque::new(),
             hard_state,
-            election_ticks,
-            role,
-            prng,
-            life,
-            acknowledged: Vec::new(),
-        };
-        driver.set_election();
-        driver
+            election: ElectionTimer::new(config.election_ticks, config.seed),
+            role: (term.0, StateRole::Follower, 0),
+            take_over: None,
+            sync_floor: 0,
+            life: config.seed,
+            acknowledged: (0, 0),
+        }
     }
 
     // --- what raft is asked ---------------------------------------------------------------
@@ -210,48 +212,70 @@ impl Driver {
     /// Starts an election. A lone voter wins it at once.
     pub(super) fn campaign(&mut self) {
         self.raft.campaign().expect("a campaign is a local message");
+        self.raft.raft.election_elapsed = 0;
+        self.election.set(Awaiting::PreVotes);
         self.set_election();
+    }
+
+    /// Starts an election if one is due. True if it did.
+    pub(super) fn campaign_if_due(&mut self, is_leader_gone: bool) -> bool {
+        let raft = &self.raft.raft;
+        // The crate aborts if a member wins before its log is durable.
+        if raft.state == StateRole::Leader || !raft.promotable() || !self.is_settled() {
+            return false;
+        }
+        if let Some(take_over) = self.take_over.take() {
+            // The crate ignores one of an earlier term.
+            let _ = self.raft.step(take_over);
+            self.set_election();
+        } else if is_leader_gone || self.election.is_due(raft.election_elapsed) {
+            self.campaign();
+        } else {
+            return false;
+        }
+        true
     }
 
     /// One tick of raft's clock.
     pub(super) fn tick(&mut self) {
-        // The crate aborts if a lone voter campaigns before its log is durable.
-        if self.is_lone() && self.leading().is_none() && !self.unfinished.is_empty() {
-            return;
-        }
         self.raft.tick();
         self.set_election();
     }
 
     /// Takes a message of another member.
     pub(super) fn step(&mut self, message: &Message) {
+        if message.kind == MessageKind::TimeoutNow {
+            self.take_over = Some(to_raft(message));
+            return;
+        }
+        let (committed, sent) = (self.committed_index(), self.raft.raft.msgs.len());
         // What the crate refuses is a message that came too late.
         let _ = self.raft.step(to_raft(message));
         self.set_election();
-        self.acknowledge_store(message);
+        // An append that only tells of a commit needs no answer. If the leader has missed the
+        // acknowledgement before, its next append brings no news and is answered.
+        let is_commit = message.entries.is_empty() && self.committed_index() > committed;
+        if let [answer] = &self.raft.raft.msgs[sent..]
+            && answer.get_msg_type() == MessageType::MsgAppendResponse
+            && !answer.reject
+        {
+            let now = (answer.term, answer.index);
+            if std::mem::replace(&mut self.acknowledged, now) == now && is_commit {
+                self.raft.raft.msgs.pop();
+            }
+        }
     }
 
-    /// A leader looks for the place where the logs agree in its own log. It does not find one
-    /// before the first entry that it keeps, though this member may have copied a newer store.
-    fn acknowledge_store(&mut self, message: &Message) {
-        let (index, log_term) = self.tail().base();
-        let is_leader = self.leader() == message.from && self.term() == message.term;
-        if is_leader && message.kind == MessageKind::Heartbeat && message.commit < index {
-            self.acknowledged.push(Message {
-                kind: MessageKind::AppendResponse,
-                from: message.to,
-                to: message.from,
-                term: message.term,
-                log_term,
-                index,
-                commit: self.committed_index(),
-                commit_term: Term(0),
-                reject: false,
-                reject_hint: RaftIndex(0),
-                context: Bytes::new(),
-                entries: Vec::new(),
-            });
-        }
+    /// Says to the leader that this member holds the log up to a committed entry.
+    pub(super) fn acknowledgement(&self, index: RaftIndex) -> Message {
+        let (to, term) = (self.leader(), self.term().0);
+        let raft = RaftMessage { to, term, index: index.0, commit: index.0, ..Default::default() };
+        self.plain(MessageKind::AppendResponse, &raft, Bytes::new(), Vec::new())
+    }
+
+    /// The leader sends a member no more entries until it answers.
+    pub(super) fn unreachable(&mut self, member: u64) {
+        self.raft.report_unreachable(member);
     }
 
     /// Asks what the leader has committed while it leads. The context is never used again, by any
@@ -275,19 +299,18 @@ impl Driver {
         self.set_election();
     }
 
-    /// Hands the lead to a member; `None`: to the one that has most of the log.
-    pub(super) fn hand_over(&mut self, target: Option<u64>) {
-        let own = self.raft.raft.id;
-        let others =
-            self.raft.raft.prs().iter().filter(|(id, one)| **id != own && one.recent_active);
-        let best = others.max_by_key(|(id, one)| (one.matched, **id)).map(|(id, _)| *id);
-        if let Some(target) = target.or(best).filter(|_| self.leading().is_some()) {
+    /// Hands the lead to the one of these members that has most of the log.
+    pub(super) fn hand_over(&mut self, candidates: &[u64]) {
+        let able = self.raft.raft.prs().iter().filter(|(id, _)| candidates.contains(id));
+        let best = able.max_by_key(|(id, one)| (one.matched, one.recent_active, **id));
+        if let Some(target) = best.map(|(id, _)| *id).filter(|_| self.leading().is_some()) {
             self.raft.transfer_leader(target);
         }
     }
 
     /// Forgets what a member has acknowledged.
     pub(super) fn forget(&mut self, member: u64) {
+        self.sync_floor = self.last_index().0 + 1;
         if let Some(progress) = self.raft.raft.mut_prs().get_mut(member) {
             progress.matched = 0;
             progress.become_probe();
@@ -301,10 +324,11 @@ impl Driver {
         let gone = known.iter().filter(|id| !voters.contains(id) && !learners.contains(id));
         let new_learners = learners.difference(&log.learners);
         let new_voters = voters.difference(&log.voters);
-        let changes: Vec<(ConfChangeType, u64)> = gone
-            .map(|id| (ConfChangeType::RemoveNode, *id))
+        // The crate refuses a group without a voter, so new voters come first.
+        let changes: Vec<(ConfChangeType, u64)> = new_voters
+            .map(|id| (ConfChangeType::AddNode, *id))
             .chain(new_learners.map(|id| (ConfChangeType::AddLearnerNode, *id)))
-            .chain(new_voters.map(|id| (ConfChangeType::AddNode, *id)))
+            .chain(gone.map(|id| (ConfChangeType::RemoveNode, *id)))
             .collect();
         for (kind, node_id) in changes {
             let mut change = ConfChange { node_id, ..ConfChange::default() };
@@ -322,9 +346,9 @@ impl Driver {
         if raft.state != StateRole::Leader {
             return BTreeSet::new();
         }
-        let committed = raft.raft_log.committed;
-        let is_near = |matched: u64| matched > 0 && matched + IN_SYNC_ENTRIES_MAX >= committed;
-        let near = raft.prs().iter().filter(|(_, one)| one.recent_active && is_near(one.matched));
+        let least =
+            raft.raft_log.committed.saturating_sub(IN_SYNC_ENTRIES_MAX).max(self.sync_floor);
+        let near = raft.prs().iter().filter(|(_, one)| one.matched >= least);
         near.map(|(id, _)| *id).collect()
     }
 
@@ -333,6 +357,8 @@ impl Driver {
         let raft = &mut self.raft.raft;
         if raft.term < term.0 {
             raft.become_follower(term.0, leader);
+        }
+        if raft.term == term.0 && raft.vote == 0 {
             raft.vote = leader;
         }
         self.set_election();
@@ -445,19 +471,22 @@ impl Driver {
             let mut messages = ready.take_persisted_messages();
             let early = messages.extract_if(.., |message| is_early(message));
             out.messages.extend(early.filter_map(|message| self.to_member(message)));
-            self.unfinished.push_back(Unfinished {
-                number: ready.number(),
-                last,
-                hard_state: self.hard_state,
-                messages,
-            });
+            let (number, hard_state) = (ready.number(), self.hard_state);
+            match self.unfinished.back_mut() {
+                // Heartbeats go on while a disk stands still. Their Readys take no room.
+                Some(back) if last.is_none() && back.hard_state.covers(&hard_state) => {
+                    back.number = number;
+                    back.messages.append(&mut messages);
+                    back.messages.truncate(APPENDS_IN_FLIGHT_MAX);
+                }
+                _ => self.unfinished.push_back(Unfinished { number, last, hard_state, messages }),
+            }
             let committed = ready.take_committed_entries();
             let committed = committed.iter().map(|one| (RaftIndex(one.index), Term(one.term)));
             out.committed.extend(committed);
             self.raft.advance_append_async(ready);
         }
         out.out_of_reach.extend(self.raft.mut_store().out_of_reach.take());
-        out.messages.append(&mut self.acknowledged);
     }
 
     /// Everything up to `index` was handed out as committed and is taken care of.
@@ -470,15 +499,20 @@ impl Driver {
 
     /// Draws when the next election is due, once for each role.
     fn set_election(&mut self) {
-        let raft = &mut self.raft.raft;
+        let raft = &self.raft.raft;
         let role = (raft.term, raft.state, raft.leader_id);
-        if role != self.role {
-            self.role = role;
-            let (least, most) = (raft.election_timeout(), 2 * raft.election_timeout());
-            let spread = (most - least) as u64;
-            self.election_ticks = least + self.prng.below(spread) as usize;
+        if std::mem::replace(&mut self.role, role) == role {
+            return;
         }
-        raft.set_randomized_election_timeout(self.election_ticks);
+        if raft.leader_id != 0 {
+            self.election.reset_attempts();
+        }
+        match raft.state {
+            StateRole::Follower => self.election.set(Awaiting::Heartbeat),
+            StateRole::PreCandidate => self.election.set(Awaiting::PreVotes),
+            StateRole::Candidate => self.election.set(Awaiting::Votes),
+            StateRole::Leader => self.sync_floor = raft.raft_log.last_index(),
+        }
     }
 
     /// A message of raft's with the payload of its entries. `None`: the tail does not have them any
@@ -538,9 +572,10 @@ const KINDS: [(MessageKind, MessageType); 11] = [
     (MessageKind::ReadIndexResponse, MessageType::MsgReadIndexResp),
 ];
 
-/// Whether a planted bug sends a message before what it promises is durable.
+/// Whether a message leaves without waiting for the disk: it promises nothing that is stored.
 fn is_early(message: &RaftMessage) -> bool {
     match message.get_msg_type() {
+        MessageType::MsgHeartbeatResponse | MessageType::MsgReadIndex => true,
         MessageType::MsgAppendResponse => is_planted(Canary::AcknowledgementOvertakesEntry),
         MessageType::MsgRequestVote | MessageType::MsgRequestVoteResponse => {
             is_planted(Canary::VoteBeforeDurable)

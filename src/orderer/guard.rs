@@ -27,9 +27,21 @@ impl Message {
     }
 }
 
+/// A message that raft must not see.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Contradiction {
+    /// The leader has an acknowledgement of entries that this log does not hold.
+    Forgotten,
+    /// An acknowledgement of entries that this log does not hold. A leader sends entries before it
+    /// stores them, so it may lose them in a crash.
+    Stale,
+    /// The two members have different histories.
+    Diverged(&'static str),
+}
+
 impl Driver {
-    /// Why a message contradicts what this member has stored, if it does.
-    pub(super) fn contradiction(&self, message: &Message) -> Option<&'static str> {
+    /// How a message contradicts what this member has stored, if it does.
+    pub(super) fn contradiction(&self, message: &Message) -> Option<Contradiction> {
         if message.term < self.term() {
             // Raft says so to its sender.
             return None;
@@ -39,15 +51,19 @@ impl Driver {
             let known = self.tail().term(entry.index);
             entry.index <= committed && known.is_some_and(|term| term != entry.term)
         };
+        let is_rival = message.term == self.term() && ![0, message.from].contains(&self.leader());
         match message.kind {
-            MessageKind::Heartbeat if message.commit > last => {
-                Some("the leader has heard from this member of entries that its log does not hold")
+            MessageKind::Heartbeat | MessageKind::Append if is_rival => {
+                Some(Contradiction::Diverged("two members lead one term"))
             }
+            MessageKind::Heartbeat if message.commit > last => Some(Contradiction::Forgotten),
             MessageKind::Append if message.entries.iter().any(replaces) => {
-                Some("the leader has other entries than this member had already applied")
+                Some(Contradiction::Diverged(
+                    "the leader has other entries than this member had already applied",
+                ))
             }
             MessageKind::AppendResponse if !message.reject && message.index > last => {
-                Some("a follower says that it holds entries that this member never had")
+                Some(Contradiction::Stale)
             }
             _ => None,
         }

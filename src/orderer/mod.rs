@@ -14,6 +14,7 @@
 
 mod descriptor;
 mod driver;
+mod election;
 mod guard;
 mod message;
 mod proposals;
@@ -42,7 +43,15 @@ pub use proposals::{Draft, Proposals};
 pub use sequencer::{LogOrder, Proposal};
 
 use driver::{Driver, Fetched};
+use guard::Contradiction;
 use tail::{Answers, Body, Logged, Tail};
+
+/// Messages that wait for the disk. Further ones are dropped, and raft sends them again.
+const INCOMING_MAX: usize = 256;
+/// Bytes of entries beyond the tail's size that wait for a slow disk. Then appends are dropped.
+const EXCESS_BYTES_MAX: usize = 64 << 20;
+/// Committed batches that wait for slow shards. Then appends are dropped.
+const UNPUBLISHED_MAX: usize = 1_024;
 
 /// An answer that leaves when everything before it is visible.
 #[derive(Debug)]
@@ -83,6 +92,8 @@ pub struct Output {
     pub confirmed: Vec<(u64, RaftIndex)>,
     /// What another member says that cannot be, if this member's log is the one that it had.
     pub contradiction: Option<&'static str>,
+    /// This member has acknowledged entries that its log no longer holds.
+    pub has_forgotten: bool,
     /// Members that lack entries which the tail no longer has.
     pub out_of_reach: Vec<u64>,
 }
@@ -257,8 +268,40 @@ impl Orderer {
         self.fetch(None, out);
     }
 
+    /// Starts an election if its time has come, or if the leader has handed over to this member.
+    /// `is_leader_gone`: no connection to the leader is left, so the timeout need not pass.
+    pub fn campaign_if_due(&mut self, is_leader_gone: bool, out: &mut Output) {
+        // Until it has applied what is committed, this member does not know who votes.
+        let has_applied = out.committed.is_empty() && self.committed == self.indexes().1;
+        if has_applied && self.driver.campaign_if_due(is_leader_gone) {
+            self.fetch(None, out);
+        }
+    }
+
+    /// The last entry that is committed and durable here.
+    #[must_use]
+    pub fn handed_out(&self) -> RaftIndex {
+        self.committed
+    }
+
+    /// Tells the leader how far this member is. The leader looks for the place where the logs agree
+    /// in its own log, and finds none if this member has copied a newer store.
+    pub fn acknowledge_committed(&mut self, out: &mut Output) {
+        out.messages.push(self.driver.acknowledgement(self.committed));
+    }
+
+    /// What was sent to a member may be lost.
+    pub fn unreachable(&mut self, member: u64) {
+        self.driver.unreachable(member);
+    }
+
     /// Takes a message of another member.
     pub fn receive(&mut self, message: Message, out: &mut Output) {
+        let is_behind = out.committed.len() > UNPUBLISHED_MAX
+            || !self.driver.is_settled() && self.driver.tail().excess_bytes() > EXCESS_BYTES_MAX;
+        if self.incoming.len() >= INCOMING_MAX || is_behind && message.kind == MessageKind::Append {
+            return;
+        }
         self.incoming.push_back(message);
         self.step(out);
     }
@@ -269,16 +312,16 @@ impl Orderer {
         self.fetch(None, out);
     }
 
-    /// Lets a member take over the lead; `None`: the one that has most of the log.
-    pub fn hand_over(&mut self, target: Option<u64>, out: &mut Output) {
-        self.driver.hand_over(target);
+    /// Lets the one of these members take over that has most of the log.
+    pub fn hand_over(&mut self, candidates: &[u64], out: &mut Output) {
+        self.driver.hand_over(candidates);
         self.fetch(None, out);
     }
 
     /// The last entry that is no longer kept for others.
     #[must_use]
     pub fn base(&self) -> RaftIndex {
-        self.driver.tail().base().0
+        self.driver.tail().unsendable()
     }
 
     /// Whether this member has ever voted.
@@ -431,12 +474,15 @@ impl Orderer {
                 return;
             }
             let Some(message) = self.incoming.pop_front() else { return };
-            out.contradiction = out.contradiction.or(self.driver.contradiction(&message));
-            if out.contradiction.is_some() {
-                return;
+            match self.driver.contradiction(&message) {
+                None if out.contradiction.is_none() => {
+                    self.driver.step(&message);
+                    self.fetch_from(message.entries, out);
+                }
+                None | Some(Contradiction::Stale) => {}
+                Some(Contradiction::Forgotten) => out.has_forgotten = true,
+                Some(Contradiction::Diverged(why)) => out.contradiction = Some(why),
             }
-            self.driver.step(&message);
-            self.fetch_from(message.entries, out);
         }
     }
 
@@ -485,7 +531,9 @@ impl Orderer {
         for Logged { entry, answers, .. } in fetched.replaced.drain(..) {
             out.refuse(answers.unchanged);
             out.credit += answers.credit;
-            if !answers.written.is_empty() {
+            if is_planted(Canary::ReplacedEntryRefusedEarly) {
+                out.refuse(answers.written);
+            } else if !answers.written.is_empty() {
                 let there = self.replaced.entry(entry.index).or_default();
                 there.push((entry.term, answers.written));
             }

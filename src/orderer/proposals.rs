@@ -7,6 +7,7 @@ use super::sequencer::{Proposal, Sequencer};
 use super::{Prepared, Sizes};
 use crate::base::Revision;
 use crate::base::batch::Placed;
+use crate::base::canary::{Canary, is_planted};
 
 /// An operation too large for one entry, on its way into the log.
 #[derive(Debug)]
@@ -79,6 +80,9 @@ impl Proposals {
     pub fn next(&mut self, unchanged: &mut Vec<Prepared>) -> Option<Draft> {
         if let Some(refused) = self.refused.take() {
             return Some(refused);
+        }
+        if is_planted(Canary::BarrierWithinOperation) && std::mem::take(&mut self.wants_barrier) {
+            return Some(Draft::new(self.sequencer.taken_to()));
         }
         match self.oversize.take() {
             Some(oversize) => Some(self.next_piece(oversize)),

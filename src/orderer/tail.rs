@@ -153,6 +153,12 @@ impl Tail {
         self.unsendable.max(self.base.0)
     }
 
+    /// Bytes beyond those that are kept for other members: entries that wait for the disk or for
+    /// their commit.
+    pub(super) fn excess_bytes(&self) -> usize {
+        self.kept_bytes.saturating_sub(self.kept_bytes_max)
+    }
+
     /// Whether an entry was handed to the disk.
     pub(super) fn is_written(&self, index: RaftIndex) -> bool {
         index < self.unwritten

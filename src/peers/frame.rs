@@ -4,10 +4,14 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message as _;
 
 use super::{answer, call, log, needed};
+use crate::base::kv_hashes::KvHash;
 use crate::base::limits::PEER_FRAME_BYTES_MAX;
+use crate::base::log::Entry;
 use crate::base::record::Malformed;
-use crate::base::{RaftIndex, ShardId, Term};
-use crate::node::PeerMessage;
+use crate::base::secret::Secret;
+use crate::base::{RaftIndex, Revision, ShardId, Term};
+use crate::node::{PeerMessage, SharedToken};
+use crate::shard::pages::Extent;
 use crate::wire::peer as pb;
 use pb::frame::Message;
 
@@ -28,40 +32,28 @@ pub enum Said {
     Pong(u64),
     /// What a member copies.
     Store(pb::Store),
-    /// A part of a page file, which begins at this unit of this shard.
-    Pages(ShardId, u32, Bytes),
-    /// That was all.
-    Copied,
+    /// Extents of a shard's page file that the copying member lacks.
+    Wanted(ShardId, Vec<Extent>),
+    /// The next bytes of those.
+    Pages(Bytes),
 }
 
 /// Appends a frame to `out`.
 pub fn encode(said: Said, out: &mut BytesMut) {
     let (mut entries, mut pages) = (Vec::new(), Vec::new());
     let message = match said {
-        Said::Message(PeerMessage::Raft(message)) => {
-            let (message, payload) = log::encode(message);
-            entries = payload;
-            Message::Raft(message)
-        }
-        Said::Message(PeerMessage::Call(number, submission)) => {
-            Message::Call(call::encode(number, submission))
-        }
-        Said::Message(PeerMessage::Answer(number, reply, index)) => {
-            Message::Answer(answer::encode(number, reply, index, PEER_FRAME_BYTES_MAX))
-        }
-        Said::Message(PeerMessage::Unevaluated(number)) => Message::Unevaluated(number),
-        Said::Message(PeerMessage::Admit) => Message::Admit(true),
-        Said::Message(PeerMessage::Admitted(term)) => Message::Admitted(term.0),
-        Said::Message(PeerMessage::OutOfReach(index)) => Message::OutOfReach(index.0),
+        Said::Message(message) => encode_message(message, &mut entries),
         Said::Ping(number) => Message::Ping(number),
         Said::Pong(number) => Message::Pong(number),
         Said::Store(store) => Message::Store(store),
-        Said::Pages(ShardId(shard), unit, bytes) => {
-            let checksum = crc32c::crc32c(&bytes);
-            pages.push(bytes);
-            Message::Pages(pb::Pages { shard: u32::from(shard), unit, checksum })
+        Said::Wanted(ShardId(shard), extents) => {
+            let (starts, lengths) = extents.iter().map(|one| (one.unit, one.units)).unzip();
+            Message::Wanted(pb::Wanted { shard: shard.into(), starts, lengths })
         }
-        Said::Copied => Message::Copied(true),
+        Said::Pages(bytes) => {
+            pages.push(bytes);
+            Message::Pages(pb::Pages {})
+        }
     };
     let frame = pb::Frame { message: Some(message) };
     let payload = entries.iter().flat_map(|entry| &entry.chunks).map(|(bytes, _)| bytes);
@@ -78,6 +70,41 @@ pub fn encode(said: Said, out: &mut BytesMut) {
     prefix.put_u32_le(length(body_len));
     prefix.put_u32_le(checksum);
     chunks().for_each(|chunk| out.put_slice(chunk));
+}
+
+/// The head of a message. Its entries go to `entries`.
+fn encode_message(message: PeerMessage, entries: &mut Vec<Entry>) -> Message {
+    let revealed = |token: &Secret| Bytes::copy_from_slice(token.reveal());
+    match message {
+        PeerMessage::Raft(message) => {
+            let (message, payload) = log::encode(message);
+            *entries = payload;
+            Message::Raft(message)
+        }
+        PeerMessage::Call(number, submission) => Message::Call(call::encode(number, submission)),
+        PeerMessage::Answer(number, reply, index) => {
+            Message::Answer(answer::encode(number, reply, index, PEER_FRAME_BYTES_MAX))
+        }
+        PeerMessage::Unevaluated(number) => Message::Unevaluated(number),
+        PeerMessage::Admit => Message::Admit(true),
+        PeerMessage::Admitted(Term(term), RaftIndex(barrier)) => {
+            Message::Admitted(pb::Admitted { term, barrier })
+        }
+        PeerMessage::OutOfReach(index) => Message::OutOfReach(index.0),
+        PeerMessage::DiskFull => Message::DiskFull(true),
+        PeerMessage::AskHash(revision) => Message::AskHash(revision.0),
+        PeerMessage::Hash(Revision(revision), hash) => Message::Hash(pb::Hash {
+            revision,
+            compact_revision: hash.map_or(0, |hash| hash.compact.0),
+            hash: hash.map(|hash| hash.hash),
+        }),
+        PeerMessage::Token(SharedToken { token, user, revision }) => Message::Token(pb::Token {
+            token: revealed(&token),
+            user: user.to_string(),
+            auth_revision: revision,
+        }),
+        PeerMessage::TokenKnown(token) => Message::TokenKnown(revealed(&token)),
+    }
 }
 
 pub(super) fn length(len: usize) -> u32 {
@@ -140,6 +167,10 @@ impl Frames {
         if !body.is_empty() && !matches!(message, Message::Raft(_) | Message::Pages(_)) {
             return Err(Malformed("a frame of a member with a body that it cannot have"));
         }
+        self.decode(message, body).map(Some)
+    }
+
+    fn decode(&self, message: Message, body: BytesMut) -> Result<Said, Malformed> {
         let said = match message {
             Message::Raft(message) => {
                 // The log keeps the payload, and nothing of what came before and after it.
@@ -156,21 +187,34 @@ impl Frames {
             }
             Message::Unevaluated(number) => PeerMessage::Unevaluated(number),
             Message::Admit(_) => PeerMessage::Admit,
-            Message::Admitted(term) => PeerMessage::Admitted(Term(term)),
+            Message::Admitted(pb::Admitted { term, barrier }) => {
+                PeerMessage::Admitted(Term(term), RaftIndex(barrier))
+            }
             Message::OutOfReach(index) => PeerMessage::OutOfReach(RaftIndex(index)),
-            Message::Ping(number) => return Ok(Some(Said::Ping(number))),
-            Message::Pong(number) => return Ok(Some(Said::Pong(number))),
-            Message::Store(store) => return Ok(Some(Said::Store(store))),
-            Message::Pages(pb::Pages { shard, unit, checksum }) => {
+            Message::DiskFull(_) => PeerMessage::DiskFull,
+            Message::AskHash(revision) => PeerMessage::AskHash(Revision(revision)),
+            Message::Hash(pb::Hash { revision, compact_revision, hash }) => {
+                let (revision, compact) = (Revision(revision), Revision(compact_revision));
+                PeerMessage::Hash(revision, hash.map(|hash| KvHash { revision, compact, hash }))
+            }
+            Message::Token(pb::Token { token, user, auth_revision }) => {
+                // A token is kept for minutes, and the buffer that it came in is not.
+                let (token, user) = (Secret::new(token.to_vec()), user.into());
+                PeerMessage::Token(SharedToken { token, user, revision: auth_revision })
+            }
+            Message::TokenKnown(token) => PeerMessage::TokenKnown(Secret::new(token)),
+            Message::Ping(number) => return Ok(Said::Ping(number)),
+            Message::Pong(number) => return Ok(Said::Pong(number)),
+            Message::Store(store) => return Ok(Said::Store(store)),
+            Message::Wanted(pb::Wanted { shard, starts, lengths }) => {
                 let shard = u16::try_from(shard);
                 let shard = shard.map_err(|_| Malformed("pages of a shard that cannot be"))?;
-                if crc32c::crc32c(&body) != checksum {
-                    return Err(Malformed("pages of a member whose checksum is wrong"));
-                }
-                return Ok(Some(Said::Pages(ShardId(shard), unit, body.freeze())));
+                let extents =
+                    starts.into_iter().zip(lengths).map(|(unit, units)| Extent { unit, units });
+                return Ok(Said::Wanted(ShardId(shard), extents.collect()));
             }
-            Message::Copied(_) => return Ok(Some(Said::Copied)),
+            Message::Pages(_) => return Ok(Said::Pages(body.freeze())),
         };
-        Ok(Some(Said::Message(said)))
+        Ok(Said::Message(said))
     }
 }

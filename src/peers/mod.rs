@@ -5,8 +5,8 @@
 //! frame       head length u32 | body length u32 | CRC-32C of the head u32 | peer.Frame | body
 //! ```
 //!
-//! Numbers are little-endian. Only appends have a body: the chunks of their entries, as the log
-//! stores them.
+//! Numbers are little-endian. The body of an append holds the chunks of its entries, as the log
+//! stores them. Pages of a copied store are a body too.
 //!
 //! Invariants:
 //! - A message that is handed out can be given to raft: its entries are whole and in order.
@@ -31,7 +31,41 @@ pub use hello::{Hello, Preamble};
 
 pub use crate::wire::peer::Store;
 
+use crate::base::canary::{Canary, is_planted};
 use crate::base::record::Malformed;
+use crate::node::PeerMessage;
+use crate::orderer::MessageKind;
+
+/// The two connections to a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Channel {
+    /// Votes, heartbeats, acknowledgements and rounds. They are short and never wait for an entry.
+    Talk,
+    /// Entries, calls of clients and their answers.
+    Load,
+}
+
+impl Channel {
+    /// Both.
+    pub const ALL: [Channel; 2] = [Channel::Talk, Channel::Load];
+
+    /// The one that a message takes. All appends take the same: an empty one that overtook an entry
+    /// would be refused.
+    #[must_use]
+    pub fn of(message: &PeerMessage) -> Channel {
+        match message {
+            PeerMessage::Raft(message) if message.kind != MessageKind::Append => Channel::Talk,
+            PeerMessage::Raft(append)
+                if is_planted(Canary::EmptyAppendOvertakes) && append.entries.is_empty() =>
+            {
+                Channel::Talk
+            }
+            // An admission follows the heartbeats that speak of what the member has forgotten.
+            PeerMessage::Admit | PeerMessage::Admitted(..) => Channel::Talk,
+            _ => Channel::Load,
+        }
+    }
+}
 
 /// Something that has to be there.
 fn needed<T>(found: Option<T>) -> Result<T, Malformed> {

@@ -6,6 +6,7 @@ use super::*;
 use crate::auth::Rights;
 use crate::base::access::Permission;
 use crate::base::effect::{AlarmKind, Effect};
+use crate::base::kv_hashes::KvHash;
 use crate::base::log::Entry;
 use crate::base::prng::Prng;
 use crate::base::record::{PutFields, Record};
@@ -13,8 +14,9 @@ use crate::base::reject::{AuthReject, Reject};
 use crate::base::secret::Secret;
 use crate::base::{LeaseId, RaftIndex, Revision, ShardId, Sub, Term};
 use crate::frontend::sniff::{Protocol, sniff};
-use crate::node::{Origin, PeerMessage, Submission, Topology};
+use crate::node::{Origin, PeerMessage, SharedToken, Submission, Topology};
 use crate::orderer::{Descriptor, Message, MessageKind};
+use crate::shard::pages::Extent;
 use crate::wire::auth::{AuthAnswer, AuthRequest, Caller, Password, Proof};
 use crate::wire::call::{
     Answer, CallId, DeleteRangeAnswer, EncodedKeys, OpAnswer, PutAnswer, RangeAnswer, Request,
@@ -169,12 +171,26 @@ fn all() -> Vec<Said> {
         append(),
         PeerMessage::Unevaluated(4),
         PeerMessage::Admit,
-        PeerMessage::Admitted(Term(5)),
+        PeerMessage::Admitted(Term(5), RaftIndex(9)),
+        PeerMessage::DiskFull,
+        PeerMessage::AskHash(Revision(8)),
+        PeerMessage::Hash(Revision(8), None),
+        PeerMessage::Hash(
+            Revision(8),
+            Some(KvHash { revision: Revision(8), compact: Revision(-1), hash: 0 }),
+        ),
+        PeerMessage::Token(SharedToken {
+            token: Secret::new("a.1"),
+            user: "ada".into(),
+            revision: 3,
+        }),
+        PeerMessage::TokenKnown(Secret::new("a.1")),
         PeerMessage::OutOfReach(RaftIndex(7)),
     ];
     all.extend(calls());
     all.extend(answers());
-    all.into_iter().map(Said::Message).chain([Said::Ping(3), Said::Pong(4)]).collect()
+    let wanted = Said::Wanted(ShardId(1), vec![Extent { unit: 9, units: 2 }]);
+    all.into_iter().map(Said::Message).chain([Said::Ping(3), Said::Pong(4), wanted]).collect()
 }
 
 #[test]

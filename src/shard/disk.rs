@@ -39,8 +39,8 @@ impl fmt::Display for DiskFault {
 }
 
 /// What brings back what a member's disk has lost.
-pub(crate) const REMEDY: &str = "in a cluster, remove this member and add it again with an empty \
-     data directory; a single member's data directory has to be restored from a snapshot";
+pub(crate) const REMEDY: &str = "a member of a cluster copies the data again if it starts with an \
+     empty data directory; a single member's data directory has to be restored from a snapshot";
 
 /// Why a member does not start from what it finds, in front of the remedy.
 pub(crate) const NO_START: &str =

@@ -61,6 +61,8 @@ impl Plan {
                 member: 1,
                 founders: Members::founding([(1, Member::default())]),
                 membership: crate::config::Membership::default(),
+                hash_checks: crate::node::HashCheckSettings::default(),
+                shares_tokens: false,
                 quota_bytes: None,
                 tick_ms: 100,
                 election_ticks: 10,

@@ -348,6 +348,8 @@ pub struct StatusAnswer {
     pub alarms: Vec<(u64, AlarmKind)>,
     /// Whether the member has no vote yet.
     pub is_learner: bool,
+    /// Whether this member of a cluster has no space for what the leader sends.
+    pub is_disk_full: bool,
 }
 
 /// What a call that is answered once gets.

@@ -21,7 +21,7 @@ const NAME: Flag = flag("name", "default", "the member's name");
 const CLUSTER: Flag = flag(
     "initial-cluster",
     "",
-    "the member's name and peer URL; empty: NAME=http://localhost:2380",
+    "names and peer URLs of all members; empty: NAME=http://localhost:2380",
 );
 const TOKEN: Flag = flag("initial-cluster-token", "etcd-cluster", "goes into the member's IDs");
 const PEER_URL: Flag =
@@ -42,8 +42,8 @@ pub(super) const RESTORE: Command = Command {
     words: "FILE",
     about: "Creates a data directory from a snapshot of etcdctl snapshot save. It holds all keys, \
             their revisions and their history since the last compaction, leases with their TTLs, \
-            users, roles and alarms. The flags name the new cluster, which has one member. The \
-            server does not need these flags again.",
+            users, roles and alarms. The flags name the new cluster. Restore the same file on \
+            each of its members. The server does not need these flags again.",
     flags: &[
         flag("data-dir", "", "the new directory; it must be empty or not exist; default NAME.etcd"),
         WAL_DIR,
@@ -171,13 +171,7 @@ fn member(args: &Args) -> Result<NewMember, String> {
             Exit::Refuse { message, .. } => message,
             Exit::Print { text, .. } => text.trim_end().to_owned(),
         })?;
-    let member = new_member(&config, crate::cli::available_cores())?;
-    if !member.founders.is_empty() {
-        return Err("--initial-cluster names several members: a snapshot is restored to one that \
-                    is alone, and members cannot be added yet"
-            .to_owned());
-    }
-    Ok(member)
+    new_member(&config, crate::cli::available_cores())
 }
 
 fn line(done: Done, ns: u64) -> String {

@@ -1,16 +1,48 @@
-//! `/members` of the peer port: the list that etcd's members and tools read there.
+//! HTTP on the peer port: what tools read there.
 
-use http::StatusCode;
+use http::{HeaderValue, Method, StatusCode};
 use serde_json::json;
 
 use super::super::http_call::{HttpContinuation, HttpStep};
 use super::reply::{Origin, Reply as Response};
-use crate::wire::call::{Answer, Reply};
+use crate::wire::call::{Answer, Reply, Request};
+
+/// What the peer port tells beside the list of members.
+#[derive(Clone, Debug)]
+pub struct PeerSite {
+    /// The cluster's ID.
+    pub cluster_id: u64,
+    /// The time of day in RFC 3339.
+    pub now: fn() -> String,
+}
+
+impl PeerSite {
+    pub(super) fn route(&self, method: &Method, path: &str, version: String) -> HttpStep {
+        let response = match path {
+            "/members" | "/version" | "/downgrade/enabled" if method != Method::GET => {
+                Response::method_not_allowed()
+            }
+            "/members" => {
+                let list = Request::MemberList { linearizable: false };
+                return HttpStep::Ask(list, Box::new(MemberList { cluster_id: self.cluster_id }));
+            }
+            "/version" => Response::json("application/json", version),
+            "/downgrade/enabled" => Response::text("false".to_owned()),
+            "/raft/probing" => {
+                Response::text(format!("{{\"OK\":true,\"Now\":\"{}\"}}\n", (self.now)()))
+            }
+            _ => Response::not_found(),
+        };
+        HttpStep::Done(response.with_origin(&Origin::Unsaid))
+    }
+}
 
 /// Waits for the list.
-pub(super) struct Members;
+struct MemberList {
+    cluster_id: u64,
+}
 
-impl HttpContinuation for Members {
+impl HttpContinuation for MemberList {
     fn resume(self: Box<Self>, reply: Reply) -> HttpStep {
         let members = match reply {
             Ok(Answer::MemberList(members)) => members,
@@ -23,6 +55,9 @@ impl HttpContinuation for Members {
         };
         let members = members.into_iter().map(|member| {
             let mut shown = json!({ "id": member.id, "peerURLs": member.peer_ur_ls });
+            if member.is_learner {
+                shown["isLearner"] = true.into();
+            }
             if !member.name.is_empty() {
                 shown["name"] = member.name.into();
             }
@@ -32,6 +67,9 @@ impl HttpContinuation for Members {
             shown
         });
         let text = serde_json::Value::Array(members.collect()).to_string() + "\n";
-        HttpStep::Done(Response::json("application/json", text).with_origin(&Origin::Unsaid))
+        let mut response = Response::json("application/json", text).with_origin(&Origin::Unsaid);
+        let id = HeaderValue::try_from(format!("{:x}", self.cluster_id)).expect("hex digits");
+        response.headers_mut().insert("x-etcd-cluster-id", id);
+        HttpStep::Done(response)
     }
 }

@@ -30,7 +30,7 @@ use http::{HeaderMap, Method, Request};
 use super::http_call::{HttpHandler, HttpStep, JsonCall};
 use super::status::{Code, Status};
 use super::{ETCD_VERSION, gateway};
-use crate::wire::call::Request as AskedRequest;
+pub use members::PeerSite;
 use metrics::MetricsSource;
 pub use probe::HealthMeters;
 use probe::Probe;
@@ -38,7 +38,7 @@ use query::Query;
 use reply::{Origin, Reply};
 
 /// What the requests of a listener may ask for.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub enum Scope {
     /// Everything, to whom the two lists let in.
     Client {
@@ -54,7 +54,7 @@ pub enum Scope {
     /// Metrics and probes.
     Metrics,
     /// What members and tools ask at the peer port.
-    Peers,
+    Peers(PeerSite),
 }
 
 /// Who may call the API in JSON.
@@ -123,18 +123,8 @@ impl Site {
             let query = request.uri().query().map(|query| format!("?{query}"));
             return done(Reply::moved(&(clean + &query.unwrap_or_default())));
         }
-        if self.scope == Scope::Peers {
-            return match path {
-                "/members" | "/version" if request.method() != Method::GET => {
-                    done(Reply::method_not_allowed())
-                }
-                "/members" => HttpStep::Ask(
-                    AskedRequest::MemberList { linearizable: false },
-                    Box::new(members::Members),
-                ),
-                "/version" => done(Reply::json("application/json", version())),
-                _ => done(Reply::not_found()),
-            };
+        if let Scope::Peers(site) = &self.scope {
+            return site.route(request.method(), path, version());
         }
         if path == "/metrics" {
             let make = || metrics::exposition(&self.source.sample(), &self.health);
@@ -147,7 +137,7 @@ impl Site {
             }
             return Box::new(probe).begin();
         }
-        if self.scope == Scope::Metrics {
+        if matches!(self.scope, Scope::Metrics) {
             return done(Reply::not_found());
         }
         if gateway::is_call(path) && self.has_gateway() {

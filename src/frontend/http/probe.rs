@@ -30,15 +30,18 @@ enum Check {
     SerializableRead,
     LinearizableRead,
     NonLearner,
+    /// etcd has no such check, so it shows only once it has failed.
+    DiskSpace,
 }
 
 /// The checks of each probe, in the order in which they are made and counted.
-const CHECKS: [(&str, &str, Check); 5] = [
+const CHECKS: [(&str, &str, Check); 6] = [
     ("livez", "serializable_read", Check::SerializableRead),
     ("readyz", "data_corruption", Check::DataCorruption),
     ("readyz", "serializable_read", Check::SerializableRead),
     ("readyz", "linearizable_read", Check::LinearizableRead),
     ("readyz", "non_learner", Check::NonLearner),
+    ("readyz", "disk_space", Check::DiskSpace),
 ];
 
 /// What the probes have found, and scrapes; one for all cores, as both are rare.
@@ -224,23 +227,27 @@ impl Probe {
             return self.done(response);
         };
         let request = match CHECKS[index].2 {
-            Check::DataCorruption | Check::NonLearner => Request::Status,
+            Check::DataCorruption | Check::NonLearner | Check::DiskSpace => Request::Status,
             Check::SerializableRead => read(true),
             Check::LinearizableRead => read(false),
         };
         HttpStep::Ask(request, self)
     }
 
-    /// Whether the check in front is about members without a vote.
-    fn asks_about_learners(&self) -> bool {
+    /// Whether this is the check in front.
+    fn is_at(&self, check: Check) -> bool {
         let Kind::Checks(checks) = &self.kind else { return false };
-        checks.left.front().is_some_and(|index| CHECKS[*index].2 == Check::NonLearner)
+        checks.left.front().is_some_and(|index| CHECKS[*index].2 == check)
     }
 
     /// Notes what the check in front has found.
     fn checked(&mut self, fault: Option<&str>) {
         let Kind::Checks(checks) = &mut self.kind else { return };
         let Some(index) = checks.left.pop_front() else { return };
+        let was_made = self.meters.checks[index].last.load(Ordering::Relaxed) != 0;
+        if CHECKS[index].2 == Check::DiskSpace && fault.is_none() && !was_made {
+            return;
+        }
         self.meters.check(index, fault.is_none());
         let name = CHECKS[index].1;
         // Writing into a string cannot fail.
@@ -293,7 +300,12 @@ impl HttpContinuation for Probe {
             return self.health_reply(reply);
         }
         match reply {
-            Ok(Answer::Status(status)) if self.asks_about_learners() => {
+            // With the alarm all members refuse writes, and operators have to reach one of them.
+            Ok(Answer::Status(status)) if self.is_at(Check::DiskSpace) => {
+                let has_alarm = status.alarms.iter().any(|(_, kind)| *kind == AlarmKind::NoSpace);
+                self.checked((status.is_disk_full && !has_alarm).then_some("the disk is full"));
+            }
+            Ok(Answer::Status(status)) if self.is_at(Check::NonLearner) => {
                 self.checked(status.is_learner.then_some("not supported for learner"));
             }
             Ok(Answer::Status(status)) => {

@@ -10,7 +10,7 @@ use crate::node::mail::ToOrderer;
 use crate::node::{Outbox, StepContext};
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::mvcc::source::Stop;
-use crate::shard::pages::{DiskOp, FileId, Read};
+use crate::shard::pages::{DiskOp, Fault, FileId, Read};
 use crate::shard::store::{Ended, WorkError};
 use crate::shard::wal::ChainPoint;
 
@@ -38,6 +38,11 @@ pub(super) struct Work {
     pub(super) holds: bool,
 }
 
+fn halt(fault: &Fault, out: &mut Outbox) {
+    out.is_damaged |= out.halt.is_none() && !matches!(fault, Fault::Failed { .. });
+    out.halt.get_or_insert_with(|| fault.to_string());
+}
+
 impl ShardState {
     /// Requests the pages that a read lacks. Damage ends the member.
     pub(super) fn request_pages(&mut self, stop: Stop, out: &mut Outbox) -> Awaited {
@@ -51,6 +56,7 @@ impl ShardState {
             Stop::Damaged(damaged) => {
                 let file = FileId(self.id);
                 let remedy = crate::shard::disk::REMEDY;
+                out.is_damaged |= out.halt.is_none();
                 out.halt.get_or_insert_with(|| {
                     format!(
                         "{file}: {damaged}; this member stops, since it would answer from it; \
@@ -83,7 +89,7 @@ impl Applier {
             Ok(Read::Page(at) | Read::Void(at) | Read::Checked(at)) => {
                 self.wake_for(ctx, Some(at), out);
             }
-            Err(fault) => drop(out.halt.get_or_insert_with(|| fault.to_string())),
+            Err(fault) => halt(&fault, out),
         }
     }
 
@@ -120,7 +126,7 @@ impl Applier {
                 self.work.retry_at = Some(ctx.now.plus_ms(CHECKPOINT_RETRY_MS));
                 self.wake_for(ctx, None, out);
             }
-            Err(fault) => drop(out.halt.get_or_insert_with(|| fault.to_string())),
+            Err(fault) => halt(&fault, out),
         }
     }
 
@@ -233,7 +239,7 @@ impl Applier {
                 false
             }
             Err(WorkError::Fault(fault)) => {
-                out.halt.get_or_insert_with(|| fault.to_string());
+                halt(&fault, out);
                 false
             }
         }

@@ -8,6 +8,7 @@ use super::coordinator::Kind;
 use super::{Leadership, Outbox};
 use crate::auth::{self, Policy, Right};
 use crate::base::LeaseId;
+use crate::base::canary::{Canary, is_planted};
 use crate::base::effect::Effect;
 use crate::base::reject::Reject;
 use crate::node::StepContext;
@@ -97,6 +98,9 @@ impl Leadership {
         let after = Arc::make_mut(&mut self.directory);
         changes.iter().for_each(|change| after.apply(change));
         ctx.shared.set_decided_access(after);
+        if is_planted(Canary::DecidedRightsLetIn) {
+            ctx.shared.set_directory(Arc::clone(&self.directory));
+        }
         Ok(changes.into_iter().map(|change| Effect::Access(Arc::new(change))).collect())
     }
 }

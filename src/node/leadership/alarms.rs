@@ -74,13 +74,18 @@ impl Leadership {
         }
         self.no_space.push(origin);
         if self.no_space.len() == 1 {
-            self.raise_for_space(ctx, out);
+            self.raise_for_space(ctx, member, out);
         }
     }
 
-    /// Raises the space alarm of this member, if it is not raised.
-    pub(in crate::node) fn raise_for_space(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
-        let (member, kind) = (ctx.config.member, AlarmKind::NoSpace);
+    /// Raises the space alarm of a member, if it is not raised.
+    pub(in crate::node) fn raise_for_space(
+        &mut self,
+        ctx: &mut StepContext,
+        member: u64,
+        out: &mut Outbox,
+    ) {
+        let kind = AlarmKind::NoSpace;
         if !self.alarms.contains(&(member, kind)) {
             let kind = Kind::Alarm(None, AlarmChange::Raise(member, kind));
             let shards = ctx.topology.router().all();

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use sha1::{Digest, Sha1};
 
 use super::{Leadership, Outbox};
+use crate::base::canary::{Canary, is_planted};
 use crate::base::effect::Effect;
 use crate::base::members::{Member, MemberChange, Members, Role};
 use crate::base::reject::Reject;
@@ -78,13 +79,16 @@ impl Leadership {
 
     /// Decides the next change, if none is on its way.
     fn next_member_change(&mut self, state: &MemberState, ctx: &mut StepContext, out: &mut Outbox) {
-        while self.members.in_flight == 0 {
+        while self.members.in_flight == 0 || is_planted(Canary::TwoMemberChanges) {
             // Another member removes this one: it leads by then.
             let removes_own = |(_, request): &(Origin, MemberRequest)| {
                 *request == MemberRequest::Remove(ctx.config.member) && ctx.shared.has_others()
             };
             let Some((origin, request)) = self.members.waiting.front().cloned() else { return };
             let decided = decide(state, ctx, request.clone());
+            if matches!(request, MemberRequest::Promote(_)) {
+                state.metrics.count_promotion(decided.as_ref().err().copied());
+            }
             if decided.is_ok() && removes_own(&(origin, request)) {
                 self.members.removes_leader = true;
                 return;
@@ -154,6 +158,11 @@ impl Leadership {
             return false;
         }
         let mut changes = recorded(state);
+        if !state.forced_out.is_empty() {
+            // The log may name this member as a learner.
+            let (id, member) = (state.own, state.members.get(state.own).cloned());
+            changes = vec![MemberChange { id, member }];
+        }
         let lost = state.forced_out.iter().map(|id| MemberChange { id: *id, member: None });
         changes.extend(lost);
         for (id, (name, client_urls)) in &state.introduced {
@@ -162,7 +171,7 @@ impl Leadership {
                 let (name, client_urls) = (name.clone(), client_urls.clone());
                 let member = Member { name, client_urls, ..known.clone() };
                 changes.retain(|change| change.id != *id);
-                changes.push(MemberChange { id: *id, member: Some(member) });
+                changes.insert(0, MemberChange { id: *id, member: Some(member) });
             }
         }
         if changes.is_empty() {

@@ -1,25 +1,28 @@
-//! A member without a log in a group that has one: a founder that starts late, one whose disk was
-//! replaced, or one that has copied another's store. It may have forgotten what it voted for or
-//! acknowledged, so it is silent in raft until the others can do without that.
+//! A lost member: it may have forgotten what it voted for or acknowledged. Its disk was replaced,
+//! its log is damaged or an old copy, or it is new. It is silent in raft until the others can do
+//! without what it forgot.
 //!
 //! ```text
-//! member without a log              leader
-//!   |  hears that others have entries
-//!   |--- Admit ----------------------->|  forgets what it knew of that member's log, appends an
-//!   |                                  |  entry, and waits until a quorum of the others has it
-//!   |<--------------- Admitted(term) --|
-//!   |  votes and acknowledges from here on
+//! lost member                        leader
+//!   |--- Admit ----------------------->|  forgets what it knew of that member's log, appends a
+//!   |                                  |  barrier entry, waits until a quorum of the others has it
+//!   |<------ Admitted(term, barrier) --|
+//!   |  takes entries and acknowledges them
+//!   |  votes once it holds the barrier entry
 //! ```
 //!
 //! Whatever the member once acknowledged is on a quorum of the others by then, and no candidate
-//! that it may have voted for can win any more.
+//! that it may have voted for can win any more. The data directory says that the member is lost
+//! until it votes, so a restart does not shorten this.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::MemberLog;
+use crate::base::canary::{Canary, is_planted};
 use crate::base::{RaftIndex, Term};
 use crate::node::members::PeerMessage;
-use crate::node::{Greeting, Outbox, StepContext};
+use crate::node::{Boot, Greeting, Outbox};
+use crate::orderer::{Message, MessageKind};
 
 /// Whether this member takes part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,29 +31,36 @@ enum Standing {
     Member,
     /// It has neither entries nor votes, and has heard of nobody who has entries.
     Fresh,
-    /// It asks to be admitted, and is silent in raft.
+    /// It is lost and asks to be admitted.
     Asks,
+    /// It is admitted, and votes once it holds this entry.
+    CatchesUp(RaftIndex),
 }
 
 #[derive(Debug)]
 pub(super) struct Admission {
     standing: Standing,
+    /// Whether the data directory says that this member is lost.
+    is_marked: bool,
     /// Members that ask this one, each with the entry that a quorum of the others has to have.
     asking: BTreeMap<u64, RaftIndex>,
-    /// Members to which a connection stands.
-    pub(super) connected: BTreeSet<u64>,
 }
 
 impl Admission {
-    /// `has_history`: this member knows what it has voted for and acknowledged. `has_store`: it has
-    /// what entries have brought about, its own or copied.
-    pub(super) fn new(has_history: bool, has_store: bool) -> Admission {
-        let standing = match (has_history, has_store) {
-            (true, _) => Standing::Member,
-            (false, true) => Standing::Asks,
-            (false, false) => Standing::Fresh,
+    /// `is_forced`: the operator says that this member goes on alone with what it has.
+    pub(super) fn new(boot: &Boot, is_forced: bool) -> Admission {
+        let is_fresh = boot.recovered.last().index == RaftIndex(0) && !boot.is_used;
+        let standing = match (boot.is_lost && !is_forced, is_fresh) {
+            (true, _) => Standing::Asks,
+            (false, true) => Standing::Fresh,
+            (false, false) => Standing::Member,
         };
-        Admission { standing, asking: BTreeMap::new(), connected: BTreeSet::new() }
+        Admission { standing, is_marked: boot.is_lost, asking: BTreeMap::new() }
+    }
+
+    /// Whether this member neither votes nor asks for votes.
+    pub(super) fn is_lost(&self) -> bool {
+        matches!(self.standing, Standing::Asks | Standing::CatchesUp(_))
     }
 
     /// Whether this member hears and says nothing of raft's.
@@ -58,9 +68,23 @@ impl Admission {
         self.standing == Standing::Asks
     }
 
+    /// Whether raft may see a message.
+    pub(super) fn lets_in(&self, message: &Message) -> bool {
+        match message.kind {
+            MessageKind::Vote | MessageKind::PreVote | MessageKind::TimeoutNow => !self.is_lost(),
+            _ => !self.is_silent(),
+        }
+    }
+
+    /// This member turns out to be lost.
+    pub(super) fn lose(&mut self) {
+        if !is_planted(Canary::LostMemberVotes) {
+            self.standing = Standing::Asks;
+        }
+    }
+
     /// The member is gone, and with it what it asked.
     pub(super) fn disconnected(&mut self, member: u64) {
-        self.connected.remove(&member);
         self.asking.remove(&member);
     }
 
@@ -77,8 +101,9 @@ impl MemberLog {
         if is_fresh && (self.orderer.has_voted() || self.last_index() > RaftIndex(0)) {
             self.admission.standing = Standing::Member;
         } else if is_fresh && greeting.has_entries {
-            self.admission.standing = Standing::Asks;
+            self.admission.lose();
         }
+        self.callers.greeted(greeting.member, greeting.life);
         let described = (greeting.name, greeting.client_urls);
         self.state.introduced.insert(greeting.member, described);
         self.look_at_members();
@@ -93,10 +118,7 @@ impl MemberLog {
 
     /// Asks all members, of which the leader answers.
     pub(super) fn ask_admission(&self, out: &mut Outbox) {
-        if self.admission.is_silent() {
-            let members = self.admission.connected.iter();
-            out.peers.extend(members.map(|member| (*member, PeerMessage::Admit)));
-        }
+        out.peers.extend(self.state.connected.keys().map(|member| (*member, PeerMessage::Admit)));
     }
 
     /// A member asks. Its request repeats until it is answered.
@@ -106,24 +128,37 @@ impl MemberLog {
             return;
         }
         self.orderer.forget(member);
+        self.state.in_sync.remove(&member);
         leadership.proposals.want_barrier();
-        self.admission.asking.insert(member, self.orderer.indexes().0.next());
+        let barrier = match is_planted(Canary::AdmittedWithoutBarrier) {
+            true => RaftIndex(0),
+            false => self.orderer.indexes().0.next(),
+        };
+        self.admission.asking.insert(member, barrier);
     }
 
-    /// Admits members that the group has made itself independent of.
-    pub(super) fn admit_members(&mut self, out: &mut Outbox) {
-        let Some(term) = self.leading.filter(|_| !self.admission.asking.is_empty()) else { return };
+    /// Admits members that the group no longer depends on, and notes whether this one is lost.
+    pub(super) fn advance_admission(&mut self, out: &mut Outbox) {
+        let admission = &mut self.admission;
+        if matches!(admission.standing, Standing::CatchesUp(barrier) if barrier <= self.orderer.handed_out())
+        {
+            admission.standing = Standing::Member;
+        }
+        if admission.is_marked != admission.is_lost() {
+            admission.is_marked = admission.is_lost();
+            out.is_lost = Some(admission.is_marked);
+        }
+        let Some(term) = self.leading.filter(|_| !admission.asking.is_empty()) else { return };
         let committed = self.orderer.indexes().1;
-        let ready = self.admission.asking.extract_if(.., |_, barrier| *barrier <= committed);
-        out.peers.extend(ready.map(|(member, _)| (member, PeerMessage::Admitted(term))));
+        let ready = admission.asking.extract_if(.., |_, barrier| *barrier <= committed);
+        out.peers.extend(ready.map(|(to, barrier)| (to, PeerMessage::Admitted(term, barrier))));
     }
 
     /// The leader of a term admits this member.
-    pub(super) fn admitted(&mut self, leader: u64, term: Term, ctx: &StepContext) {
+    pub(super) fn admitted(&mut self, leader: u64, term: Term, barrier: RaftIndex) {
         if self.admission.is_silent() {
-            self.admission.standing = Standing::Member;
+            self.admission.standing = Standing::CatchesUp(barrier);
             self.orderer.join(term, leader, &mut self.group);
-            self.next_tick = ctx.now;
         }
     }
 }

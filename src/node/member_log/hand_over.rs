@@ -23,8 +23,8 @@ pub(super) enum HandOver {
     None,
     /// It is to begin.
     Asked,
-    /// What was evaluated goes into the log.
-    Settles(Box<Proposals>),
+    /// What was evaluated goes into the log, since this tick.
+    Settles(Box<Proposals>, Tick),
     /// Another member takes over, since this tick.
     Begun(Tick),
 }
@@ -37,7 +37,7 @@ impl HandOver {
     ) -> Option<&'a mut Proposals> {
         match (leadership, self) {
             (Some(leadership), _) => Some(&mut leadership.proposals),
-            (None, HandOver::Settles(proposals)) => Some(proposals),
+            (None, HandOver::Settles(proposals, _)) => Some(proposals),
             (None, _) => None,
         }
     }
@@ -64,6 +64,8 @@ impl MemberLog {
             Err(Reject::LeaderUnfit)
         } else if target == ctx.config.member {
             Ok(Answer::LeaderMoved)
+        } else if !self.state.reaches(target) {
+            Err(Reject::Timeout)
         } else if self.movers.target.is_some_and(|other| other != target) {
             Err(Reject::TooManyRequests)
         } else {
@@ -74,7 +76,7 @@ impl MemberLog {
         ctx.answer(origin, reply, out);
     }
 
-    /// Another member leads: was it the one that clients wanted?
+    /// A new term has its leader: is it the one that clients wanted?
     pub(super) fn answer_movers(&mut self, ctx: &mut StepContext, leader: u64, out: &mut Outbox) {
         let Movers { target, origins } = std::mem::take(&mut self.movers);
         for origin in origins {
@@ -82,6 +84,18 @@ impl MemberLog {
             let reply = if is_it { Ok(Answer::LeaderMoved) } else { Err(Reject::Timeout) };
             ctx.answer(origin, reply, out);
         }
+    }
+
+    /// Whether this member leads and another one could take over.
+    #[must_use]
+    pub fn can_hand_over(&self) -> bool {
+        self.leading.is_some() && !self.able_voters().is_empty()
+    }
+
+    /// Whether another member leads, and this one is connected to it.
+    #[must_use]
+    pub fn follows(&self) -> bool {
+        self.followed.is_some()
     }
 
     /// Lets another member take over, if this one leads.
@@ -99,17 +113,19 @@ impl MemberLog {
                 if let Some(leadership) = self.leadership.take() {
                     self.close_term(leadership.term(), ctx, out);
                     let proposals = leadership.leave(ctx, &mut self.group, out);
-                    self.hand_over = HandOver::Settles(Box::new(proposals));
+                    self.hand_over = HandOver::Settles(Box::new(proposals), ctx.now);
                 } else {
                     self.begin_hand_over(ctx.now);
                 }
             }
-            HandOver::Settles(proposals) => {
+            HandOver::Settles(proposals, since) => {
                 let is_settled = self.closing.is_empty()
                     && proposals.is_empty()
                     && !self.rounds.has_answers()
                     && self.orderer.uncommitted() == 0;
-                if is_settled {
+                // A log that is full or stands still never takes the rest.
+                if is_settled || since.plus_ms(election_ms(&ctx.config)) < ctx.now {
+                    self.end_hand_over();
                     self.begin_hand_over(ctx.now);
                 }
             }
@@ -124,12 +140,13 @@ impl MemberLog {
 
     fn begin_hand_over(&mut self, now: Tick) {
         self.hand_over = HandOver::Begun(now);
-        self.orderer.hand_over(self.movers.target, &mut self.group);
+        let candidates = self.movers.target.map_or_else(|| self.able_voters(), |one| vec![one]);
+        self.orderer.hand_over(&candidates, &mut self.group);
     }
 
-    /// The term has ended: what did not get into the log never takes effect.
+    /// What did not get into the log never takes effect.
     pub(super) fn end_hand_over(&mut self) {
-        if let HandOver::Settles(proposals) = std::mem::take(&mut self.hand_over) {
+        if let HandOver::Settles(proposals, _) = std::mem::take(&mut self.hand_over) {
             let (answers, credit) = proposals.abandon();
             self.group.refuse(answers);
             self.group.credit += credit;

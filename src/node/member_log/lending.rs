@@ -46,10 +46,10 @@ impl Lending {
 }
 
 impl MemberLog {
-    /// Somebody wants to copy the store. Only one can at a time, and only of a member that has all
-    /// that the cluster has.
+    /// Somebody wants to copy the store. Only one can at a time. It takes no quorum, since the
+    /// members that would form one may be those that need a store.
     pub(in crate::node) fn lend(&mut self, copy: u64, out: &mut Outbox) {
-        if self.lending.copy().is_some() || !self.is_ready() {
+        if self.lending.copy().is_some() || !self.has_begun || !self.state.members.is_recorded() {
             return out.lent.push((copy, None));
         }
         self.lending = Lending::Due(copy);

@@ -42,11 +42,11 @@ impl MemberLog {
     /// A shard's checkpoint found no space. The shard tries again.
     pub(super) fn checkpoint_failed(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
         self.log_space.has_failed = true;
-        self.raise_for_space(ctx, out);
+        self.lacks_space(ctx, out);
     }
 
-    /// Looks for room in the log if there is none ahead. Ends the member if there is none to be had
-    /// and somebody needs it.
+    /// Looks for room in the log if there is none ahead. Ends a lone member if there is none to be
+    /// had and somebody needs it.
     pub(super) fn make_room(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
         if self.log_space.tries > 0 && self.wal.has_free_lane() {
             self.log_space.tries = 0;
@@ -69,7 +69,7 @@ impl MemberLog {
             self.log_space.is_told = false;
         }
         if !self.log_space.is_told {
-            self.raise_for_space(ctx, out);
+            self.lacks_space(ctx, out);
             // Before it is open, there is nobody to tell.
             self.log_space.is_told = self.is_open();
         }
@@ -80,7 +80,8 @@ impl MemberLog {
         if is_under_way && !(has_failed && is_stuck) {
             return;
         }
-        self.log_space.tries += u32::from(is_stuck);
+        // Other members go on meanwhile, so a member of a cluster waits for space.
+        self.log_space.tries += u32::from(is_stuck && ctx.is_alone());
         if self.log_space.tries > LOG_SPACE_TRIES {
             out.halt.get_or_insert_with(|| NO_ROOM.to_owned());
             return;

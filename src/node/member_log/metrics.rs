@@ -7,6 +7,7 @@ use crate::base::Tick;
 use crate::base::batch::Placed;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::metrics::{Counter, Gauge, Histogram};
+use crate::base::reject::Reject;
 use crate::orderer::Prepared;
 use crate::wire::call::Answer;
 
@@ -27,6 +28,14 @@ pub struct MemberMetrics {
     pub leader_changes: Counter,
     /// 1 while this member leads.
     pub leads: Gauge,
+    /// Heartbeats that this leader sent more than two ticks late.
+    pub late_heartbeats: Counter,
+    /// 1 while this member's disk is full.
+    pub is_disk_full: Gauge,
+    /// Learners that this leader has promoted.
+    pub promotions: Counter,
+    /// Promotions that it refused, by [`MemberMetrics::PROMOTION_REFUSALS`].
+    pub refused_promotions: [Counter; 3],
     alarms: Mutex<Vec<(u64, AlarmKind)>>,
 }
 
@@ -40,12 +49,34 @@ impl Default for MemberMetrics {
             last_compaction: Gauge::default(),
             leader_changes: Counter::default(),
             leads: Gauge::default(),
+            late_heartbeats: Counter::default(),
+            is_disk_full: Gauge::default(),
+            promotions: Counter::default(),
+            refused_promotions: Default::default(),
             alarms: Mutex::default(),
         }
     }
 }
 
 impl MemberMetrics {
+    /// Why promotions are refused, with the labels of etcd's metric.
+    pub const PROMOTION_REFUSALS: [(Reject, &'static str); 3] = [
+        (
+            Reject::LearnerNotReady,
+            "etcdserver: can only promote a learner member which is in sync with leader",
+        ),
+        (Reject::MemberNotFound, "membership: ID not found"),
+        (Reject::MemberNotLearner, "membership: can only promote a learner member"),
+    ];
+
+    /// Counts a promotion, or its refusal.
+    pub(in crate::node) fn count_promotion(&self, refusal: Option<Reject>) {
+        let Some(refusal) = refusal else { return self.promotions.one() };
+        if let Some(at) = Self::PROMOTION_REFUSALS.iter().position(|(known, _)| *known == refusal) {
+            self.refused_promotions[at].one();
+        }
+    }
+
     /// Counters of a start at which these alarms are in force.
     pub(super) fn starting_with(alarms: &BTreeSet<(u64, AlarmKind)>) -> MemberMetrics {
         let metrics = MemberMetrics::default();

@@ -16,9 +16,13 @@
 
 mod admission;
 mod checkpoints;
+mod full_disks;
 mod hand_over;
+mod hash_checks;
 mod lending;
 mod log_space;
+mod logins;
+mod messages;
 mod metrics;
 mod pruning;
 mod rounds;
@@ -46,9 +50,13 @@ use crate::wire::call::{Answer, Request, StatusAnswer};
 
 use admission::Admission;
 use checkpoints::Checkpoints;
+use full_disks::FullDisks;
 use hand_over::{HandOver, Movers};
+pub use hash_checks::HashCheckSettings;
+use hash_checks::HashChecks;
 use lending::Lending;
 use log_space::LogSpace;
+use logins::SharedLogin;
 pub use metrics::{Applied, MemberMetrics};
 use pruning::Pruning;
 use rounds::Rounds;
@@ -99,6 +107,9 @@ pub struct MemberLog {
     checkpoints: Checkpoints,
     lending: Lending,
     log_space: LogSpace,
+    full_disks: FullDisks,
+    hash_checks: HashChecks,
+    logins: Vec<SharedLogin>,
     /// The last entry that the start found.
     found: RaftIndex,
     // The term.
@@ -112,6 +123,11 @@ pub struct MemberLog {
     movers: Movers,
     /// The member that leads, if another one does.
     followed: Option<u64>,
+    /// Leader and term as raft last named them, and the newest term whose leader was known.
+    known_leader: (u64, Term),
+    led_term: Term,
+    /// Until then clients are told that there is a leader.
+    leader_expected_until: Tick,
     /// The newest term of this member that has ended, and cores that have yet to hear of it.
     closed: Term,
     closing: BTreeSet<CoreId>,
@@ -151,11 +167,7 @@ impl MemberLog {
             seed: config.seed,
         };
         let hard_state = boot.recovered.hard_state;
-        // A copied store does not say what a member has voted for and acknowledged.
-        let last = boot.recovered.last().index;
-        let has_logged = last > boot.oldest().state.applied.index;
-        let is_alone = group.voters == [config.member];
-        let has_history = is_alone || boot.is_used || has_logged || hard_state.vote != 0;
+        let admission = Admission::new(&boot, config.membership.is_forced);
         let ChainPoint { index, term, .. } = oldest.applied;
         let found = boot.recovered.last().index;
         let log = (found, boot.recovered.log_bytes);
@@ -175,12 +187,15 @@ impl MemberLog {
             state,
             pruning: Pruning::default(),
             rounds: Rounds::default(),
-            admission: Admission::new(has_history, last > RaftIndex(0)),
+            admission,
             forwarded: ForwardedCalls::default(),
             callers: Callers::default(),
             checkpoints,
             lending: Lending::default(),
             log_space: LogSpace::new(now),
+            full_disks: FullDisks::default(),
+            hash_checks: HashChecks::new(config.hash_checks),
+            logins: Vec::new(),
             found,
             leading: None,
             own_entry: None,
@@ -188,6 +203,9 @@ impl MemberLog {
             hand_over: HandOver::None,
             movers: Movers::default(),
             followed: None,
+            known_leader: (0, Term(0)),
+            led_term: Term(0),
+            leader_expected_until: now,
             closed: Term(0),
             closing: BTreeSet::new(),
             is_started: false,
@@ -204,11 +222,23 @@ impl MemberLog {
         self.leadership.is_some()
     }
 
-    /// Whether clients may come: this member leads or follows, and its log has begun.
+    /// What this member waits for before clients may come.
     #[must_use]
-    pub fn is_ready(&self) -> bool {
-        let follows = self.followed.is_some() && !self.admission.is_silent();
-        self.is_open() || follows && self.wal.durable() > RaftIndex(0)
+    pub fn awaited(&self) -> Option<&'static str> {
+        if self.admission.is_silent() {
+            Some("a leader that most of the other members follow, since its own log is incomplete")
+        } else if !self.takes_part() {
+            Some("a leader: most members have to run and to reach each other")
+        } else {
+            self.hash_checks.holds_start.then_some("the comparison of its store with the others")
+        }
+    }
+
+    /// Whether this member leads or follows, and the log has its name and client URLs.
+    fn takes_part(&self) -> bool {
+        let follows = self.followed.is_some() && !self.admission.is_lost();
+        (self.is_open() || follows && self.wal.durable() > RaftIndex(0))
+            && self.state.is_published()
     }
 
     /// The member that leads, as far as this one knows, and the term; 0: nobody is known to.
@@ -275,6 +305,10 @@ impl MemberLog {
     /// Whether everything is durable, witnessed and answered.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
+        // The log of a follower never rests while others write, and they have what it lacks.
+        if self.is_stopping && self.leading.is_none() && !self.orderer.is_lone() {
+            return true;
+        }
         self.is_stopping
             && self.wal.is_idle()
             && self.wal.stamp_due().is_none()
@@ -307,11 +341,11 @@ impl MemberLog {
         moved |= self.publish(ctx, out);
         moved |= self.release(ctx, out);
         self.forwarded.release(ctx, out);
-        if !self.orderer.is_lone() {
-            moved |= self.run_rounds(ctx, out);
-        }
+        moved |= self.run_rounds(ctx, out);
         moved |= self.open_term(ctx, out);
-        self.admit_members(out);
+        self.advance_admission(out);
+        self.answer_logins(ctx, out);
+        self.check_hashes(ctx, out);
         self.state.publish_members(ctx, self.orderer.indexes().1, out);
         if self.leadership.as_ref().is_some_and(|leadership| leadership.leaves()) {
             self.hand_over();
@@ -365,7 +399,7 @@ impl MemberLog {
         let mut unchanged = Vec::new();
         let draft = proposals.next(&mut unchanged);
         let moved = !unchanged.is_empty();
-        if moved && self.orderer.is_lone() {
+        if moved && (self.orderer.is_lone() || is_planted(Canary::UnchangedWithoutRound)) {
             let settled = self.orderer.attach(unchanged);
             self.settle(ctx, settled, out);
         } else if moved {
@@ -492,6 +526,7 @@ impl MemberLog {
             ctx.shared.return_credit(credit);
         }
         for prepared in std::mem::take(&mut self.group.refused) {
+            ctx.metrics.failed_proposals.one();
             answer(ctx, prepared, out);
         }
         if let Some(why) = self.group.contradiction {
@@ -533,23 +568,20 @@ impl MemberLog {
         }
         // A lone voter needs no timeout to know that there is no other leader. Its own entry goes
         // to disk first, as all do.
-        let has_applied = self.group.committed.is_empty();
-        if has_applied && !self.has_begun && self.orderer.is_lone() {
+        let has_applied = self.group.committed.is_empty() || is_planted(Canary::VotersOfCheckpoint);
+        let may_lead = !self.admission.is_lost();
+        if may_lead && has_applied && !self.has_begun && self.orderer.is_lone() {
             self.orderer.campaign(&mut self.group);
         }
         self.has_begun |= has_applied;
-        if self.next_tick <= ctx.now {
-            if self.admission.is_silent() {
-                self.ask_admission(out);
-            } else if has_applied || self.leading.is_some() {
-                // Else this member does not know yet who votes.
-                self.orderer.tick(&mut self.group);
-            }
-            self.state.in_sync = self.orderer.in_sync();
-            self.look_at_members();
-            self.next_tick = ctx.now.plus_ms(ctx.config.tick_ms);
-            self.ask_round();
-            self.forwarded.expire(ctx);
+        let is_tick = self.next_tick <= ctx.now;
+        if is_tick {
+            self.tick(ctx, out);
+        }
+        if may_lead && self.leading.is_none() && !self.is_stopping {
+            // Members tick at different moments, so they do not split the vote.
+            let is_leader_gone = is_tick && self.orderer.leader() != 0 && self.followed.is_none();
+            self.orderer.campaign_if_due(is_leader_gone, &mut self.group);
         }
         let mut moved = self.group.committed.len() != before;
         moved |= self.follow_term(ctx, out);
@@ -557,6 +589,26 @@ impl MemberLog {
             moved |= leadership.time(&mut self.state, ctx, out);
         }
         moved
+    }
+
+    fn tick(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        let is_late = self.next_tick.plus_ms(2 * ctx.config.tick_ms) < ctx.now;
+        if is_late && self.leading.is_some() && !ctx.is_alone() {
+            self.state.metrics.late_heartbeats.one();
+        }
+        self.next_tick = ctx.now.plus_ms(ctx.config.tick_ms);
+        if self.admission.is_silent() {
+            self.ask_admission(out);
+        } else {
+            self.orderer.tick(&mut self.group);
+        }
+        self.state.in_sync = self.orderer.in_sync();
+        self.state.in_sync.retain(|member| self.state.connected.contains_key(member));
+        self.look_at_members();
+        self.look_at_disks(ctx, out);
+        self.ask_round();
+        self.forwarded.expire(ctx);
+        self.forwarded.send_again(ctx, out);
     }
 
     fn wake(&self, now: Tick, out: &mut Outbox) {
@@ -602,6 +654,7 @@ impl MemberLog {
             term: self.orderer.term(),
             alarms: self.state.alarms.iter().copied().collect(),
             is_learner: ctx.shared.is_learner(),
+            is_disk_full: !ctx.is_alone() && self.full_disks.contains(self.state.own),
         }
     }
 

@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 
 use super::MemberLog;
+use crate::base::canary::{Canary, is_planted};
 use crate::base::{CoreId, RaftIndex};
 use crate::node::mail::ToCore;
 use crate::node::{Outbox, StepContext};
@@ -46,6 +47,9 @@ impl Rounds {
 impl MemberLog {
     /// A core has reads that wait for a round.
     pub(super) fn await_round(&mut self, core: CoreId, number: u64) {
+        if is_planted(Canary::LeaderReadsWithoutRound) && self.is_open() {
+            return self.rounds.confirmed.push_back((RaftIndex(0), Waiter::Reads(core, number)));
+        }
         self.rounds.waiting.push(Waiter::Reads(core, number));
     }
 
@@ -78,7 +82,9 @@ impl MemberLog {
     pub(super) fn run_rounds(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
         let mut moved = false;
         for (context, index) in std::mem::take(&mut self.group.confirmed) {
-            let is_it = |(first, _): &mut (u64, Vec<Waiter>)| context >= *first;
+            let is_it = |(first, _): &mut (u64, Vec<Waiter>)| {
+                context >= *first || is_planted(Canary::OldAnswerEndsRound)
+            };
             if let Some((_, waiters)) = self.rounds.under_way.take_if(is_it) {
                 let waiters = waiters.into_iter().map(|waiter| match waiter {
                     Waiter::Answers(last, answers) => {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::MemberMetrics;
 use crate::base::access::Directory;
+use crate::base::canary::{Canary, is_planted};
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::members::{MemberChange, Members};
 use crate::base::{LeaseId, RaftIndex, Revision, Term, Tick};
@@ -31,7 +32,8 @@ pub(in crate::node) struct MemberState {
     pub(in crate::node) forced_out: BTreeSet<u64>,
     /// The last entry that may name them.
     forced_upto: RaftIndex,
-    own: u64,
+    /// This member's ID.
+    pub(in crate::node) own: u64,
     /// Members by ID, and since when this one has a connection to each.
     pub(in crate::node) connected: BTreeMap<u64, Tick>,
     /// Name and client URLs that members say they have, this one too.
@@ -67,7 +69,9 @@ impl MemberState {
         let first = &boot.starts[0];
         let own = config.founders.get(config.member).expect("a member is one of its group");
         let own = (config.member, (own.name.clone(), own.client_urls.clone()));
-        let mut members = config.founders.clone();
+        // A member that has joined knows its founders from a list, which says nothing of votes.
+        let is_recorded = first.members().next().is_some();
+        let mut members = if is_recorded { Members::default() } else { config.founders.clone() };
         first.members().for_each(|change| members.apply(change));
         let is_forced = config.membership.is_forced;
         let mut forced_out = BTreeSet::new();
@@ -131,6 +135,19 @@ impl MemberState {
         true
     }
 
+    /// Whether the members are named as this one describes itself. A lone member writes nothing.
+    pub(super) fn is_published(&self) -> bool {
+        let known = self.members.get(self.own).map(|own| (&own.name, &own.client_urls));
+        known == self.introduced.get(&self.own).map(|(name, urls)| (name, urls))
+            && (self.members.is_recorded() || self.members.len() == 1)
+            && self.forced_out.is_empty()
+    }
+
+    /// Whether a member is this one, or connected to it.
+    pub(super) fn reaches(&self, member: u64) -> bool {
+        member == self.own || self.connected.contains_key(&member)
+    }
+
     /// Tells all cores who may do what, if that has changed.
     pub(super) fn publish_access(&mut self, ctx: &StepContext) {
         if std::mem::take(&mut self.has_new_access) {
@@ -141,7 +158,8 @@ impl MemberState {
     /// A change of members is committed. Connections to a member that was removed end after the
     /// next entry: by then most of the others know of it.
     pub(super) fn tell_members_after(&mut self, index: RaftIndex, change: &MemberChange) {
-        let after = if change.member.is_none() { index.next() } else { RaftIndex(0) };
+        let waits = change.member.is_none() && !is_planted(Canary::RemovedAtOnce);
+        let after = if waits { index.next() } else { RaftIndex(0) };
         self.untold_members = self.untold_members.max(Some(after));
         self.has_new_members = true;
     }

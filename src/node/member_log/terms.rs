@@ -15,42 +15,64 @@
 
 use super::MemberLog;
 use super::hand_over::HandOver;
+use crate::base::Term;
 use crate::base::batch::Batch;
 use crate::base::effect::Effect;
 use crate::base::reject::Reject;
-use crate::base::{Term, Tick};
 use crate::node::leadership::Leadership;
 use crate::node::mail::{Submission, ToCore, ToOrderer};
-use crate::node::members::{self, PeerMessage};
-use crate::node::{Outbox, StepContext, election_ms};
+use crate::node::members::PeerMessage;
+use crate::node::notice::Notice;
+use crate::node::{Outbox, StepContext, Topology, election_ms};
 use crate::orderer::Proposal;
 
 impl MemberLog {
     /// Notices that this member leads, or leads no more. True if anything changed.
     pub(super) fn follow_term(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
         let leading = self.orderer.leading();
+        let has_changed = leading != self.leading;
+        if has_changed {
+            if self.leading.is_some() {
+                self.end_term(ctx, out);
+            }
+            (self.leading, self.own_entry) = (leading, None);
+        }
         let leader = Some(self.orderer.leader());
-        let leader = leader.filter(|leader| self.admission.connected.contains(leader));
+        let leader = leader.filter(|leader| self.state.connected.contains_key(leader));
         if leader != self.followed {
             self.followed = leader;
-            if let Some(leader) = leader {
-                self.state.metrics.leader_changes.one();
-                self.answer_movers(ctx, leader, out);
-            }
-            ctx.shared.set_term(self.orderer.term(), leader.is_some());
             for core in ctx.topology.all_cores() {
                 ctx.send_core(core, ToCore::Follow(leader.is_some()), out);
             }
+            self.forwarded.send_again(ctx, out);
+            self.ask_round();
         }
-        if leading == self.leading {
-            return false;
+        self.note_leader(ctx, out);
+        has_changed
+    }
+
+    /// Tells clients, metrics and the log who leads.
+    fn note_leader(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        let (leader, term) = self.leader();
+        let (before, term_before) = std::mem::replace(&mut self.known_leader, (leader, term));
+        if (before, term_before) != (leader, term) {
+            if before != 0 {
+                out.notices.push(Notice::LeaderLost(before, term));
+            }
+            if leader != 0 && std::mem::replace(&mut self.led_term, term) < term {
+                self.state.metrics.leader_changes.one();
+                out.notices.push(Notice::Elected(leader, term));
+                self.answer_movers(ctx, leader, out);
+            }
         }
-        if self.leading.is_some() {
-            self.end_term(ctx, out);
+        // Calls that require a leader wait through a hand-over or a quick election.
+        if leader != 0 {
+            self.leader_expected_until = ctx.now.plus_ms(election_ms(&ctx.config) / 2);
         }
-        (self.leading, self.own_entry) = (leading, None);
-        ctx.shared.set_term(self.orderer.term(), self.followed.is_some());
-        true
+        let state = (term, ctx.now < self.leader_expected_until);
+        if state != (ctx.shared.term(), ctx.shared.has_leader()) {
+            ctx.shared.set_term(state.0, state.1);
+        }
     }
 
     /// The term's first entry is applied, and nothing of the term before is left: from here on
@@ -65,8 +87,7 @@ impl MemberLog {
         }
         let revision = ctx.shared.visible_revision();
         ctx.shared.open_counter_at(revision);
-        ctx.shared.set_term(term, true);
-        self.state.metrics.leader_changes.one();
+        self.ask_round();
         self.state.metrics.leads.set(1);
         self.state.leases.lead(ctx.now, election_ms(&ctx.config));
         self.leadership = Some(Box::new(Leadership::open(&self.state, ctx, (term, revision))));
@@ -105,58 +126,6 @@ impl MemberLog {
         }
     }
 
-    /// Takes what another member says. A call of its clients comes back: this core sends it on as
-    /// those of its own clients.
-    pub(in crate::node) fn receive(
-        &mut self,
-        ctx: &mut StepContext,
-        member: u64,
-        message: PeerMessage,
-        out: &mut Outbox,
-    ) -> Option<Submission> {
-        match message {
-            PeerMessage::Raft(_) if self.admission.is_silent() => {}
-            PeerMessage::Raft(message) => self.orderer.receive(message, &mut self.group),
-            PeerMessage::Admit => self.asked_admission(member),
-            PeerMessage::Admitted(term) => self.admitted(member, term, ctx),
-            // The leader may not have heard yet how far this member is.
-            PeerMessage::OutOfReach(gone) => {
-                out.lacks_entries |= self.orderer.indexes().1 < gone;
-            }
-            PeerMessage::Call(number, submission) if self.is_open() => {
-                let access = submission.origin().access;
-                let origin = self.callers.origin_of(member, number, access);
-                return Some(submission.with_origin(origin));
-            }
-            PeerMessage::Call(number, _) => {
-                out.peers.push((member, PeerMessage::Unevaluated(number)));
-            }
-            PeerMessage::Answer(number, reply, index) => {
-                self.forwarded.answered(ctx, (number, reply, index), out);
-            }
-            PeerMessage::Unevaluated(number) => self.forwarded.unevaluated(ctx, number, out),
-        }
-        None
-    }
-
-    /// A connection to a member is made.
-    pub(in crate::node) fn connected(&mut self, member: u64, now: Tick) {
-        self.state.connected.entry(member).or_insert(now);
-        self.admission.connected.insert(member);
-    }
-
-    /// The connection to a member broke.
-    pub(in crate::node) fn disconnected(
-        &mut self,
-        ctx: &mut StepContext,
-        member: u64,
-        out: &mut Outbox,
-    ) {
-        self.state.connected.remove(&member);
-        self.admission.disconnected(member);
-        self.forwarded.disconnected(ctx, member, out);
-    }
-
     /// Takes from a committed batch what this core keeps for itself.
     pub(super) fn observe(&mut self, ctx: &mut StepContext, batch: &Batch, out: &mut Outbox) {
         for placed in &batch.effects {
@@ -188,13 +157,18 @@ impl MemberLog {
             ToOrderer::Submit(submission) => self.submit(ctx, submission, out),
             ToOrderer::Confirm(core, number) => self.await_round(core, number),
             ToOrderer::AnswerMembers(replies) => {
+                let index = ctx.shared.visible_index();
                 for (call, reply) in replies {
-                    members::answer(ctx, (self.callers.member_of(call), call), reply, out);
+                    self.callers.send(call, PeerMessage::Answer(call.call, reply, index), out);
                 }
             }
             ToOrderer::ReturnToMember(call) => {
-                members::send_back(self.callers.member_of(call), call, out);
+                self.callers.send(call, PeerMessage::Unevaluated(call.call), out);
             }
+            ToOrderer::AnswerItself(replies) => {
+                replies.into_iter().for_each(|reply| self.answered_own(reply, out));
+            }
+            ToOrderer::ShareToken(origin, token) => self.share_token(origin, token, ctx.now, out),
             ToOrderer::Ask(origin, request) => self.ask(ctx, origin, &request, out),
             ToOrderer::Propose(proposal) => self.offer(proposal),
             ToOrderer::Latched(id, given, rests) => {
@@ -223,14 +197,21 @@ impl MemberLog {
         }
     }
 
-    fn submit(&mut self, ctx: &mut StepContext, submission: Submission, out: &mut Outbox) {
-        if let Some(leadership) = &mut self.leadership {
+    pub(super) fn submit(
+        &mut self,
+        ctx: &mut StepContext,
+        submission: Submission,
+        out: &mut Outbox,
+    ) {
+        let core = submission.origin().core;
+        // A core may send a write here before it hears that this member leads.
+        let is_write = matches!(submission, Submission::Write(..));
+        if let Some(leadership) = self.leadership.as_mut().filter(|_| !is_write) {
             return leadership.submit(&mut self.state, ctx, submission, out);
         }
-        if let Some(leader) = self.followed {
+        if let Some(leader) = self.followed.filter(|_| core != Topology::MEMBERS) {
             return self.forwarded.forward(ctx, leader, submission, out);
         }
-        let core = submission.origin().core;
         ctx.send_core(core, ToCore::Returned(Some(self.closed), submission), out);
     }
 
@@ -241,12 +222,5 @@ impl MemberLog {
         }
         self.group.credit += proposal.credit;
         self.group.refuse(proposal.answer);
-    }
-
-    /// Raises the space alarm of this member, if it leads and the alarm is not raised.
-    pub(super) fn raise_for_space(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
-        if let Some(leadership) = &mut self.leadership {
-            leadership.raise_for_space(ctx, out);
-        }
     }
 }

@@ -13,7 +13,7 @@ use std::thread;
 use crate::base::reject::{AuthReject, Reject};
 use crate::base::secret::Secret;
 use crate::log;
-use crate::node::{Input, PasswordWork};
+use crate::node::{Input, PasswordWork, SharedToken};
 use crate::runtime::auth::tokens::Tokens;
 use crate::runtime::clock::Clock;
 use crate::runtime::core::bell::Answer;
@@ -38,6 +38,11 @@ pub(in crate::runtime) struct Logins {
 impl Logins {
     pub(in crate::runtime) fn new(clock: Clock, bcrypt_cost: u32, tokens: Tokens) -> Logins {
         Logins { clock, bcrypt_cost, tokens }
+    }
+
+    /// A client has logged in at another member.
+    pub(in crate::runtime) fn learn(&self, shared: SharedToken) {
+        self.tokens.learn(shared, self.clock.now());
     }
 
     /// Who makes a call. Asked only while access is controlled.

@@ -10,6 +10,7 @@ use crate::base::Tick;
 use crate::base::reject::Reject;
 use crate::base::secret::Secret;
 use crate::config;
+use crate::node::SharedToken;
 use crate::runtime::auth::logins::random;
 use crate::runtime::clock::Clock;
 use crate::runtime::net::tls::read_file;
@@ -73,6 +74,13 @@ impl Tokens {
             }
         };
         Some((claims.user, Proof::Signed(claims.revision)))
+    }
+
+    /// Remembers a simple token of another member.
+    pub(in crate::runtime) fn learn(&self, shared: SharedToken, now: Tick) {
+        if let Tokens::Simple(held) = self {
+            lock(held).remember(shared.token, shared.user, shared.revision, now);
+        }
     }
 
     /// Gives a user a token. It takes as long as a signature.

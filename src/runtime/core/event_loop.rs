@@ -14,10 +14,11 @@ use crate::base::{CoreId, Tick};
 use crate::frontend::port::{Delivery, FrontendContext, Port, Sleep};
 use crate::frontend::slow::SlowCall;
 use crate::log;
-use crate::node::{Core, Input, Mail, Outbox};
+use crate::node::{Core, Input, Mail, Notice, Outbox};
 use crate::runtime::auth::logins::Passwords;
 use crate::runtime::clock::Clock;
 use crate::runtime::core::mailbox::{Arrival, Mailboxes};
+use crate::runtime::core::notices;
 use crate::runtime::core::reactor::Reactor;
 use crate::runtime::log::{duration, time_before};
 use crate::runtime::peers::Links;
@@ -38,6 +39,10 @@ pub(in crate::runtime) enum Leaving {
     Behind,
     /// It does not belong to the cluster any more.
     Removed,
+    /// A page of its store is damaged.
+    Damaged,
+    /// Its store differs from those of the others.
+    Differs,
 }
 
 /// The node of one core, its clock and its disks.
@@ -270,6 +275,12 @@ impl EventLoop {
     }
 
     fn hand_out(&self, out: &mut Outbox) {
+        if let (Some(is_lost), Some(links)) = (out.is_lost.take(), self.links.borrow().as_ref())
+            && let Err(why) = links.set_lost(is_lost)
+        {
+            *self.halted.borrow_mut() = Some(why);
+            return;
+        }
         if let Some(disk) = self.disk.borrow_mut().as_mut().filter(|_| !out.disk.is_empty()) {
             out.disk.drain(..).for_each(|op| disk.begin(op));
             // Whoever runs next on this core does not hold up the log.
@@ -285,14 +296,24 @@ impl EventLoop {
         }
         // A member that cannot write its log answers nobody any more.
         if let Some(why) = out.halt.take() {
+            self.leaving.set(out.is_damaged.then_some(Leaving::Damaged));
             *self.halted.borrow_mut() = Some(why);
             return;
+        }
+        out.tokens.drain(..).for_each(|token| self.passwords.logins().learn(token));
+        for notice in out.notices.drain(..) {
+            notices::log(self.core.borrow().member(), notice);
+            if matches!(notice, Notice::StoreDiffers(_)) {
+                self.leave(Leaving::Differs);
+            }
         }
         if let Some(links) = self.links.borrow().as_ref() {
             out.peers.drain(..).for_each(|(member, message)| links.send(member, message));
             out.lent.drain(..).for_each(|(copy, pages)| links.lent(copy, pages));
             out.members.take().iter().for_each(|members| links.set_members(members));
         }
+        // A member whose peer port cannot be served has nobody to send them to.
+        out.peers.clear();
         if std::mem::take(&mut out.lacks_entries) {
             self.leave(Leaving::Behind);
         }

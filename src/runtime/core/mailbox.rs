@@ -9,9 +9,9 @@ use crossbeam::queue::ArrayQueue;
 use crate::base::CoreId;
 use crate::base::limits::MAIL_MAX;
 use crate::node::Mail;
+use crate::peers::Channel;
 use crate::runtime::core::bell::Bell;
 use crate::runtime::net::tls::Secure;
-use crate::runtime::peers::Lane;
 
 /// Connections on their way to one core. One more is closed.
 const ARRIVALS_MAX: usize = 1_024;
@@ -40,7 +40,7 @@ pub(in crate::runtime) enum Serves {
     /// Other members, and HTTP about the cluster.
     Peers,
     /// A member that this one has dialed: its ID, and which of the connections to it.
-    Dialed(u64, Lane),
+    Dialed(u64, Channel),
 }
 
 impl Serves {

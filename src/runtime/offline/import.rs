@@ -109,11 +109,21 @@ pub fn import(
             let hash = if skips_hash { Hash::Ignored } else { Hash::Needed };
             (path.to_owned(), open_snapshot(path, hash, &mut pace)?)
         }
+        Origin::DataDir(_) if !member.founders.is_empty() => {
+            return Err(
+                "--initial-cluster names several members, and the stores of stopped etcds \
+                        may differ: import one alone and add the others, or restore one snapshot \
+                        on all"
+                    .to_owned(),
+            );
+        }
         Origin::DataDir(dir) => open_data_dir(dir)?,
     };
+    let birth = if member.founders.is_empty() { 0 } else { birth(&path, bump, &mut pace)? };
     let grant = probe::probe(probe::Cores::Exactly(1))?;
     let shards = member.shards;
-    let data_dir = DataDir::make_unsealed(location, member)?;
+    let mut data_dir = DataDir::make_unsealed(location, member)?;
+    data_dir.identity.birth = birth;
     data_dir.warnings.iter().for_each(|note| pace.note(note));
     let filled = fill(&data_dir, file, bump, grant, &mut pace);
     match filled.and_then(|imported| data_dir.seal().map(|()| imported)) {
@@ -183,17 +193,31 @@ fn open_snapshot(path: &Path, hash: Hash, pace: &mut Pace<'_>) -> Result<EtcdFil
     EtcdFile::open(Bytes(file), pages).map_err(|unfit| wrong(unfit.to_string()))
 }
 
-/// Compares the checksum behind the pages with that of the pages.
-fn check_hash(file: &File, pages: u64, pace: &mut Pace<'_>) -> Result<(), String> {
-    let failed = |why: std::io::Error| format!("it cannot be read: {why}");
+/// A number that members have in common if they were restored from one file in the same way.
+fn birth(path: &Path, bump: Option<u64>, pace: &mut Pace<'_>) -> Result<u64, String> {
+    let (file, len) = open(path)?;
+    let hash = hash_of(&file, len, pace).map_err(|why| format!("{}: {why}", path.display()))?;
+    let sum = hash.chain_update(bump.unwrap_or(0).to_le_bytes()).finalize();
+    Ok(u64::from_le_bytes(sum[..8].try_into().expect("eight bytes")) | 1)
+}
+
+/// Hashes the first bytes of a file.
+fn hash_of(file: &File, end: u64, pace: &mut Pace<'_>) -> std::io::Result<Sha256> {
     let (mut hash, mut bytes, mut at) = (Sha256::new(), vec![0; IMPORT_HASH_BYTES], 0);
-    while at < pages {
-        let len = usize::try_from(pages - at).unwrap_or(usize::MAX).min(bytes.len());
-        file.read_exact_at(&mut bytes[..len], at).map_err(failed)?;
+    while at < end {
+        let len = usize::try_from(end - at).unwrap_or(usize::MAX).min(bytes.len());
+        file.read_exact_at(&mut bytes[..len], at)?;
         hash.update(&bytes[..len]);
         at += len as u64;
         pace.tell(Progress { bytes: at, bytes_total: None });
     }
+    Ok(hash)
+}
+
+/// Compares the checksum after the pages with that of the pages.
+fn check_hash(file: &File, pages: u64, pace: &mut Pace<'_>) -> Result<(), String> {
+    let failed = |why: std::io::Error| format!("it cannot be read: {why}");
+    let hash = hash_of(file, pages, pace).map_err(failed)?;
     let mut expected = [0; TRAILER_BYTES as usize];
     file.read_exact_at(&mut expected, pages).map_err(failed)?;
     let found: [u8; TRAILER_BYTES as usize] = hash.finalize().into();

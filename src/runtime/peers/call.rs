@@ -1,13 +1,16 @@
 //! A connection to another member before this one runs: what is asked on it is waited for.
 
 use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::time::Duration;
 
 use prost::Message as _;
 use rustls::{Connection, StreamOwned};
 
 use super::dialer::Address;
+use crate::base::limits::PEER_GREETING_MS;
 use crate::peers::{Hello, Preamble};
+use crate::runtime::net::tls::Secure;
 
 /// Silence after which the other member is given up. It may make a checkpoint first.
 const SILENCE_MS: u64 = 120_000;
@@ -21,22 +24,43 @@ impl<T: Read + Write> Pipe for T {}
 /// # Errors
 /// A sentence.
 pub(super) fn call(address: &Address, own: &Hello) -> Result<(Hello, Box<dyn Pipe>), String> {
-    let failed = |error: std::io::Error| error.to_string();
     let (stream, secure) = address.dial()?;
-    let wait = Some(Duration::from_millis(SILENCE_MS));
-    let blocks = stream.set_nonblocking(false).and(stream.set_read_timeout(wait));
-    blocks.and(stream.set_write_timeout(wait)).map_err(failed)?;
-    let mut pipe: Box<dyn Pipe> = match secure.map(|secure| secure.tls) {
+    let socket = stream.try_clone().map_err(failed)?;
+    let mut pipe = blocking(stream, secure)?;
+    pipe.write_all(&Preamble::encode(own)).and_then(|()| pipe.flush()).map_err(failed)?;
+    let hello = read_hello(&mut pipe)?;
+    set_timeouts(&socket, SILENCE_MS)?;
+    Ok((hello, pipe))
+}
+
+fn failed(error: std::io::Error) -> String {
+    error.to_string()
+}
+
+fn set_timeouts(stream: &TcpStream, ms: u64) -> Result<(), String> {
+    let wait = Some(Duration::from_millis(ms));
+    stream.set_read_timeout(wait).and(stream.set_write_timeout(wait)).map_err(failed)
+}
+
+/// A connection whose reads and writes wait, as long as a greeting may take.
+pub(super) fn blocking(
+    stream: TcpStream,
+    secure: Option<Box<Secure>>,
+) -> Result<Box<dyn Pipe>, String> {
+    stream.set_nonblocking(false).map_err(failed)?;
+    set_timeouts(&stream, PEER_GREETING_MS)?;
+    Ok(match secure.map(|secure| secure.tls) {
         None => Box::new(stream),
         Some(Connection::Client(tls)) => Box::new(StreamOwned::new(tls, stream)),
-        Some(Connection::Server(_)) => unreachable!("this member has dialed"),
-    };
-    pipe.write_all(&Preamble::encode(own)).and_then(|()| pipe.flush()).map_err(failed)?;
+        Some(Connection::Server(tls)) => Box::new(StreamOwned::new(tls, stream)),
+    })
+}
+
+pub(super) fn read_hello(pipe: &mut dyn Pipe) -> Result<Hello, String> {
     let mut head = [0; Preamble::BYTES];
     pipe.read_exact(&mut head).map_err(failed)?;
     let preamble = Preamble::decode(&head).map_err(|malformed| malformed.0.to_owned())?;
     let mut hello = vec![0; preamble.hello_len];
     pipe.read_exact(&mut hello).map_err(failed)?;
-    let hello = Hello::decode(&hello[..]).map_err(|error| error.to_string())?;
-    Ok((hello, pipe))
+    Hello::decode(&hello[..]).map_err(|error| error.to_string())
 }

@@ -1,239 +1,298 @@
-//! Copies the store of another member, before this one starts: its log and the others' no longer
-//! have an entry in common.
+//! Copies the store of another member before this one starts: it is new, far behind or damaged.
 //!
-//! What this member has voted for stays in its log. It takes part in nothing while it copies, so
-//! all that it has acknowledged is older than the copy.
+//! The copy goes in passes. Each pass brings the files up to a new checkpoint of the other member
+//! and fetches only what they lack. So the last pass is short, and the leader still has the entries
+//! that follow it.
 
-use std::fs::{File, OpenOptions};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::thread;
 use std::time::Duration;
 
-use super::call::call;
-use super::dialer::Address;
-use super::links::{Setup, check};
+use bytes::BytesMut;
+
+use super::call::{Pipe, call};
+use super::greeting::{Setup, check};
 use crate::base::limits::SHARDS_MAX;
 use crate::base::{RaftIndex, ShardId, Tick};
-use crate::config::Url;
 use crate::log;
-use crate::peers::{Frames, Hello, Said, Store};
+use crate::node::copy::{CopiedFile, CopyError, copy_pages, point_of_copy};
+use crate::peers::{Frames, Hello, Said, Store, encode};
 use crate::runtime::clock::Clock;
+use crate::runtime::process::notify;
 use crate::runtime::storage::datadir::{CopiedStore, CopyFolder, DataDir};
-use crate::shard::pages::{FileId, SUPERBLOCK_UNITS, Superblock, UNIT_BYTES};
-use crate::shard::wal::Recovered;
+use crate::shard::pages::{Extent, PageRef, Superblock, UNIT_BYTES};
+use crate::shard::wal::{ChainPoint, Recovered};
 
-/// Pause before another member is asked.
-const RETRY_MS: u64 = 1_000;
+/// Pause after a failed attempt.
+const RETRY_MS: u64 = 500;
+/// Failed attempts after which a member that has sent pages is given up for another one.
+const ATTEMPTS_MAX: u32 = 20;
+/// A pass that fetches its pages within this time is the last one.
+const LAST_PASS_MS: u64 = 1_500;
+/// Passes after which the copy ends in any case.
+const PASSES_MAX: u32 = 6;
 /// Time between two lines of the log that say how far the copy is.
 const PROGRESS_MS: u64 = 5_000;
 /// Bytes that are read at once.
 const READ_BYTES: usize = 256 << 10;
-/// Bytes after which a file goes to the disk, so that its last sync is short.
-const SYNC_BYTES: u64 = 64 << 20;
 
-/// Copies the store of any other member. It goes on until it has one.
+/// How a copy has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::runtime) enum CopyEnd {
+    /// The store is in place.
+    Adopted,
+    /// This member does not belong to the cluster any more.
+    Removed,
+}
+
+/// Copies the store of any other member. It goes on until it has one. `log` is this member's own,
+/// unless that is damaged.
 ///
 /// # Errors
-/// A sentence: this member's own disk refuses it.
+/// A sentence: this member's own disk refuses the copy.
 pub(in crate::runtime) fn copy_store(
     setup: &Setup,
-    others: &[(u64, Vec<Url>)],
     data_dir: &mut DataDir,
-    log: &Recovered,
-) -> Result<(), String> {
-    log!(
-        Info,
-        "the other members no longer keep the entries that this one lacks, or it has none: \
-                it copies a store"
-    );
-    let mut known = String::new();
-    for (member, urls) in others.iter().cycle() {
-        let (tls, root) = (setup.tls.clone(), setup.data_dir.clone());
-        let address = Address { member: *member, urls: urls.clone(), tls, data_dir: root };
-        let folder = data_dir.begin_copy()?;
-        let own = Hello { to: *member, copies_store: true, ..setup.hello.clone() };
-        match copy_from(&address, &own, &folder, log) {
-            Ok(store) => {
-                data_dir.adopt_copy(&folder, store)?;
-                log!(Info, "applied snapshot", "remote-peer-id" => format!("{member:x}"));
-                return Ok(());
-            }
-            Err(Failed::Own(why)) => return Err(format!("cannot copy a store: {why}")),
-            // Said once, and again when it changes.
-            Err(Failed::Theirs(why)) if why != known => {
-                log!(Warn, "cannot copy the store of a member; trying on",
-                     "remote-peer-id" => format!("{member:x}"), "error" => why.as_str());
-                known = why;
-            }
-            Err(Failed::Theirs(_)) => {}
-        }
-        thread::sleep(Duration::from_millis(RETRY_MS));
-    }
-    Err("there is no other member to copy a store from".to_owned())
-}
-
-/// Why a copy came to nothing.
-enum Failed {
-    /// The other member, or the way to it. Another one may help.
-    Theirs(String),
-    /// This member's disk.
-    Own(String),
-}
-
-fn theirs(why: impl ToString) -> Failed {
-    Failed::Theirs(why.to_string())
-}
-
-fn own(why: io::Error) -> Failed {
-    Failed::Own(why.to_string())
-}
-
-fn copy_from(
-    address: &Address,
-    own_hello: &Hello,
-    folder: &CopyFolder,
-    log: &Recovered,
-) -> Result<CopiedStore, Failed> {
-    let (hello, mut pipe) = call(address, own_hello).map_err(theirs)?;
-    check(own_hello, &hello).map_err(theirs)?;
-
-    let mut frames = Frames::new(address.member, own_hello.from);
-    let mut next = || loop {
-        if let Some(said) = frames.take().map_err(|malformed| theirs(malformed.0))? {
-            return Ok(said);
-        }
-        let into = frames.buffer();
-        let start = into.len();
-        into.resize(start + READ_BYTES, 0);
-        let read = pipe.read(&mut into[start..]);
-        into.truncate(start + read.as_ref().map_or(0, |bytes| *bytes));
-        match read {
-            Ok(0) => return Err(theirs("it hangs up: it lends no store now")),
-            Ok(_) => {}
-            // A signal came, and the copy goes on.
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(theirs(error)),
+    log: Option<&Recovered>,
+) -> Result<CopyEnd, String> {
+    log!(Info, "copying the store of another member");
+    let log = log.filter(|log| log.last().index > RaftIndex(0));
+    let mut copier = Copier {
+        setup,
+        log,
+        log_id: data_dir.identity.data_dir_id,
+        folder: data_dir.begin_copy()?,
+        sources: data_dir.peers(),
+        known: Vec::new(),
+        progress: CopyProgress { clock: Clock::new(), told: Tick(0), fetched: 0, bytes: 0 },
+    };
+    let (member, store) = match copier.run() {
+        Ok(Some(copied)) => copied,
+        Ok(None) => return Ok(CopyEnd::Removed),
+        Err(why) => {
+            // After a failed write or sync, what reads back right may not be on the disk.
+            data_dir.discard_copy()?;
+            return Err(format!("cannot copy a store into {}: {why}", data_dir.root.display()));
         }
     };
-    let Said::Store(store) = next()? else { return Err(theirs("it sends no store")) };
-    let mut copy = Copy::begin(&store, folder, (own_hello, log))?;
-    loop {
-        match next()? {
-            Said::Pages(shard, unit, bytes) => copy.write(shard, unit, &bytes)?,
-            Said::Copied => return copy.end(),
-            _ => return Err(theirs("it sends something else than pages")),
+    if log.is_none() {
+        data_dir.forget_log()?;
+    }
+    data_dir.adopt_copy(&copier.folder, store)?;
+    let CopyProgress { clock, fetched, bytes, .. } = copier.progress;
+    setup.metrics.of(member).copies_received.end(Some(clock.now().0));
+    log!(Info, "applied snapshot", "remote-peer-id" => format!("{member:x}"),
+        "fetched-bytes" => fetched, "store-bytes" => bytes);
+    Ok(CopyEnd::Adopted)
+}
+
+struct Copier<'a> {
+    setup: &'a Setup,
+    log: Option<&'a Recovered>,
+    log_id: u128,
+    folder: CopyFolder,
+    /// Members that may lend a store, with their peer URLs.
+    sources: BTreeMap<u64, Vec<String>>,
+    /// The pages of each shard as the last pass has left them.
+    known: Vec<BTreeSet<PageRef>>,
+    progress: CopyProgress,
+}
+
+struct CopyProgress {
+    clock: Clock,
+    told: Tick,
+    fetched: u64,
+    /// Of the whole store.
+    bytes: u64,
+}
+
+fn theirs(why: impl ToString) -> CopyError {
+    CopyError::Source(why.to_string())
+}
+
+fn own(why: io::Error) -> CopyError {
+    CopyError::Own(format!("{why}: the disk needs room for the copy beside the present store"))
+}
+
+impl Copier<'_> {
+    /// The member whose store was copied. `None`: this one was removed.
+    fn run(&mut self) -> Result<Option<(u64, CopiedStore)>, String> {
+        let (mut member, mut attempts, mut passes) = (0, 0, 0);
+        let mut told = BTreeMap::new();
+        loop {
+            if attempts == 0 {
+                let mut next =
+                    self.sources.keys().filter(|id| **id > member).chain(self.sources.keys());
+                (member, attempts) = (*next.next().ok_or("no other member is known")?, 1);
+            }
+            notify::waiting("copying the store of another member");
+            let fetched = self.progress.fetched;
+            match self.pass(member) {
+                Ok(None) => return Ok(None),
+                Ok(Some((store, is_short))) if is_short || passes == PASSES_MAX => {
+                    return Ok(Some((member, store)));
+                }
+                Ok(Some(_)) => (passes, attempts) = (passes + 1, ATTEMPTS_MAX),
+                Err(CopyError::Own(why)) => return Err(why),
+                Err(CopyError::Source(why)) => {
+                    self.setup.metrics.of(member).copies_received.end(None);
+                    let is_new = told.insert(member, why.clone()).is_none_or(|known| known != why);
+                    if is_new {
+                        log!(Warn, "cannot copy the store of a member; trying on",
+                            "remote-peer-id" => format!("{member:x}"), "error" => why);
+                    }
+                    // The pages of another member would be others, so this one gets more attempts.
+                    let has_sent = is_new && self.progress.fetched > fetched;
+                    attempts = if has_sent { ATTEMPTS_MAX } else { attempts - 1 };
+                    thread::sleep(Duration::from_millis(RETRY_MS));
+                }
+            }
         }
     }
-}
 
-/// Page files that are being written.
-struct Copy {
-    store: CopiedStore,
-    /// The shards' superblocks, as they will be here.
-    shards: Vec<(File, Superblock)>,
-    written: u64,
-    bytes: u64,
-    unsynced: u64,
-    clock: Clock,
-    /// When progress was last told.
-    told: Tick,
-}
+    /// Brings the files up to a new checkpoint of a member, durably. Says whether that was quick.
+    fn pass(&mut self, member: u64) -> Result<Option<(CopiedStore, bool)>, CopyError> {
+        let has_entries = self.log.is_some();
+        let greeting =
+            Hello { to: member, copies_store: true, has_entries, ..self.setup.hello.clone() };
+        let address = self.setup.address(member, &self.sources[&member]).map_err(theirs)?;
+        let (hello, pipe) = call(&address, &greeting).map_err(theirs)?;
+        if hello.removed && hello.cluster == greeting.cluster {
+            return Ok(None);
+        }
+        check(&greeting, &hello).map_err(theirs)?;
+        for other in hello.members.into_iter().filter(|other| other.id != greeting.from) {
+            self.sources.entry(other.id).or_insert(other.peer_ur_ls);
+        }
+        let mut loan = Loan { pipe, frames: Frames::new(member, greeting.from) };
+        let Said::Store(store) = loan.next()? else { return Err(theirs("it sends no store")) };
+        let superblocks = self.superblocks(&store)?;
+        self.progress.bytes = store.bytes;
+        let until = self.progress.clock.now().plus_ms(LAST_PASS_MS);
+        let mut known = std::mem::take(&mut self.known).into_iter();
+        for superblock in &superblocks {
+            let shard = superblock.identity.shard;
+            let file = &self.folder.page_file(shard).map_err(own)?;
+            file.set_len(u64::from(superblock.file_units) * UNIT_BYTES).map_err(own)?;
+            let (loan, progress) = (&mut loan, &mut self.progress);
+            let mut copy = ShardCopy { shard, file, loan, progress };
+            self.known.push(copy_pages(superblock, &known.next().unwrap_or_default(), &mut copy)?);
+            file.write_all_at(&superblock.head(), 0).and_then(|()| file.sync_all()).map_err(own)?;
+        }
+        let identity = superblocks[0].identity;
+        let store = CopiedStore {
+            id: identity.data_dir,
+            shards: identity.shards,
+            key_hash_seed: identity.hash_seed,
+            birth: hello.birth,
+        };
+        Ok(Some((store, self.progress.clock.now() < until)))
+    }
 
-impl Copy {
-    fn begin(
-        store: &Store,
-        folder: &CopyFolder,
-        (own_hello, log): (&Hello, &Recovered),
-    ) -> Result<Copy, Failed> {
+    /// The superblocks of a store, as they will be here.
+    fn superblocks(&self, store: &Store) -> Result<Vec<Superblock>, CopyError> {
         let malformed = || theirs("it sends a store that cannot be one");
-        let id: [u8; 16] = store.id[..].try_into().map_err(|_| malformed())?;
-        let id = u128::from_le_bytes(id);
-        let count = u16::try_from(store.superblocks.len()).unwrap_or(u16::MAX);
-        if !(1..=SHARDS_MAX).contains(&count) {
+        let all = store.superblocks.iter().map(|unit| Superblock::decode(unit));
+        let mut all = all.collect::<Option<Vec<_>>>().ok_or_else(malformed)?;
+        let Superblock { identity: mut expected, state, .. } =
+            *all.first().ok_or_else(malformed)?;
+        let is_whole = expected.shards <= SHARDS_MAX && usize::from(expected.shards) == all.len();
+        if !is_whole || expected.cluster != self.setup.hello.cluster {
             return Err(malformed());
         }
-        let mut shards = Vec::new();
-        let mut applied = None;
-        for (shard, unit) in (0..count).map(ShardId).zip(&store.superblocks) {
-            let mut superblock = Superblock::decode(unit).ok_or_else(malformed)?;
-            let identity = &mut superblock.identity;
-            let is_right = (identity.data_dir, identity.cluster, identity.shard, identity.shards)
-                == (id, own_hello.cluster, shard, count)
-                && identity.hash_seed == store.key_hash_seed;
-            let point = superblock.state.applied;
-            if !is_right || applied.is_some_and(|applied| applied != point.index) {
+        let ChainPoint { index, term, .. } = state.applied;
+        let point = match self.log {
+            Some(log) => point_of_copy(log, index, term)?,
+            None => ChainPoint::made(self.log_id, index, term, 1),
+        };
+        for (shard, superblock) in (0..).map(ShardId).zip(&mut all) {
+            expected.shard = shard;
+            if superblock.identity != expected || superblock.state.applied != state.applied {
                 return Err(malformed());
             }
-            applied = Some(point.index);
-            identity.member = own_hello.from;
-            superblock.state.applied = log.point_of_copy(point.index, point.term);
-            let path = folder.path.join(FileId(shard).file_name());
-            let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-            let file = file.map_err(own)?;
-            file.set_len(u64::from(superblock.file_units) * UNIT_BYTES).map_err(own)?;
-            shards.push((file, superblock));
+            (superblock.identity.member, superblock.state.applied) = (self.setup.hello.from, point);
         }
-        refuse_older(applied.unwrap_or_default(), log)?;
-        let store_copied = CopiedStore { id, shards: count, key_hash_seed: store.key_hash_seed };
-        Ok(Copy {
-            store: store_copied,
-            shards,
-            written: 0,
-            bytes: store.bytes,
-            unsynced: 0,
-            clock: Clock::new(),
-            told: Tick(0),
-        })
+        Ok(all)
+    }
+}
+
+/// The connection to the member that holds a checkpoint.
+struct Loan {
+    pipe: Box<dyn Pipe>,
+    frames: Frames,
+}
+
+impl Loan {
+    fn next(&mut self) -> Result<Said, CopyError> {
+        loop {
+            if let Some(said) = self.frames.take().map_err(|malformed| theirs(malformed.0))? {
+                return Ok(said);
+            }
+            let into = self.frames.buffer();
+            let start = into.len();
+            into.resize(into.capacity().min(start + READ_BYTES), 0);
+            let read = self.pipe.read(&mut into[start..]);
+            into.truncate(start + read.as_ref().map_or(0, |bytes| *bytes));
+            match read {
+                Ok(0) => return Err(theirs("it hangs up: it lends no store now")),
+                Err(error) if error.kind() != io::ErrorKind::Interrupted => {
+                    return Err(theirs(error));
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+struct ShardCopy<'a> {
+    shard: ShardId,
+    file: &'a File,
+    loan: &'a mut Loan,
+    progress: &'a mut CopyProgress,
+}
+
+impl CopiedFile for ShardCopy<'_> {
+    fn read(&mut self, extent: Extent) -> Result<Vec<u8>, CopyError> {
+        let mut bytes = vec![0; extent.bytes() as usize];
+        self.file.read_exact_at(&mut bytes, extent.offset()).map_err(own)?;
+        Ok(bytes)
     }
 
-    fn write(&mut self, shard: ShardId, unit: u32, bytes: &[u8]) -> Result<(), Failed> {
-        let units = (bytes.len() as u64).div_ceil(UNIT_BYTES);
-        let found = self.shards.get(usize::from(shard.0));
-        let found = found.filter(|(_, superblock)| {
-            let end = u64::from(unit) + units;
-            unit >= SUPERBLOCK_UNITS && end <= u64::from(superblock.file_units)
-        });
-        let (file, _) = found.ok_or_else(|| theirs("it sends pages from beyond its store"))?;
-        file.write_all_at(bytes, u64::from(unit) * UNIT_BYTES).map_err(own)?;
-        self.written += bytes.len() as u64;
-        self.unsynced += bytes.len() as u64;
-        if self.unsynced >= SYNC_BYTES {
-            file.sync_data().map_err(own)?;
-            self.unsynced = 0;
+    fn fetch(&mut self, extents: &[Extent]) -> Result<(), CopyError> {
+        let (mut frame, pipe) = (BytesMut::new(), &mut self.loan.pipe);
+        encode(Said::Wanted(self.shard, extents.to_vec()), &mut frame);
+        pipe.write_all(&frame).and_then(|()| pipe.flush()).map_err(theirs)?;
+        // While the other member reads, the pages before go to the disk. So no sync is long.
+        self.file.sync_data().map_err(own)?;
+        let mut bytes = bytes::Bytes::new();
+        for extent in extents {
+            let (mut at, end) = (extent.offset(), extent.offset() + extent.bytes());
+            while at < end {
+                if bytes.is_empty() {
+                    let Said::Pages(more) = self.loan.next()? else {
+                        return Err(theirs("it sends no pages"));
+                    };
+                    bytes = more;
+                }
+                let piece = bytes.split_to(bytes.len().min((end - at) as usize));
+                self.file.write_all_at(&piece, at).map_err(own)?;
+                at += piece.len() as u64;
+                self.progress.fetched += piece.len() as u64;
+            }
         }
-        let now = self.clock.now();
-        if self.told.plus_ms(PROGRESS_MS) <= now {
-            self.told = now;
-            log!(Info, "copying a store", "bytes" => self.written, "of-bytes" => self.bytes);
+        let CopyProgress { clock, told, fetched, bytes } = self.progress;
+        if told.plus_ms(PROGRESS_MS) <= clock.now() {
+            *told = clock.now();
+            log!(Info, "copying a store", "fetched-bytes" => *fetched, "store-bytes" => *bytes);
+            notify::waiting(&format!(
+                "copying a store: {} of {} MiB",
+                *fetched >> 20,
+                *bytes >> 20
+            ));
         }
         Ok(())
     }
-
-    /// All pages are there: the superblocks follow.
-    fn end(self) -> Result<CopiedStore, Failed> {
-        if self.written != self.bytes {
-            return Err(theirs("it sends fewer pages than it has"));
-        }
-        for (file, superblock) in &self.shards {
-            file.sync_all().map_err(own)?;
-            let unit = superblock.encode();
-            let slot = [unit, unit].concat();
-            file.write_all_at(&slot, u64::from(superblock.unit()) * UNIT_BYTES).map_err(own)?;
-            file.sync_all().map_err(own)?;
-        }
-        Ok(self.store)
-    }
-}
-
-/// This member may have acknowledged what stands in its log after the copy.
-fn refuse_older(applied: RaftIndex, log: &Recovered) -> Result<(), Failed> {
-    let last = log.last().index;
-    if applied < last {
-        return Err(theirs(format!(
-            "its store is as of entry {applied}, and the log here ends at entry {last}: the next \
-             writes change that"
-        )));
-    }
-    Ok(())
 }

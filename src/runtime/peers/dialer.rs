@@ -4,18 +4,18 @@
 use std::io;
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::path::PathBuf;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
 
 use rustls::ClientConnection;
 
-use super::Lane;
 use crate::base::limits::PEER_GREETING_MS;
 use crate::config::{Tls, Url};
 use crate::log;
 use crate::node::Topology;
+use crate::peers::Channel;
 use crate::runtime::core::mailbox::{Arrival, Mailboxes, Serves};
 use crate::runtime::net::listener::is_secure;
 use crate::runtime::net::tls::{Peer, Secure, client, reason_of_io};
@@ -43,16 +43,16 @@ pub(super) struct Dialer {
 
 impl Dialer {
     /// Starts the thread. It makes each connection that it is asked for, however long that takes.
-    pub(super) fn start(self) -> io::Result<Sender<Lane>> {
-        let (ask, asked) = channel();
+    pub(super) fn start(self) -> io::Result<Sender<Channel>> {
+        let (ask, asked) = mpsc::channel();
         let name = "ringbolt-dial".to_owned();
         thread::Builder::new().name(name).spawn(move || self.run(&asked))?;
         Ok(ask)
     }
 
-    fn run(&self, asked: &Receiver<Lane>) {
+    fn run(&self, asked: &Receiver<Channel>) {
         let mut known = String::new();
-        while let Ok(lane) = asked.recv() {
+        while let Ok(channel) = asked.recv() {
             let (least_ms, most_ms) = PEER_REDIAL_MS;
             let mut pause_ms = least_ms;
             let (stream, secure) = loop {
@@ -74,7 +74,7 @@ impl Dialer {
                 pause_ms = (2 * pause_ms).min(most_ms);
             };
             known.clear();
-            let serves = Serves::Dialed(self.address.member, lane);
+            let serves = Serves::Dialed(self.address.member, channel);
             self.mailboxes.arrive(Topology::ORDERER, Arrival { stream, serves, secure });
         }
     }

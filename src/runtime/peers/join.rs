@@ -1,12 +1,71 @@
 //! Finds out who this member is in a cluster that it joins: the others know it by its peer URLs.
 
-use super::call::call;
+use std::sync::mpsc::sync_channel;
+use std::time::Duration;
+
+use super::call::{blocking, call, read_hello};
 use super::dialer::Address;
 use crate::config::{Config, Founder, Url};
 use crate::log;
 use crate::peers::Hello;
+use crate::runtime::clock::Clock;
+use crate::runtime::core::mailbox::{Arrival, Serves};
+use crate::runtime::net::acceptor::Acceptor;
+use crate::runtime::net::listener::{self, is_secure};
+use crate::runtime::net::tls::Credentials;
 use crate::runtime::storage::datadir::NewMember;
 use crate::wire::etcdserverpb::Member;
+
+/// Time in which the members of a cluster dial a member that they miss, twice.
+const RECALL_MS: u64 = 2_000;
+/// Connections that wait to be looked at meanwhile.
+const CALLERS_MAX: usize = 16;
+
+/// Listens for a moment before a member founds a cluster alone. If other members call, its disk was
+/// replaced and it belongs to their cluster: kubeadm's flags name only the member itself.
+///
+/// Nobody waits at an address that other machines cannot reach, or at a port that cannot be served.
+#[must_use]
+pub fn recall(config: &Config) -> Option<NewMember> {
+    let own = &config.group.advertise_peer;
+    let is_local =
+        |url: &Url| url.is_unix() || ["localhost", "127.0.0.1", "::1"].contains(&url.host());
+    let lacks_tls = config.peer_tls.is_none() && config.listen_peer.iter().any(is_secure);
+    if own.iter().all(is_local) || lacks_tls || config.membership.is_forced {
+        return None;
+    }
+    let (urls, clock) = (&config.listen_peer, Clock::new());
+    let port =
+        listener::open("listen-peer-urls", urls, Serves::Peers, config.socket_reuse_port).ok()?;
+    let tls = config.peer_tls.as_ref().map(|tls| Credentials::load(tls, &config.data_dir));
+    let (give, arrivals) = sync_channel(CALLERS_MAX);
+    let give = Box::new(move |arrival| drop(give.try_send(arrival)));
+    let acceptor =
+        Acceptor::new(port, tls.transpose().ok()?, CALLERS_MAX, clock, (give, Box::new(|| ())))
+            .ok()?;
+    acceptor.open();
+    let until = clock.now().plus_ms(RECALL_MS);
+    let hello = loop {
+        let left = Duration::from_nanos(until.0.checked_sub(clock.now().0)?);
+        let Arrival { stream, secure, .. } = arrivals.recv_timeout(left).ok()?;
+        let hello = blocking(stream, secure).and_then(|mut pipe| read_hello(&mut pipe));
+        if let Some(hello) = hello.ok().filter(|hello| hello.has_entries && hello.to != 0) {
+            break hello;
+        }
+    };
+    let theirs = Url::parse_list(&hello.peer_urls.join(",")).ok()?;
+    log!(Warn, "the data directory is empty, and a cluster misses this member: it rejoins",
+        "cluster-id" => format!("{:x}", hello.cluster));
+    let texts = |urls: &[Url]| urls.iter().map(|url| url.as_str().to_owned()).collect();
+    Some(NewMember {
+        cluster_id: hello.cluster,
+        member_id: hello.to,
+        peer_urls: texts(own),
+        shards: 1,
+        founders: vec![Founder { id: hello.from, peer_urls: texts(&theirs), name: String::new() }],
+        has_joined: true,
+    })
+}
 
 /// Asks the members that `--initial-cluster` names.
 ///
@@ -64,6 +123,11 @@ fn found(config: &Config, cluster_id: u64, members: &[Member]) -> Result<NewMemb
             own.iter().map(Url::as_str).collect::<Vec<_>>().join(",")
         ));
     };
+    if members.iter().filter(|member| member.is_learner).count() > config.membership.learners_max {
+        return Err(
+            "membership: too many learner members in cluster: raise --max-learners".to_owned()
+        );
+    }
     let founder = |member: &Member| Founder {
         id: member.id,
         peer_urls: member.peer_ur_ls.clone(),
@@ -76,5 +140,6 @@ fn found(config: &Config, cluster_id: u64, members: &[Member]) -> Result<NewMemb
         // The store that it copies says how many there are.
         shards: 1,
         founders: members.iter().map(founder).collect(),
+        has_joined: true,
     })
 }

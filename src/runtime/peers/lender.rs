@@ -2,22 +2,24 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use glommio::channels::local_channel::{LocalSender, new_bounded};
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use crate::base::ShardId;
+use crate::frontend::http::metrics::PeerMeters;
 use crate::log;
 use crate::node::Input;
-use crate::peers::{Said, Store, encode};
+use crate::peers::{Frames, Hello, Said, Store, encode};
 use crate::runtime::clock::Clock;
 use crate::runtime::core::reactor;
 use crate::runtime::net::pipe::SocketPipe;
+use crate::runtime::storage::direct;
+use crate::runtime::storage::page_files::PageDir;
 use crate::shard::pages::{Extent, FileId, HeldPages, UNIT_BYTES};
 
 /// Units that are read and sent at once, and the time that this takes at least: clients of this
@@ -25,7 +27,7 @@ use crate::shard::pages::{Extent, FileId, HeldPages, UNIT_BYTES};
 const PIECE_UNITS: u32 = 64;
 const PIECE_MS: u64 = 2;
 
-/// Time for a member to take one piece. Then the copy ends.
+/// Time for a member to take one piece, or to ask for more. Then its checkpoint is held no longer.
 const SILENCE_MS: u64 = 60_000;
 
 type Held = Option<Vec<HeldPages>>;
@@ -54,16 +56,26 @@ impl Lender {
     }
 
     /// Sends the store to a member. One that gets none asks again.
-    pub(super) async fn lend(&self, member: u64, mut pipe: SocketPipe, tell: impl Fn(Input)) {
+    pub(super) async fn lend(
+        &self,
+        hello: &Hello,
+        mut pipe: SocketPipe,
+        meters: &PeerMeters,
+        tell: impl Fn(Input),
+    ) {
         let copy = self.newest.get() + 1;
         self.newest.set(copy);
         let (sender, receiver) = new_bounded(1);
         self.waiting.borrow_mut().insert(copy, sender);
         tell(Input::Lend(copy));
         let Some(Some(held)) = receiver.recv().await else { return };
-        let (to, began) = (format!("{member:x}"), self.clock.now());
+        let (to, began) = (format!("{:x}", hello.from), self.clock.now());
         log!(Info, "sending the store to a member", "remote-peer-id" => to.as_str());
-        match send(&self.shards, self.clock, &held, &mut pipe).await {
+        meters.copies_sent.under_way.add(1);
+        let sent = self.serve(&held, Frames::new(hello.from, hello.to), &mut pipe).await;
+        meters.copies_sent.under_way.add(-1);
+        meters.copies_sent.end(sent.is_ok().then(|| self.clock.now().since(began)));
+        match sent {
             Ok(bytes) => {
                 log!(Info, "sent database snapshot", "remote-peer-id" => to, "bytes" => bytes,
                               "took-seconds" => self.clock.now().since(began) / 1_000_000_000)
@@ -73,51 +85,92 @@ impl Lender {
         }
         tell(Input::TakeBack(copy));
     }
-}
 
-async fn send(
-    shards: &Path,
-    clock: Clock,
-    held: &[HeldPages],
-    pipe: &mut SocketPipe,
-) -> io::Result<u64> {
-    let identity = held[0].superblock.identity;
-    let extents = || held.iter().flat_map(|one| &one.extents);
-    let store = Store {
-        id: Bytes::copy_from_slice(&identity.data_dir.to_le_bytes()),
-        key_hash_seed: identity.hash_seed,
-        superblocks: held
-            .iter()
-            .map(|one| Bytes::copy_from_slice(&one.superblock.encode()))
-            .collect(),
-        bytes: extents().map(|extent| extent.bytes()).sum(),
-    };
-    let bytes = store.bytes;
-    let mut frame = BytesMut::new();
-    encode(Said::Store(store), &mut frame);
-    pipe.write_all(&frame.split()).await?;
-    for HeldPages { superblock, extents } in held {
-        let shard = superblock.identity.shard;
-        let path = shards.join(FileId(shard).file_name());
-        let file = Arc::new(reactor::blocking(|| File::open(path)).await?);
-        for piece in extents.iter().flat_map(|extent| pieces(*extent)) {
-            let next = clock.now().plus_ms(PIECE_MS);
-            let file = Arc::clone(&file);
-            let read = reactor::blocking(move || {
-                let mut bytes = vec![0; piece.bytes() as usize];
-                file.read_exact_at(&mut bytes, piece.offset()).map(|()| bytes)
-            });
-            encode(Said::Pages(shard, piece.unit, Bytes::from(read.await?)), &mut frame);
-            // Pages that are held take space, so who takes nothing gets nothing.
-            let sent = reactor::within(SILENCE_MS, pipe.write_all(&frame.split())).await;
-            sent.ok_or_else(|| io::Error::other("it takes nothing any more"))??;
-            reactor::until(next).await;
+    /// Sends the superblocks, then the pages that are asked for until the member hangs up.
+    async fn serve(
+        &self,
+        held: &[HeldPages],
+        mut frames: Frames,
+        pipe: &mut SocketPipe,
+    ) -> io::Result<u64> {
+        let superblocks = held.iter().map(|one| Bytes::copy_from_slice(&one.superblock.encode()));
+        let bytes = held.iter().map(|one| one.units * UNIT_BYTES).sum();
+        send(pipe, Said::Store(Store { superblocks: superblocks.collect(), bytes })).await?;
+        let mut sent = 0;
+        loop {
+            let said = frames.take().map_err(|malformed| io::Error::other(malformed.0))?;
+            let is_held = |shard: ShardId, extent: &Extent| {
+                let end = extent.unit.checked_add(extent.units);
+                end.zip(held.get(usize::from(shard.0)))
+                    .is_some_and(|(end, one)| end <= one.superblock.file_units)
+            };
+            match said {
+                Some(Said::Wanted(shard, extents))
+                    if extents.iter().all(|one| is_held(shard, one)) =>
+                {
+                    sent += self.send_pages(shard, extents, pipe).await?;
+                }
+                Some(_) => {
+                    return Err(io::Error::other("it asks for what is no part of the store"));
+                }
+                None => match patiently(pipe.read_buf(frames.buffer())).await {
+                    Ok(1..) => {}
+                    Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => {
+                        return Err(error);
+                    }
+                    _ => return Ok(sent),
+                },
+            }
         }
     }
-    encode(Said::Copied, &mut frame);
-    pipe.write_all(&frame).await?;
-    pipe.flush().await?;
-    Ok(bytes)
+
+    async fn send_pages(
+        &self,
+        shard: ShardId,
+        extents: Vec<Extent>,
+        pipe: &mut SocketPipe,
+    ) -> io::Result<u64> {
+        let dir = PageDir::new(self.shards.clone());
+        let file = Arc::new(reactor::blocking(move || dir.open(FileId(shard), false)).await?);
+        let (mut rest, mut sent) = (extents.into_iter().flat_map(pieces).peekable(), 0);
+        while rest.peek().is_some() {
+            let next = self.clock.now().plus_ms(PIECE_MS);
+            let (file, mut together, mut units) = (Arc::clone(&file), Vec::new(), 0);
+            while let Some(piece) = rest.next_if(|piece| units + piece.units <= PIECE_UNITS) {
+                units += piece.units;
+                together.push(piece);
+            }
+            let read = reactor::blocking(move || {
+                let mut bytes = Vec::new();
+                for piece in together {
+                    let end = bytes.len() + piece.bytes() as usize;
+                    bytes.extend_from_slice(
+                        direct::read(&file, piece.offset(), piece.bytes() as usize)?.as_ref(),
+                    );
+                    // A file that was cut fails the checksums of the other member.
+                    bytes.resize(end, 0);
+                }
+                io::Result::Ok(Bytes::from(bytes))
+            });
+            send(pipe, Said::Pages(read.await?)).await?;
+            sent += u64::from(units) * UNIT_BYTES;
+            reactor::until(next).await;
+        }
+        Ok(sent)
+    }
+}
+
+async fn send(pipe: &mut SocketPipe, said: Said) -> io::Result<()> {
+    let mut frame = BytesMut::new();
+    encode(said, &mut frame);
+    patiently(pipe.write_all(&frame)).await?;
+    patiently(pipe.flush()).await
+}
+
+/// Pages that are held take space, so a member that falls silent is given up.
+async fn patiently<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let done = reactor::within(SILENCE_MS, work).await;
+    done.unwrap_or_else(|| Err(io::Error::other("it has fallen silent")))
 }
 
 fn pieces(extent: Extent) -> impl Iterator<Item = Extent> {

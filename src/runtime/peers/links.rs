@@ -1,82 +1,73 @@
 //! All connections of this member to others.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::io;
-use std::path::PathBuf;
-use std::pin::pin;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
-use bytes::BytesMut;
-use futures_util::future::select;
-use prost::Message as _;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf, split};
-
-use super::Lane;
-use super::dialer::{Address, Dialer};
+use super::dialer::Dialer;
+use super::greeting::{Setup, check, is_empty, read_hello, write_hello};
 use super::lender::Lender;
-use super::line::{Connection, Line};
+use super::link::{Link, WAITING_BYTES_MAX};
 use crate::base::limits::{PEER_FRAME_BYTES_MAX, PEER_GREETING_MS, TLS_READ_BYTES};
 use crate::base::members::Members;
-use crate::config::{Tls, Url};
+use crate::frontend::http::metrics::PeerMeters;
 use crate::log;
 use crate::node::{Greeting, Input, PeerMessage, described};
-use crate::peers::{Frames, Hello, Preamble, Said, encode};
+use crate::peers::{Channel, Hello, Said};
 use crate::runtime::clock::Clock;
 use crate::runtime::core::event_loop::{EventLoop, Leaving};
 use crate::runtime::core::mailbox::{Arrival, Mailboxes};
 use crate::runtime::core::reactor;
 use crate::runtime::net::pipe::SocketPipe;
 use crate::runtime::net::tls::{Scratch, Session};
+use crate::runtime::storage::datadir::{mark_lost, note_peers};
 use crate::shard::pages::HeldPages;
 
 /// Time between two questions whether a member is there.
-const PEER_PING_MS: u64 = 1_000;
+const PING_MS: u64 = 1_000;
 /// Silence of a member after which a connection to it ends.
-const PEER_SILENCE_MS: u64 = 3_500;
-/// Bytes that wait to be sent to one member. Above this no entries are added; raft repeats them.
-const PEER_WAITING_BYTES_MAX: usize = 16 << 20;
-
+const SILENCE_MS: u64 = 3_500;
+/// Pause before a member is dialed again that has refused this one.
+const REFUSED_MS: u64 = 1_000;
+/// Time for a removed member to answer the client that has removed it.
+const FAREWELL_MS: u64 = 300;
 /// Members that are dialed. One more is refused unless the log names it.
 const OTHERS_MAX: usize = 64;
-
-/// What connections to other members are made with.
-#[derive(Clone)]
-pub(in crate::runtime) struct Setup {
-    /// How this member describes itself.
-    pub(in crate::runtime) hello: Hello,
-    pub(in crate::runtime) tls: Option<Tls>,
-    pub(in crate::runtime) data_dir: PathBuf,
-    /// The folder of the page files.
-    pub(in crate::runtime) shards: PathBuf,
-}
+/// Connections to one member. It takes four, and as many may be broken unnoticed.
+const LINKS_MAX: usize = 8;
 
 /// Another member.
 struct Other {
+    dialing: RefCell<Dialing>,
+    links: RefCell<Vec<Rc<Link>>>,
+    meters: Arc<PeerMeters>,
+}
+
+/// The thread that dials a member. It ends when this is dropped.
+struct Dialing {
     urls: Vec<String>,
-    dialer: Sender<Lane>,
+    ask: Sender<Channel>,
     _alive: Arc<()>,
-    talk: Line,
-    load: Line,
-    /// The life of the member that dials this one, and its connections.
-    life: Cell<u64>,
-    heard: RefCell<Vec<Rc<Connection>>>,
 }
 
 impl Other {
-    /// Ends all connections.
-    fn end(&self) {
-        let dialed = [&self.talk, &self.load].into_iter().filter_map(Line::connection);
-        dialed.for_each(|connection| connection.end());
-        self.heard.borrow().iter().for_each(|connection| connection.end());
+    /// The connection to send on: the one that this member has dialed, else the other member's.
+    fn route(&self, channel: Channel) -> Option<Rc<Link>> {
+        let links = self.links.borrow();
+        let open = links.iter().filter(|link| link.channel == channel && !link.is_over());
+        open.max_by_key(|link| link.is_dialed).cloned()
     }
 
-    fn line(&self, lane: Lane) -> &Line {
-        match lane {
-            Lane::Talk => &self.talk,
-            Lane::Load => &self.load,
+    fn has_dialed(&self, channel: Channel) -> bool {
+        self.route(channel).is_some_and(|link| link.is_dialed)
+    }
+
+    fn dial(&self, channel: Channel) {
+        if !self.has_dialed(channel) {
+            // The thread lives as long as this end of the queue.
+            let _ = self.dialing.borrow().ask.send(channel);
         }
     }
 }
@@ -111,59 +102,58 @@ impl Links {
             scratch: Rc::new(RefCell::new(vec![0; TLS_READ_BYTES].into_boxed_slice())),
             setup,
         });
-        reactor::spawn(Rc::clone(&links).keep()).detach();
+        reactor::spawn(Rc::clone(&links).ping()).detach();
         links
     }
 
     /// These belong to the group: begins to dial those that are new, and ends connections to those
     /// that were removed. A member that the log does not name yet may lead already, so it stays.
-    pub(in crate::runtime) fn set_members(&self, members: &Arc<Members>) {
-        for (id, member) in members.iter().filter(|(id, _)| *id != self.setup.hello.from) {
-            let is_known = |other: Rc<Other>| other.urls == member.peer_urls;
-            if !self.other(id).is_some_and(is_known) {
-                self.dial(id, &member.peer_urls);
+    pub(in crate::runtime) fn set_members(self: &Rc<Links>, members: &Arc<Members>) {
+        let own = self.setup.hello.from;
+        for (id, member) in members.iter().filter(|(id, _)| *id != own) {
+            if let Err(why) = self.dial(id, &member.peer_urls) {
+                log!(Error, "cannot dial a member", "error" => why,
+                    "remote-peer-id" => format!("{id:x}"));
             }
         }
-        let is_gone = |id: &u64, _: &mut Rc<Other>| members.is_removed(*id);
-        let gone: Vec<_> = self.others.borrow_mut().extract_if(.., is_gone).collect();
-        gone.into_iter().for_each(|(_, other)| other.end());
+        if let Err(why) = note_peers(&self.setup.data_dir, members, own) {
+            log!(Warn, "cannot note the addresses of the other members", "error" => why);
+        }
         *self.members.borrow_mut() = Arc::clone(members);
+        let (links, members) = (Rc::clone(self), Arc::clone(members));
+        reactor::spawn(async move {
+            reactor::sleep(FAREWELL_MS).await;
+            let mut others = links.others.borrow_mut();
+            for (_, other) in others.extract_if(.., |id, _| members.is_removed(*id)) {
+                other.links.borrow().iter().for_each(|link| link.end());
+            }
+        })
+        .detach();
     }
 
-    /// Begins to dial a member at these addresses.
-    fn dial(&self, member: u64, urls: &[String]) {
-        let (tls, data_dir) = (self.setup.tls.clone(), self.setup.data_dir.clone());
-        let parsed = urls.iter().map(|url| Url::parse(url)).collect::<Result<Vec<Url>, _>>();
-        let alive = Arc::new(());
-        let dialer = parsed.and_then(|urls| {
-            let address = Address { member, urls, tls, data_dir };
-            let mailboxes = Arc::clone(&self.mailboxes);
-            let dialer = Dialer { address, mailboxes, member: Arc::downgrade(&alive) };
-            dialer.start().map_err(|error| error.to_string())
-        });
-        let dialer = match dialer {
-            Ok(dialer) => dialer,
-            Err(why) => {
-                return log!(Error, "cannot dial a member", "error" => why,
-                            "remote-peer-id" => format!("{member:x}"));
-            }
-        };
-        for lane in Lane::ALL {
-            // The thread lives as long as this end of the channel.
-            let _ = dialer.send(lane);
+    /// Notes in the data directory whether this member is lost.
+    pub(in crate::runtime) fn set_lost(&self, is_lost: bool) -> Result<(), String> {
+        mark_lost(&self.setup.data_dir, is_lost)
+    }
+
+    /// Dials a member at these addresses from now on. Connections that stand go on.
+    fn dial(&self, member: u64, urls: &[String]) -> Result<Rc<Other>, String> {
+        let known = self.other(member);
+        if let Some(other) = known.as_ref().filter(|other| other.dialing.borrow().urls == urls) {
+            return Ok(Rc::clone(other));
         }
-        let other = Rc::new(Other {
-            urls: urls.to_vec(),
-            dialer,
-            _alive: alive,
-            talk: Line::default(),
-            load: Line::default(),
-            life: Cell::new(0),
-            heard: RefCell::default(),
+        let (address, alive) = (self.setup.address(member, urls)?, Arc::new(()));
+        let mailboxes = Arc::clone(&self.mailboxes);
+        let dialer = Dialer { address, mailboxes, member: Arc::downgrade(&alive) };
+        let ask = dialer.start().map_err(|error| error.to_string())?;
+        let dialing = RefCell::new(Dialing { urls: urls.to_vec(), ask, _alive: alive });
+        let other = known.inspect(|other| other.dialing.swap(&dialing)).unwrap_or_else(|| {
+            let meters = self.setup.metrics.of(member);
+            Rc::new(Other { dialing, links: RefCell::default(), meters })
         });
-        if let Some(before) = self.others.borrow_mut().insert(member, other) {
-            before.end();
-        }
+        Channel::ALL.into_iter().for_each(|channel| other.dial(channel));
+        self.others.borrow_mut().insert(member, Rc::clone(&other));
+        Ok(other)
     }
 
     fn other(&self, member: u64) -> Option<Rc<Other>> {
@@ -174,14 +164,14 @@ impl Links {
     /// answer to a call hears that the member is disconnected.
     pub(in crate::runtime) fn send(&self, to: u64, message: PeerMessage) {
         let Some(other) = self.other(to) else { return };
-        let line = other.line(Lane::of(&message));
-        let Some(connection) = line.connection() else { return };
-        let waiting = line.waiting();
-        if waiting > PEER_FRAME_BYTES_MAX {
+        let is_repeated = matches!(message, PeerMessage::Raft(_));
+        match other.route(Channel::of(&message)) {
             // A member that takes so little gets no answers either: its calls end.
-            connection.end();
-        } else if waiting <= PEER_WAITING_BYTES_MAX || !matches!(message, PeerMessage::Raft(_)) {
-            line.push(Said::Message(message));
+            Some(link) if link.waiting() > PEER_FRAME_BYTES_MAX => link.end(),
+            Some(link) if link.waiting() <= WAITING_BYTES_MAX || !is_repeated => {
+                link.push(Said::Message(message));
+            }
+            _ => other.meters.sent_failures.one(),
         }
     }
 
@@ -196,166 +186,146 @@ impl Links {
         }
     }
 
-    /// Asks all members every second whether they are there, and ends connections to those that
-    /// are not.
-    async fn keep(self: Rc<Links>) {
+    fn leave(&self, why: Leaving) {
+        if let Some(event_loop) = self.event_loop.upgrade() {
+            event_loop.leave(why);
+        }
+    }
+
+    /// Asks all members every second whether they are there, and ends silent connections.
+    async fn ping(self: Rc<Links>) {
         loop {
-            reactor::sleep(PEER_PING_MS).await;
+            reactor::sleep(PING_MS).await;
             let now = self.clock.now();
-            let is_silent =
-                |connection: &Connection| connection.heard.get().plus_ms(PEER_SILENCE_MS) < now;
-            let others: Vec<_> = self.others.borrow().values().map(Rc::clone).collect();
-            for other in others {
-                for line in [&other.talk, &other.load] {
-                    match line.connection() {
-                        Some(connection) if is_silent(&connection) => connection.end(),
-                        Some(_) => line.push(Said::Ping(now.0)),
-                        None => {}
+            for other in self.others.borrow().values() {
+                for link in other.links.borrow().iter() {
+                    if link.heard.get().plus_ms(SILENCE_MS) < now {
+                        link.end();
+                    } else if link.is_dialed || !other.has_dialed(link.channel) {
+                        link.push(Said::Ping(now.0));
                     }
                 }
-                let heard = other.heard.borrow();
-                heard.iter().filter(|one| is_silent(one)).for_each(|one| one.end());
+                if other.route(Channel::Talk).is_none() {
+                    other.meters.sent_failures.one();
+                }
             }
         }
     }
 
-    // --- connections that this member has dialed --------------------------------------------
-
-    /// A connection to a member is made.
-    pub(in crate::runtime) fn dialed(self: &Rc<Links>, member: u64, lane: Lane, arrival: Arrival) {
+    /// A connection that this member has dialed is made.
+    pub(in crate::runtime) fn dialed(
+        self: &Rc<Links>,
+        member: u64,
+        channel: Channel,
+        arrival: Arrival,
+    ) {
         let Arrival { stream, secure, .. } = arrival;
         let session = secure.map(|secure| Session::new(secure.tls, &self.scratch));
         let (links, mut pipe) = (Rc::clone(self), SocketPipe::new(stream, session));
+        let Some(other) = self.other(member) else { return };
         reactor::spawn(async move {
-            match reactor::within(PEER_GREETING_MS, links.greet(&mut pipe, member)).await {
-                Some(Ok(())) => links.carry(member, lane, pipe).await,
+            match reactor::within(PEER_GREETING_MS, links.greet(&mut pipe, member, channel)).await {
+                Some(Ok(hello)) if !other.has_dialed(channel) => {
+                    links.carry(hello, (channel, true), pipe).await;
+                }
                 Some(Err(why)) => {
                     log!(Warn, "a member refuses this one, or is another than expected",
-                         "remote-peer-id" => format!("{member:x}"), "error" => why);
-                    reactor::sleep(PEER_GREETING_MS).await;
+                        "remote-peer-id" => format!("{member:x}"), "error" => why);
+                    reactor::sleep(REFUSED_MS).await;
                 }
-                None => {}
+                _ => {}
             }
-            if let Some(other) = links.other(member) {
-                let _ = other.dialer.send(lane);
-            }
+            other.dial(channel);
         })
         .detach();
     }
 
     /// Says who calls, and looks who answers.
-    async fn greet(&self, pipe: &mut SocketPipe, member: u64) -> Result<(), String> {
-        let failed = |error: io::Error| error.to_string();
-        pipe.write_all(&Preamble::encode(&self.hello_to(member))).await.map_err(failed)?;
-        pipe.flush().await.map_err(failed)?;
+    async fn greet(
+        &self,
+        pipe: &mut SocketPipe,
+        member: u64,
+        channel: Channel,
+    ) -> Result<Hello, String> {
+        let own = Hello { is_talk: channel == Channel::Talk, ..self.hello_to(member) };
+        write_hello(pipe, &own).await?;
         let hello = read_hello(pipe).await?;
-        check(&self.setup.hello, &hello)?;
-        if hello.removed {
-            if let Some(event_loop) = self.event_loop.upgrade() {
-                event_loop.leave(Leaving::Removed);
-            }
-            return Err("this member was removed from the cluster".to_owned());
+        if hello.cluster != own.cluster {
+            // Tools wait for these texts.
+            log!(Warn, "request sent was ignored by remote peer due to cluster ID mismatch",
+                "remote-peer-id" => format!("{member:x}"), "error" => "cluster ID mismatch");
+        } else if hello.birth != 0 && is_empty(&own) {
+            // The log of a restored cluster does not have what the snapshot held.
+            self.leave(Leaving::Behind);
+        } else if hello.removed && hello.birth == own.birth {
+            self.leave(Leaving::Removed);
         }
-        if hello.from != member {
+        check(&own, &hello)?;
+        if (hello.from, hello.to) != (member, own.from) {
             return Err(format!("member {:x} answers at its address", hello.from));
         }
-        self.tell(Input::Greeted(greeting(hello)));
-        Ok(())
+        Ok(hello)
     }
 
-    /// Sends on a connection until it ends.
-    async fn carry(&self, member: u64, lane: Lane, pipe: SocketPipe) {
-        let Some(other) = self.other(member) else { return };
-        let (line, connection) = (other.line(lane), Connection::new(self.clock.now()));
-        line.set_connection(Some(Rc::clone(&connection)));
-        if lane == Lane::Load {
-            self.tell(Input::Connected(member));
-        }
-        let (reader, writer) = split(pipe);
-        let send = pin!(send_all(line, writer));
-        let hear = pin!(self.hear(member, &connection, reader, None));
-        select(select(send, hear), pin!(connection.ended())).await;
-        line.set_connection(None);
-        if lane == Lane::Load {
-            self.tell(Input::Disconnected(member));
-        }
-    }
-
-    // --- connections that others have dialed ------------------------------------------------
-
-    /// Serves a connection of another member until it ends.
+    /// Serves a connection that another member has dialed, until it ends.
     pub(in crate::runtime) async fn accept(&self, mut pipe: SocketPipe) {
-        let hello = match reactor::within(PEER_GREETING_MS, self.admit(&mut pipe)).await {
-            Some(Ok(Some(hello))) => hello,
-            Some(Ok(None)) | None => return,
+        let hello = match reactor::within(PEER_GREETING_MS, self.answer(&mut pipe)).await {
+            Some(Ok(hello)) if !hello.asks_members => hello,
             Some(Err(why)) => return log!(Warn, "a member is not let in", "error" => why),
+            _ => return,
         };
-        let (member, life) = (hello.from, hello.life);
         if hello.copies_store {
-            return self.lender.lend(member, pipe, |input| self.tell(input)).await;
+            let meters = self.setup.metrics.of(hello.from);
+            return self.lender.lend(&hello, pipe, &meters, |input| self.tell(input)).await;
         }
-        let Some(other) = self.other(member) else { return };
-        let connection = Connection::new(self.clock.now());
-        other.life.set(life);
-        other.heard.borrow_mut().push(Rc::clone(&connection));
-        self.tell(Input::Greeted(greeting(hello)));
-        let (reader, writer) = split(pipe);
-        let hear = pin!(self.hear(member, &connection, reader, Some(writer)));
-        select(hear, pin!(connection.ended())).await;
-        connection.end();
-        other.heard.borrow_mut().retain(|one| !one.is_over());
-        // Answers to calls of this member may have been on their way.
-        self.tell(Input::Disconnected(member));
-        if other.load.connection().is_some() {
-            self.tell(Input::Connected(member));
-        }
+        let channel = if hello.is_talk { Channel::Talk } else { Channel::Load };
+        self.carry(hello, (channel, false), pipe).await;
     }
 
-    /// Looks who calls, and says who answers. `None`: that was all that the caller wants.
-    async fn admit(&self, pipe: &mut SocketPipe) -> Result<Option<Hello>, String> {
-        let failed = |error: io::Error| error.to_string();
+    /// Looks who calls, and says who answers.
+    async fn answer(&self, pipe: &mut SocketPipe) -> Result<Hello, String> {
         let (hello, members) = (read_hello(pipe).await?, self.members.borrow().clone());
+        let verdict = if hello.asks_members { Ok(()) } else { self.admit(&hello, &members) };
         let mut answer = self.hello_to(hello.from);
         answer.removed = members.is_removed(hello.from);
-        if hello.asks_members {
+        answer.refusal = verdict.clone().err().unwrap_or_default();
+        if verdict.is_ok() && (hello.asks_members || hello.copies_store) {
             answer.members = described(&members);
         }
-        // Said in any case, so that the other side can tell its operator what is wrong.
-        pipe.write_all(&Preamble::encode(&answer)).await.map_err(failed)?;
-        pipe.flush().await.map_err(failed)?;
-        if hello.asks_members || answer.removed {
-            return Ok(None);
-        }
-        check(&self.setup.hello, &hello)?;
-        if hello.to != self.setup.hello.from {
-            return Err(format!("member {:x} calls member {:x} here", hello.from, hello.to));
-        }
-        let other = match self.other(hello.from) {
-            Some(other) => other,
-            // A member that is alone would know of every other. Each one takes a thread.
-            None if members.len() <= 1 || self.others.borrow().len() >= OTHERS_MAX => {
-                return Err(format!("member {:x} is none of this cluster's", hello.from));
-            }
-            // It was added while this member was away, and may lead.
-            None => {
-                self.dial(hello.from, &hello.peer_urls);
-                self.other(hello.from).ok_or("its peer URLs cannot be dialed")?
-            }
-        };
-        if hello.copies_store && members.get(hello.from).is_none() {
-            return Err(format!("member {:x} is not known here, so it gets no store", hello.from));
-        }
-        let is_open = other.heard.borrow().iter().any(|one| !one.is_over());
-        if is_open && other.life.get() != hello.life {
-            return Err(format!(
-                "member {:x} runs already: its data directory may have been copied",
-                hello.from
-            ));
-        }
-        Ok(Some(hello))
+        write_hello(pipe, &answer).await?;
+        verdict.map(|()| hello)
     }
 
-    // --- both --------------------------------------------------------------------------------
+    /// Why a member that calls is refused, if it is.
+    fn admit(&self, hello: &Hello, members: &Members) -> Result<(), String> {
+        let (own, from) = (self.setup.hello.from, hello.from);
+        check(&self.setup.hello, hello)?;
+        if members.is_removed(from) {
+            return Err(format!("member {from:x} was removed from the cluster"));
+        }
+        if hello.to != own || [0, own].contains(&from) {
+            return Err(format!("member {from:x} calls member {:x} and reaches {own:x}", hello.to));
+        }
+        // A member that is alone would know of every other. Each one takes a thread.
+        let takes_strangers = members.len() > 1 && self.others.borrow().len() < OTHERS_MAX;
+        let is_known = members.get(from).is_some();
+        let other = match self.other(from) {
+            Some(other) if is_known || !hello.copies_store => other,
+            // It was added while this member was away, and may lead.
+            None if takes_strangers && !hello.copies_store => self.dial(from, &hello.peer_urls)?,
+            _ => return Err(format!("member {own:x} knows no member {from:x}")),
+        };
+        let links = other.links.borrow();
+        if links.iter().any(|link| link.life != hello.life && !link.is_over()) {
+            return Err(format!(
+                "member {from:x} runs already: its data directory may have been copied"
+            ));
+        }
+        if links.len() >= LINKS_MAX {
+            return Err(format!("member {from:x} has too many connections"));
+        }
+        Ok(())
+    }
 
     fn hello_to(&self, member: u64) -> Hello {
         let has_entries = self.event_loop.upgrade().is_some_and(|event_loop| {
@@ -364,78 +334,42 @@ impl Links {
         Hello { to: member, has_entries, ..self.setup.hello.clone() }
     }
 
-    /// Takes what comes, and answers pings, until the connection ends.
-    async fn hear(
-        &self,
-        member: u64,
-        connection: &Connection,
-        mut reader: ReadHalf<SocketPipe>,
-        mut writer: Option<WriteHalf<SocketPipe>>,
-    ) {
-        let (mut frames, mut pongs) = (Frames::new(member, self.setup.hello.from), BytesMut::new());
-        while reader.read_buf(frames.buffer()).await.is_ok_and(|read| read > 0) {
-            connection.heard.set(self.clock.now());
-            loop {
-                match frames.take() {
-                    Ok(Some(Said::Message(message))) => self.tell(Input::Peer(member, message)),
-                    Ok(Some(Said::Ping(number))) => encode(Said::Pong(number), &mut pongs),
-                    Ok(Some(Said::Pong(_))) => {}
-                    Ok(Some(Said::Store(_) | Said::Pages(..) | Said::Copied)) => return,
-                    Ok(None) => break,
-                    Err(malformed) => {
-                        return log!(Error, "a connection to a member ends: it sent something \
-                                            malformed",
-                                    "remote-peer-id" => format!("{member:x}"),
-                                    "error" => malformed.0);
-                    }
-                }
-            }
-            if let Some(writer) = writer.as_mut().filter(|_| !pongs.is_empty()) {
-                let sent = writer.write_all(&pongs.split()).await;
-                if sent.is_err() || writer.flush().await.is_err() {
-                    return;
-                }
-            }
+    /// Uses a connection until it ends.
+    async fn carry(&self, hello: Hello, kind: (Channel, bool), pipe: SocketPipe) {
+        let Some(other) = self.other(hello.from) else { return };
+        let link = Rc::new(Link::new(&hello, kind, &other.meters, self.clock));
+        let Hello { from: member, life, name, client_urls, has_entries, .. } = hello;
+        other.links.borrow().iter().filter(|old| old.life != life).for_each(|old| old.end());
+        other.links.borrow_mut().push(Rc::clone(&link));
+        self.tell(Input::Greeted(Greeting { member, life, name, client_urls, has_entries }));
+        self.note_reach(member, &other);
+        link.run(pipe, |message| self.tell(Input::Peer(member, message))).await;
+        other.links.borrow_mut().retain(|one| !Rc::ptr_eq(one, &link));
+        if link.channel == Channel::Load {
+            // Calls or their answers may have been on their way.
+            self.tell(Input::Disconnected(member));
         }
+        self.note_reach(member, &other);
     }
-}
 
-async fn send_all(line: &Line, mut writer: WriteHalf<SocketPipe>) {
-    loop {
-        let bytes = line.next().await;
-        if writer.write_all(&bytes).await.is_err() || writer.flush().await.is_err() {
+    /// Tells the node, the metrics and the log whether calls reach a member.
+    fn note_reach(&self, member: u64, other: &Other) {
+        let is_active = other.route(Channel::Load).is_some();
+        if is_active {
+            self.tell(Input::Connected(member));
+        }
+        if other.meters.is_active.value() == i64::from(is_active) {
             return;
         }
+        other.meters.is_active.set(i64::from(is_active));
+        let id = format!("{member:x}");
+        if is_active {
+            // Tools wait for this text.
+            log!(Info, "established TCP streaming connection with remote peer",
+                "remote-peer-id" => id);
+        } else {
+            other.meters.disconnections.one();
+            log!(Warn, "lost the connection to a member", "remote-peer-id" => id);
+        }
     }
-}
-
-async fn read_hello(pipe: &mut SocketPipe) -> Result<Hello, String> {
-    let failed = |error: io::Error| match error.kind() {
-        io::ErrorKind::UnexpectedEof => "it hangs up".to_owned(),
-        _ => error.to_string(),
-    };
-    let mut head = [0; Preamble::BYTES];
-    pipe.read_exact(&mut head).await.map_err(failed)?;
-    let preamble = Preamble::decode(&head).map_err(|malformed| malformed.0.to_owned())?;
-    let mut hello = vec![0; preamble.hello_len];
-    pipe.read_exact(&mut hello).await.map_err(failed)?;
-    Hello::decode(&hello[..]).map_err(|_| "its first message is malformed".to_owned())
-}
-
-fn greeting(hello: Hello) -> Greeting {
-    let Hello { from, name, client_urls, has_entries, .. } = hello;
-    Greeting { member: from, name, client_urls, has_entries }
-}
-
-/// Refuses a member of another cluster.
-pub(super) fn check(own: &Hello, hello: &Hello) -> Result<(), String> {
-    if hello.cluster == own.cluster {
-        return Ok(());
-    }
-    Err(format!(
-        "request cluster ID mismatch: member {:x} is of cluster {:x}, this one of {:x}: give all \
-         members the same --initial-cluster and --initial-cluster-token, and each an empty \
-         --data-dir",
-        hello.from, hello.cluster, own.cluster
-    ))
 }

@@ -1,10 +1,5 @@
-//! Connections between members. Each member dials two to every other one and sends on them; what
-//! it hears comes on those that the others have dialed.
-//!
-//! ```text
-//! Talk   votes, heartbeats, acknowledgements, rounds: short, so none waits for an entry
-//! Load   entries, calls of clients and their answers
-//! ```
+//! Connections between members. Each member dials two to every other one and sends on them. If it
+//! cannot, it sends on those that the other member has dialed.
 //!
 //! Invariants:
 //! - What is sent on a connection arrives in order, or the connection ends.
@@ -12,43 +7,19 @@
 //!
 //! Must not: read a message of raft, or wait for a member on the core that serves.
 //!
-//! Tests: here; tests/cluster.rs.
+//! Tests: tests/cluster.rs, tests/membership.rs, tests/repair.rs.
 
 mod call;
 mod copier;
 mod dialer;
+mod greeting;
 mod join;
 mod lender;
-mod line;
+mod link;
 mod links;
 mod port;
 
-pub(in crate::runtime) use copier::copy_store;
-pub use join::join;
-pub(in crate::runtime) use links::{Links, Setup};
-pub(in crate::runtime) use port::{PeerPort, give_orderer, others_of, peer_setup};
-
-use crate::node::PeerMessage;
-use crate::orderer::MessageKind;
-
-/// The two connections to a member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::runtime) enum Lane {
-    /// For what is short.
-    Talk,
-    /// For the rest.
-    Load,
-}
-
-impl Lane {
-    const ALL: [Lane; 2] = [Lane::Talk, Lane::Load];
-
-    /// The one that a message takes. All appends take the same: an empty one that overtook an entry
-    /// would be refused.
-    fn of(message: &PeerMessage) -> Lane {
-        match message {
-            PeerMessage::Raft(message) if message.kind != MessageKind::Append => Lane::Talk,
-            _ => Lane::Load,
-        }
-    }
-}
+pub(in crate::runtime) use copier::{CopyEnd, copy_store};
+pub use join::{join, recall};
+pub(in crate::runtime) use links::Links;
+pub(in crate::runtime) use port::{PeerPort, give_orderer, peer_setup};

@@ -1,19 +1,19 @@
 //! Where a member meets the others: who they are, and the port where it lets them in.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::{Links, Setup};
-use crate::base::members::MemberChange;
-use crate::config::{Config, Url};
-use crate::node::{Boot, Topology};
+use super::Links;
+use super::greeting::Setup;
+use crate::config::Config;
+use crate::node::Topology;
 use crate::peers::Hello;
 use crate::runtime::clock::Clock;
 use crate::runtime::core::event_loop::EventLoop;
 use crate::runtime::core::mailbox::{Arrival, Mailboxes};
 use crate::runtime::net::acceptor::{Acceptor, Give};
 use crate::runtime::net::listener::is_secure;
+use crate::runtime::process::metrics::PeerMetrics;
 use crate::runtime::process::signals;
 use crate::runtime::storage::datadir::DataDir;
 
@@ -29,7 +29,11 @@ pub(in crate::runtime) struct PeerPort {
 ///
 /// # Errors
 /// A sentence about what is missing in the configuration.
-pub(in crate::runtime) fn peer_setup(config: &Config, data_dir: &DataDir) -> Result<Setup, String> {
+pub(in crate::runtime) fn peer_setup(
+    config: &Config,
+    data_dir: &DataDir,
+    metrics: &PeerMetrics,
+) -> Result<Setup, String> {
     let member = &data_dir.identity.member;
     if let Some(url) = config.listen_peer.iter().find(|url| is_secure(url))
         && config.peer_tls.is_none()
@@ -48,10 +52,11 @@ pub(in crate::runtime) fn peer_setup(config: &Config, data_dir: &DataDir) -> Res
         name: config.name.clone(),
         client_urls: config.client_urls(),
         peer_urls: member.peer_urls.clone(),
+        birth: data_dir.identity.birth,
         ..Hello::default()
     };
     let (tls, root) = (config.peer_tls.clone(), data_dir.root.clone());
-    Ok(Setup { hello, tls, data_dir: root, shards: data_dir.shards() })
+    Ok(Setup { hello, tls, data_dir: root, shards: data_dir.shards(), metrics: metrics.clone() })
 }
 
 impl PeerPort {
@@ -67,28 +72,6 @@ impl PeerPort {
         self.acceptor.open();
         (links, self.acceptor)
     }
-}
-
-/// The other members and where they are reached, as far as a start knows.
-///
-/// # Errors
-/// A sentence about an address that is none.
-pub(in crate::runtime) fn others_of(
-    data_dir: &DataDir,
-    boot: &Boot,
-) -> Result<Vec<(u64, Vec<Url>)>, String> {
-    let member = &data_dir.identity.member;
-    let mut known: BTreeMap<u64, Option<&Vec<String>>> =
-        member.founders.iter().map(|founder| (founder.id, Some(&founder.peer_urls))).collect();
-    for MemberChange { id, member } in boot.starts[0].members() {
-        known.insert(*id, member.as_ref().map(|member| &member.peer_urls));
-    }
-    known.remove(&member.member_id);
-    let parse = |(id, urls): (u64, &Vec<String>)| {
-        let urls = urls.iter().map(|url| Url::parse(url)).collect::<Result<Vec<Url>, String>>()?;
-        Ok((id, urls))
-    };
-    known.into_iter().filter_map(|(id, urls)| Some((id, urls?))).map(parse).collect()
 }
 
 /// Gives the connections of members to the core that talks to them.

@@ -1,8 +1,9 @@
 //! The counters of all cores, for whoever scrapes, and what `/proc` says of the process.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::rc::Rc;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::base::Tick;
@@ -11,8 +12,8 @@ use crate::base::shared::Shared;
 use crate::config::Gates;
 use crate::frontend::http::HealthMeters;
 use crate::frontend::http::metrics::{
-    Buckets, CompactionSample, DiskSample, GroupSample, LeaseSample, MetricsSource, ProcessSample,
-    Sample, StoreSample, WatchSample,
+    Buckets, CompactionSample, DiskSample, GroupSample, LeaseSample, MetricsSource, PeerMeters,
+    ProcessSample, Sample, StoreSample, WatchSample,
 };
 use crate::frontend::meters::Meters;
 use crate::lease::LeaseMetrics;
@@ -90,6 +91,20 @@ impl ApplyMetrics {
     }
 }
 
+/// What is counted about each other member.
+#[derive(Clone, Debug, Default)]
+pub(in crate::runtime) struct PeerMetrics(Arc<Mutex<BTreeMap<u64, Arc<PeerMeters>>>>);
+
+impl PeerMetrics {
+    pub(in crate::runtime) fn of(&self, member: u64) -> Arc<PeerMeters> {
+        Arc::clone(self.all().entry(member).or_default())
+    }
+
+    fn all(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<PeerMeters>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// Everything that is counted in this process.
 #[derive(Debug)]
 pub(in crate::runtime) struct ProcessMetrics {
@@ -99,6 +114,7 @@ pub(in crate::runtime) struct ProcessMetrics {
     pub(in crate::runtime) leader: OnceLock<(Arc<LeaseMetrics>, Arc<MemberMetrics>)>,
     pub(in crate::runtime) applies: Arc<ApplyMetrics>,
     pub(in crate::runtime) health: Arc<HealthMeters>,
+    pub(in crate::runtime) peers: PeerMetrics,
     pub(in crate::runtime) member: u64,
     pub(in crate::runtime) quota_bytes: u64,
     pub(in crate::runtime) gates: Gates,
@@ -219,6 +235,12 @@ impl MetricsSource for Scraper {
     fn sample(&self) -> Sample {
         let shared = &self.shared;
         let member = self.metrics.leader.get().map(|(_, member)| member);
+        let sum = |count: fn(&NodeMetrics) -> &Counter| {
+            self.nodes().map(|(_, node)| count(node).value()).sum()
+        };
+        let reasons = MemberMetrics::PROMOTION_REFUSALS.map(|(_, reason)| reason);
+        let refused =
+            member.iter().flat_map(|member| &member.refused_promotions).map(Counter::value);
         Sample {
             member_id: self.metrics.member,
             command_line: std::env::args().collect(),
@@ -233,9 +255,16 @@ impl MetricsSource for Scraper {
                 proposals_committed: Some(shared.committed_index().0),
                 proposals_applied: Some(shared.visible_index().0),
                 proposals_pending: Some(u64::try_from(shared.admitted()).unwrap_or(0)),
-                proposals_failed: Some(0),
+                proposals_failed: Some(sum(|node| &node.failed_proposals)),
+                slow_rounds: sum(|node| &node.slow_rounds),
+                unconfirmed_reads: sum(|node| &node.unconfirmed_reads),
+                late_heartbeats: member.map_or(0, |member| member.late_heartbeats.value()),
+                promotions: member.map_or(0, |member| member.promotions.value()),
+                refused_promotions: reasons.into_iter().zip(refused).collect(),
+                is_disk_full: member.is_some_and(|member| member.is_disk_full.value() > 0),
+                peers: self.metrics.peers.all().clone(),
                 alarms: member.map(|member| member.alarms()),
-                members: vec![self.metrics.member],
+                members: shared.members().iter().map(|(id, _)| id).collect(),
                 applies: self.metrics.applies.by_kind().collect(),
                 slow_applies: Some(self.metrics.applies.slow.value()),
             },

@@ -1,4 +1,4 @@
-//! Tells systemd that the member serves: `READY=1` to the socket that NOTIFY_SOCKET names.
+//! Tells systemd that the member serves, or what it waits for, at the socket of NOTIFY_SOCKET.
 
 use std::ffi::OsStr;
 use std::io;
@@ -11,6 +11,17 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 /// # Errors
 /// What the socket said; the member serves all the same.
 pub fn ready(notify_socket: Option<&OsStr>) -> io::Result<()> {
+    send(notify_socket, "READY=1")
+}
+
+/// Says what the start waits for, and asks for three more minutes. An empty text clears the status.
+pub(in crate::runtime) fn waiting(what: &str) {
+    let text = format!("STATUS={what}\nEXTEND_TIMEOUT_USEC=180000000");
+    // The log says the same.
+    let _ = send(std::env::var_os("NOTIFY_SOCKET").as_deref(), &text);
+}
+
+fn send(notify_socket: Option<&OsStr>, text: &str) -> io::Result<()> {
     let Some(path) = notify_socket.map(OsStr::as_bytes).filter(|path| !path.is_empty()) else {
         return Ok(());
     };
@@ -18,7 +29,7 @@ pub fn ready(notify_socket: Option<&OsStr>) -> io::Result<()> {
         [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
         path => SocketAddr::from_pathname(OsStr::from_bytes(path))?,
     };
-    UnixDatagram::unbound()?.send_to_addr(b"READY=1", &address)?;
+    UnixDatagram::unbound()?.send_to_addr(text.as_bytes(), &address)?;
     Ok(())
 }
 

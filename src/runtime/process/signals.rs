@@ -22,6 +22,9 @@ pub enum End {
     Again,
 }
 
+/// This variable is set in a process that has started itself again.
+pub(in crate::runtime) const RESTARTED: &str = "RINGBOLT_RESTARTED_IN_PLACE";
+
 impl End {
     /// Of two ends the one that tells more: a fault, then a signal.
     #[must_use]
@@ -41,7 +44,7 @@ impl End {
             End::Again => {
                 let mut args = std::env::args_os();
                 let mut program = Command::new("/proc/self/exe");
-                program.arg0(args.next().unwrap_or_default()).args(args);
+                program.arg0(args.next().unwrap_or_default()).args(args).env(RESTARTED, "1");
                 restore_for(&mut program);
                 let why = program.exec();
                 crate::log!(Fatal, "cannot start again in place", "error" => why.to_string());

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::Start;
+use super::store::note_damage;
 use crate::config::{Config, Scheme};
 use crate::log;
 use crate::node::{Core, MemberLog, Topology};
@@ -23,6 +24,16 @@ const HAND_OVER_MS: u64 = 1_000;
 /// Time for answers under way when the process is told to stop.
 const STOP_MS: u64 = 1_500;
 
+/// Time until a member that does not serve yet says what it waits for, and between two such lines.
+const WAITING_MS: (u64, u64) = (5_000, 30_000);
+
+/// The threads that let clients in.
+pub(super) struct Ports {
+    pub(super) clients: Acceptor,
+    /// Probes and metrics are also served while the member waits for others.
+    pub(super) metrics: Option<Acceptor>,
+}
+
 /// A core without the orderer: it serves until the process stops.
 pub(super) async fn follow(start: &Start, event_loop: &Rc<EventLoop>) -> signals::End {
     let mut stopping = false;
@@ -35,9 +46,7 @@ pub(super) async fn follow(start: &Start, event_loop: &Rc<EventLoop>) -> signals
             event_loop.stop_frontend();
         }
         if let Some(why) = event_loop.halted() {
-            log!(Fatal, "the member stops", "error" => why);
-            start.mailboxes.end();
-            return signals::End::Code(EXIT_FAULT);
+            return halt(start, event_loop, why);
         }
         if stopping {
             sleep(5).await;
@@ -51,7 +60,7 @@ pub(super) async fn follow(start: &Start, event_loop: &Rc<EventLoop>) -> signals
 pub(super) async fn lead(
     start: &Arc<Start>,
     event_loop: &Rc<EventLoop>,
-    acceptor: Acceptor,
+    ports: Ports,
     config: &Config,
 ) -> signals::End {
     let signal = Rc::new(Cell::new(None));
@@ -62,14 +71,15 @@ pub(super) async fn lead(
         woken.notice();
     })
     .detach();
-    let mut is_serving = false;
+    let (mut is_serving, mut has_waited) = (false, false);
+    let mut tell_at = start.clock.now().plus_ms(WAITING_MS.0);
+    ports.metrics.iter().for_each(Acceptor::open);
     loop {
         if let Some(why) = event_loop.halted() {
-            log!(Fatal, "the member stops", "error" => why);
-            start.mailboxes.end();
-            return signals::End::Code(EXIT_FAULT);
+            return halt(start, event_loop, why);
         }
-        if let Some(why) = acceptor.failure() {
+        if let Some(why) = ports.metrics.iter().chain([&ports.clients]).find_map(Acceptor::failure)
+        {
             log!(Fatal, "the member stops", "error" => why);
             return signals::End::Code(EXIT_FAULT);
         }
@@ -79,43 +89,55 @@ pub(super) async fn lead(
         }
         if let Some(signal) = signal.get() {
             log!(Info, "received signal; shutting down", "signal" => signals::name(signal));
-            drop(acceptor);
+            drop(ports);
             stop(start, event_loop).await;
             return signals::End::Signal(signal);
         }
         if let Some(why) = event_loop.leaving() {
-            drop(acceptor);
+            drop(ports);
             return leave(start, event_loop, config, why).await;
-        }
-        let is_ready =
-            || event_loop.look(|core| core.member_log().is_some_and(MemberLog::is_ready));
-        if !is_serving && is_ready() {
-            is_serving = true;
-            if let Err(error) = mark_used(&config.data_dir) {
-                log!(Fatal, "cannot note that the data directory is in use",
-                     "error" => error.to_string());
-                start.mailboxes.end();
-                return signals::End::Code(1);
-            }
-            acceptor.open();
-            announce(config);
-            log!(Info, "published local member to cluster through raft",
-                 "local-member-id" => format!("{:x}", start.settings.member_id),
-                 "cluster-id" => format!("{:x}", start.settings.cluster_id),
-                 "name" => config.name.as_str());
-            if let Err(error) = notify::ready(std::env::var_os("NOTIFY_SOCKET").as_deref()) {
-                log!(Warn, "cannot tell the supervisor that the member serves",
-                     "error" => error.to_string());
-            }
         }
         if is_serving {
             event_loop.noticed().await;
-        } else {
+        } else if let Some(what) = event_loop.look(|core| core.member_log()?.awaited()) {
+            if tell_at <= start.clock.now() {
+                (tell_at, has_waited) = (start.clock.now().plus_ms(WAITING_MS.1), true);
+                log!(Warn, "this member does not serve yet", "waits-for" => what);
+                notify::waiting(&format!("waiting for {what}"));
+            }
             // A member that is alone is ready in no time; others may come hours later.
-            let pause_ms = if start.shared.has_others() { 20 } else { 1 };
-            sleep(pause_ms).await;
+            sleep(if start.shared.has_others() { 20 } else { 1 }).await;
+        } else if let Err(error) = mark_used(&config.data_dir) {
+            log!(Fatal, "cannot note that the data directory is in use",
+                "error" => error.to_string());
+            start.mailboxes.end();
+            return signals::End::Code(1);
+        } else {
+            is_serving = true;
+            ports.clients.open();
+            announce(start, config);
+            if has_waited || start.shared.has_others() {
+                notify::waiting("");
+            }
         }
     }
+}
+
+/// Ends a member that cannot go on. If another member's store helps, it starts again to copy one.
+fn halt(start: &Start, event_loop: &EventLoop, why: String) -> signals::End {
+    start.mailboxes.end();
+    let can_heal = event_loop.leaving() == Some(Leaving::Damaged) && start.shared.has_others();
+    let healed = if can_heal { note_damage(&start.data_dir, &why) } else { Err(why) };
+    let Err(why) = healed else { return signals::End::Again };
+    log!(Fatal, "the member stops", "error" => why);
+    signals::End::Code(EXIT_FAULT)
+}
+
+/// Tools wait for these texts.
+pub(super) fn log_removal() {
+    log!(Warn, "server error",
+        "error" => "the member has been permanently removed from the cluster");
+    log!(Warn, "data-dir used by this member must be removed");
 }
 
 /// Ends the member, or its present life: the next one copies a store.
@@ -125,11 +147,12 @@ async fn leave(
     config: &Config,
     why: Leaving,
 ) -> signals::End {
+    if why == Leaving::Differs {
+        stop(start, event_loop).await;
+        return signals::End::Code(1);
+    }
     if why == Leaving::Removed {
-        // Tools wait for these texts.
-        log!(Warn, "server error",
-             "error" => "the member has been permanently removed from the cluster");
-        log!(Warn, "data-dir used by this member must be removed");
+        log_removal();
         stop(start, event_loop).await;
         return signals::End::Code(0);
     }
@@ -147,7 +170,7 @@ async fn leave(
     signals::End::Again
 }
 
-fn announce(config: &Config) {
+fn announce(start: &Start, config: &Config) {
     for url in &config.listen_metrics {
         log!(Info, "serving metrics", "address" => url.as_str());
     }
@@ -164,17 +187,30 @@ fn announce(config: &Config) {
                  "traffic" => traffic, "address" => url.as_str());
         }
     }
+    log!(Info, "published local member to cluster through raft",
+        "local-member-id" => format!("{:x}", start.settings.member_id),
+        "cluster-id" => format!("{:x}", start.settings.cluster_id),
+        "name" => config.name.as_str());
+    if let Err(error) = notify::ready(std::env::var_os("NOTIFY_SOCKET").as_deref()) {
+        log!(Warn, "cannot tell the supervisor that the member serves",
+            "error" => error.to_string());
+    }
 }
 
 /// Lets another member lead, the log witness everything, and answers leave.
 async fn stop(start: &Start, event_loop: &Rc<EventLoop>) {
-    let leads =
-        || event_loop.look(|core| core.member_log().is_some_and(|log| log.leading().is_some()));
-    if start.shared.has_others() && leads() {
+    let log_says =
+        |ask: fn(&MemberLog) -> bool| event_loop.look(|core| core.member_log().is_some_and(ask));
+    if log_says(MemberLog::can_hand_over) {
+        log!(Info, "leadership transfer starting");
         event_loop.with_core(|core| core.hand_over(start.clock.now()));
         let deadline = start.clock.now().plus_ms(HAND_OVER_MS);
-        while leads() && start.clock.now() < deadline {
+        while !log_says(MemberLog::follows) && start.clock.now() < deadline {
             sleep(2).await;
+        }
+        match log_says(MemberLog::follows) {
+            true => log!(Info, "leadership transfer finished"),
+            false => log!(Warn, "leadership transfer failed"),
         }
     }
     start.mailboxes.stop();

@@ -9,11 +9,13 @@
 mod lead;
 mod set_up;
 mod settings;
+mod store;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use self::lead::{Ports, log_removal};
 use self::set_up::run_core;
 use self::settings::start;
 use crate::base::CoreId;
@@ -32,14 +34,12 @@ use crate::runtime::core::mailbox::{Arrival, Mailboxes, Serves};
 use crate::runtime::net::acceptor::{Acceptor, Give};
 use crate::runtime::net::listener::{self, Listener};
 use crate::runtime::net::tls::Credentials;
-use crate::runtime::peers::{PeerPort, copy_store, give_orderer, others_of, peer_setup};
-use crate::runtime::process::metrics::ProcessMetrics;
+use crate::runtime::peers::{PeerPort, give_orderer, peer_setup};
+use crate::runtime::process::metrics::{PeerMetrics, ProcessMetrics};
 use crate::runtime::process::probe::Grant;
 use crate::runtime::process::{memory, rlimits, signals};
 use crate::runtime::storage::datadir::DataDir;
-use crate::runtime::storage::recovery;
 use crate::runtime::storage::snapshot_writer::SnapshotWriter;
-use crate::shard::wal::{Layout, Verdict};
 
 /// Handshakes under way for each core. One more: the oldest is hung up on.
 const HANDSHAKES_PER_CORE: usize = 256;
@@ -57,6 +57,7 @@ struct Start {
     starts: Vec<ShardStart>,
     /// The folder of their page files.
     shards_dir: PathBuf,
+    data_dir: PathBuf,
     settings: Settings,
     clock: Clock,
     /// Open connections per core.
@@ -73,7 +74,7 @@ struct Start {
 struct First {
     boot: Boot,
     wal_dir: PathBuf,
-    acceptor: Acceptor,
+    ports: Ports,
     config: Config,
     snapshot_writer: SnapshotWriter,
     peers: Option<PeerPort>,
@@ -83,64 +84,57 @@ struct First {
 ///
 /// # Errors
 /// A sentence, when the member cannot start.
-pub fn serve(config: Config, data_dir: &mut DataDir, grant: Grant) -> Result<signals::End, String> {
+pub fn serve(
+    mut config: Config,
+    data_dir: &mut DataDir,
+    grant: Grant,
+) -> Result<signals::End, String> {
     let cores = grant.cores;
     let processors = Processors::new(cores, config.cores.is_some());
     let connections = rlimits::connections_max(cores)?;
-    let mut boot = recover(&config, data_dir)?;
-    if data_dir.is_behind() {
-        let others = others_of(data_dir, &boot)?;
-        copy_store(&peer_setup(&config, data_dir)?, &others, data_dir, &boot.recovered)?;
-        boot = recover(&config, data_dir)?;
-    }
+    // The operator meant the flag for one start. The cluster may have grown since.
+    config.membership.is_forced &= std::env::var_os(signals::RESTARTED).is_none();
+    let peer_metrics = PeerMetrics::default();
+    let Some(boot) = store::open(&config, data_dir, &peer_metrics)? else {
+        log_removal();
+        return Ok(signals::End::Code(0));
+    };
     let identity = &data_dir.identity;
     let router = Router::new(identity.key_hash_seed, identity.member.shards);
     let topology = Arc::new(Topology::new(cores, router));
-    let (credentials, peer_credentials) = credentials(&config, data_dir)?;
+    let credentials = credentials(&config, data_dir)?;
     let tokens = Tokens::load(&config.tokens)?;
     let listeners = listeners(&config)?;
-    let peers = listener::open(
-        "listen-peer-urls",
-        &config.listen_peer,
-        Serves::Peers,
-        config.socket_reuse_port,
-    )?;
     signals::block().map_err(|error| format!("cannot wait for signals: {error}"))?;
     memory::give_back()
         .map_err(|error| format!("cannot start the thread that gives memory back: {error}"))?;
     let clock = Clock::new();
     let passwords = PasswordHasher::open(Logins::new(clock, config.bcrypt_cost, tokens), cores)
         .map_err(|error| format!("cannot start the threads that hash passwords: {error}"))?;
-    let start =
-        Arc::new(start(&config, data_dir, topology, &boot, connections, (clock, passwords)));
+    let made = (clock, passwords, peer_metrics);
+    let start = Arc::new(start(&config, data_dir, topology, &boot, connections, made));
     // Started here: a thread of a core's thread would stay on its processor.
     let snapshot_writer =
         SnapshotWriter::start(data_dir.scratch(), Arc::clone(&start.mailboxes))
             .map_err(|error| format!("cannot start the thread that saves snapshots: {error}"))?;
-    let pending = HANDSHAKES_PER_CORE * usize::from(cores);
-    let accept = |listeners, credentials, give| {
-        let ended = Arc::clone(&start.mailboxes);
-        let alert = Box::new(move || ended.end());
-        Acceptor::new(listeners, credentials, pending, start.clock, (give, alert))
-            .map_err(|error| format!("cannot start the thread that accepts connections: {error}"))
+    let [clients, metrics, peers] = listeners;
+    let [client_tls, metrics_tls, peer_tls] = credentials;
+    let metrics = (!metrics.is_empty()).then(|| accept(&start, metrics, metrics_tls, give(&start)));
+    let ports = Ports {
+        clients: accept(&start, clients, client_tls, give(&start))?,
+        metrics: metrics.transpose()?,
     };
-    let acceptor = accept(listeners, credentials, give(&start))?;
     // A member that is alone may have a port that it cannot serve. It keeps it all the same, so
     // that nobody else takes it.
-    let mut idle = Vec::new();
-    let peers = match peer_setup(&config, data_dir) {
+    let (peers, idle) = match peer_setup(&config, data_dir, &start.metrics.peers) {
         Ok(setup) => {
-            let give = give_orderer(&start.mailboxes);
-            Some(PeerPort { acceptor: accept(peers, peer_credentials, give)?, setup })
+            let acceptor = accept(&start, peers, peer_tls, give_orderer(&start.mailboxes))?;
+            (Some(PeerPort { acceptor, setup }), Vec::new())
         }
-        Err(why) if !identity.member.founders.is_empty() => return Err(why),
-        Err(_) => {
-            idle = peers;
-            None
-        }
+        Err(why) if !data_dir.peers().is_empty() => return Err(why),
+        Err(_) => (None, peers),
     };
-    let wal_dir = data_dir.wal();
-    let first = First { boot, wal_dir, acceptor, config, snapshot_writer, peers };
+    let first = First { boot, wal_dir: data_dir.wal(), ports, config, snapshot_writer, peers };
     let mut end = signals::End::Code(0);
     for thread in start_cores(&start, first, grant, &processors)? {
         let one = thread.join().map_err(|error| format!("an executor failed: {error}"))?;
@@ -187,44 +181,38 @@ fn start_cores(
     Err(why)
 }
 
-/// Reads the page files' superblocks and the log, and says what it found.
-fn recover(config: &Config, data_dir: &DataDir) -> Result<Boot, String> {
-    let layout = Layout {
-        lanes: data_dir.identity.member.shards,
-        depth: config.wal_depth,
-        segment_bytes: config.wal_segment_bytes,
-    };
-    let whose = recovery::whose(data_dir);
-    let boot = recovery::recover(data_dir, data_dir.shards(), &whose, layout)?;
-    match &boot.recovered.verdict {
-        Verdict::Clean => log!(Info, "the log is intact", "entries" => boot.entries.len()),
-        torn => log!(
-            Warn, "the end of the log was torn by a crash and is discarded: nothing of it was \
-                   acknowledged", "verdict" => format!("{torn:?}"), "entries" => boot.entries.len()
-        ),
-    }
-    Ok(boot)
+/// Starts a thread that accepts connections.
+fn accept(
+    start: &Start,
+    listeners: Vec<Listener>,
+    credentials: Option<Credentials>,
+    give: Give,
+) -> Result<Acceptor, String> {
+    let ended = Arc::clone(&start.mailboxes);
+    let alert = Box::new(move || ended.end());
+    let pending = HANDSHAKES_PER_CORE * start.loads.len();
+    Acceptor::new(listeners, credentials, pending, start.clock, (give, alert))
+        .map_err(|error| format!("cannot start the thread that accepts connections: {error}"))
 }
 
-/// The TLS of clients, and of members.
-fn credentials(
-    config: &Config,
-    data_dir: &DataDir,
-) -> Result<(Option<Credentials>, Option<Credentials>), String> {
+/// The TLS of clients, of metrics and of members.
+fn credentials(config: &Config, data_dir: &DataDir) -> Result<[Option<Credentials>; 3], String> {
     let load = |tls| Credentials::load(tls, &data_dir.root);
     let peers = config.peer_tls.as_ref().map(load).transpose()?;
-    Ok((config.client_tls.as_ref().map(load).transpose()?, peers))
+    let clients = config.client_tls.as_ref();
+    let metrics = clients.filter(|_| config.listen_metrics.iter().any(listener::is_secure));
+    Ok([clients.map(load).transpose()?, metrics.map(load).transpose()?, peers])
 }
 
-/// Binds every address that clients reach.
-fn listeners(config: &Config) -> Result<Vec<Listener>, String> {
+/// Binds the addresses of clients, of metrics and of members.
+fn listeners(config: &Config) -> Result<[Vec<Listener>; 3], String> {
     let has_http = !config.listen_client_http.is_empty();
     let clients = if has_http { Serves::Grpc } else { Serves::Clients };
     let open = |flag, urls, serves| listener::open(flag, urls, serves, config.socket_reuse_port);
     let mut all = open("listen-client-urls", &config.listen_client, clients)?;
     all.extend(open("listen-client-http-urls", &config.listen_client_http, Serves::Http)?);
-    all.extend(open("listen-metrics-urls", &config.listen_metrics, Serves::Metrics)?);
-    Ok(all)
+    let metrics = open("listen-metrics-urls", &config.listen_metrics, Serves::Metrics)?;
+    Ok([all, metrics, open("listen-peer-urls", &config.listen_peer, Serves::Peers)?])
 }
 
 /// Gives each connection to the least loaded core that serves.

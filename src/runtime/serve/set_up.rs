@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::lead::{follow, lead};
+use super::lead::{Ports, follow, lead};
 use super::{First, Start};
 use crate::base::CoreId;
 use crate::config::{Config, WalSync};
-use crate::frontend::http::{Scope, Site};
+use crate::frontend::http::{PeerSite, Scope, Site};
 use crate::frontend::port::FrontendContext;
 use crate::node::{Core, MemberLog, Outbox};
 use crate::runtime::auth::logins::{Passwords, Peers};
@@ -17,6 +17,7 @@ use crate::runtime::core::event_loop::EventLoop;
 use crate::runtime::core::executor::{Told, not_started};
 use crate::runtime::core::mailbox::Serves;
 use crate::runtime::core::reactor;
+use crate::runtime::log::time_before;
 use crate::runtime::net::acceptor::Acceptor;
 use crate::runtime::net::connection::{ConnectionServer, Limits, Sites};
 use crate::runtime::process::metrics::Scraper;
@@ -42,7 +43,7 @@ pub(super) async fn run_core(
     let _ = told.send(Ok(()));
     let Running { event_loop, frontend, drive, leads, peers } = running;
     let end = match leads {
-        Some((acceptor, config)) => lead(&start, &event_loop, acceptor, &config).await,
+        Some((ports, config)) => lead(&start, &event_loop, ports, &config).await,
         None => follow(&start, &event_loop).await,
     };
     drop(peers);
@@ -57,7 +58,7 @@ struct Running {
     frontend: Rc<FrontendContext>,
     drive: glommio::Task<()>,
     /// On the orderer's core: who lets clients in, and the configuration.
-    leads: Option<(Acceptor, Config)>,
+    leads: Option<(Ports, Config)>,
     /// There too: who lets other members in.
     peers: Option<Acceptor>,
 }
@@ -74,7 +75,7 @@ fn set_up(core: CoreId, start: &Arc<Start>, first: Option<First>) -> Result<Runn
         member_log = Some(booted);
         log = Some((first.wal_dir, first.config.wal_sync));
         (snapshot_writer, peer_port) = (Some(first.snapshot_writer), first.peers);
-        leads = Some((first.acceptor, first.config));
+        leads = Some((first.ports, first.config));
     }
     let (topology, shared) = (Arc::clone(&start.topology), Arc::clone(&start.shared));
     let config = Arc::clone(&start.node);
@@ -101,7 +102,9 @@ fn set_up(core: CoreId, start: &Arc<Start>, first: Option<First>) -> Result<Runn
     let server = ConnectionServer::new(core, &frontend, &start.loads, limits, sites(start), known);
     let drive = reactor::spawn(Rc::clone(&event_loop).drive(move |arrival| {
         match (arrival.serves, &links) {
-            (Serves::Dialed(member, lane), Some(links)) => links.dialed(member, lane, arrival),
+            (Serves::Dialed(member, channel), Some(links)) => {
+                links.dialed(member, channel, arrival)
+            }
             _ => server.take(arrival),
         }
     }));
@@ -136,7 +139,10 @@ fn sites(start: &Start) -> Sites {
         clients: clients(false),
         secure_clients: clients(true),
         metrics: site(Scope::Metrics),
-        peers: site(Scope::Peers),
+        peers: site(Scope::Peers(PeerSite {
+            cluster_id: start.settings.cluster_id,
+            now: || time_before(0),
+        })),
     }
 }
 

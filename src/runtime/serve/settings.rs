@@ -11,15 +11,15 @@ use crate::base::limits::{
 use crate::base::members::{Member, Members};
 use crate::base::shared::Shared;
 use crate::compactor::Mode;
-use crate::config::{AutoCompaction, Config, memtable_by_rule, page_cache_by_rule};
+use crate::config::{AutoCompaction, Config, Tokens, memtable_by_rule, page_cache_by_rule};
 use crate::frontend::http::Callers;
 use crate::frontend::settings::Settings;
 use crate::log;
-use crate::node::{Boot, NodeConfig, Topology};
+use crate::node::{Boot, HashCheckSettings, NodeConfig, Topology};
 use crate::runtime::auth::logins::PasswordHasher;
 use crate::runtime::clock::Clock;
 use crate::runtime::core::mailbox::Mailboxes;
-use crate::runtime::process::metrics::{ApplyMetrics, CoreMetrics, ProcessMetrics};
+use crate::runtime::process::metrics::{ApplyMetrics, CoreMetrics, PeerMetrics, ProcessMetrics};
 use crate::runtime::process::{memory, signals};
 use crate::runtime::storage::datadir::DataDir;
 use crate::runtime::storage::disk::DiskMetrics;
@@ -37,7 +37,7 @@ pub(super) fn start(
     topology: Arc<Topology>,
     boot: &Boot,
     connections_max: usize,
-    (clock, passwords): (Clock, Arc<PasswordHasher>),
+    (clock, passwords, peers): (Clock, Arc<PasswordHasher>, PeerMetrics),
 ) -> Start {
     let identity = &data_dir.identity;
     let cores = u16::try_from(topology.all_cores().count()).expect("cores are few");
@@ -47,6 +47,7 @@ pub(super) fn start(
         node: Arc::new(node_config(config, data_dir)),
         starts: boot.starts.clone(),
         shards_dir: data_dir.shards(),
+        data_dir: data_dir.root.clone(),
         settings: settings(config, data_dir),
         clock,
         passwords,
@@ -57,6 +58,7 @@ pub(super) fn start(
             leader: OnceLock::new(),
             applies: Arc::new(ApplyMetrics::new(config.warn_apply_ns)),
             health: Arc::default(),
+            peers,
             member: identity.member.member_id,
             quota_bytes: config.quota_bytes.unwrap_or(0),
             gates: config.gates.clone(),
@@ -101,6 +103,12 @@ fn node_config(config: &Config, data_dir: &DataDir) -> NodeConfig {
         entry_sizes: crate::orderer::Sizes::default(),
         quota_bytes: config.quota_bytes,
         membership: config.membership,
+        hash_checks: HashCheckSettings {
+            at_start: config.gates.is_on("InitialCorruptCheck"),
+            period_ms: config.corrupt_check_ms,
+            compaction_period_ms: config.compact_hash_check_ms,
+        },
+        shares_tokens: matches!(config.tokens, Tokens::Simple { .. }),
         tick_ms: config.heartbeat_ms,
         election_ticks: usize::try_from(ticks).unwrap_or(10),
         compaction: match config.auto_compaction {

@@ -30,12 +30,16 @@ pub(in crate::runtime) fn recover(
     layout: Layout,
 ) -> Result<Boot, String> {
     let (log, files) = (SegmentDir::new(data_dir.wal()), PageDir::new(shards));
-    let refused = |refused: Refused| match refused {
+    Boot::recover(&log, &files, whose, layout).map_err(|refused| refusal(data_dir, &refused))
+}
+
+/// Why a data directory is refused, in a sentence.
+pub(in crate::runtime) fn refusal(data_dir: &DataDir, refused: &Refused) -> String {
+    match refused {
         Refused::Log(corrupt) => {
             format!("the log in {} is refused: {corrupt}", data_dir.wal().display())
         }
         // A page file names itself.
         refused => format!("the data directory {} is refused: {refused}", data_dir.root.display()),
-    };
-    Boot::recover(&log, &files, whose, layout).map_err(refused)
+    }
 }

@@ -232,6 +232,7 @@ impl Allocator {
     }
 
     /// Everything that is not free.
+    #[cfg(test)]
     pub fn in_use(&self) -> Vec<Extent> {
         let mut unit = SUPERBLOCK_UNITS;
         let mut in_use = Vec::new();

@@ -43,8 +43,8 @@ pub enum Done {
 pub struct HeldPages {
     /// Names their roots.
     pub superblock: Superblock,
-    /// Where they lie, and perhaps some that are free.
-    pub extents: Vec<Extent>,
+    /// Units that they take.
+    pub units: u64,
 }
 
 /// What became of a read.
@@ -393,7 +393,7 @@ impl PageFile {
     pub fn hold(&mut self) -> HeldPages {
         let allocator = self.allocator.as_mut().expect("a checkpoint has its allocator");
         allocator.hold(true);
-        HeldPages { superblock: self.newest, extents: allocator.in_use() }
+        HeldPages { superblock: self.newest, units: allocator.used_units() }
     }
 
     /// Nobody needs those pages any more. The next checkpoint makes free what is not in use.

@@ -142,6 +142,15 @@ impl Superblock {
         slot_of(self.sequence) as u32 * SLOT_UNITS as u32
     }
 
+    /// The first bytes of a file that has this superblock and no other.
+    #[must_use]
+    pub fn head(&self) -> Vec<u8> {
+        let (unit, mut head) = (self.encode(), vec![0; HEAD_BYTES]);
+        let slot = head.chunks_mut(unit.len()).skip(self.unit() as usize).take(SLOT_UNITS);
+        slot.for_each(|place| place.copy_from_slice(&unit));
+        head
+    }
+
     /// Its slot, named as a page is.
     #[must_use]
     pub fn place(&self) -> PageRef {

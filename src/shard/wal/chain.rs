@@ -27,7 +27,7 @@ impl ChainPoint {
 
     /// A point that no frame stands for: the log goes on behind a snapshot.
     #[must_use]
-    pub(super) fn made(data_dir: u128, index: RaftIndex, term: Term, sequence: u64) -> ChainPoint {
+    pub fn made(data_dir: u128, index: RaftIndex, term: Term, sequence: u64) -> ChainPoint {
         let mut checksum = crc32c::crc32c(&data_dir.to_le_bytes());
         for word in [index.0, term.0, sequence] {
             checksum = crc32c::crc32c_append(checksum, &word.to_le_bytes());

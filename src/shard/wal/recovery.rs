@@ -38,7 +38,7 @@ use std::fmt;
 
 use crate::base::canary::{Canary, is_planted};
 use crate::base::limits::WAL_LANES_MAX;
-use crate::base::{RaftIndex, Term};
+use crate::base::RaftIndex;
 
 use super::chain::{Chain, ChainPoint};
 use super::disk::{Location, Medium, SegmentId};
@@ -94,11 +94,16 @@ pub struct Recovered {
 }
 
 impl Recovered {
-    /// The point that the store as of an entry gives this log, if it is to take the place of all
-    /// that stands in it. Votes that stand there still count.
+    /// The id that the frames of this log have.
     #[must_use]
-    pub fn point_of_copy(&self, index: RaftIndex, term: Term) -> ChainPoint {
-        ChainPoint::made(self.data_dir, index, term, self.next_sequence)
+    pub fn data_dir(&self) -> u128 {
+        self.data_dir
+    }
+
+    /// A base of this sequence takes the place of all entries. Votes in the log still count.
+    #[must_use]
+    pub fn next_sequence(&self) -> u64 {
+        self.next_sequence
     }
 }
 

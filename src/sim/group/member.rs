@@ -95,6 +95,7 @@ impl Member {
     pub(super) fn greeting(&self) -> Greeting {
         Greeting {
             member: self.plan.node.member,
+            life: self.life.into(),
             name: String::new(),
             client_urls: Vec::new(),
             has_entries: self.has_entries(),

@@ -11,10 +11,12 @@
 
 mod calls;
 mod names;
+mod peers;
 mod table;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 use std::sync::Arc;
 
@@ -22,6 +24,7 @@ use super::super::meters::{CallDurations, Meters};
 use super::probe::HealthMeters;
 use crate::base::effect::AlarmKind;
 use crate::base::metrics::Histogram;
+pub use peers::{CopyMeters, PeerMeters};
 
 /// Knows what all cores count.
 pub trait MetricsSource {
@@ -81,6 +84,20 @@ pub struct GroupSample {
     pub alarms: Option<Vec<(u64, AlarmKind)>>,
     /// All members.
     pub members: Vec<u64>,
+    /// What is counted about each other member, removed ones included.
+    pub peers: BTreeMap<u64, Arc<PeerMeters>>,
+    /// Rounds that took long.
+    pub slow_rounds: u64,
+    /// Reads whose round did not end in time.
+    pub unconfirmed_reads: u64,
+    /// Heartbeats that were sent late.
+    pub late_heartbeats: u64,
+    /// Learners promoted.
+    pub promotions: u64,
+    /// Promotions refused, by reason.
+    pub refused_promotions: Vec<(&'static str, u64)>,
+    /// Whether this member's disk is full.
+    pub is_disk_full: bool,
     /// Time from committed to visible, by kind of operation.
     pub applies: Vec<(&'static str, Buckets)>,
     /// Operations for which that took long.
@@ -266,6 +283,7 @@ pub fn exposition(sample: &Sample, health: &HealthMeters) -> String {
     let mut text = Text { out: String::with_capacity(128 << 10) };
     table::write(sample, &mut text);
     names::write(sample, &mut text);
+    peers::write(sample, &mut text);
     calls::write(sample, &mut text);
     names::write_health(health, &mut text);
     text.out

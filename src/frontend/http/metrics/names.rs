@@ -1,4 +1,4 @@
-//! Families that name something by their labels: identities, alarms, members, checks, scrapes.
+//! Families that name something by their labels: identities, alarms, checks, scrapes.
 
 use super::super::super::{ETCD_STORAGE_VERSION, ETCD_VERSION};
 use super::super::probe::HealthMeters;
@@ -19,7 +19,6 @@ pub(super) fn write(sample: &Sample, text: &mut Text) {
         text.head(name, Kind::Gauge, help);
         text.row(name, &[(label, value)], 1);
     }
-    peers(sample, text);
     applies(sample, text);
     if !sample.gates.is_empty() {
         let name = "etcd_server_feature_enabled";
@@ -39,20 +38,6 @@ pub(super) fn write(sample: &Sample, text: &mut Text) {
             let member = format!("{member:x}");
             text.row(name, &[("alarm_type", kind), ("server_id", &*member)], 1);
         }
-    }
-}
-
-/// The members that this one knows, itself included, as in etcd.
-fn peers(sample: &Sample, text: &mut Text) {
-    let name = "etcd_network_known_peers";
-    let mut members = sample.group.members.iter().peekable();
-    if members.peek().is_some() {
-        text.head(name, Kind::Gauge, "Members that this one knows.");
-    }
-    let local = format!("{:x}", sample.member_id);
-    for member in members {
-        let remote = format!("{member:x}");
-        text.row(name, &[("Local", &*local), ("Remote", &*remote)], 1);
     }
 }
 

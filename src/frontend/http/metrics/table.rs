@@ -63,7 +63,7 @@ const fn empty_ms<const N: usize, const FIRST_MS: u64>(
 use From::{Count, Empty, Real, Signed, Truth};
 
 #[rustfmt::skip]
-const FAMILIES: [Family; 88] = [
+const FAMILIES: [Family; 89] = [
     gauge("etcd_server_has_leader", Truth(|s| s.group.has_leader),
         "Whether a leader is known: 1 or 0."),
     gauge("etcd_server_is_leader", Truth(|s| s.group.is_leader),
@@ -181,18 +181,20 @@ const FAMILIES: [Family; 88] = [
         "Connections of clients since the start."),
     counter("ringbolt_client_floods_total", floods,
         "Connections closed because the client flooded them."),
-    counter("etcd_server_heartbeat_send_failures_total", |_| Some(0),
-        "Heartbeats that the leader could not send; a member without peers sends none."),
+    gauge("ringbolt_disk_full", Truth(|s| Some(s.group.is_disk_full)),
+        "1 while the log or a checkpoint finds no space."),
+    counter("etcd_server_heartbeat_send_failures_total", |s| Some(s.group.late_heartbeats),
+        "Heartbeats that the leader sent more than two intervals late."),
     counter("etcd_server_slow_apply_total", slow,
         "Applies and Ranges that took longer than --warning-apply-duration."),
-    counter("etcd_server_slow_read_indexes_total", |_| Some(0),
-        "Slow questions to the leader before a read; a member alone asks nobody."),
-    counter("etcd_server_read_indexes_failed_total", |_| Some(0),
-        "Failed questions to the leader before a read; a member alone asks nobody."),
-    counter("etcd_server_learner_promote_successes", |_| Some(0),
-        "Learners promoted; there are none."),
+    counter("etcd_server_slow_read_indexes_total", |s| Some(s.group.slow_rounds),
+        "Questions to the leader before a read that took more than half a second."),
+    counter("etcd_server_read_indexes_failed_total", |s| Some(s.group.unconfirmed_reads),
+        "Reads that failed because no leader confirmed them in time."),
+    counter("etcd_server_learner_promote_successes", |s| Some(s.group.promotions),
+        "Learners that this member has promoted as the leader."),
     gauge("etcd_server_snapshot_apply_in_progress_total", Count(|_| Some(0)),
-        "1 while the leader's snapshot is taken in; there are none."),
+        "Always 0: a member copies a store before it serves metrics."),
     gauge("etcd_disk_defrag_inflight", Count(|_| Some(0)),
         "1 while the store is defragmented; it never is."),
     histogram("etcd_disk_backend_commit_duration_seconds", |s| s.disk.page_sync.as_ref(),

@@ -11,6 +11,8 @@
 //! key-hash-seed 81f0...        16 hex digits
 //! founder 8e9e05c52164694d http://localhost:2380 default      format 2: each member of the cluster
 //! copied 4be1... 77a0...       format 2, if the store was copied: number of the copy, store's id
+//! birth 9c41...                format 2, if the cluster was restored: names the snapshot
+//! joined                       format 2, if the member came later: its first store is a copy
 //! crc32c 5d2e66aa              of everything above
 //! ```
 //!
@@ -37,6 +39,8 @@ pub struct NewMember {
     pub shards: u16,
     /// All members that found the cluster, if there are others.
     pub founders: Vec<Founder>,
+    /// Whether the cluster was there before. Then `founders` are members that it had at that time.
+    pub has_joined: bool,
 }
 
 /// Who a member is: what stands in its directory and never changes.
@@ -50,6 +54,8 @@ pub struct Identity {
     pub key_hash_seed: u64,
     /// Where the store comes from, if it is not this member's own.
     pub copied: Option<Copied>,
+    /// Names the snapshot from which the members of the cluster were restored; 0: none.
+    pub birth: u64,
 }
 
 /// A store that was copied from another member.
@@ -73,6 +79,7 @@ impl Identity {
             member,
             key_hash_seed: u64::from_le_bytes(seed),
             copied: None,
+            birth: 0,
         }
     }
 
@@ -84,7 +91,8 @@ impl Identity {
 
     /// The file's text.
     pub(super) fn text(&self) -> String {
-        let NewMember { cluster_id, member_id, peer_urls, shards, founders } = &self.member;
+        let NewMember { cluster_id, member_id, peer_urls, shards, founders, has_joined } =
+            &self.member;
         let is_alone = founders.is_empty() && self.copied.is_none();
         let format = if is_alone { ALONE } else { FOUNDERS };
         let mut body = format!(
@@ -99,6 +107,12 @@ impl Identity {
         }
         if let Some(Copied { number, store }) = self.copied {
             body += &format!("copied {number:016x} {store:032x}\n");
+        }
+        if self.birth != 0 {
+            body += &format!("birth {:016x}\n", self.birth);
+        }
+        if *has_joined {
+            body += "joined\n";
         }
         let crc = crc32c::crc32c(body.as_bytes());
         format!("{body}crc32c {crc:08x}\n")
@@ -142,14 +156,18 @@ impl Identity {
             let peer_urls = part()?.split(',').map(str::to_owned).collect();
             founders.push(Founder { id, peer_urls, name: part()?.to_owned() });
         }
-        let copied = lines.next().and_then(|line| line.strip_prefix("copied "));
+        let mut optional =
+            |name: &str| lines.next_if(|line| line.starts_with(name))?.get(name.len()..);
+        let (copied, birth) = (optional("copied "), optional("birth "));
+        let has_joined = optional("joined").is_some();
+        let birth = birth.map_or(Ok(0), |birth| number(birth, 16))?;
         let copied = copied.map(|line| {
             let (copy, store) = line.split_once(' ').ok_or_else(damaged)?;
             Ok::<Copied, String>(Copied { number: number(copy, 16)?, store: number(store, 16)? })
         });
         let copied = copied.transpose()?;
-        let member = NewMember { cluster_id, member_id, peer_urls, shards, founders };
-        Ok(Identity { data_dir_id, member, key_hash_seed, copied })
+        let member = NewMember { cluster_id, member_id, peer_urls, shards, founders, has_joined };
+        Ok(Identity { data_dir_id, member, key_hash_seed, copied, birth })
     }
 }
 
@@ -179,6 +197,7 @@ mod tests {
             peer_urls: vec!["http://a:1".to_owned(), "http://b:1".to_owned()],
             shards: 4,
             founders: Vec::new(),
+            has_joined: false,
         };
         Identity::new(member, *b"0123456789abcdefghijklmn")
     }
@@ -192,6 +211,8 @@ mod tests {
         let one = Founder { id: 7, peer_urls: vec!["http://a:1".to_owned()], name };
         founder.member.founders = vec![one.clone(), Founder { id: 8, name: String::new(), ..one }];
         assert!(founder.text().contains("format 2"));
+        assert_eq!(Identity::read(&founder.text()), Ok(founder.clone()));
+        (founder.birth, founder.member.has_joined) = (9, true);
         assert_eq!(Identity::read(&founder.text()), Ok(founder.clone()));
         founder.copied = Some(Copied { number: 5, store: 1 << 100 });
         assert_eq!(Identity::read(&founder.text()), Ok(founder));

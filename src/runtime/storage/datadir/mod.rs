@@ -21,6 +21,8 @@
 //! <data-dir>/ringbolt/shards/   one page file per shard, created with space for its superblocks
 //! <data-dir>/ringbolt/reshard-* page files of a change of the number of shards
 //! <data-dir>/ringbolt/behind    exists while the member has to copy another one's store
+//! <data-dir>/ringbolt/lost      exists while the member may have forgotten what it acknowledged
+//! <data-dir>/ringbolt/peers     the other voters; `repairs`: when the store was found damaged
 //! <data-dir>/ringbolt/copy-*    page files on their way from another member
 //! ```
 
@@ -28,6 +30,7 @@ mod copied;
 mod filesystem;
 mod identity;
 mod log_folder;
+mod marks;
 mod staging;
 #[cfg(test)]
 mod tests;
@@ -37,9 +40,10 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
-pub use copied::{CopiedStore, CopyFolder, mark_behind};
+pub use copied::{CopiedStore, CopyFolder};
 pub use identity::{Identity, NewMember};
 pub use log_folder::Location;
+pub use marks::{mark_behind, mark_damaged, mark_lost, note_peers};
 pub use staging::Staged;
 
 use crate::base::ShardId;
@@ -108,7 +112,7 @@ impl DataDir {
             }
             _ => {
                 let identity = places.read_identity()?;
-                places.settle_copy(identity.copied.as_ref(), &mut warnings)?;
+                places.settle_copy(&identity, &mut warnings)?;
                 places.settle_reshard(identity.member.shards, &mut warnings)?;
                 places.refuse_lost_log()?;
                 places.refuse_other_log()?;
@@ -556,7 +560,7 @@ impl<'a> Folders<'a> {
 
     /// Files that nobody knows are left alone and named, as etcd does.
     fn note_strangers(&self, warnings: &mut Vec<String>) {
-        let known = ["member", "ringbolt", "lost+found"];
+        let known = ["member", "ringbolt", "fixtures", "lost+found"];
         for name in self.names("").unwrap_or_default() {
             if !known.contains(&name.as_str()) {
                 warnings.push(format!("found invalid file under data directory: {name}"));

@@ -38,7 +38,14 @@ impl Drop for Scratch {
 
 pub(super) fn member() -> NewMember {
     let peer_urls = vec!["http://localhost:2380".to_owned()];
-    NewMember { cluster_id: 1, member_id: 2, peer_urls, shards: 3, founders: Vec::new() }
+    NewMember {
+        cluster_id: 1,
+        member_id: 2,
+        peer_urls,
+        shards: 3,
+        founders: Vec::new(),
+        has_joined: false,
+    }
 }
 
 pub(super) fn open(root: &Path) -> Result<DataDir, String> {

@@ -1,0 +1,220 @@
+//! Members compare their HashKV: at a start, periodically, and after compactions.
+//!
+//! One member asks all that are connected for the hash at its own revision. Two hashes can only be
+//! compared if they have the same compact revision. A difference raises the CORRUPT alarm, or keeps
+//! a starting member from serving. Nothing is repaired: the majority may be wrong.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::MemberLog;
+use crate::base::kv_hashes::KvHash;
+use crate::base::{Revision, Tick};
+use crate::node::mail::{Origin, Submission, ToCore};
+use crate::node::members::PeerMessage;
+use crate::node::notice::{HashCheck, Notice};
+use crate::node::{Outbox, StepContext, Topology};
+use crate::wire::call::{Answer, CallId, Reply, Request};
+use crate::wire::etcdserverpb as pb;
+
+/// A starting member serves after this time, and goes on comparing.
+const INITIAL_CHECK_MS: u64 = 10_000;
+/// Time for all answers. The hash of a large store takes minutes.
+const ANSWERS_MS: u64 = 600_000;
+/// Time for a member to reach the revision that it is asked about.
+const CATCH_UP_MS: u64 = 2_000;
+
+/// When members compare their hashes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct HashCheckSettings {
+    /// At the start, before the member serves.
+    pub at_start: bool,
+    /// Time between two comparisons of the leader; 0: none.
+    pub period_ms: u64,
+    /// Time between two looks of the leader for a new compaction; 0: none.
+    pub compaction_period_ms: u64,
+}
+
+/// A comparison of this member that is under way.
+#[derive(Debug)]
+struct Comparison {
+    kind: HashCheck,
+    revision: Revision,
+    begun: Tick,
+    awaited: BTreeSet<u64>,
+    hashes: BTreeMap<u64, KvHash>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct HashChecks {
+    /// The member does not serve before the initial comparison.
+    pub(super) holds_start: bool,
+    has_failed_start: bool,
+    comparison: Option<Comparison>,
+    last_periodic: Tick,
+    /// When the leader last looked for a compaction, and the compact revision that it compared.
+    last_compaction: (Tick, Revision),
+    /// The newest question of each member, and when it came.
+    asked: BTreeMap<u64, (Revision, Tick)>,
+    /// The revision that this member hashes. It hashes one at a time.
+    hashing: Option<Revision>,
+}
+
+impl HashChecks {
+    pub(super) fn new(settings: HashCheckSettings) -> HashChecks {
+        HashChecks { holds_start: settings.at_start, ..HashChecks::default() }
+    }
+}
+
+impl MemberLog {
+    /// Begins a comparison if one is due, and ends one that has all its answers.
+    pub(super) fn check_hashes(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        if self.hash_checks.comparison.is_none()
+            && let Some(kind) = self.due_hash_check(ctx)
+        {
+            let revision = ctx.shared.visible_revision();
+            let mut awaited: BTreeSet<u64> = self.state.connected.keys().copied().collect();
+            out.peers.extend(awaited.iter().map(|to| (*to, PeerMessage::AskHash(revision))));
+            awaited.insert(ctx.config.member);
+            self.hash_checks.asked.insert(ctx.config.member, (revision, ctx.now));
+            let (begun, hashes) = (ctx.now, BTreeMap::new());
+            self.hash_checks.comparison =
+                Some(Comparison { kind, revision, begun, awaited, hashes });
+        }
+        self.hash_next(ctx, out);
+        let checks = &mut self.hash_checks;
+        let Some(comparison) = &mut checks.comparison else { return };
+        checks.holds_start &= comparison.begun.plus_ms(INITIAL_CHECK_MS) > ctx.now;
+        comparison.awaited.retain(|id| self.state.reaches(*id));
+        let is_over = |one: &mut Comparison| {
+            one.awaited.is_empty() || one.begun.plus_ms(ANSWERS_MS) < ctx.now
+        };
+        if let Some(comparison) = checks.comparison.take_if(is_over) {
+            self.conclude(ctx, &comparison, out);
+        }
+    }
+
+    fn due_hash_check(&mut self, ctx: &StepContext) -> Option<HashCheck> {
+        let (leads, settings) = (self.is_open(), ctx.config.hash_checks);
+        if self.hash_checks.has_failed_start || self.hash_checks.holds_start && !self.takes_part() {
+            return None;
+        }
+        let checks = &mut self.hash_checks;
+        if self.state.connected.is_empty() {
+            checks.holds_start = false;
+            return None;
+        }
+        if checks.holds_start {
+            return Some(HashCheck::Initial);
+        }
+        let has_passed = |last: &mut Tick, period_ms: u64| {
+            let is_due = leads && period_ms > 0 && last.plus_ms(period_ms) <= ctx.now;
+            *last = if is_due { ctx.now } else { *last };
+            is_due
+        };
+        if has_passed(&mut checks.last_periodic, settings.period_ms) {
+            return Some(HashCheck::Periodic);
+        }
+        let ((looked, compared), compact) = (&mut checks.last_compaction, self.state.compact);
+        let is_due = has_passed(looked, settings.compaction_period_ms)
+            && std::mem::replace(compared, compact) < compact;
+        is_due.then_some(HashCheck::Compaction)
+    }
+
+    fn conclude(&mut self, ctx: &mut StepContext, comparison: &Comparison, out: &mut Outbox) {
+        let Comparison { kind, revision, hashes, .. } = comparison;
+        let own = ctx.config.member;
+        let compact = hashes.get(&own).map(|hash| hash.compact);
+        let comparable = hashes.iter().filter(|(_, hash)| Some(hash.compact) == compact);
+        let hashes: Vec<(u64, u32)> = comparable.map(|(id, hash)| (*id, hash.hash)).collect();
+        let differing = differing(&hashes);
+        if self.hash_checks.holds_start && differing.iter().any(|id| [0, own].contains(id)) {
+            self.hash_checks.has_failed_start = true;
+            return out.notices.push(Notice::StoreDiffers(*revision));
+        }
+        self.hash_checks.holds_start = false;
+        for member_id in differing {
+            out.notices.push(Notice::HashDiffers(member_id, *revision));
+            let request = Request::Alarm(pb::AlarmRequest {
+                action: pb::alarm_request::AlarmAction::Activate.into(),
+                member_id,
+                alarm: pb::AlarmType::Corrupt.into(),
+            });
+            self.submit(ctx, Submission::Coordinate(own_call(ctx, ALARM), request), out);
+        }
+        out.notices.push(Notice::HashesCompared(*kind, *revision, hashes.len().saturating_sub(1)));
+    }
+
+    /// Another member asks for the hash at a revision.
+    pub(super) fn asked_hash(&mut self, member: u64, revision: Revision, now: Tick) {
+        self.hash_checks.asked.insert(member, (revision, now));
+    }
+
+    /// Has the core hash the next revision that a member waits for.
+    fn hash_next(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        let checks = &mut self.hash_checks;
+        let is_due = |(revision, since): &&(Revision, Tick)| {
+            *revision <= ctx.shared.visible_revision() || since.plus_ms(CATCH_UP_MS) <= ctx.now
+        };
+        if checks.hashing.is_none()
+            && let Some((revision, _)) = checks.asked.values().find(is_due)
+        {
+            checks.hashing = Some(*revision);
+            ctx.send_core(ctx.core, ToCore::Hash(own_call(ctx, HASH), *revision), out);
+        }
+    }
+
+    /// A call of this member itself is answered.
+    pub(super) fn answered_own(&mut self, (call, reply): (CallId, Reply), out: &mut Outbox) {
+        // If an alarm is not raised, the next comparison raises it.
+        let Some(revision) = self.hash_checks.hashing.take_if(|_| call == HASH) else { return };
+        let hash = match reply {
+            Ok(Answer::HashKv { hash, compact, .. }) => Some(KvHash { revision, compact, hash }),
+            _ => None,
+        };
+        let asked = self.hash_checks.asked.extract_if(.., |_, (asked, _)| *asked == revision);
+        for member in asked.map(|(member, _)| member).collect::<Vec<_>>() {
+            match member == self.state.own {
+                true => self.hashed(member, revision, hash),
+                false => out.peers.push((member, PeerMessage::Hash(revision, hash))),
+            }
+        }
+    }
+
+    /// A member tells its hash, or that it has none at this revision.
+    pub(super) fn hashed(&mut self, member: u64, revision: Revision, hash: Option<KvHash>) {
+        if let Some(comparison) = &mut self.hash_checks.comparison
+            && comparison.revision == revision
+            && comparison.awaited.remove(&member)
+        {
+            comparison.hashes.extend(hash.map(|hash| (member, hash)));
+        }
+    }
+}
+
+const HASH: CallId = CallId { connection: 0, call: 0 };
+const ALARM: CallId = CallId { connection: 0, call: 1 };
+
+fn own_call(ctx: &StepContext, call: CallId) -> Origin {
+    Origin { core: Topology::ITSELF, call, access: ctx.shared.access() }
+}
+
+/// The members whose hash is not that of most. Member 0 stands for all if no majority agrees.
+fn differing(hashes: &[(u64, u32)]) -> Vec<u64> {
+    let count = |hash: u32| hashes.iter().filter(|(_, other)| *other == hash).count();
+    let odd = hashes.iter().filter(|(_, hash)| 2 * count(*hash) <= hashes.len());
+    let odd: Vec<u64> = odd.map(|(member, _)| *member).collect();
+    if !odd.is_empty() && odd.len() == hashes.len() { vec![0] } else { odd }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::differing;
+
+    #[test]
+    fn the_minority_is_named() {
+        assert!(differing(&[]).is_empty() && differing(&[(1, 7), (2, 7)]).is_empty());
+        assert_eq!(differing(&[(1, 8), (2, 7), (3, 7)]), [1]);
+        assert_eq!(differing(&[(1, 7), (2, 8)]), [0]);
+        assert_eq!(differing(&[(1, 7), (2, 8), (3, 9)]), [0]);
+    }
+}

@@ -1,0 +1,157 @@
+//! One connection to a member, whichever of the two has dialed it.
+
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Poll, Waker};
+
+use bytes::{Bytes, BytesMut};
+use futures_util::future::select;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf, split};
+
+use crate::base::Tick;
+use crate::frontend::http::metrics::PeerMeters;
+use crate::log;
+use crate::node::PeerMessage;
+use crate::peers::{Channel, Frames, Hello, Said, encode};
+use crate::runtime::clock::Clock;
+use crate::runtime::net::pipe::SocketPipe;
+
+/// Bytes that wait to be sent on a connection. Above this no entries are added; raft repeats them.
+pub(super) const WAITING_BYTES_MAX: usize = 16 << 20;
+
+/// A connection whose two sides have said who they are.
+#[derive(Debug)]
+pub(super) struct Link {
+    /// The other member, and this one.
+    members: (u64, u64),
+    /// The start of the other member that it belongs to.
+    pub(super) life: u64,
+    pub(super) channel: Channel,
+    /// Whether this member has dialed it.
+    pub(super) is_dialed: bool,
+    /// When something last came on it.
+    pub(super) heard: Cell<Tick>,
+    waiting: RefCell<BytesMut>,
+    is_over: Cell<bool>,
+    task: RefCell<Option<Waker>>,
+    meters: Arc<PeerMeters>,
+    clock: Clock,
+}
+
+impl Link {
+    /// `hello` is what the other member has said.
+    pub(super) fn new(
+        hello: &Hello,
+        (channel, is_dialed): (Channel, bool),
+        meters: &Arc<PeerMeters>,
+        clock: Clock,
+    ) -> Link {
+        Link {
+            members: (hello.from, hello.to),
+            life: hello.life,
+            channel,
+            is_dialed,
+            heard: Cell::new(clock.now()),
+            waiting: RefCell::default(),
+            is_over: Cell::new(false),
+            task: RefCell::default(),
+            meters: Arc::clone(meters),
+            clock,
+        }
+    }
+
+    /// Ends it. What waits to be sent or read is lost.
+    pub(super) fn end(&self) {
+        self.is_over.set(true);
+        self.wake();
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.is_over.get()
+    }
+
+    /// Bytes that wait to be sent.
+    pub(super) fn waiting(&self) -> usize {
+        self.waiting.borrow().len()
+    }
+
+    /// Adds a frame. Those of one turn leave together.
+    pub(super) fn push(&self, said: Said) {
+        encode(said, &mut self.waiting.borrow_mut());
+        self.wake();
+    }
+
+    fn wake(&self) {
+        if let Some(task) = self.task.take() {
+            task.wake();
+        }
+    }
+
+    /// Sends and receives until the connection ends.
+    pub(super) async fn run(&self, pipe: SocketPipe, take: impl Fn(PeerMessage)) {
+        let (reader, writer) = split(pipe);
+        // It is polled first each time, so it leaves the waker for all three.
+        let ended = poll_fn(|cx| {
+            self.task.borrow_mut().get_or_insert_with(|| cx.waker().clone());
+            if self.is_over() { Poll::Ready(()) } else { Poll::Pending }
+        });
+        select(pin!(ended), select(pin!(self.send(writer)), pin!(self.hear(reader, take)))).await;
+        self.is_over.set(true);
+    }
+
+    async fn send(&self, mut writer: WriteHalf<SocketPipe>) {
+        loop {
+            let bytes: Bytes = poll_fn(|_| match self.waiting() {
+                0 => Poll::Pending,
+                _ => Poll::Ready(self.waiting.borrow_mut().split().freeze()),
+            })
+            .await;
+            if writer.write_all(&bytes).await.is_err() || writer.flush().await.is_err() {
+                return self.meters.sent_failures.one();
+            }
+            self.meters.sent_bytes.add(bytes.len() as u64);
+        }
+    }
+
+    async fn hear(&self, mut reader: ReadHalf<SocketPipe>, take: impl Fn(PeerMessage)) {
+        let mut frames = Frames::new(self.members.0, self.members.1);
+        loop {
+            match reader.read_buf(frames.buffer()).await {
+                Ok(0) => return,
+                Ok(read) => self.meters.received_bytes.add(read as u64),
+                Err(_) => return self.meters.received_failures.one(),
+            }
+            self.heard.set(self.clock.now());
+            if let Err(why) = self.take_frames(&mut frames, &take) {
+                self.meters.received_failures.one();
+                return log!(Error, "a connection to a member ends: it sent something malformed",
+                    "remote-peer-id" => format!("{:x}", self.members.0), "error" => why);
+            }
+        }
+    }
+
+    fn take_frames(
+        &self,
+        frames: &mut Frames,
+        take: impl Fn(PeerMessage),
+    ) -> Result<(), &'static str> {
+        while let Some(said) = frames.take().map_err(|malformed| malformed.0)? {
+            match said {
+                Said::Message(message) => take(message),
+                Said::Ping(number) if self.waiting() <= WAITING_BYTES_MAX => {
+                    self.push(Said::Pong(number))
+                }
+                Said::Pong(sent) if self.channel == Channel::Talk => {
+                    self.meters.round_trip.observe_ns(self.heard.get().0.saturating_sub(sent));
+                }
+                Said::Ping(_) | Said::Pong(_) => {}
+                Said::Store(_) | Said::Wanted(..) | Said::Pages(_) => {
+                    return Err("a part of a store");
+                }
+            }
+        }
+        Ok(())
+    }
+}
