@@ -117,6 +117,22 @@ impl<T> Answer<T> {
 mod tests {
     use super::*;
 
+    /// The other order loses an answer that comes in between. No stress test hits so short a time.
+    #[test]
+    fn a_task_leaves_its_waker_before_it_looks_for_the_answer() {
+        let answer = Answer::<()>::new(&Arc::default());
+        std::thread::scope(|scope| {
+            let _keeps_it_from_looking = answer.value.lock();
+            // A waker that is taken while it is being left is not seen, so each try has a task.
+            let has_waker = (0..12).any(|tries| {
+                scope.spawn(|| futures_util::FutureExt::now_or_never(answer.given()));
+                std::thread::sleep(std::time::Duration::from_millis(1 << tries));
+                answer.task.take().is_some()
+            });
+            assert!(has_waker);
+        });
+    }
+
     #[test]
     fn a_bell_is_heard_whenever_it_rings() {
         let bell = Bell::default();

@@ -149,3 +149,102 @@ impl Mailboxes {
         &self.boxes[core.0 as usize]
     }
 }
+
+/// Real executors that ring each other. They set no timer, so a core that misses its
+/// bell sleeps until the watchdog fails the test.
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::rc::Rc;
+    use std::sync::mpsc::channel;
+    use std::task::Poll;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::base::prng::Prng;
+    use crate::node::ToCore;
+    use crate::runtime::clock::Clock;
+    use crate::runtime::core::bell::Answer;
+    use crate::runtime::core::executor::{self, Processors, Told};
+    use crate::runtime::core::reactor::Reactor;
+    use crate::runtime::process::probe::Grant;
+    use crate::runtime::process::signals::End;
+
+    const CORES: u16 = 6;
+    const RUN_MS: u64 = 1_500;
+    const WATCHDOG: Duration = Duration::from_secs(30);
+
+    /// Runs the same work on every core, and waits for the end of all.
+    fn on_all_cores<F: Future<Output = ()> + 'static>(work: fn(CoreId, Arc<Mailboxes>) -> F) {
+        let (boxes, (done, ended)) = (Arc::new(Mailboxes::new(CORES)), channel());
+        let processors = Processors::new(CORES, false);
+        for core in (0..CORES).map(CoreId) {
+            let (boxes, done) = (Arc::clone(&boxes), done.clone());
+            let parts = (Clock::new(), Arc::clone(boxes.bell(core)));
+            let work = move |told: Told| async move {
+                told.send(Ok(())).expect("the test waits");
+                work(core, boxes).await;
+                done.send(()).expect("the test waits");
+                End::Code(0)
+            };
+            let starting = executor::start(core, Grant::full(CORES), &processors, parts, work);
+            starting.and_then(executor::Starting::wait).expect("an executor");
+        }
+        for _ in 0..CORES {
+            ended.recv_timeout(WATCHDOG).expect("no core sleeps through its bell");
+        }
+    }
+
+    /// Shifts one thread against another by some microseconds.
+    fn linger(prng: &mut Prng) {
+        let most = 1 << prng.below(11);
+        (0..prng.below(most)).for_each(|_| std::hint::spin_loop());
+    }
+
+    /// Each pair of cores has one letter, so no other letter makes up for a lost ring.
+    #[test]
+    fn no_core_sleeps_while_it_has_mail() {
+        on_all_cores(|core, boxes| async move {
+            let (clock, mut prng) = (Clock::new(), Prng::new(core.0.into()));
+            let (other, end) = (CoreId(core.0 ^ 1), clock.now().plus_ms(RUN_MS));
+            let send = |mail| {
+                boxes.post(core, other, Mail::Core(mail)).expect("room");
+                boxes.wake(other);
+            };
+            let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+            Reactor::current().set_driver(Rc::new(move || waker.wake_by_ref()));
+            if core.0 < other.0 {
+                send(ToCore::Ring);
+            }
+            poll_fn(|_| {
+                while let Some((_, mail)) = boxes.take(core) {
+                    if clock.now() > end || !matches!(mail, Mail::Core(ToCore::Ring)) {
+                        // Any other letter is the last.
+                        send(ToCore::Answers(Vec::new()));
+                        return Poll::Ready(());
+                    }
+                    send(ToCore::Ring);
+                }
+                linger(&mut prng);
+                Poll::Pending
+            })
+            .await;
+        });
+    }
+
+    #[test]
+    fn no_task_sleeps_while_it_has_an_answer() {
+        on_all_cores(|core, boxes| async move {
+            let (clock, mut prng) = (Clock::new(), Prng::new(core.0.into()));
+            let (ask, asked) = channel::<Arc<Answer<()>>>();
+            std::thread::spawn(move || asked.iter().for_each(|answer| answer.give(())));
+            let end = clock.now().plus_ms(RUN_MS);
+            while clock.now() < end {
+                let answer = Answer::new(boxes.bell(core));
+                ask.send(Arc::clone(&answer)).expect("the thread runs");
+                linger(&mut prng);
+                answer.given().await;
+            }
+        });
+    }
+}
