@@ -123,7 +123,7 @@ const BANNED: [Banned; 17] = [
     ("dbg!", "nothing", &[]),
     ("FIXME", "the mended code", &[]),
     (".unwrap()", "expect with the invariant, or an error", &[]),
-    ("mem::transmute", "a safe conversion", &[]),
+    ("mem::transmute", "a safe conversion", &[("src/runtime/names.rs", "a symbol is a function")]),
 ];
 
 // --- the repository as text -------------------------------------------------------------------

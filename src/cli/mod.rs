@@ -9,6 +9,7 @@
 mod args;
 pub mod bench;
 pub mod ctl;
+mod discovery;
 mod flag;
 mod help;
 mod login;
@@ -160,8 +161,10 @@ fn log_defragmentation(config: &Config) {
 }
 
 fn new_member(config: &Config, cores: u16) -> Result<NewMember, String> {
+    let mut config = config.clone();
+    config.group = discovery::group(&config)?;
     if config.group.existing {
-        return join(config);
+        return join(&config);
     }
     let (member_id, cluster_id) = config.group.ids(&names::resolve)?;
     let peer_urls = config.group.own_urls().into_iter().map(|url| url.as_str().to_owned());

@@ -3,7 +3,7 @@
 use super::args::Settings;
 use super::flag::{Flag, Support, Value};
 use super::url::Url;
-use super::validate::uint_of;
+use super::validate::{text_of, uint_of};
 use super::{AutoCompaction, Config, go, table};
 
 /// A field's value.
@@ -70,6 +70,11 @@ impl Config {
             "listen-client-urls" => urls(&self.listen_client),
             "listen-client-http-urls" => urls(&self.listen_client_http),
             "listen-metrics-urls" => urls(&self.listen_metrics),
+            // A password may follow the name.
+            "discovery-user" => {
+                let user = text_of(&self.settings, flag.name);
+                Shown::Text(user.split(':').next().unwrap_or_default().to_owned())
+            }
             "cors" => list(&self.cors),
             "host-whitelist" => list(&self.host_whitelist),
             "quota-backend-bytes" => self.quota_bytes.map_or(Shown::Int(-1), Shown::Uint),

@@ -136,7 +136,8 @@ impl Group {
     }
 
     /// The members as `--initial-cluster` would give them.
-    pub(super) fn text(&self) -> String {
+    #[must_use]
+    pub fn text(&self) -> String {
         let parts = self.members.iter().map(|(name, url)| format!("{name}={}", url.as_str()));
         let mut parts: Vec<String> = parts.collect();
         parts.sort_unstable();

@@ -12,6 +12,7 @@
 mod advertise;
 mod args;
 mod describe;
+pub mod discovery;
 mod document;
 mod flag;
 mod gates;

@@ -247,12 +247,7 @@ fn what_does_not_fit_is_refused_in_etcds_words() {
 
 #[test]
 fn what_would_change_security_or_durability_is_never_accepted_in_silence() {
-    let cases: [&[&str]; 4] = [
-        &["--discovery-endpoints=http://a:1"],
-        &["--discovery-srv=example.org"],
-        &["--unsafe-no-fsync"],
-        &["--log-outputs=systemd/journal"],
-    ];
+    let cases: [&[&str]; 2] = [&["--unsafe-no-fsync"], &["--log-outputs=systemd/journal"]];
     for args in cases {
         let why = refusal(args);
         assert!(why.contains("not built") || why.contains("not acknowledge"), "{args:?}: {why}");
@@ -286,6 +281,25 @@ fn harmless_flags_are_accepted_with_a_warning() {
     assert_eq!(texts.len(), expect.len(), "{texts:?}");
     for (text, expect) in texts.iter().zip(expect) {
         assert!(text.contains(expect), "{text} {expect}");
+    }
+}
+
+#[test]
+fn members_are_found_in_one_way() {
+    let [listed, dns, service, token] = [
+        "--initial-cluster=default=http://localhost:2380",
+        "--discovery-srv=test",
+        "--discovery-endpoints=a:1",
+        "--discovery-token=t",
+    ];
+    for two in [[listed, dns], [listed, service], [dns, service]] {
+        assert!(refusal(&two).starts_with("multiple discovery or bootstrap flags are set"));
+    }
+    assert!(refusal(&[token]).starts_with("both --discovery-token and --discovery-endpoints"));
+    let file = "initial-cluster: default=http://localhost:2380\ndiscovery-srv: test";
+    assert!(load_with(&["--config-file=c"], &[], Some(file)).is_ok());
+    for wrong in ["--discovery-user=a", "--initial-cluster-state=existing"] {
+        assert!(config(&[service, token, wrong]).discovery().is_err(), "{wrong}");
     }
 }
 
@@ -416,7 +430,7 @@ fn bad_files_are_refused() {
         (Some("listen-peer-urls: foo"), "unexpected error setting up listen-peer-urls: URL scheme"),
         (Some("peer-transport-security: 1"), "invalid peer-transport-security"),
         (Some("client-transport-security: {cert-file: x}"), "--cert-file needs --key-file"),
-        (Some("discovery-config: {client: {endpoints: ['http://a:1']}}"), "discovery is not built"),
+        (Some("discovery-config: {client: {endpoints: ['http://a:1']}}"), "both --discovery-token"),
         (Some("name: \"\u{0}"), "the configuration file is no YAML"),
     ];
     for (file, expect) in cases {

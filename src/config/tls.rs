@@ -47,6 +47,8 @@ pub struct Tls {
     pub calling: Option<(PathBuf, PathBuf)>,
     /// Who may sign certificates of clients; none: clients need no certificate.
     pub trusted_ca: Option<PathBuf>,
+    /// What the certificate of a member that is called must name; none: the member's host.
+    pub domain: Option<String>,
     /// A list of revoked certificates.
     pub revoked: Option<PathBuf>,
     /// Host names of which a client's certificate has to hold one; empty: any certificate.
@@ -229,6 +231,10 @@ fn read(settings: &Settings, prefix: &'static str, pair: Pair) -> Result<Tls, St
         allowed_hosts,
         allowed_names,
         names_users: !is_peer && flag_is_on(settings, "client-cert-auth"),
+        // A public authority signs for any host, so a forged SRV record could name one.
+        domain: Some(text_of(settings, "discovery-srv")).filter(|domain| {
+            is_peer && !domain.is_empty() && text_of(settings, "peer-trusted-ca-file").is_empty()
+        }),
         cipher_suites,
         oldest,
         newest,

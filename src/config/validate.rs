@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use super::args::Settings;
+use super::discovery;
 use super::flag::Value;
 use super::gates::Gates;
 use super::go;
@@ -70,7 +71,7 @@ fn ns_of(settings: &Settings, name: &str) -> i64 {
 }
 
 /// A duration in milliseconds, rounded up so that a short one does not become "never".
-fn ms_of(settings: &Settings, name: &str) -> Result<u64, String> {
+pub(super) fn ms_of(settings: &Settings, name: &str) -> Result<u64, String> {
     let ns = ns_of(settings, name);
     let ns = u64::try_from(ns).map_err(|_| {
         format!("--{name} must not be negative (set to {})", go::print_duration(ns))
@@ -89,7 +90,7 @@ pub(super) fn config(
     let log = log(settings)?;
     let listen = Listen::read(settings)?;
     let advertise_client = advertise_client(settings, from_file)?;
-    let group = group(settings, &listen)?;
+    let group = group(settings, &listen, from_file)?;
     let (heartbeat_ms, election_ms) = timing(settings)?;
     check_advertised(&advertise_client)?;
     let auto_compaction = auto_compaction(settings)?;
@@ -336,7 +337,7 @@ fn advertise_client(settings: &Settings, from_file: bool) -> Result<Vec<Url>, St
     Ok(urls)
 }
 
-fn group(settings: &Settings, listen: &Listen) -> Result<Group, String> {
+fn group(settings: &Settings, listen: &Listen, from_file: bool) -> Result<Group, String> {
     let advertise_peer = urls_of(settings, "initial-advertise-peer-urls");
     if let Some(why) = advertise_peer.iter().find_map(|url| url.check_host().err()) {
         return Err(format!(
@@ -344,6 +345,7 @@ fn group(settings: &Settings, listen: &Listen) -> Result<Group, String> {
             join(&advertise_peer)
         ));
     }
+    discovery::check(settings, from_file)?;
     let name = text_of(settings, "name");
     let members = if settings.is_given("initial-cluster") {
         Group::parse_members(&text_of(settings, "initial-cluster"))?

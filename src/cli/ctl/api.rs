@@ -11,16 +11,17 @@ use super::args::Args;
 use super::kv::pause;
 use super::{BAD_ARGS, BAD_CONNECTION, ERROR, Failure};
 use crate::cli::login::Login;
+use crate::config::Scheme;
+use crate::config::discovery::Domain;
 use crate::frontend::status::CODE_NAMES;
 use crate::runtime::client::scrape;
-use crate::runtime::client::{Call, CallSender, Client, Patience};
+use crate::runtime::client::{Call, CallSender, Client, Patience, SILENCE_MIN};
 use crate::runtime::clock::Clock;
 use crate::runtime::endpoint::Endpoint;
+use crate::runtime::names;
 use crate::runtime::net::tls::client::Files;
 use crate::wire::client::Status;
 
-/// Servers end connections that ping more often.
-const SILENCE_MIN: Duration = Duration::from_secs(10);
 const REQUEST_BYTES_MAX: usize = 2 << 20;
 /// Between two rounds of endpoints that cannot be reached.
 const RETRY: Duration = Duration::from_millis(100);
@@ -59,17 +60,27 @@ impl Limits {
     }
 }
 
-/// The endpoints of a command line, as they were given.
+/// The endpoints of a command line, as they were given or as DNS names them.
 pub(super) fn endpoints(args: &Args) -> Result<Vec<String>, Failure> {
-    if !args.text("discovery-srv").is_empty() {
-        let text = "--discovery-srv: SRV records are not built; name the servers in --endpoints";
-        return Err(Failure::new(BAD_ARGS, text));
+    if let Some(domain) = Domain::new(args.text("discovery-srv"), args.text("discovery-srv-name")) {
+        return discovered(&domain, args.is_on("insecure-discovery"));
     }
     let given = match args.flags.all("endpoints") {
         [] => args.text("endpoints").to_owned(),
         given => given.join(","),
     };
     Ok(given.split(',').map(|endpoint| endpoint.trim().to_owned()).collect())
+}
+
+fn discovered(domain: &Domain, allows_clear: bool) -> Result<Vec<String>, Failure> {
+    let mut urls = domain.endpoints(&names::services).map_err(|why| Failure::new(ERROR, why))?;
+    urls.retain(|url| allows_clear || url.scheme() == Scheme::Https);
+    if urls.is_empty() {
+        let text = "the records of --discovery-srv name no server with TLS: publish one, or leave \
+                    out --insecure-discovery=false";
+        return Err(Failure::new(ERROR, text));
+    }
+    Ok(urls.iter().map(|url| url.as_str().to_owned()).collect())
 }
 
 fn parse(endpoint: &str) -> Result<Endpoint, Failure> {
@@ -287,7 +298,9 @@ impl Tls {
         let is_usual = has_files || is_unverified || !args.is_on("insecure-transport");
         let is_needed = is_usual || endpoints.iter().any(|one| one.is_secure() == Some(true));
         let files = Files { cacert, cert, key, is_unverified };
-        let config = is_needed.then(|| files.load()).transpose();
+        let domain = Some(args.text("discovery-srv"))
+            .filter(|domain| !domain.is_empty() && !args.is_on("insecure-discovery"));
+        let config = is_needed.then(|| files.load_for("", domain)).transpose();
         let config = config.map_err(|why| Failure::new(BAD_ARGS, why))?;
         Ok(Tls { config, is_usual })
     }

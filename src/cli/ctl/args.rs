@@ -127,7 +127,7 @@ impl Args {
             ("password", "dest-password"),
         ];
         let mut there = self.clone();
-        for name in ["auth-jwt-token", "insecure-skip-tls-verify"] {
+        for name in ["auth-jwt-token", "discovery-srv", "insecure-skip-tls-verify"] {
             there.flags.unset(name);
         }
         for (name, own) in OWN {

@@ -110,8 +110,8 @@ const GLOBAL: [Flag; 21] = [
     flag("key", "", "file of that certificate's key"),
     flag("insecure-transport", "true", "false: TLS for endpoints that do not say http or https"),
     flag("insecure-skip-tls-verify", "false", "accept any server certificate; for tests only"),
-    flag("discovery-srv", "", "domain whose SRV records name the servers (not built)"),
-    flag("discovery-srv-name", "", "service name of those records (not built)"),
+    flag("discovery-srv", "", "domain whose SRV records name the servers"),
+    flag("discovery-srv-name", "", "service name of those records"),
     flag("insecure-discovery", "true", "take servers without TLS from those records"),
     flag("debug", "false", "accepted, changes nothing"),
 ];

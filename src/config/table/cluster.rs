@@ -2,10 +2,7 @@
 
 use super::super::flag::Flag;
 use super::super::flag::Kind::{Bool, Choice, Choices, Duration, List, Text, Urls};
-use super::super::flag::Support::{self, Built, Ignored, NotBuilt};
-
-const DISCOVERY: Support =
-    NotBuilt("discovery is not built; name the members by --initial-cluster");
+use super::super::flag::Support::{Built, Ignored};
 
 #[rustfmt::skip]
 pub(super) const CLUSTERING: [Flag; 26] = [
@@ -19,37 +16,37 @@ pub(super) const CLUSTERING: [Flag; 26] = [
         "Goes into the IDs of group and members, so that two groups do not mix."),
     Flag::new("advertise-client-urls", Urls, "http://localhost:2379", Built,
         "Where clients reach this member; shown to them as given."),
-    Flag::new("discovery-token", Text, "", DISCOVERY,
+    Flag::new("discovery-token", Text, "", Built,
         "Names the group at the discovery service."),
-    Flag::new("discovery-endpoints", List, "", DISCOVERY,
+    Flag::new("discovery-endpoints", List, "", Built,
         "Addresses of the discovery service."),
-    Flag::new("discovery-dial-timeout", Duration, "2s", DISCOVERY,
+    Flag::new("discovery-dial-timeout", Duration, "2s", Built,
         "Longest wait for a connection to it."),
-    Flag::new("discovery-request-timeout", Duration, "5s", DISCOVERY,
+    Flag::new("discovery-request-timeout", Duration, "5s", Built,
         "Longest wait for its answer."),
-    Flag::new("discovery-keepalive-time", Duration, "2s", DISCOVERY,
-        "Silence until it is pinged."),
-    Flag::new("discovery-keepalive-timeout", Duration, "6s", DISCOVERY,
+    Flag::new("discovery-keepalive-time", Duration, "2s", Built,
+        "Silence until it is pinged; at least 10s."),
+    Flag::new("discovery-keepalive-timeout", Duration, "6s", Built,
         "Time for it to answer a ping."),
-    Flag::new("discovery-insecure-transport", Bool, "true", DISCOVERY,
-        "Speak to it in the clear."),
-    Flag::new("discovery-insecure-skip-tls-verify", Bool, "false", DISCOVERY,
+    Flag::new("discovery-insecure-transport", Bool, "true", Built,
+        "false: TLS for endpoints that do not say http or https."),
+    Flag::new("discovery-insecure-skip-tls-verify", Bool, "false", Built,
         "Do not check its certificate."),
-    Flag::new("discovery-cert", Text, "", DISCOVERY,
+    Flag::new("discovery-cert", Text, "", Built,
         "Certificate to show it."),
-    Flag::new("discovery-key", Text, "", DISCOVERY,
+    Flag::new("discovery-key", Text, "", Built,
         "Key of that certificate."),
-    Flag::new("discovery-cacert", Text, "", DISCOVERY,
+    Flag::new("discovery-cacert", Text, "", Built,
         "Authorities that may sign its certificate."),
-    Flag::new("discovery-user", Text, "", DISCOVERY,
+    Flag::new("discovery-user", Text, "", Built,
         "User name, or name:password, at it."),
-    Flag::new("discovery-password", Text, "", DISCOVERY,
+    Flag::new("discovery-password", Text, "", Built,
         "Password at it."),
     Flag::new("discovery-fallback", Choice(&["exit", "proxy"]), "exit", Built,
         "What to do when discovery fails; only \"exit\"."),
-    Flag::new("discovery-srv", Text, "", DISCOVERY,
+    Flag::new("discovery-srv", Text, "", Built,
         "DNS domain whose SRV records name the members."),
-    Flag::new("discovery-srv-name", Text, "", DISCOVERY,
+    Flag::new("discovery-srv-name", Text, "", Built,
         "Suffix of the service name in those records."),
     Flag::new("strict-reconfig-check", Bool, "true", Built,
         "Refuse changes of membership that would cost the quorum."),

@@ -32,6 +32,9 @@ const GREETING_BYTES: usize = 16;
 /// Messages of a call that wait for whoever made it. Then nothing more is read.
 const MESSAGES_WAITING_MAX: usize = 16;
 
+/// Servers end connections that ping more often.
+pub const SILENCE_MIN: Duration = Duration::from_secs(10);
+
 /// How long a connection is waited for.
 #[derive(Clone, Copy, Debug)]
 pub struct Patience {
@@ -75,6 +78,7 @@ struct State {
     next_tag: u64,
     /// Why the connection is gone.
     lost: Option<String>,
+    reader: Option<thread::JoinHandle<()>>,
 }
 
 #[derive(Debug)]
@@ -106,13 +110,31 @@ impl Client {
             why: format!("no TLS with {endpoint}: {}", tls::reason_of_io(&error, Peer::Server)),
             is_refused: error.kind() == io::ErrorKind::InvalidData,
         })?;
-        let state = State { connection, tls, calls: BTreeMap::new(), next_tag: 0, lost: None };
+        let state = State {
+            connection,
+            tls,
+            calls: BTreeMap::new(),
+            next_tag: 0,
+            lost: None,
+            reader: None,
+        };
         let client = Client(Arc::new(Shared { socket, state: Mutex::new(state) }));
         let reader = client.clone();
         let thread = thread::Builder::new().name("client".to_owned());
         let started = thread.spawn(move || reader.0.read(patience));
-        started.map_err(|error| unreached(format!("cannot start a thread: {error}")))?;
+        let failed = |error| unreached(format!("cannot start a thread: {error}"));
+        client.0.lock().reader = Some(started.map_err(failed)?);
         Ok(client)
+    }
+
+    /// Ends the connection and waits for the end of its thread. All calls must have been dropped.
+    pub fn close(self) {
+        // It may be gone already.
+        let _ = self.0.socket.shutdown(Shutdown::Both);
+        let reader = self.0.lock().reader.take();
+        if let Some(reader) = reader {
+            let _ = reader.join();
+        }
     }
 
     /// Begins a call. `metadata` goes with it.

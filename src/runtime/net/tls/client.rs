@@ -38,20 +38,34 @@ impl Files<'_> {
     /// # Errors
     /// A sentence that names the flag and the file.
     pub fn load(self) -> Result<Arc<ClientConfig>, String> {
+        self.load_for("", None)
+    }
+
+    /// The same for flags that begin with `prefix`. With a domain, certificates must name it in
+    /// place of the server's host.
+    ///
+    /// # Errors
+    /// A sentence that names the flag and the file.
+    pub fn load_for(self, prefix: &str, domain: Option<&str>) -> Result<Arc<ClientConfig>, String> {
+        let [ca_flag, cert_flag, key_flag] =
+            ["cacert", "cert", "key"].map(|name| format!("--{prefix}{name}"));
         let broken = |error: Error| format!("TLS cannot be set up: {error}");
         let provider = Arc::new(aws_lc_rs::default_provider());
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
         let builder = builder.with_safe_default_protocol_versions().map_err(broken)?;
         let verifier = Verifier {
-            anchors: (!self.is_unverified).then(|| self.trust_anchors()).transpose()?,
+            anchors: (!self.is_unverified).then(|| self.trust_anchors(&ca_flag)).transpose()?,
+            domain: domain.map(domain_name).transpose()?,
             algorithms: provider.signature_verification_algorithms,
         };
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         let mut config = match (self.cert, self.key) {
             ("", "") => builder.with_no_client_auth(),
-            ("", _) | (_, "") => return Err("--cert and --key are given together".to_owned()),
+            ("", _) | (_, "") => {
+                return Err(format!("{cert_flag} and {key_flag} are given together"));
+            }
             (cert, key) => {
-                let own = (("--cert", Path::new(cert)), ("--key", Path::new(key)));
+                let own = ((&cert_flag[..], Path::new(cert)), (&key_flag[..], Path::new(key)));
                 let own = files::pair(own.0, own.1, &provider)?;
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))
             }
@@ -60,16 +74,16 @@ impl Files<'_> {
         Ok(Arc::new(config))
     }
 
-    fn trust_anchors(self) -> Result<TrustAnchors, String> {
+    fn trust_anchors(self, flag: &str) -> Result<TrustAnchors, String> {
         if self.cacert.is_empty() {
             return Ok(system::trust_anchors());
         }
         let mut anchors = TrustAnchors::default();
-        for certificate in files::certificates("--cacert", Path::new(self.cacert))? {
+        for certificate in files::certificates(flag, Path::new(self.cacert))? {
             anchors.add(certificate);
         }
         if anchors.is_empty() {
-            return Err(format!("--cacert {} holds no certificate of an authority", self.cacert));
+            return Err(format!("{flag} {} holds no certificate of an authority", self.cacert));
         }
         Ok(anchors)
     }
@@ -103,7 +117,9 @@ pub(in crate::runtime) fn for_peers(tls: &Tls, dir: &Path) -> Result<Arc<ClientC
             Some(anchors)
         }
     };
-    let verifier = Verifier { anchors, algorithms: provider.signature_verification_algorithms };
+    let domain = tls.domain.as_deref().map(domain_name).transpose()?;
+    let verifier =
+        Verifier { anchors, domain, algorithms: provider.signature_verification_algorithms };
     let config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&super::versions(tls))
         .map_err(broken)?
@@ -111,6 +127,11 @@ pub(in crate::runtime) fn for_peers(tls: &Tls, dir: &Path) -> Result<Arc<ClientC
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
     Ok(Arc::new(config))
+}
+
+fn domain_name(domain: &str) -> Result<ServerName<'static>, String> {
+    let name = ServerName::try_from(domain.trim_end_matches('.').to_owned());
+    name.map_err(|_| format!("--discovery-srv must name a domain, not {domain:?}"))
 }
 
 /// Whom a connection is made to, as certificates name it: the host of `host:port`.
@@ -144,6 +165,8 @@ pub(in crate::runtime) fn decrypt(
 struct Verifier {
     /// `None`: any certificate is accepted, if the server has its key.
     anchors: Option<TrustAnchors>,
+    /// What a certificate must name in place of the server's host.
+    domain: Option<ServerName<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -165,6 +188,7 @@ impl ServerCertVerifier for Verifier {
         let algorithms = &self.algorithms;
         let verifier = ChainVerifier { anchors, purpose: Purpose::Server, now, algorithms };
         verifier.verify(&leaf, &others)?;
+        let server_name = self.domain.as_ref().unwrap_or(server_name);
         if !matches_host(leaf.names(), server_name) {
             let presented = leaf.names().iter().map(ToString::to_string).collect();
             let expected = server_name.to_owned();
