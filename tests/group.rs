@@ -9,10 +9,12 @@ use std::ops::Range;
 
 use ringbolt::sim::group::{self, Report};
 
+#[path = "group/interleavings.rs"]
+mod interleavings;
 #[path = "seeds/mod.rs"]
 mod seeds;
 
-const SEEDS: Range<u64> = 1..41;
+const SEEDS: Range<u64> = 1..201;
 
 #[test]
 fn members_agree_whatever_fails() {
@@ -25,28 +27,27 @@ fn members_agree_whatever_fails() {
     let (failed, reports) = seeds::run_all(seeds::chosen(SEEDS), |seed| group::run(seed, None));
     let cpu_s = seeds::cpu_s() - begun;
     let sum = |count: fn(&Report) -> usize| reports.iter().map(count).sum::<usize>();
-    println!(
-        "{} seeds in {cpu_s:.0} s of CPU: {} writes answered, {} refused, {} reads, {} terms, \
-         {} crashes, {} wiped, {} logs shortened",
-        reports.len(),
-        sum(|report| report.written),
-        sum(|report| report.refused),
-        sum(|report| report.read),
-        sum(|report| report.terms),
-        sum(|report| report.crashes),
-        sum(|report| report.wiped),
-        sum(|report| report.replaced),
-    );
+    // What happened, how often, and how often it has to in 200 seeds.
+    let counts = [
+        ("writes answered", sum(|report| report.written), 5_000),
+        ("writes refused", sum(|report| report.refused), 10),
+        ("reads", sum(|report| report.read), 3_000),
+        ("leases expired", sum(|report| report.expired), 50),
+        ("terms", sum(|report| report.terms), 500),
+        ("crashes", sum(|report| report.crashes), 300),
+        ("disks wiped", sum(|report| report.wiped), 10),
+        ("disks full", sum(|report| report.full), 5),
+        ("entries replaced", sum(|report| report.replaced), 50),
+        ("stores copied", sum(|report| report.copies), 50),
+        ("members added", sum(|report| report.added), 50),
+        ("members removed", sum(|report| report.removed), 30),
+        ("hashes compared", sum(|report| report.compared), 100),
+    ];
+    let told = counts.map(|(what, count, _)| format!("{count} {what}")).join(", ");
+    println!("{} seeds in {cpu_s:.0} s of CPU: {told}", reports.len());
     assert!(failed.is_empty(), "seeds that fail: {failed:?}");
-    if reports.len() >= 40 {
-        let reached = sum(|report| report.written) > 1_000
-            && sum(|report| report.read) > 1_000
-            && sum(|report| report.refused) > 0
-            && sum(|report| report.terms) > 100
-            && sum(|report| report.crashes) > 40
-            && sum(|report| report.wiped) > 0
-            && sum(|report| report.replaced) > 0;
-        assert!(reached, "the seeds reach too little");
+    for (what, count, least) in counts {
+        assert!(reports.len() < 200 || count >= least, "the seeds reach too few {what}");
     }
 }
 

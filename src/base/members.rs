@@ -158,6 +158,11 @@ impl Members {
         self.known.entry(own).or_default().role = Role::Voter;
     }
 
+    /// The same members, but for one whose removal nobody is to be told yet.
+    pub fn hide_removal(&mut self, id: u64) {
+        self.removed.remove(&id);
+    }
+
     /// Whether the log names them.
     #[must_use]
     pub fn is_recorded(&self) -> bool {

@@ -593,7 +593,9 @@ impl Connection {
                 calls.find(*number).is_some_and(|call| call.deadline != Tick(u64::MAX))
             };
             let is_asking = !stream.subs.is_empty() && stream.subs.iter().all(is_timed);
-            stream.ending.is_some() || (is_asking && !stream.is_bidi())
+            let is_unary =
+                matches!(stream.kind, Kind::Grpc(_, Role::Unary)) && stream.subs.is_empty();
+            stream.ending.is_some() || is_unary || (is_asking && !stream.is_bidi())
         };
         let endless =
             |(index, stream): (usize, &Stream)| (!ends_by_itself(stream)).then_some(index);

@@ -199,7 +199,8 @@ impl Connection {
             Serve::Machine(start) => Role::Machine(start()),
             Serve::Absent => return Err(methods::unimplemented(path)),
         };
-        if self.ctx.is_stopping() {
+        // Clients do not repeat a write, so one that was sent before GOAWAY arrived is served.
+        if self.ctx.is_stopping() && !matches!(role, Role::Unary) {
             return Err(Reject::Stopped.into());
         }
         if headers.requires_leader && !self.ctx.port.shared().has_leader() {

@@ -1,4 +1,4 @@
-//! Events of the cluster that an operator wants to read in the log.
+//! Events that an operator wants to read in the log.
 
 use crate::base::{Revision, Term};
 
@@ -9,6 +9,8 @@ pub enum Notice {
     Elected(u64, Term),
     /// It no longer hears that leader.
     LeaderLost(u64, Term),
+    /// No read sees the history below this revision any more. The next checkpoint frees its space.
+    Compacted(Revision),
     /// Its disk is full, or has space again.
     DiskFull(bool),
     /// It has compared its hash at a revision with so many other members.

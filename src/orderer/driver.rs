@@ -340,16 +340,13 @@ impl Driver {
         self.set_election();
     }
 
-    /// Members that have nearly all of the log, if this one leads.
-    pub(super) fn in_sync(&self) -> BTreeSet<u64> {
+    /// Whether this member leads and another one has nearly all of its log.
+    pub(super) fn is_in_sync(&self, member: u64) -> bool {
         let raft = &self.raft.raft;
-        if raft.state != StateRole::Leader {
-            return BTreeSet::new();
-        }
         let least =
             raft.raft_log.committed.saturating_sub(IN_SYNC_ENTRIES_MAX).max(self.sync_floor);
-        let near = raft.prs().iter().filter(|(_, one)| one.matched >= least);
-        near.map(|(id, _)| *id).collect()
+        raft.state == StateRole::Leader
+            && raft.prs().get(member).is_some_and(|one| one.matched >= least)
     }
 
     /// Follows a leader, with its vote given to it.

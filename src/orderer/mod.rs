@@ -21,7 +21,7 @@ mod proposals;
 mod sequencer;
 mod tail;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -243,10 +243,10 @@ impl Orderer {
         self.driver.tail_mut().keep(kept_bytes_max);
     }
 
-    /// Members that have nearly all of the log, if this one leads.
+    /// Whether this member leads and another one has nearly all of its log.
     #[must_use]
-    pub fn in_sync(&self) -> BTreeSet<u64> {
-        self.driver.in_sync()
+    pub fn is_in_sync(&self, member: u64) -> bool {
+        self.driver.is_in_sync(member)
     }
 
     /// Hands out what recovery found to be committed. No term begins, and no entry is made.

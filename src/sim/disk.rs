@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use crate::base::block::Blocks;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::prng::Prng;
 use crate::shard::disk::{DiskFault, Token};
@@ -107,6 +108,13 @@ impl Disk {
         self.files.borrow_mut().retain(|_, file| file.seen.is_some());
     }
 
+    /// Of all operations under way only the first sector happens, and none ends.
+    pub fn tear(&mut self) {
+        for (_, op) in std::mem::take(&mut self.pending) {
+            self.carry_out(&op, |sector| sector == 0);
+        }
+    }
+
     /// What was renamed and is not durable has its old name again.
     fn lose_names(&mut self) {
         let files = self.files.get_mut();
@@ -168,7 +176,7 @@ impl Disk {
                 assert_eq!(seen.len() as u64, *offset, "zeros go to a file's end");
                 let sectors = *len as usize / SECTOR_BYTES;
                 let grown = (0..sectors).take_while(|sector| lands(*sector)).count();
-                seen.resize(*offset as usize + grown * SECTOR_BYTES, 0);
+                seen.extend_from_slice(&vec![0; grown * SECTOR_BYTES]);
             }
             Action::Sync => {
                 if lands(0) {
@@ -177,7 +185,7 @@ impl Disk {
                 }
             }
             Action::Write { offset, blocks } => {
-                let bytes: Vec<u8> = blocks.iter().flatten().copied().collect();
+                let bytes = joined(blocks);
                 for (at, sector) in bytes.chunks(SECTOR_BYTES).enumerate() {
                     let start = *offset as usize + at * SECTOR_BYTES;
                     if !lands(at) {
@@ -207,6 +215,11 @@ impl Disk {
         }
         files.retain(|_, file| file.seen.is_some() || file.durable.is_some());
     }
+}
+
+/// The bytes of a write.
+pub(super) fn joined(blocks: &Blocks) -> Vec<u8> {
+    blocks.iter().map(|block| &block[..]).collect::<Vec<_>>().concat()
 }
 
 /// Whether two operations write to one place: then nobody knows what is there afterwards.

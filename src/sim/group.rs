@@ -1,55 +1,66 @@
-//! One seed of a group: members that elect a leader, replicate, lose messages, crash and recover.
+//! One seed of a group: members that elect a leader, replicate, lose messages, crash, copy stores,
+//! come and go.
 //!
-//! Checked at each moment: a term has one leader; all members commit the same entries; an answered
-//! write is on the disks of a quorum; a write that was refused because the leader changed is never
-//! committed; a linearizable read shows everything that was answered before it. After the last
-//! fault all members come to the same store.
+//! `ledger` checks safety at each moment, `clients` checks each answer. After the last fault the
+//! group has a leader within three election timeouts, and all members come to the same store.
+//! [`Script`] drives the same group by hand.
 
 mod clients;
+mod copies;
+mod faults;
+mod ledger;
 mod member;
 mod network;
+mod script;
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use bytes::Bytes;
+use std::collections::BTreeSet;
 
 use super::clock::Clock;
 use super::machine::Plan;
-use crate::base::batch::Batch;
-use crate::base::effect::Effect;
 use crate::base::members::{self, Members};
 use crate::base::prng::Prng;
-use crate::base::{CoreId, RaftIndex, Revision, ShardId, Term, Tick};
-use crate::node::Input;
+use crate::base::{CoreId, Revision, ShardId, Tick};
+use crate::node::{Input, PeerMessage};
+use crate::peers::Channel;
 use crate::shard::disk::Token;
 use crate::wire::auth::Caller;
 use crate::wire::call::{Answer, CallId, Request};
-
 use clients::Client;
+use faults::Relief;
+use ledger::Ledger;
 use member::Member;
-use network::Network;
+use network::{Network, Route};
+pub use script::Script;
 
 const US: u64 = 1_000;
 const MS: u64 = 1_000_000;
 /// Events of one seed. More of them: something spins.
 const EVENTS_MAX: u64 = 3_000_000;
 
-/// What happens next, to which member, in which of its lives.
+/// What happens next.
 #[derive(Clone, Copy, Debug)]
 enum Event {
-    Step(usize, u32, CoreId),
-    Wake(usize, u32, CoreId, Tick),
-    Mail(usize, u32, CoreId, CoreId),
-    Disk(usize, u32, Token),
-    Page(usize, u32, ShardId, Token),
-    /// The next message from one member to another arrives.
-    Message(usize, usize, u64),
+    /// Within a member, if it is still in this life.
+    Within(usize, u32, Internal),
+    /// Messages arrive.
+    Message(Route),
     Act(usize),
     Fault,
+    Relief(Relief),
     /// The process of a member ends, if it is still in this life.
     Crash(usize, u32),
+    /// The others notice that this life of a member has ended.
+    Missed(usize, u32),
     Start(usize),
-    Heal(usize, usize),
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Internal {
+    Step(CoreId),
+    Wake(CoreId, Tick),
+    Mail(CoreId, CoreId),
+    Disk(Token),
+    Page(ShardId, Token),
 }
 
 /// What became of a seed.
@@ -63,14 +74,28 @@ pub struct Report {
     pub read: usize,
     /// Writes that were refused because the leader changed.
     pub refused: usize,
+    /// Leases that have expired.
+    pub expired: usize,
     /// Terms that had a leader.
     pub terms: usize,
     /// Members that crashed.
     pub crashes: usize,
     /// Members whose disks were replaced by empty ones.
     pub wiped: usize,
-    /// Logs that got shorter: another leader has replaced their end.
+    /// Stored entries that another leader has replaced.
     pub replaced: usize,
+    /// Appends that were rejected.
+    pub rejected: usize,
+    /// Stores that were copied.
+    pub copies: usize,
+    /// Members that were added.
+    pub added: usize,
+    /// Members that were removed and have left.
+    pub removed: usize,
+    /// Times that a member found its disk full.
+    pub full: usize,
+    /// Comparisons of hashes between members.
+    pub compared: usize,
 }
 
 /// The world of one seed.
@@ -80,19 +105,14 @@ struct Group {
     members: Vec<Member>,
     network: Network,
     clients: Vec<Client>,
+    calls: u32,
     is_busy: bool,
     has_faults: bool,
-    // What is known of the group.
-    leaders: BTreeMap<Term, usize>,
-    /// Term and checksum of each committed batch, by the entry that completed it.
-    log: BTreeMap<RaftIndex, (Term, u32)>,
-    /// The entry of each revision.
-    entries: BTreeMap<Revision, RaftIndex>,
-    /// Values that were committed, and values that must not be.
-    committed: BTreeSet<Bytes>,
-    refused: BTreeSet<Bytes>,
-    /// The newest answered write of each key.
-    answered: BTreeMap<Bytes, Revision>,
+    /// Clients change the members, and keep at least so many voters.
+    voters_min: Option<usize>,
+    /// Members that a client has asked to remove.
+    dismissed: BTreeSet<u64>,
+    ledger: Ledger,
     report: Report,
     sink: Option<fn(&str)>,
 }
@@ -104,82 +124,90 @@ struct Group {
 #[must_use]
 pub fn run(seed: u64, sink: Option<fn(&str)>) -> Report {
     let mut prng = Prng::new(seed);
-    let count = if prng.percent(80) { 3 } else { 5 };
-    let clock = Clock::new(Tick(MS));
-    let voters: Vec<u64> = (1..=count).collect();
-    let members = voters.iter().map(|id| Member::new(plan(&mut prng, *id, &voters), clock.now()));
-    let mut group = Group {
-        members: members.collect(),
-        network: Network::new(voters.len()),
-        clients: Vec::new(),
-        prng,
-        clock,
-        is_busy: true,
-        has_faults: true,
-        leaders: BTreeMap::new(),
-        log: BTreeMap::new(),
-        entries: BTreeMap::new(),
-        committed: BTreeSet::new(),
-        refused: BTreeSet::new(),
-        answered: BTreeMap::new(),
-        report: Report::default(),
-        sink,
-    };
-    group.live();
-    group.report.terms = group.leaders.len();
-    group.report.replaced = group.members.iter().map(|member| member.replaced).sum();
+    let count = if prng.percent(75) { 3 } else { 5 };
+    let mut plans = founders(count, &mut prng);
+    plans.iter_mut().for_each(|plan| vary(plan, &mut prng));
+    let voters_min = [None, None, Some(3), Some(1)][prng.below(4) as usize];
+    let mut group = Group { sink, voters_min, has_faults: true, ..Group::new(plans, prng) };
+    group.suffer();
+    group.recover();
+    group.compare();
     group.report
 }
 
-fn plan(prng: &mut Prng, id: u64, voters: &[u64]) -> Plan {
-    let shards = 1 + prng.below(2) as u16;
-    let mut plan = Plan::new(1 + prng.below(2) as u16, shards, prng.next_u64());
+fn founders(count: u64, prng: &mut Prng) -> Vec<Plan> {
+    let plan = |id| {
+        let mut plan = Plan::new(1, 1, prng.next_u64());
+        plan.ring = 1_024;
+        plan.node.member = id;
+        plan.node.founders =
+            Members::founding((1..=count).map(|id| (id, members::Member::default())));
+        plan.node.membership.is_strict = false;
+        plan.node.entry_sizes.entry_effects_max = 2;
+        plan
+    };
+    (1..=count).map(plan).collect()
+}
+
+fn vary(plan: &mut Plan, prng: &mut Prng) {
+    plan.cores = 1 + prng.below(2) as u16;
+    plan.reshard(1 + prng.below(2) as u16);
     plan.layout.depth = 1 + prng.below(3) as usize;
-    plan.ring = 1024;
-    plan.node.member = id;
-    plan.node.founders =
-        Members::founding(voters.iter().map(|id| (*id, members::Member::default())));
-    plan.node.memtable_bytes = 64 << 20;
     // Most transactions span several entries.
     plan.node.entry_sizes.entry_effects_max = 1 + prng.below(5) as usize;
-    plan
+    if prng.percent(50) {
+        plan.node.checkpoint_behind.0 = 20 + prng.below(200);
+    }
+    if prng.percent(20) {
+        // The leader's log soon fails to reach a member that is away.
+        plan.node.memtable_bytes = 60_000 + prng.below(100_000);
+    }
+    plan.node.hash_checks.at_start = prng.percent(20);
+    plan.node.hash_checks.period_ms = if prng.percent(20) { 2_000 } else { 0 };
 }
 
 impl Group {
-    fn live(&mut self) {
-        // One founder may come late, when the others have a log.
-        if self.prng.percent(30) {
-            let late = self.prng.below(self.members.len() as u64) as usize;
-            self.members[late].postpone();
-            let pause_ns = self.prng.below(8_000 * MS);
-            self.clock.after_ns(pause_ns, Event::Start(late));
+    fn new(plans: Vec<Plan>, prng: Prng) -> Group {
+        Group {
+            ledger: Ledger::new(plans[0].node.founders.clone()),
+            members: plans.into_iter().map(Member::new).collect(),
+            network: Network::default(),
+            clients: Vec::new(),
+            calls: 0,
+            prng,
+            clock: Clock::new(Tick(MS)),
+            is_busy: true,
+            has_faults: false,
+            voters_min: None,
+            dismissed: BTreeSet::new(),
+            report: Report::default(),
+            sink: None,
         }
+    }
+
+    /// Clients work while faults happen.
+    fn suffer(&mut self) {
         for at in 0..self.members.len() {
-            if self.members[at].machine.is_some() {
-                self.begin(at);
-                self.connect_all(at);
-            }
+            // One founder may come late, when the others have a log.
+            let longest_ms = if at == 0 && self.prng.percent(30) { 6_000 } else { 100 };
+            self.within_ms(longest_ms, Event::Start(at));
         }
-        for at in 0..2 + self.prng.below(4) as usize {
+        for at in 0..2 + self.prng.below(3) as usize {
             self.clients.push(Client::default());
-            let pause_ns = self.prng.below(3_000 * MS);
-            self.clock.after_ns(pause_ns, Event::Act(at));
+            self.within_ms(1_000, Event::Act(at));
         }
-        let pause_ns = self.prng.below(3_000 * MS);
-        self.clock.after_ns(pause_ns, Event::Fault);
-        let lasts_ms = 5_000 + self.prng.below(15_000);
+        self.within_ms(2_000, Event::Fault);
+        let lasts_ms = 4_000 + self.prng.below(8_000);
         self.turn_until(lasts_ms, |_| false);
+    }
+
+    /// All faults end, and the group serves again.
+    fn recover(&mut self) {
         self.has_faults = false;
-        self.network.heal();
-        let down: Vec<usize> =
-            (0..self.members.len()).filter(|at| self.members[*at].machine.is_none()).collect();
-        for at in down {
-            self.start(at);
-        }
-        for at in 0..self.members.len() {
-            self.connect_all(at);
-        }
-        // Clients go on for a moment, so that there is a leader who has heard of every member.
+        self.relieve_all();
+        let is_whole = self.members.iter().all(Member::is_whole);
+        let has_leader = self.turn_until(3_000, |group| group.leader().is_some());
+        assert!(has_leader || !is_whole, "no leader three election timeouts after the last fault");
         let written = self.report.written;
         let is_served = |group: &Group| group.report.written > written + 3;
         assert!(
@@ -187,47 +215,67 @@ impl Group {
             "the group does not serve after its last fault"
         );
         self.is_busy = false;
-        let is_settled = |group: &Group| {
-            let mut revisions = group.members.iter().map(Member::revision);
-            let first = revisions.next();
-            revisions.all(|revision| Some(revision) == first)
-                && group.clients.iter().all(Client::is_idle)
-        };
-        assert!(self.turn_until(30_000, is_settled), "the members do not come to one revision");
-        self.compare();
     }
 
-    /// Every member has the same store.
+    /// All members come to the same store, and hold nothing for calls any more.
     fn compare(&mut self) {
-        let client = self.clients.len();
-        self.clients.push(Client::default());
+        let is_settled = |group: &Group| {
+            let rests = |at: usize| group.members[at].rests_at(group.ledger.newest());
+            group.clients.iter().all(Client::is_idle) && group.present().all(rests)
+        };
+        if !self.turn_until(30_000, is_settled) {
+            let all: Vec<String> = self.present().map(|at| self.members[at].describe()).collect();
+            panic!("the members do not come to rest at entry {}: {all:?}", self.ledger.newest());
+        }
         let mut hashes = BTreeSet::new();
-        for at in 0..self.members.len() {
-            let call = CallId { connection: client as u32, call: 1 + at as u32 };
-            let member = &mut self.members[at];
-            member.give(CoreId(0), Input::Call(call, Caller::Nobody, Request::HashKv(Revision(0))));
-            self.wake(at, CoreId(0), 0);
-            let is_answered = |group: &Group| group.members[at].reply(call).is_some();
-            assert!(self.turn_until(5_000, is_answered), "member {at} does not answer");
-            let Some(Ok(Answer::HashKv { hash, hashed, .. })) = self.members[at].take_reply(call)
-            else {
-                panic!("a hash is answered with a hash");
+        for at in self.present().collect::<Vec<_>>() {
+            let call = self.call(at, Caller::Member, Request::HashKv(Revision(0)));
+            self.turn_until(5_000, |group| group.members[at].replies.contains_key(&call));
+            match self.members[at].replies.remove(&call) {
+                Some(Ok(Answer::HashKv { hash, hashed, .. })) => hashes.insert((hash, hashed)),
+                other => panic!("member {at} answers HashKV with {other:?}"),
             };
-            hashes.insert((hash, hashed));
         }
         assert_eq!(hashes.len(), 1, "members differ: {hashes:?}");
     }
 
+    /// The members that were not removed.
+    fn present(&self) -> impl Iterator<Item = usize> {
+        (0..self.members.len()).filter(|at| !self.ledger.members.is_removed(self.members[*at].id()))
+    }
+
+    /// The member that leads the newest term.
+    fn leader(&self) -> Option<usize> {
+        let leaders =
+            self.members.iter().enumerate().filter_map(|(at, one)| Some((one.leading()?, at)));
+        leaders.max().map(|(_, at)| at)
+    }
+
+    fn place_of(&self, id: u64) -> Option<usize> {
+        self.members.iter().position(|member| member.id() == id)
+    }
+
+    /// Makes a call at any core of a member that runs.
+    fn call(&mut self, at: usize, caller: Caller, request: Request) -> CallId {
+        self.calls += 1;
+        let call = CallId { connection: 0, call: self.calls };
+        let core = CoreId(self.prng.below(u64::from(self.members[at].plan.cores)) as u16);
+        self.members[at].running().give(core, Input::Call(call, caller, request));
+        self.wake(at, core, 0);
+        call
+    }
+
     fn note(&mut self, line: impl FnOnce() -> String) {
-        let line = line();
-        let crc = crc32c::crc32c_append(self.clock.now().0 as u32, line.as_bytes());
-        self.report.trace = self.report.trace.rotate_left(9) ^ u64::from(crc);
+        self.report.trace = self.report.trace.rotate_left(9) ^ self.clock.now().0;
         if let Some(sink) = self.sink {
-            sink(&format!("{:>12} {line}", self.clock.now().0 / US));
+            sink(&format!("{:>12} {}", self.clock.now().0 / US, line()));
         }
     }
 
-    // --- one thing after the other ----------------------------------------------------------
+    /// Sets an event for any moment within a time.
+    fn within_ms(&mut self, ms: u64, event: Event) {
+        self.clock.after_ns(self.prng.below(ms * MS), event);
+    }
 
     /// Lets time pass until something holds. False if it does not within `ms`.
     fn turn_until(&mut self, ms: u64, holds: impl Fn(&Group) -> bool) -> bool {
@@ -239,274 +287,119 @@ impl Group {
             if self.clock.next_at().is_none_or(|at| at > until) {
                 return false;
             }
-            let event = self.clock.advance().expect("a member always waits for its next tick");
+            let event = self.clock.advance().expect("it was looked at just now");
             self.turn(event);
         }
         panic!("the world spins")
     }
 
     fn turn(&mut self, event: Event) {
-        let (Event::Step(at, life, _)
-        | Event::Wake(at, life, ..)
-        | Event::Mail(at, life, ..)
-        | Event::Disk(at, life, _)
-        | Event::Page(at, life, ..)) = event
-        else {
-            return self.turn_outside(event);
-        };
-        if !self.members[at].is_in_life(life) {
-            return;
-        }
-        if let Some(until) = self.members[at].paused_until.filter(|at| *at > self.clock.now()) {
-            return self.clock.at(until, event);
-        }
         match event {
-            Event::Step(_, _, core) => self.step(at, core),
-            Event::Wake(_, _, core, tick) => {
-                if self.members[at].waking[usize::from(core.0)] == Some(tick) {
-                    self.wake(at, core, 0);
+            Event::Within(at, life, internal) if self.members[at].is_in_life(life) => {
+                self.turn_within(at, internal)
+            }
+            Event::Message(route) => {
+                let (from, to, _) = route;
+                let ids = (self.members[from].id(), self.members[to].id());
+                while let Some(message) = self.network.take(route, ids, self.clock.now()) {
+                    self.see_arrival(to, &message);
+                    self.tell(to, Input::Peer(ids.0, message));
                 }
             }
-            Event::Mail(_, _, from, to) => {
-                self.members[at].deliver(from, to);
-                let pause_ns = self.prng.below(20 * US);
-                self.wake(at, to, pause_ns);
+            Event::Act(client) => self.act(client),
+            Event::Fault if self.has_faults => self.fault(),
+            Event::Relief(relief) => self.relieve(relief),
+            Event::Crash(at, life) if self.has_faults && self.members[at].is_in_life(life) => {
+                self.crash_for(at, 100)
             }
-            Event::Disk(_, _, token) => {
-                self.members[at].disk_done(token);
-                self.wake(at, CoreId(0), 0);
-            }
-            Event::Page(_, _, shard, token) => {
-                let core = self.members[at].page_done(shard, token);
-                self.wake(at, core, 0);
-            }
-            _ => unreachable!("it is no member's"),
+            Event::Missed(at, life) if self.members[at].life == life => self.disconnect(at),
+            Event::Start(at) => self.start(at),
+            Event::Within(..) | Event::Fault | Event::Crash(..) | Event::Missed(..) => {}
         }
     }
 
-    fn turn_outside(&mut self, event: Event) {
-        match event {
-            Event::Message(from, to, number) => {
-                let Some(message) = self.network.take(from, to, number) else { return };
-                self.tell(to, Input::Peer(from as u64 + 1, message));
-            }
-            Event::Act(client) => self.act(client),
-            Event::Fault => self.fault(),
-            Event::Crash(at, life) if self.has_faults && self.members[at].is_in_life(life) => {
-                self.crash(at, 100);
-            }
-            Event::Crash(..) => {}
-            Event::Start(at) if self.members[at].machine.is_none() => self.start(at),
-            Event::Start(_) => {}
-            Event::Heal(from, to) => {
-                self.network.set_cut(from, to, false);
-                self.connect(from, to);
-            }
-            _ => unreachable!("it is a member's"),
+    fn turn_within(&mut self, at: usize, internal: Internal) {
+        let member = &mut self.members[at];
+        let is_disk = matches!(internal, Internal::Disk(_) | Internal::Page(..));
+        if member.is_paused || is_disk && member.is_stalled {
+            return member.parked.push(internal);
         }
+        let (core, pause_ns) = match internal {
+            Internal::Step(core) => return self.step(at, core),
+            Internal::Wake(core, tick) => {
+                let is_wanted = member.waking[usize::from(core.0)].take_if(|at| *at == tick);
+                let Some(_) = is_wanted else { return };
+                (core, 0)
+            }
+            Internal::Mail(from, to) => (member.deliver(from, to), self.prng.below(20 * US)),
+            Internal::Disk(token) => (member.disk_done(token, &mut self.prng), 0),
+            Internal::Page(shard, token) => (member.page_done(shard, token, &mut self.prng), 0),
+        };
+        self.wake(at, core, pause_ns);
+    }
+
+    fn after_ns(&mut self, ns: u64, at: usize, internal: Internal) {
+        self.clock.after_ns(ns, Event::Within(at, self.members[at].life, internal));
     }
 
     fn wake(&mut self, at: usize, core: CoreId, pause_ns: u64) {
-        let member = &mut self.members[at];
-        if !std::mem::replace(&mut member.stepping[usize::from(core.0)], true) {
-            self.clock.after_ns(pause_ns, Event::Step(at, member.life, core));
+        if !std::mem::replace(&mut self.members[at].stepping[usize::from(core.0)], true) {
+            self.after_ns(pause_ns, at, Internal::Step(core));
+        }
+    }
+
+    /// Tells a member something, if it runs.
+    fn tell(&mut self, at: usize, input: Input) {
+        if let Some(machine) = &mut self.members[at].machine {
+            machine.give(CoreId(0), input);
+            self.wake(at, CoreId(0), 0);
         }
     }
 
     fn step(&mut self, at: usize, core: CoreId) {
         let now = self.clock.now();
-        let replaced = self.members[at].replaced;
         let again = self.members[at].step(core, now);
-        let life = self.members[at].life;
-        // Its disk still has what was replaced, and perhaps a part of what takes the place.
-        if self.members[at].replaced > replaced && self.prng.percent(50) {
-            let pause_ns = self.prng.below(2 * MS);
-            self.clock.after_ns(pause_ns, Event::Crash(at, life));
-        }
-        for batch in self.members[at].observe() {
-            self.committed(at, &batch);
-        }
-        if let Some(term) = self.members[at].leading() {
-            let leader = *self.leaders.entry(term).or_insert(at);
-            assert_eq!(leader, at, "term {term:?} has two leaders");
-        }
+        self.see_member(at);
         if again.more {
             self.wake(at, core, 5 * US);
         }
-        self.members[at].waking[usize::from(core.0)] = again.wake_at;
-        if let Some(tick) = again.wake_at {
-            let event = Event::Wake(at, life, core, tick);
-            self.clock.at(Tick(tick.0.max(now.0 + US)), event);
+        let waking = &mut self.members[at].waking[usize::from(core.0)];
+        if let Some(tick) = again.wake_at.filter(|tick| waking.replace(*tick) != Some(*tick)) {
+            let ns = self.members[at].clock.ns_until(tick, now);
+            self.after_ns(ns + US, at, Internal::Wake(core, tick));
         }
-        for (from, to, mail) in self.members[at].take_mail() {
+        for (from, to, mail) in std::mem::take(&mut self.members[at].running().sent) {
             let delay_ns = self.prng.below(50 * US);
             let tick = self.members[at].post.send(now, (from, to), mail, delay_ns);
-            self.clock.at(tick, Event::Mail(at, life, from, to));
+            self.after_ns(tick.since(now), at, Internal::Mail(from, to));
         }
         for token in self.members[at].begin_disk() {
-            let slowest = if self.prng.percent(5) { 20 * MS } else { MS };
-            let delay_ns = 20 * US + self.prng.below(slowest);
-            self.clock.after_ns(delay_ns, Event::Disk(at, life, token));
+            let delay_ns = 20 * US + self.delay_ns(5, 20 * MS);
+            self.after_ns(delay_ns, at, Internal::Disk(token));
         }
         for (shard, token) in self.members[at].begin_pages() {
-            self.clock.after_ns(100 * US, Event::Page(at, life, shard, token));
+            self.after_ns(100 * US, at, Internal::Page(shard, token));
         }
-        for (to, message) in self.members[at].take_messages() {
-            let to = usize::try_from(to - 1).expect("few members");
-            let slowest = if self.prng.percent(3) { 50 * MS } else { MS };
-            let delay_ns = 50 * US + self.prng.below(slowest);
-            if let Some((tick, number)) = self.network.send((at, to), message, now, delay_ns) {
-                self.clock.at(tick, Event::Message(at, to, number));
-            }
+        for (to, message) in std::mem::take(&mut self.members[at].running().peers) {
+            self.send(at, to, message);
         }
         self.answers(at);
+        self.serve_runtime(at);
     }
 
-    // --- faults -----------------------------------------------------------------------------
+    /// Up to a millisecond, and longer in so many of a hundred cases while there are faults.
+    fn delay_ns(&mut self, percent: u64, longest_ns: u64) -> u64 {
+        let is_slow = self.has_faults && self.prng.percent(percent);
+        self.prng.below(if is_slow { longest_ns } else { MS })
+    }
 
-    fn begin(&mut self, at: usize) {
-        for core in 0..self.members[at].plan.cores {
-            self.wake(at, CoreId(core), 0);
+    fn send(&mut self, from: usize, to: u64, message: PeerMessage) {
+        self.see_departure(from, &message);
+        let Some(to) = self.place_of(to).filter(|to| self.members[*to].runs()) else { return };
+        let route = (from, to, Channel::of(&message));
+        let due = self.clock.now().plus_ns(50 * US + self.delay_ns(3, 50 * MS));
+        if let Some(tick) = self.network.send(route, message, due) {
+            self.clock.at(tick, Event::Message(route));
         }
-    }
-
-    fn start(&mut self, at: usize) {
-        let seed = self.prng.next_u64();
-        self.members[at].start(self.clock.now(), seed);
-        self.note(|| format!("member {at} starts"));
-        self.begin(at);
-        self.connect_all(at);
-    }
-
-    /// A member and all others that run connect to each other.
-    fn connect_all(&mut self, at: usize) {
-        for other in 0..self.members.len() {
-            self.connect(at, other);
-            self.connect(other, at);
-        }
-    }
-
-    /// A member connects to another, if that can be reached.
-    fn connect(&mut self, from: usize, to: usize) {
-        let runs = |at: usize| self.members[at].machine.is_some();
-        if from == to || !runs(from) || !runs(to) || self.network.is_cut(from, to) {
-            return;
-        }
-        let (caller, called) = (self.members[from].greeting(), self.members[to].greeting());
-        self.tell(from, Input::Greeted(called));
-        self.tell(from, Input::Connected(to as u64 + 1));
-        self.tell(to, Input::Greeted(caller));
-    }
-
-    fn fault(&mut self) {
-        if !self.has_faults {
-            return;
-        }
-        let count = self.members.len() as u64;
-        let leader = self.members.iter().position(|member| member.leading().is_some());
-        // Most of what can go wrong does when the leader is gone.
-        let any = self.prng.below(count) as usize;
-        let at = leader.filter(|_| self.prng.percent(50)).unwrap_or(any);
-        let longest_ms = [50, 500, 5_000][self.prng.below(3) as usize];
-        let lasts_ms = self.prng.below(longest_ms);
-        match self.prng.below(10) {
-            0..4 if self.members[at].machine.is_some() => self.crash(at, lasts_ms),
-            0..4 => {}
-            4..6 => {
-                self.note(|| format!("member {at} hears nobody for {lasts_ms} ms"));
-                for other in 0..self.members.len() {
-                    self.cut(at, other, lasts_ms);
-                    self.cut(other, at, lasts_ms);
-                }
-            }
-            6 => {
-                let other = self.prng.below(count) as usize;
-                for (from, to) in [(at, other), (other, at)] {
-                    if self.prng.percent(70) {
-                        self.note(|| format!("no message from {from} to {to}"));
-                        self.cut(from, to, lasts_ms);
-                    }
-                }
-            }
-            7..9 => {
-                self.note(|| format!("member {at} stands still for {lasts_ms} ms"));
-                self.members[at].paused_until = Some(self.clock.now().plus_ms(lasts_ms));
-            }
-            _ => {
-                if let Some(machine) = &mut self.members[at].machine {
-                    match self.prng.percent(50) {
-                        true => machine.step_down(self.clock.now()),
-                        false => machine.hand_over(self.clock.now()),
-                    }
-                    self.wake(at, CoreId(0), 0);
-                }
-            }
-        }
-        let pause_ns = self.prng.below(2_000 * MS);
-        self.clock.after_ns(pause_ns, Event::Fault);
-    }
-
-    /// The process of a member ends, and begins again later.
-    fn crash(&mut self, at: usize, lasts_ms: u64) {
-        self.note(|| format!("member {at} crashes"));
-        self.members[at].crash(&mut self.prng);
-        self.network.disconnect(at);
-        for other in 0..self.members.len() {
-            self.tell(other, Input::Disconnected(at as u64 + 1));
-        }
-        self.report.crashes += 1;
-        let has_entries = |(other, member): (usize, &Member)| other == at || member.has_entries();
-        // Of more than one disk, a quorum might forget.
-        if self.report.wiped == 0
-            && self.members.iter().enumerate().all(has_entries)
-            && self.prng.percent(10)
-        {
-            self.note(|| format!("member {at} gets empty disks"));
-            self.members[at].wipe();
-            self.report.wiped = 1;
-        }
-        self.clock.after_ns(lasts_ms * MS, Event::Start(at));
-    }
-
-    /// Tells a member something, if it runs.
-    fn tell(&mut self, at: usize, input: Input) {
-        if self.members[at].machine.is_some() {
-            self.members[at].give(CoreId(0), input);
-            self.wake(at, CoreId(0), 0);
-        }
-    }
-
-    fn cut(&mut self, from: usize, to: usize, lasts_ms: u64) {
-        self.network.set_cut(from, to, true);
-        self.tell(from, Input::Disconnected(to as u64 + 1));
-        self.tell(to, Input::Disconnected(from as u64 + 1));
-        self.connect(to, from);
-        self.clock.after_ns(lasts_ms * MS, Event::Heal(from, to));
-    }
-
-    // --- the log ----------------------------------------------------------------------------
-
-    /// A member has committed a batch.
-    fn committed(&mut self, at: usize, batch: &Batch) {
-        let mut sum = 0;
-        for placed in &batch.effects {
-            sum = crc32c::crc32c_append(sum, placed.effect.log().0.as_ref());
-            if let Effect::Record(record) = &placed.effect {
-                let value = Bytes::copy_from_slice(record.value());
-                assert!(!self.refused.contains(&value), "{value:?} was refused and is committed");
-                self.committed.insert(value);
-                self.entries.insert(record.revision, batch.index);
-            }
-        }
-        let known = *self.log.entry(batch.index).or_insert((batch.term, sum));
-        let index = batch.index;
-        assert_eq!(known, (batch.term, sum), "member {at} committed another entry at {index}");
-        self.note(|| format!("member {at} committed {index} of term {}", known.0.0));
-    }
-
-    /// How many members have an entry on their disks.
-    fn stored(&self, index: RaftIndex) -> usize {
-        let (term, _) = self.log[&index];
-        self.members.iter().filter(|member| member.stores(index, term)).count()
     }
 }

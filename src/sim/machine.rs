@@ -43,6 +43,8 @@ pub struct Plan {
     pub layout: Layout,
     /// Writes of pages, of a hundred, that find no space.
     pub page_no_space_percent: u64,
+    /// Whether its directory says that it may have forgotten what it acknowledged.
+    pub is_lost: bool,
     /// The rest.
     pub node: NodeConfig,
 }
@@ -57,6 +59,7 @@ impl Plan {
             ring: 64,
             layout: Layout { lanes: shards, depth: 1, segment_bytes: 64 * 4096 },
             page_no_space_percent: 0,
+            is_lost: false,
             node: NodeConfig {
                 member: 1,
                 founders: Members::founding([(1, Member::default())]),
@@ -257,7 +260,8 @@ impl Machine {
         now: Tick,
     ) -> Result<Machine, Refused> {
         let whose = plan.whose(is_used);
-        let boot = Boot::recover(disk, pages, &whose, plan.layout)?;
+        let boot =
+            Boot { is_lost: plan.is_lost, ..Boot::recover(disk, pages, &whose, plan.layout)? };
         let starts = boot.starts.clone();
         let verdict = boot.recovered.verdict;
         let base = boot.recovered.base().index;
@@ -301,6 +305,11 @@ impl Machine {
     #[must_use]
     pub fn member_log(&self) -> Option<&MemberLog> {
         self.stations[0].core.member_log()
+    }
+
+    /// What the first core's steps have left to be done, beside what is collected here.
+    pub fn first_outbox(&mut self) -> &mut Outbox {
+        &mut self.stations[0].out
     }
 
     /// Whether clients may come.

@@ -9,7 +9,7 @@
 //!
 //! Must not: be called by the server, or read a clock.
 //!
-//! Tests: tests/sim.rs (seeds), tests/write_path.rs (interleavings chosen by hand).
+//! Tests: tests/sim.rs and tests/group.rs (seeds); tests/write_path.rs (interleavings by hand).
 
 pub mod checker;
 pub mod clock;

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::disk::{End, SECTOR_BYTES};
+use super::disk::{End, SECTOR_BYTES, joined};
 use crate::base::ShardId;
 use crate::base::prng::Prng;
 use crate::node::Input;
@@ -48,7 +48,7 @@ impl Change {
         Some(match action {
             Action::Read { .. } | Action::Sync => return None,
             Action::Write { unit, blocks } => {
-                let bytes: Vec<u8> = blocks.iter().flatten().copied().collect();
+                let bytes = joined(blocks);
                 let starts = (offset(*unit)..).step_by(SECTOR_BYTES);
                 let sectors = bytes.chunks(SECTOR_BYTES).map(<[u8]>::to_vec);
                 Change::Write(starts.zip(sectors).collect())
@@ -161,6 +161,12 @@ impl PageDisk {
     pub fn new(shards: u16) -> PageDisk {
         let files = (0..shards).map(|_| File::new()).collect();
         PageDisk { files: RefCell::new(files), pending: BTreeMap::new() }
+    }
+
+    /// Files with these bytes, all of them durable.
+    pub fn holding(files: impl Iterator<Item = Vec<u8>>) -> PageDisk {
+        let files = files.map(|seen| File { durable: seen.clone(), seen, unsynced: Vec::new() });
+        PageDisk { files: RefCell::new(files.collect()), pending: BTreeMap::new() }
     }
 
     /// Takes an operation on.

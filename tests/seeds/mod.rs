@@ -1,5 +1,6 @@
 //! Runs seeds of a simulation on all processors.
 
+use std::any::Any;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
@@ -10,6 +11,13 @@ pub fn chosen(every_commit: Range<u64>) -> Range<u64> {
     let Ok(range) = std::env::var("SEEDS") else { return every_commit };
     let (from, to) = range.split_once("..").expect("SEEDS is a..b");
     from.parse().expect("SEEDS is a..b")..to.parse().expect("SEEDS is a..b")
+}
+
+/// The beginning of what a panic says.
+pub fn first_line(why: &(dyn Any + Send)) -> String {
+    let text = why.downcast_ref::<String>().map(String::as_str);
+    let text = text.or(why.downcast_ref::<&str>().copied()).unwrap_or("a panic without words");
+    text.lines().next().unwrap_or_default().chars().take(100).collect()
 }
 
 /// Seconds that this process has used of the processors.
@@ -27,7 +35,7 @@ pub fn cpu_s() -> f64 {
 pub fn run_all<R: Send>(
     seeds: impl IntoIterator<Item = u64>,
     run: impl Fn(u64) -> R + Sync,
-) -> (Vec<u64>, Vec<R>) {
+) -> (Vec<(u64, String)>, Vec<R>) {
     let seeds: Vec<u64> = seeds.into_iter().collect();
     let next = AtomicUsize::new(0);
     let (failed, reports) = (Mutex::new(Vec::new()), Mutex::new(Vec::new()));
@@ -38,7 +46,9 @@ pub fn run_all<R: Send>(
                 while let Some(seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
                     match catch_unwind(AssertUnwindSafe(|| run(*seed))) {
                         Ok(report) => reports.lock().expect("no panic").push(report),
-                        Err(_) => failed.lock().expect("no panic").push(*seed),
+                        Err(why) => {
+                            failed.lock().expect("no panic").push((*seed, first_line(&*why)))
+                        }
                     }
                 }
             });

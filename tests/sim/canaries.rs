@@ -1,14 +1,11 @@
 //! Planted bugs that the simulator has to find. `canaries.txt` has a seed for each, which runs with
 //! every test, and what was found.
 //!
-//! A `-` in place of a seed says that none is known.
-//!
 //! A change of the simulator may make such a seed find nothing. Then look for another one:
 //!
 //! `CANARIES=1..5001 cargo test --test sim canaries -- --nocapture` prints the whole file anew,
 //! `CANARIES=1..5001 CANARY=PatchIgnored cargo test ...` one line of it.
 
-use std::any::Any;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
@@ -16,6 +13,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ringbolt::base::canary::{Canary, plant};
 use ringbolt::sim::{group, world};
+
+use crate::seeds::first_line;
 
 const CANARIES: [Canary; 12] = [
     Canary::AcknowledgedBeforeSync,
@@ -53,12 +52,6 @@ fn found(canary: Canary, is_planted: bool, seed: u64) -> Option<String> {
     let ended = catch_unwind(AssertUnwindSafe(run));
     plant(None);
     ended.err().map(|why| first_line(&*why))
-}
-
-fn first_line(why: &(dyn Any + Send)) -> String {
-    let text = why.downcast_ref::<String>().map(String::as_str);
-    let text = text.or(why.downcast_ref::<&str>().copied()).unwrap_or("a panic without words");
-    text.lines().next().unwrap_or_default().chars().take(100).collect()
 }
 
 /// The first of these seeds that finds it, and what that says.
@@ -102,9 +95,6 @@ fn canaries_are_found() {
     for canary in CANARIES {
         let line = known.next().expect("a line for each canary");
         assert_eq!(line[0], format!("{canary:?}"), "canaries.txt has them in this order");
-        if line[1] == "-" {
-            continue;
-        }
         let seed = line[1].parse().expect("a seed");
         assert_eq!(found(canary, false, seed), None, "seed {seed} fails without {canary:?}");
         assert!(found(canary, true, seed).is_some(), "seed {seed} does not find {canary:?}");

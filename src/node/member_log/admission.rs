@@ -50,7 +50,8 @@ impl Admission {
     /// `is_forced`: the operator says that this member goes on alone with what it has.
     pub(super) fn new(boot: &Boot, is_forced: bool) -> Admission {
         let is_fresh = boot.recovered.last().index == RaftIndex(0) && !boot.is_used;
-        let standing = match (boot.is_lost && !is_forced, is_fresh) {
+        let is_lost = boot.is_lost && !is_forced && !is_planted(Canary::LostMemberVotes);
+        let standing = match (is_lost, is_fresh) {
             (true, _) => Standing::Asks,
             (false, true) => Standing::Fresh,
             (false, false) => Standing::Member,
@@ -110,9 +111,19 @@ impl MemberLog {
     }
 
     /// The leader notes what members say of themselves, and lets those vote that have caught up.
-    pub(super) fn look_at_members(&mut self) {
+    fn look_at_members(&mut self) {
         if let Some(leadership) = &mut self.leadership {
             leadership.look_at_members();
+        }
+    }
+
+    /// The leader notes which members without a vote have caught up.
+    pub(super) fn look_at_learners(&mut self) {
+        let is_in_sync = |id: &u64| self.state.reaches(*id) && self.orderer.is_in_sync(*id);
+        let in_sync = self.state.members.learners().filter(is_in_sync).collect();
+        if self.state.in_sync != in_sync {
+            self.state.in_sync = in_sync;
+            self.look_at_members();
         }
     }
 

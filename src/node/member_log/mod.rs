@@ -344,6 +344,7 @@ impl MemberLog {
         moved |= self.run_rounds(ctx, out);
         moved |= self.open_term(ctx, out);
         self.advance_admission(out);
+        self.look_at_learners();
         self.answer_logins(ctx, out);
         self.check_hashes(ctx, out);
         self.state.publish_members(ctx, self.orderer.indexes().1, out);
@@ -602,9 +603,7 @@ impl MemberLog {
         } else {
             self.orderer.tick(&mut self.group);
         }
-        self.state.in_sync = self.orderer.in_sync();
-        self.state.in_sync.retain(|member| self.state.connected.contains_key(member));
-        self.look_at_members();
+        self.state.tick(self.orderer.leader() != 0);
         self.look_at_disks(ctx, out);
         self.ask_round();
         self.forwarded.expire(ctx);

@@ -7,6 +7,7 @@ use super::{MemberLog, MemberMetrics, answer};
 use crate::base::limits::COMPACTION_PATIENCE_NS;
 use crate::base::{CoreId, Revision, ShardId, Tick};
 use crate::node::mail::{ToCore, ToShard};
+use crate::node::notice::Notice;
 use crate::node::{Outbox, StepContext};
 use crate::orderer::Prepared;
 
@@ -115,6 +116,7 @@ impl MemberLog {
             return;
         }
         readers.remove(&below);
+        out.notices.push(Notice::Compacted(below));
         // A client that waits for the space itself does not wait for the next checkpoint, and if
         // enough was written to pay for one nobody does.
         let is_awaited = answers.range(..=below).next().is_some();

@@ -13,6 +13,9 @@ use crate::lease::{LeaseMetrics, LeaseTable};
 use crate::node::applier::set_alarm;
 use crate::node::{Boot, NodeConfig, Outbox, StepContext};
 
+/// Election timeouts under a leader after which a removed member is told so in any case.
+const LEAVING_TIMEOUTS: usize = 4;
+
 /// The member's own state as of the newest published entry.
 #[derive(Debug)]
 pub(in crate::node) struct MemberState {
@@ -26,8 +29,9 @@ pub(in crate::node) struct MemberState {
     /// Who belongs to the group.
     pub(in crate::node) members: Arc<Members>,
     has_new_members: bool,
-    /// The entry that has to be committed before connections follow a change.
-    untold_members: Option<RaftIndex>,
+    /// Removed members that are not told so yet. Each has an entry that has to be committed first,
+    /// and the ticks that have passed with a leader.
+    leaving: BTreeMap<u64, (RaftIndex, usize)>,
     /// With `--force-new-cluster`: members that the start found, which have to go.
     pub(in crate::node) forced_out: BTreeSet<u64>,
     /// The last entry that may name them.
@@ -92,7 +96,7 @@ impl MemberState {
             has_new_access: true,
             members: Arc::new(members),
             has_new_members: true,
-            untold_members: Some(RaftIndex(0)),
+            leaving: BTreeMap::new(),
             forced_out,
             forced_upto: if is_forced { boot.recovered.last().index } else { RaftIndex(0) },
             own: config.member,
@@ -155,28 +159,37 @@ impl MemberState {
         }
     }
 
-    /// A change of members is committed. Connections to a member that was removed end after the
-    /// next entry: by then most of the others know of it.
-    pub(super) fn tell_members_after(&mut self, index: RaftIndex, change: &MemberChange) {
-        let waits = change.member.is_none() && !is_planted(Canary::RemovedAtOnce);
-        let after = if waits { index.next() } else { RaftIndex(0) };
-        self.untold_members = self.untold_members.max(Some(after));
+    /// A change of members is committed while the log ends at `last`. A removed member keeps voting
+    /// until a later entry is committed: that one tells a quorum of the removal.
+    pub(super) fn member_changed(&mut self, change: &MemberChange, last: RaftIndex) {
+        if change.member.is_none() && !is_planted(Canary::RemovedAtOnce) {
+            self.leaving.insert(change.id, (last.next(), 0));
+        }
         self.has_new_members = true;
     }
 
-    /// Tells all cores who belongs to the group, if that has changed, and then the runtime, which
-    /// connects to them.
+    /// Counts a tick. A follower may get no later entry, but a leader that lasts has told a quorum.
+    pub(super) fn tick(&mut self, has_leader: bool) {
+        for (_, ticks) in self.leaving.values_mut() {
+            *ticks = if has_leader { *ticks + 1 } else { 0 };
+        }
+    }
+
+    /// Tells all cores and the runtime who belongs to the group, if that has changed.
     pub(super) fn publish_members(
         &mut self,
         ctx: &StepContext,
         committed: RaftIndex,
         out: &mut Outbox,
     ) {
-        if std::mem::take(&mut self.has_new_members) {
+        let before = self.leaving.len();
+        let ticks_max = LEAVING_TIMEOUTS * ctx.config.election_ticks;
+        self.leaving.retain(|_, (after, ticks)| *after > committed && *ticks < ticks_max);
+        if std::mem::take(&mut self.has_new_members) || self.leaving.len() < before {
             ctx.shared.set_members(Arc::clone(&self.members), ctx.config.member);
-        }
-        if self.untold_members.take_if(|after| *after <= committed).is_some() {
-            out.members = Some(Arc::clone(&self.members));
+            let mut told = Members::clone(&self.members);
+            self.leaving.keys().for_each(|id| told.hide_removal(*id));
+            out.members = Some(Arc::new(told));
         }
     }
 

@@ -136,7 +136,7 @@ impl MemberLog {
                 Effect::Compact { at } => self.pruning.compacted(ctx, *at),
                 Effect::Member(change) => {
                     self.orderer.set_members(&self.state.members);
-                    self.state.tell_members_after(batch.index, change);
+                    self.state.member_changed(change, self.orderer.indexes().0);
                 }
                 _ => {}
             }

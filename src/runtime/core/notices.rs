@@ -1,4 +1,4 @@
-//! Puts events of the cluster into words. Tools and log alerts match most of these texts.
+//! Puts events of the node into words. Tools and log alerts match most of these texts.
 
 use crate::log;
 use crate::node::{HashCheck, Notice};
@@ -13,6 +13,9 @@ pub(super) fn log(own: u64, notice: Notice) {
         }
         Notice::LeaderLost(leader, term) => {
             log!(Info, &format!("raft.node: {own:x} lost leader {leader:x} at term {}", term.0));
+        }
+        Notice::Compacted(revision) => {
+            log!(Info, "finished scheduled compaction", "compact-revision" => revision.0);
         }
         Notice::DiskFull(true) => log!(Warn, "the disk is full: free some space for --data-dir"),
         Notice::DiskFull(false) => log!(Info, "the disk has space again"),

@@ -53,7 +53,7 @@ use frame::{FrameAddress, Head, Kind, frame_len};
 use lane::{Done, Lane, Released};
 
 /// An idle leader stamps `durable_upto` this long after its last batch.
-const STAMP_IDLE_MS: u64 = 10;
+const STAMP_IDLE_MS: u64 = 100;
 
 /// How a log is laid out from now on. What it finds on disk may be laid out otherwise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

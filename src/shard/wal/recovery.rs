@@ -36,9 +36,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::base::RaftIndex;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::limits::WAL_LANES_MAX;
-use crate::base::RaftIndex;
 
 use super::chain::{Chain, ChainPoint};
 use super::disk::{Location, Medium, SegmentId};

@@ -1,26 +1,33 @@
 //! Clients of a simulated group: each asks any member, one thing after the other.
+//!
+//! A read shows its key as the log has it at the revision of the answer. That revision is no older
+//! than any that a client had seen when the read began.
 
 use bytes::Bytes;
 
-use super::{Event, Group, MS};
+use super::{Event, Group};
 use crate::base::reject::Reject;
-use crate::base::{CoreId, Revision, Tick};
-use crate::node::Input;
+use crate::base::{LeaseId, Revision, Tick};
 use crate::wire::auth::Caller;
-use crate::wire::call::{Answer, CallId, OpAnswer, RangeAnswer, Reply, Request};
+use crate::wire::call::{Answer, CallId, MemberRequest, OpAnswer, RangeAnswer, Reply, Request};
 use crate::wire::etcdserverpb as pb;
 use crate::wire::etcdserverpb::request_op::Request as Op;
 
 /// Time after which a client asks again elsewhere.
-const PATIENCE_MS: u64 = 8_000;
+const PATIENCE_MS: u64 = 2_500;
+const KEYS: u64 = 6;
+/// What a second of a lease lasts at least, by the fastest clock.
+const LEASE_SECOND_MS: u64 = 950;
 
 /// What a client has asked for.
 #[derive(Clone, Debug)]
 enum Asked {
-    /// To write a value to these keys.
-    Write(Bytes, Vec<Bytes>),
-    /// To read a key, which has to be as new as this.
-    Read(Bytes, Revision),
+    /// To write a value.
+    Write(Bytes),
+    /// To read a key.
+    Read(Bytes),
+    /// Something whose answer says what it was.
+    Other,
 }
 
 #[derive(Clone, Debug)]
@@ -29,21 +36,24 @@ struct Call {
     life: u32,
     id: CallId,
     asked: Asked,
-    /// When the client gives up.
-    until: Tick,
+    begun: Tick,
+    /// The newest revision that clients had seen by then.
+    seen: Revision,
 }
 
 /// One client.
 #[derive(Debug, Default)]
 pub(super) struct Client {
-    call: Option<Call>,
-    calls: u32,
+    /// The newest is the one that it waits for. Late answers to the others are checked too.
+    calls: Vec<Call>,
+    awaited: Option<CallId>,
+    lease: Option<LeaseId>,
 }
 
 impl Client {
     /// Whether it waits for nothing.
     pub(super) fn is_idle(&self) -> bool {
-        self.call.is_none()
+        self.awaited.is_none()
     }
 }
 
@@ -55,154 +65,176 @@ fn op(request: Op) -> pb::RequestOp {
     pb::RequestOp { request: Some(request) }
 }
 
+/// A transaction that could write and never does. Its answer reads the key.
+pub(super) fn failing_compare(key: &Bytes) -> Request {
+    let compare = pb::Compare {
+        key: key.clone(),
+        target_union: Some(pb::compare::TargetUnion::Version(-1)),
+        ..pb::Compare::default()
+    };
+    let put = pb::PutRequest { key: key.clone(), ..pb::PutRequest::default() };
+    let range = pb::RangeRequest { key: key.clone(), ..pb::RangeRequest::default() };
+    Request::Txn(pb::TxnRequest {
+        compare: vec![compare],
+        success: vec![op(Op::RequestPut(put))],
+        failure: vec![op(Op::RequestRange(range))],
+    })
+}
+
 impl Group {
     pub(super) fn act(&mut self, at: usize) {
-        let now = self.clock.now();
-        // It may never be told what became of its call.
-        self.clients[at].call.take_if(|call| call.until <= now);
-        if self.is_busy && self.clients[at].is_idle() {
-            self.ask(at);
-        }
-        let longest = if self.prng.percent(90) { 20 * MS } else { 2_000 * MS };
-        let pause_ns = self.prng.below(longest);
-        self.clock.after_ns(pause_ns, Event::Act(at));
-    }
-
-    fn ask(&mut self, client: usize) {
-        let running: Vec<usize> =
-            (0..self.members.len()).filter(|at| self.members[*at].machine.is_some()).collect();
-        if running.is_empty() {
-            return;
-        }
-        let member = running[self.prng.below(running.len() as u64) as usize];
-        self.clients[client].calls += 1;
-        let number = self.clients[client].calls;
-        let (asked, request) = match self.prng.below(4) {
-            0 => self.range(),
-            1 => self.failing_compare(),
-            _ => self.write(format!("{client}/{number}")),
+        let (now, client) = (self.clock.now(), &mut self.clients[at]);
+        let waits = |call: &Call| {
+            call.begun.plus_ms(PATIENCE_MS) > now && self.members[call.member].is_in_life(call.life)
         };
-        let id = CallId { connection: client as u32, call: number };
-        let core = CoreId(self.prng.below(u64::from(self.members[member].plan.cores)) as u16);
-        self.members[member].give(core, Input::Call(id, Caller::Nobody, request));
-        let until = self.clock.now().plus_ms(PATIENCE_MS);
-        let life = self.members[member].life;
-        self.clients[client].call = Some(Call { member, life, id, asked, until });
-        self.wake(member, core, 0);
+        client.awaited.take_if(|_| !client.calls.last().is_some_and(waits));
+        let member = self.prng.below(self.members.len() as u64) as usize;
+        if self.is_busy && client.is_idle() && self.members[member].runs() {
+            let (asked, request) = self.choose(at);
+            let id = self.call(member, Caller::Nobody, request);
+            let (life, seen) = (self.members[member].life, self.ledger.seen);
+            self.clients[at].calls.push(Call { member, life, id, asked, begun: now, seen });
+            self.clients[at].awaited = Some(id);
+        }
+        let longest_ms = if self.prng.percent(85) { 30 } else { 1_500 };
+        self.within_ms(longest_ms, Event::Act(at));
     }
 
-    fn write(&mut self, name: String) -> (Asked, Request) {
+    fn choose(&mut self, client: usize) -> (Asked, Request) {
+        let key = key(self.prng.below(KEYS));
+        let other = match (self.prng.below(40), self.clients[client].lease) {
+            (0..8, _) => {
+                let range = pb::RangeRequest { key: key.clone(), ..pb::RangeRequest::default() };
+                return (Asked::Read(key), Request::Range(range));
+            }
+            (8..15, _) => return (Asked::Read(key.clone()), failing_compare(&key)),
+            (15..19, Some(id)) => Some(Request::LeaseKeepAlive(id)),
+            (15..19, None) => Some(Request::LeaseGrant(pb::LeaseGrantRequest { ttl: 2, id: 0 })),
+            (19, _) => Some(Request::Compact(pb::CompactionRequest {
+                revision: self.ledger.seen.0,
+                physical: false,
+            })),
+            (20..23, _) => self.change_of_members().map(Request::ChangeMembers),
+            _ => self.ledger.alarms.first().map(|member| {
+                Request::Alarm(pb::AlarmRequest {
+                    action: pb::alarm_request::AlarmAction::Deactivate.into(),
+                    member_id: *member,
+                    alarm: pb::AlarmType::Nospace.into(),
+                })
+            }),
+        };
+        other.map_or_else(|| self.write(), |request| (Asked::Other, request))
+    }
+
+    fn change_of_members(&mut self) -> Option<MemberRequest> {
+        let voters_min = self.voters_min.filter(|_| self.has_faults)?;
+        let members = &self.ledger.members;
+        let (id, _) = members.iter().nth(self.prng.below(members.len() as u64) as usize)?;
+        let stays = |voter: &u64| *voter != id && !self.dismissed.contains(voter);
+        let peer_urls = vec![format!("http://member-{}:2380", self.calls)];
+        // A founder that starts late is admitted only by a quorum of the others.
+        let may_go = members.voters().filter(stays).count() >= voters_min
+            && self.members.iter().all(|member| member.has_joined || member.is_whole());
+        Some(match self.prng.below(8) {
+            0..3 if members.len() < 6 => {
+                MemberRequest::Add { peer_urls, is_learner: self.prng.percent(30) }
+            }
+            0..6 if may_go => {
+                self.dismissed.insert(id);
+                MemberRequest::Remove(id)
+            }
+            6 => MemberRequest::Update { id, peer_urls },
+            _ => MemberRequest::Promote(members.learners().next()?),
+        })
+    }
+
+    fn write(&mut self) -> (Asked, Request) {
         // A frame of several sectors may be written in part.
-        let more = if self.prng.percent(25) { self.prng.below(1_500) as usize } else { 0 };
-        let value = Bytes::from(name + &"-".repeat(more));
-        let keys: Vec<Bytes> = (0..1 + self.prng.below(8)).map(key).collect();
-        let put = |key: &Bytes| {
-            let (key, value) = (key.clone(), value.clone());
-            op(Op::RequestPut(pb::PutRequest { key, value, ..pb::PutRequest::default() }))
+        let more = if self.prng.percent(50) { self.prng.below(1_500) as usize } else { 0 };
+        let value = Bytes::from(self.calls.to_string() + &"-".repeat(more));
+        let put = |key| {
+            op(Op::RequestPut(pb::PutRequest {
+                key,
+                value: value.clone(),
+                ..pb::PutRequest::default()
+            }))
         };
-        let success = keys.iter().map(put).collect();
-        let txn = pb::TxnRequest { success, ..pb::TxnRequest::default() };
-        (Asked::Write(value, keys), Request::Txn(txn))
-    }
-
-    fn range(&mut self) -> (Asked, Request) {
-        let key = key(self.prng.below(8));
-        let range = pb::RangeRequest { key: key.clone(), ..pb::RangeRequest::default() };
-        (self.as_new_as_answered(key), Request::Range(range))
-    }
-
-    /// A transaction that could write and never does. Its answer reads.
-    fn failing_compare(&mut self) -> (Asked, Request) {
-        let key = key(self.prng.below(8));
-        let compare = pb::Compare {
-            key: key.clone(),
-            target_union: Some(pb::compare::TargetUnion::Version(-1)),
-            ..pb::Compare::default()
-        };
-        let put = pb::PutRequest { key: key.clone(), ..pb::PutRequest::default() };
-        let range = pb::RangeRequest { key: key.clone(), ..pb::RangeRequest::default() };
-        let txn = pb::TxnRequest {
-            compare: vec![compare],
-            success: vec![op(Op::RequestPut(put))],
-            failure: vec![op(Op::RequestRange(range))],
-        };
-        (self.as_new_as_answered(key), Request::Txn(txn))
-    }
-
-    fn as_new_as_answered(&self, key: Bytes) -> Asked {
-        let newest = self.answered.get(&key).copied().unwrap_or(Revision(0));
-        Asked::Read(key, newest)
+        let success = (0..1 + self.prng.below(KEYS)).map(key).map(put).collect();
+        (Asked::Write(value), Request::Txn(pb::TxnRequest { success, ..pb::TxnRequest::default() }))
     }
 
     /// Takes the answers that a member has given.
     pub(super) fn answers(&mut self, at: usize) {
-        let life = self.members[at].life;
         for client in 0..self.clients.len() {
-            let is_here = |call: &&mut Call| (call.member, call.life) == (at, life);
-            let Some(id) = self.clients[client].call.as_mut().filter(is_here).map(|call| call.id)
-            else {
-                continue;
-            };
-            if let Some(reply) = self.members[at].take_reply(id) {
-                let call = self.clients[client].call.take().expect("it was looked at just now");
-                match call.asked {
-                    Asked::Write(value, keys) => self.written(&value, keys, reply),
-                    Asked::Read(key, newest) => self.read(&key, newest, reply),
-                }
+            let replies = &mut self.members[at].replies;
+            if replies.is_empty() {
+                return;
+            }
+            let calls =
+                self.clients[client].calls.extract_if(.., |call| replies.contains_key(&call.id));
+            for call in calls.collect::<Vec<_>>() {
+                let reply = self.members[at].replies.remove(&call.id).expect("it was there");
+                self.clients[client].awaited.take_if(|awaited| *awaited == call.id);
+                self.note(|| {
+                    format!("member {at} answers {}: {:?}", call.id.call, reply.as_ref().err())
+                });
+                self.judge(client, &call, reply);
             }
         }
     }
 
-    fn written(&mut self, value: &Bytes, keys: Vec<Bytes>, reply: Reply) {
-        match reply {
-            Ok(Answer::Txn(txn)) => {
-                self.note(|| format!("{value:?} is written at {}", txn.revision));
-                assert!(self.committed.contains(value), "{value:?} was answered, not committed");
-                let index = self.entries[&txn.revision];
-                // A disk that was replaced had it, or did not.
-                let stored = self.stored(index) + self.report.wiped;
-                let quorum = self.members.len() / 2 + 1;
-                assert!(stored >= quorum, "{value:?}, entry {index}, is on {stored} disks");
-                for key in keys {
-                    let newest = self.answered.entry(key).or_insert(txn.revision);
-                    *newest = txn.revision.max(*newest);
-                }
+    fn judge(&mut self, client: usize, call: &Call, reply: Reply) {
+        use Reject::{
+            ConnectionLost, LeaderChanged, NoLeaderInTime, NoSpace, NotForLearner, Timeout,
+        };
+        match (&call.asked, reply) {
+            (Asked::Write(value), Ok(Answer::Txn(txn))) => {
+                let found = self.ledger.committed.get(value);
+                let (revision, index) = *found.expect("a value was answered, not committed");
+                assert_eq!(revision, txn.revision, "a write is answered with another revision");
+                assert!(
+                    revision > call.seen,
+                    "a write stands before one that was answered earlier"
+                );
+                self.expect_on_quorum(index);
+                self.ledger.seen = self.ledger.seen.max(revision);
                 self.report.written += 1;
             }
-            Err(Reject::LeaderChanged | Reject::NoLeaderInTime) => {
-                self.note(|| format!("{value:?} is refused"));
-                assert!(!self.committed.contains(value), "{value:?} is committed and refused");
-                self.refused.insert(value.clone());
+            (Asked::Write(value), Err(LeaderChanged | NoLeaderInTime | NoSpace)) => {
+                assert!(
+                    !self.ledger.committed.contains_key(value),
+                    "a value is committed and refused"
+                );
+                self.ledger.refused.insert(value.clone());
                 self.report.refused += 1;
             }
-            Err(Reject::ConnectionLost | Reject::Timeout | Reject::TooManyRequests) => {}
-            other => panic!("{value:?} is answered with {other:?}"),
+            (Asked::Read(key), Ok(Answer::Range(range))) => self.judge_read(key, call, &range),
+            (Asked::Read(key), Ok(Answer::Txn(txn))) => match &txn.ops[..] {
+                [OpAnswer::Range(range)] => self.judge_read(key, call, range),
+                other => panic!("a transaction that reads is answered with {other:?}"),
+            },
+            (
+                Asked::Other,
+                Ok(Answer::LeaseGrant { id, ttl_s, .. } | Answer::LeaseKeepAlive { id, ttl_s, .. }),
+            ) => {
+                self.clients[client].lease = (ttl_s > 0).then_some(id);
+                if ttl_s > 0 {
+                    self.ledger.lease(id, call.begun.plus_ms(ttl_s as u64 * LEASE_SECOND_MS), None);
+                }
+            }
+            (Asked::Other, _) | (_, Err(ConnectionLost | Timeout)) => {}
+            (Asked::Read(_), Err(LeaderChanged | NoLeaderInTime | NoSpace | NotForLearner)) => {}
+            (asked, other) => panic!("{asked:?} is answered with {other:?}"),
         }
     }
 
-    fn read(&mut self, key: &Bytes, newest: Revision, reply: Reply) {
-        let range = match reply {
-            Ok(Answer::Range(range)) => range,
-            Ok(Answer::Txn(txn)) => match txn.ops.into_iter().next() {
-                Some(OpAnswer::Range(range)) => range,
-                other => panic!("a transaction that reads is answered with {other:?}"),
-            },
-            Err(
-                Reject::LeaderChanged
-                | Reject::NoLeaderInTime
-                | Reject::ConnectionLost
-                | Reject::Timeout,
-            ) => return,
-            other => panic!("a read of {key:?} is answered with {other:?}"),
-        };
-        let found = revision_of(&range);
-        self.note(|| format!("{key:?} is read at {found}"));
-        assert!(found >= newest, "{key:?} was written at {newest} and is read at {found}");
+    fn judge_read(&mut self, key: &Bytes, call: &Call, range: &RangeAnswer) {
+        let at = range.revision;
+        assert!(at >= call.seen, "revision {} was seen, and {at} is read", call.seen);
+        let expected = self.ledger.versions.get(key).and_then(|all| all.range(..=at).next_back());
+        let found = range.records.first().map(|record| record.revision);
+        assert_eq!(found, expected.copied(), "the version of {key:?} at revision {at}");
+        self.ledger.seen = self.ledger.seen.max(at);
         self.report.read += 1;
     }
-}
-
-/// When the key that was read was written.
-fn revision_of(range: &RangeAnswer) -> Revision {
-    range.records.first().map_or(Revision(0), |record| record.revision)
 }

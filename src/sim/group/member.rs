@@ -1,116 +1,144 @@
-//! A member of a simulated group: its disks, and its cores while it lives.
+//! A member of a simulated group: its disks and its clock, and its cores while it lives.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::Internal;
+use super::copies::Borrowing;
 use crate::base::batch::Batch;
+use crate::base::members::Members;
 use crate::base::prng::Prng;
 use crate::base::shared::RingIndex;
-use crate::base::{CoreId, RaftIndex, Revision, ShardId, Term, Tick};
-use crate::node::{Boot, Greeting, Input, Mail, MemberLog, PeerMessage};
-use crate::shard::disk::Token;
+use crate::base::{CoreId, RaftIndex, ShardId, Term, Tick};
+use crate::node::{Boot, Greeting, Input, MemberLog};
+use crate::shard::disk::{DiskFault, Token};
+use crate::shard::wal::Recovered;
 use crate::sim::disk::{Disk, End};
 use crate::sim::machine::{Again, Machine, Plan};
 use crate::sim::mail::CoreMail;
 use crate::sim::page_disk::PageDisk;
 use crate::wire::call::{CallId, Reply};
 
+/// The clock of a member. It drifts, stands still and jumps.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct DriftingClock {
+    /// The true time of the last reading, and that reading.
+    last: (Tick, Tick),
+    /// Its speed.
+    pub(super) percent: u64,
+    pub(super) is_frozen: bool,
+}
+
+impl DriftingClock {
+    pub(super) fn read(&mut self, now: Tick) -> Tick {
+        let passed_ns =
+            if self.is_frozen { 0 } else { now.since(self.last.0) * self.percent / 100 };
+        self.last = (now, self.last.1.plus_ns(passed_ns));
+        self.last.1
+    }
+
+    pub(super) fn jump(&mut self, ms: u64) {
+        self.last.1 = self.last.1.plus_ms(ms);
+    }
+
+    /// True nanoseconds until it shows a time.
+    pub(super) fn ns_until(&mut self, shown: Tick, now: Tick) -> u64 {
+        shown.0.saturating_sub(self.read(now).0) * 100 / self.percent
+    }
+}
+
 /// One member.
 pub(super) struct Member {
     pub(super) plan: Plan,
-    disk: Disk,
-    pages: PageDisk,
+    pub(super) clock: DriftingClock,
+    pub(super) disk: Disk,
+    pub(super) pages: PageDisk,
+    /// Whether it has ever served: from then on an empty log is a lost one.
+    is_used: bool,
+    /// Whether it was added later. Then its first store is a copy.
+    pub(super) has_joined: bool,
+    /// It copies a store before it starts.
+    pub(super) is_behind: bool,
+    pub(super) borrowing: Option<Borrowing>,
+    /// It was told that it is removed, and never starts again.
+    pub(super) has_left: bool,
+    /// What its log holds while it does not run.
+    pub(super) stored: Option<Recovered>,
+
+    pub(super) is_paused: bool,
+    pub(super) is_stalled: bool,
+    pub(super) is_full: bool,
+    /// What waits for the end of a pause or of a stall of the disk.
+    pub(super) parked: Vec<Internal>,
+
     /// While it runs.
     pub(super) machine: Option<Machine>,
-    /// Whether it has ever applied anything: from then on an empty log is a lost one.
-    is_used: bool,
     pub(super) life: u32,
     pub(super) post: CoreMail,
     pub(super) stepping: Vec<bool>,
     pub(super) waking: Vec<Option<Tick>>,
-    pub(super) paused_until: Option<Tick>,
     observed: RingIndex,
-    /// The last entry of its log, and how often that went back: a leader has replaced entries.
-    last: RaftIndex,
-    pub(super) replaced: usize,
-    replies: Vec<(CallId, Reply)>,
-    /// What its disk holds while it does not run.
-    stored: BTreeMap<RaftIndex, Term>,
+    pub(super) replies: BTreeMap<CallId, Reply>,
+    /// The members as its connections know them.
+    pub(super) told: Arc<Members>,
 }
 
 impl Member {
-    /// A member that runs over empty disks.
-    pub(super) fn new(plan: Plan, now: Tick) -> Member {
-        let (disk, pages) = (Disk::default(), PageDisk::new(plan.shards));
-        let machine = Machine::boot(&plan, &disk, &pages, false, now);
+    /// A member with empty disks that does not run yet.
+    pub(super) fn new(plan: Plan) -> Member {
         let cores = usize::from(plan.cores);
+        let percent = 95 + plan.node.seed % 11;
         Member {
+            clock: DriftingClock { last: (Tick(0), Tick(0)), percent, is_frozen: false },
+            disk: Disk::default(),
+            pages: PageDisk::new(plan.shards),
             plan,
-            disk,
-            pages,
-            machine: Some(machine.expect("empty disks are a new member's")),
             is_used: false,
+            has_joined: false,
+            is_behind: false,
+            borrowing: None,
+            has_left: false,
+            stored: None,
+            is_paused: false,
+            is_stalled: false,
+            is_full: false,
+            parked: Vec::new(),
+            machine: None,
             life: 0,
             post: CoreMail::default(),
             stepping: vec![false; cores],
             waking: vec![None; cores],
-            paused_until: None,
             observed: 0,
-            last: RaftIndex(0),
-            replaced: 0,
-            replies: Vec::new(),
-            stored: BTreeMap::new(),
+            replies: BTreeMap::new(),
+            told: Arc::default(),
         }
     }
 
+    pub(super) fn id(&self) -> u64 {
+        self.plan.node.member
+    }
+
     /// The process ends as it stands.
-    pub(super) fn crash(&mut self, prng: &mut Prng) {
-        let end = if prng.percent(60) { End::PowerCut } else { End::Killed };
-        self.begin_disk();
-        self.begin_pages();
-        self.is_used |= self.running().shared.visible_index() > RaftIndex(0);
+    pub(super) fn crash(&mut self, end: End, prng: &mut Prng) {
+        self.is_used |= self.log().is_some_and(|log| log.awaited().is_none());
         self.machine = None;
         self.disk.crash(end, prng);
         self.pages.crash(end, prng);
-        let whose = self.plan.whose(self.is_used);
-        let boot = Boot::recover(&self.disk, &self.pages, &whose, self.plan.layout);
-        let boot = boot.unwrap_or_else(|refused| panic!("a start was refused: {refused}"));
-        self.stored = boot.recovered.points().map(|point| (point.index, point.term)).collect();
-    }
-
-    /// It does not run yet, and nothing has reached its disks.
-    pub(super) fn postpone(&mut self) {
-        self.machine = None;
-        self.wipe();
+        let log = Boot::recover_log(&self.disk, &self.pages, &self.plan.whose(self.is_used));
+        self.stored = Some(log.unwrap_or_else(|refused| panic!("a start was refused: {refused}")));
     }
 
     /// Its disks are replaced by empty ones, while it does not run.
     pub(super) fn wipe(&mut self) {
         (self.disk, self.pages) = (Disk::default(), PageDisk::new(self.plan.shards));
-        self.is_used = false;
-        self.stored.clear();
+        (self.is_used, self.plan.is_lost, self.stored) = (false, false, None);
+        self.is_behind = self.has_joined;
     }
 
-    /// What it says of itself.
-    pub(super) fn greeting(&self) -> Greeting {
-        Greeting {
-            member: self.plan.node.member,
-            life: self.life.into(),
-            name: String::new(),
-            client_urls: Vec::new(),
-            has_entries: self.has_entries(),
-        }
-    }
-
-    /// Whether its log has any.
-    pub(super) fn has_entries(&self) -> bool {
-        let running = self.log().map(|log| log.last_index() > RaftIndex(0));
-        running.unwrap_or(!self.stored.is_empty())
-    }
-
-    /// It starts again.
     pub(super) fn start(&mut self, now: Tick, seed: u64) {
         self.plan.node.seed = seed;
+        (self.is_paused, self.is_stalled, self.clock.is_frozen) = (false, false, false);
+        let now = self.clock.read(now);
         let machine = Machine::boot(&self.plan, &self.disk, &self.pages, self.is_used, now);
         self.machine =
             Some(machine.unwrap_or_else(|refused| panic!("a start was refused: {refused}")));
@@ -118,22 +146,47 @@ impl Member {
         self.post = CoreMail::default();
         self.stepping.fill(false);
         self.waking.fill(None);
-        self.paused_until = None;
+        self.parked.clear();
         self.observed = 0;
-        self.last = RaftIndex(0);
         self.replies.clear();
-        self.stored.clear();
+        (self.stored, self.told) = (None, Arc::default());
+    }
+
+    /// What it says of itself.
+    pub(super) fn greeting(&self) -> Greeting {
+        Greeting {
+            member: self.id(),
+            life: self.life.into(),
+            name: String::new(),
+            client_urls: Vec::new(),
+            has_entries: self.last_index() > RaftIndex(0),
+        }
+    }
+
+    pub(super) fn last_index(&self) -> RaftIndex {
+        let stored = self.stored.as_ref().map(|log| log.last().index);
+        self.log().map(MemberLog::last_index).or(stored).unwrap_or_default()
+    }
+
+    /// Whether it has a store and a log that it can vouch for, or has left.
+    pub(super) fn is_whole(&self) -> bool {
+        let has_served = self.is_used || self.log().is_some_and(|log| log.awaited().is_none());
+        self.has_left || has_served && !self.is_behind && !self.plan.is_lost
+    }
+
+    pub(super) fn runs(&self) -> bool {
+        self.machine.is_some()
     }
 
     pub(super) fn is_in_life(&self, life: u32) -> bool {
-        self.machine.is_some() && self.life == life
+        self.runs() && self.life == life
     }
 
-    fn running(&mut self) -> &mut Machine {
+    pub(super) fn running(&mut self) -> &mut Machine {
         self.machine.as_mut().expect("a member that runs")
     }
 
-    fn log(&self) -> Option<&MemberLog> {
+    pub(super) fn log(&self) -> Option<&MemberLog> {
         self.machine.as_ref().and_then(Machine::member_log)
     }
 
@@ -142,70 +195,61 @@ impl Member {
         self.log().and_then(MemberLog::leading)
     }
 
-    /// The revision that its clients see; 0 while it does not run.
-    pub(super) fn revision(&self) -> Revision {
-        let machine = self.machine.as_ref();
-        machine.map_or(Revision(0), |machine| machine.shared.visible_revision())
+    /// Whether it serves, has applied an entry, and holds nothing for any call.
+    pub(super) fn rests_at(&self, index: RaftIndex) -> bool {
+        self.log().is_some_and(|log| log.awaited().is_none())
+            && self.machine.as_ref().is_some_and(|machine| {
+                machine.shared.visible_index() == index && machine.held().is_empty()
+            })
     }
 
-    /// Whether its disk has an entry.
+    pub(super) fn describe(&self) -> String {
+        let running = self.machine.as_ref().zip(self.log()).map(|(machine, log)| {
+            (machine.shared.visible_index(), log.leader(), log.awaited(), machine.held())
+        });
+        format!("member {}: log up to {}, {running:?}", self.id(), self.last_index())
+    }
+
+    /// Whether its disk has an entry, or a checkpoint that covers it.
     pub(super) fn stores(&self, index: RaftIndex, term: Term) -> bool {
-        match self.log() {
-            Some(log) => log.stored_term(index) == Some(term),
-            None => self.stored.get(&index) == Some(&term),
+        if let Some(log) = &self.stored {
+            let mut points = log.points();
+            return index <= log.base().index
+                || points.any(|at| (at.index, at.term) == (index, term));
         }
-    }
-
-    // --- what it does -----------------------------------------------------------------------
-
-    pub(super) fn give(&mut self, core: CoreId, input: Input) {
-        self.running().give(core, input);
+        let Some((machine, log)) = self.machine.as_ref().zip(self.log()) else { return false };
+        log.stored_term(index).map_or(index <= machine.shared.visible_index(), |own| own == term)
     }
 
     pub(super) fn step(&mut self, core: CoreId, now: Tick) -> Again {
         self.stepping[usize::from(core.0)] = false;
+        let now = self.clock.read(now);
         let again = self.running().step(core, now);
         assert_eq!(self.running().halted, None, "a member halts without a fault of its disk");
-        let replies = std::mem::take(&mut self.running().replies);
-        self.replies.extend(replies.into_iter().map(|(_, call, reply)| (call, reply)));
-        let last = self.log().map_or(self.last, MemberLog::last_index);
-        self.replaced += usize::from(last < self.last);
-        self.last = last;
+        for (_, call, reply) in std::mem::take(&mut self.running().replies) {
+            self.replies.insert(call, reply);
+        }
+        if let Some(is_lost) = self.running().first_outbox().is_lost.take() {
+            self.plan.is_lost = is_lost;
+        }
         again
     }
 
-    /// Batches that it has committed since this was last asked.
-    pub(super) fn observe(&mut self) -> Vec<Arc<Batch>> {
-        let (_, committed) = self.running().shared.committed();
-        let from = std::mem::replace(&mut self.observed, committed);
-        let shared = Arc::clone(&self.running().shared);
-        let batch = |at| shared.batch(at).expect("the ring shows what one step publishes");
-        (from + 1..=committed).map(batch).collect()
+    /// The next batch that it has committed.
+    pub(super) fn observe(&mut self) -> Option<Arc<Batch>> {
+        let shared = &self.machine.as_ref()?.shared;
+        (self.observed < shared.committed().1).then(|| {
+            self.observed += 1;
+            shared.batch(self.observed).expect("the ring shows what one step publishes")
+        })
     }
 
-    pub(super) fn take_mail(&mut self) -> Vec<(CoreId, CoreId, Mail)> {
-        std::mem::take(&mut self.running().sent)
-    }
-
-    pub(super) fn take_messages(&mut self) -> Vec<(u64, PeerMessage)> {
-        std::mem::take(&mut self.running().peers)
-    }
-
-    pub(super) fn deliver(&mut self, from: CoreId, to: CoreId) {
+    /// Mail arrives. The core that hears of it, here and below.
+    pub(super) fn deliver(&mut self, from: CoreId, to: CoreId) -> CoreId {
         let mail = self.post.take(from, to).expect("mail arrives once");
-        self.give(to, Input::Mail(from, mail));
+        self.running().give(to, Input::Mail(from, mail));
+        to
     }
-
-    pub(super) fn reply(&self, call: CallId) -> Option<&Reply> {
-        self.replies.iter().find(|(answered, _)| *answered == call).map(|(_, reply)| reply)
-    }
-
-    pub(super) fn take_reply(&mut self, call: CallId) -> Option<Reply> {
-        let at = self.replies.iter().position(|(answered, _)| *answered == call)?;
-        Some(self.replies.swap_remove(at).1)
-    }
-
-    // --- disks ------------------------------------------------------------------------------
 
     pub(super) fn begin_disk(&mut self) -> Vec<Token> {
         let ops = std::mem::take(&mut self.running().disk);
@@ -221,16 +265,25 @@ impl Member {
         tokens
     }
 
-    pub(super) fn disk_done(&mut self, token: Token) {
-        self.disk.finish(token);
-        self.give(CoreId(0), Input::Disk(token.0, Ok(())));
+    pub(super) fn disk_done(&mut self, token: Token, prng: &mut Prng) -> CoreId {
+        let result = if self.is_full && self.disk.takes_space(token) {
+            self.disk.fail(token, prng);
+            Err(DiskFault::NoSpace)
+        } else {
+            self.disk.finish(token);
+            Ok(())
+        };
+        self.running().give(CoreId(0), Input::Disk(token.0, result));
+        CoreId(0)
     }
 
-    /// An operation on a page file has ended. The core that hears of it.
-    pub(super) fn page_done(&mut self, shard: ShardId, token: Token) -> CoreId {
-        let input = self.pages.finish(shard, token);
+    pub(super) fn page_done(&mut self, shard: ShardId, token: Token, prng: &mut Prng) -> CoreId {
+        let input = match self.is_full && self.pages.is_page_write(shard, token) {
+            true => self.pages.fail(shard, token, DiskFault::NoSpace, prng),
+            false => self.pages.finish(shard, token),
+        };
         let core = self.running().topology.home(shard);
-        self.give(core, input);
+        self.running().give(core, input);
         core
     }
 }

@@ -1,97 +1,68 @@
 //! Connections between members: what is sent on one arrives in order, or not at all.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 
 use crate::base::Tick;
 use crate::node::PeerMessage;
-use crate::peers::{Frames, Said, encode};
+use crate::peers::{Channel, Frames, Said, encode};
 
+/// Sender, receiver and channel.
+pub(super) type Route = (usize, usize, Channel);
+
+/// Time between two frames that were held.
+const RELEASE_NS: u64 = 50_000;
+
+/// Two connections for each pair and direction.
 #[derive(Debug, Default)]
-struct Link {
-    /// Frames under way, each with its number.
-    frames: VecDeque<(u64, Bytes)>,
-    next: u64,
-    /// When the last of them arrives.
-    last: Tick,
-    is_cut: bool,
-}
-
-/// One connection for each pair and direction.
-#[derive(Debug)]
 pub(super) struct Network {
-    members: usize,
-    links: Vec<Link>,
+    /// Frames under way, each with the time of its arrival.
+    frames: BTreeMap<Route, VecDeque<(Tick, BytesMut)>>,
+    /// Directions without a connection.
+    pub(super) cuts: BTreeSet<(usize, usize)>,
+    /// Connections on which nothing arrives for now. Neither side notices.
+    pub(super) held: BTreeSet<Route>,
 }
 
 impl Network {
-    pub(super) fn new(members: usize) -> Network {
-        let links = (0..members * members).map(|_| Link::default()).collect();
-        Network { members, links }
-    }
-
-    fn link(&mut self, from: usize, to: usize) -> &mut Link {
-        &mut self.links[from * self.members + to]
-    }
-
-    /// Sends a message. When it arrives, and its number; `None`: it is lost.
-    pub(super) fn send(
-        &mut self,
-        (from, to): (usize, usize),
-        message: PeerMessage,
-        now: Tick,
-        delay_ns: u64,
-    ) -> Option<(Tick, u64)> {
-        let link = self.link(from, to);
-        if link.is_cut {
+    /// Sends a message. When it arrives; `None`: it is lost.
+    pub(super) fn send(&mut self, route: Route, message: PeerMessage, due: Tick) -> Option<Tick> {
+        if self.cuts.contains(&(route.0, route.1)) {
             return None;
         }
-        link.next += 1;
-        let mut frame = BytesMut::new();
+        let (frames, mut frame) = (self.frames.entry(route).or_default(), BytesMut::new());
         encode(Said::Message(message), &mut frame);
-        link.frames.push_back((link.next, frame.freeze()));
-        link.last = link.last.max(Tick(now.0 + delay_ns));
-        Some((link.last, link.next))
+        let due = frames.back().map_or(due, |(last, _)| due.max(*last));
+        frames.push_back((due, frame));
+        Some(due)
     }
 
-    /// Takes the message of a number, if it was not lost on its way.
-    pub(super) fn take(&mut self, from: usize, to: usize, number: u64) -> Option<PeerMessage> {
-        let link = self.link(from, to);
-        link.frames.front().filter(|(first, _)| *first == number)?;
-        let (_, frame) = link.frames.pop_front()?;
-        let mut frames = Frames::new(from as u64 + 1, to as u64 + 1);
-        frames.buffer().extend_from_slice(&frame);
+    /// Takes the next message that has arrived. `ids` are those of its sender and its receiver.
+    pub(super) fn take(&mut self, route: Route, ids: (u64, u64), now: Tick) -> Option<PeerMessage> {
+        let under_way = self.frames.get_mut(&route).filter(|_| !self.held.contains(&route))?;
+        under_way.front().filter(|(due, _)| *due <= now)?;
+        let mut frames = Frames::new(ids.0, ids.1);
+        *frames.buffer() = under_way.pop_front()?.1;
         match frames.take() {
             Ok(Some(Said::Message(message))) => Some(message),
             other => panic!("a message of a member reads back as {other:?}"),
         }
     }
 
-    /// Breaks a connection or mends it. What is under way is lost when it breaks.
-    pub(super) fn set_cut(&mut self, from: usize, to: usize, is_cut: bool) {
-        let link = self.link(from, to);
-        link.is_cut = is_cut;
-        if is_cut {
-            link.frames.clear();
-        }
+    /// Lets held frames arrive, one after the other. The times at which they do.
+    pub(super) fn release(&mut self, route: Route, mut now: Tick) -> Vec<Tick> {
+        self.held.remove(&route);
+        let arrive = |(due, _): &mut (Tick, BytesMut)| {
+            now = now.plus_ns(RELEASE_NS);
+            *due = now;
+            now
+        };
+        self.frames.entry(route).or_default().iter_mut().map(arrive).collect()
     }
 
-    /// Whether messages of one member reach another.
-    pub(super) fn is_cut(&self, from: usize, to: usize) -> bool {
-        self.links[from * self.members + to].is_cut
-    }
-
-    /// A member is gone, and all that was on its way to it or from it.
-    pub(super) fn disconnect(&mut self, at: usize) {
-        for other in 0..self.members {
-            self.link(at, other).frames.clear();
-            self.link(other, at).frames.clear();
-        }
-    }
-
-    /// Mends all connections.
-    pub(super) fn heal(&mut self) {
-        self.links.iter_mut().for_each(|link| link.is_cut = false);
+    /// Loses what is under way between some senders and receivers.
+    pub(super) fn lose(&mut self, is_lost: impl Fn(usize, usize) -> bool) {
+        self.frames.retain(|(from, to, _), _| !is_lost(*from, *to));
     }
 }
