@@ -45,8 +45,12 @@ pub struct Tls {
     pub pair: Pair,
     /// Certificate and key that are shown when this member calls; none: those above.
     pub calling: Option<(PathBuf, PathBuf)>,
-    /// Who may sign certificates of clients; none: clients need no certificate.
+    /// Who may sign certificates of clients; none: the authorities of the system.
     pub trusted_ca: Option<PathBuf>,
+    /// Whether a client needs a certificate.
+    pub demands_certificate: bool,
+    /// Whether a client's certificate must name the address that it calls from.
+    pub checks_address: bool,
     /// What the certificate of a member that is called must name; none: the member's host.
     pub domain: Option<String>,
     /// A list of revoked certificates.
@@ -66,6 +70,12 @@ pub struct Tls {
 }
 
 impl Tls {
+    /// Whether it is that between members.
+    #[must_use]
+    pub fn is_for_peers(&self) -> bool {
+        !self.prefix.is_empty()
+    }
+
     /// A flag of this kind of port, as it is typed.
     #[must_use]
     pub fn flag(&self, name: &str) -> String {
@@ -151,7 +161,16 @@ pub(super) fn for_peers(
         (None, true) => made(settings, urls)?,
         (None, false) => return Ok(None),
     };
-    read(settings, "peer-", pair).map(Some)
+    let mut tls = read(settings, "peer-", pair)?;
+    if matches!(tls.pair, Pair::Made { .. }) && tls.demands_certificate {
+        warnings.push(Warning::new(
+            "with --peer-auto-tls no member is verified: --peer-client-cert-auth, \
+             --peer-trusted-ca-file, --peer-crl-file and the allowed names are ignored; give \
+             --peer-cert-file and --peer-key-file to apply them",
+        ));
+        (tls.demands_certificate, tls.trusted_ca, tls.revoked) = (false, None, None);
+    }
+    Ok(Some(tls))
 }
 
 /// What is served in the clear though flags speak of certificates is said, as etcd does.
@@ -218,16 +237,24 @@ fn read(settings: &Settings, prefix: &'static str, pair: Pair) -> Result<Tls, St
     let allowed_names = list_of(settings, &format!("{side}-cert-allowed-cn"));
     if !allowed_hosts.is_empty() && !allowed_names.is_empty() {
         return Err(format!(
-            "--{side}-cert-allowed-cn and --{side}-cert-allowed-hostname exclude each other; give \
-             one of them"
+            "AllowedCNs and AllowedHostnames are mutually exclusive (cns={allowed_names:?}, \
+             hostnames={allowed_hosts:?}): give either --{side}-cert-allowed-cn or \
+             --{side}-cert-allowed-hostname"
         ));
     }
+    let trusted_ca = path(settings, &name("trusted-ca-file"));
+    let revoked = path(settings, &format!("{side}-crl-file"));
+    let has_rules = !allowed_hosts.is_empty() || !allowed_names.is_empty() || revoked.is_some();
     Ok(Tls {
         prefix,
         pair,
         calling: both(settings, (&calling.0, &calling.1))?,
-        trusted_ca: path(settings, &name("trusted-ca-file")),
-        revoked: path(settings, &format!("{side}-crl-file")),
+        demands_certificate: trusted_ca.is_some()
+            || has_rules
+            || flag_is_on(settings, &name("client-cert-auth")),
+        checks_address: is_peer && !flag_is_on(settings, "peer-skip-client-san-verification"),
+        trusted_ca,
+        revoked,
         allowed_hosts,
         allowed_names,
         names_users: !is_peer && flag_is_on(settings, "client-cert-auth"),

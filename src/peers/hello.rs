@@ -13,6 +13,10 @@ const PEER_HELLO_BYTES_MAX: usize = 64 << 10;
 /// Versions of the protocol that this release speaks: the oldest and the newest.
 const VERSIONS: (u16, u16) = (1, 1);
 
+/// Ends every hello: field 19,000, which protobuf lets no message define, with a line feed as its
+/// value. A member skips it. An HTTP server such as etcd answers only when a line has ended.
+const LINE_END: [u8; 4] = [0xc0, 0xa3, 0x09, b'\n'];
+
 /// What precedes a [`Hello`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Preamble {
@@ -28,12 +32,14 @@ impl Preamble {
     /// Preamble and hello together.
     #[must_use]
     pub fn encode(hello: &Hello) -> Bytes {
-        let mut out = BytesMut::with_capacity(Preamble::BYTES + hello.encoded_len());
+        let hello_len = hello.encoded_len() + LINE_END.len();
+        let mut out = BytesMut::with_capacity(Preamble::BYTES + hello_len);
         out.put_slice(MEMBER);
         out.put_u16_le(VERSIONS.0);
         out.put_u16_le(VERSIONS.1);
-        out.put_u32_le(super::frame::length(hello.encoded_len()));
+        out.put_u32_le(super::frame::length(hello_len));
         hello.encode(&mut out).expect("the buffer grows");
+        out.put_slice(&LINE_END);
         out.freeze()
     }
 
@@ -43,13 +49,21 @@ impl Preamble {
     /// [`Malformed`]: it is none, or of a member that speaks no version of this one's.
     pub fn decode(bytes: &[u8; Preamble::BYTES]) -> Result<Preamble, Malformed> {
         let (magic, mut rest) = bytes.split_at(MEMBER.len());
+        if magic.starts_with(b"HTTP/") {
+            return Err(Malformed(
+                "what answers there speaks HTTP and is no member of Ringbolt: etcd and Ringbolt \
+                 cannot form a cluster; name only peer URLs of Ringbolt in --initial-cluster, and \
+                 move etcd's data with a snapshot",
+            ));
+        }
         if magic != MEMBER {
             return Err(Malformed("what answers there is no member of Ringbolt"));
         }
         let versions = (rest.get_u16_le(), rest.get_u16_le());
         if versions.0 > VERSIONS.1 || versions.1 < VERSIONS.0 {
             return Err(Malformed(
-                "its release and this one have no version of the peer protocol in common",
+                "its release and this one have no version of the peer protocol in common; upgrade \
+                 the older member, one release at a time",
             ));
         }
         let hello_len = rest.get_u32_le() as usize;

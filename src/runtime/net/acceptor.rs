@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{Shutdown, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -26,6 +26,7 @@ use crate::log;
 use crate::runtime::clock::Clock;
 use crate::runtime::core::mailbox::{Arrival, Serves};
 use crate::runtime::net::listener::Listener;
+use crate::runtime::net::tls::origin::{self, Claim, LookUps};
 use crate::runtime::net::tls::{Credentials, Peer, Secure, Speaks, common_name, reason};
 
 /// A TLS handshake has to be done within this.
@@ -94,6 +95,7 @@ impl Acceptor {
             credentials,
             pending: BTreeMap::new(),
             pending_max,
+            look_ups: LookUps::new(Arc::clone(&caller), clock),
             is_starved: false,
             refusals: Refusals::default(),
             clock,
@@ -140,6 +142,8 @@ struct Pending {
     came: Tick,
     /// None until the client has said something.
     tls: Option<Box<ServerConnection>>,
+    /// Hands are shaken, and DNS has yet to confirm this.
+    claim: Option<Claim>,
     /// It was refused then and may read why.
     refused: Option<Tick>,
 }
@@ -166,6 +170,7 @@ struct AcceptorThread {
     /// By age.
     pending: BTreeMap<usize, Pending>,
     pending_max: usize,
+    look_ups: LookUps,
     next: usize,
     /// A socket could not accept for want of something.
     is_starved: bool,
@@ -213,6 +218,7 @@ impl AcceptorThread {
                 sockets.into_iter().for_each(|listener| self.accept(listener));
             }
             shaking.into_iter().for_each(|token| self.advance(token));
+            self.settle_claims();
             self.expire();
         }
     }
@@ -264,7 +270,8 @@ impl AcceptorThread {
             return;
         }
         let came = self.clock.now();
-        let pending = Pending { stream, from, listener, came, tls: None, refused: None };
+        let pending =
+            Pending { stream, from, listener, came, tls: None, claim: None, refused: None };
         self.pending.insert(token, pending);
     }
 
@@ -277,13 +284,49 @@ impl AcceptorThread {
                 self.pending.insert(token, pending);
             }
             Step::Gone => {}
-            Step::Plain | Step::Done => self.pass(pending),
-            Step::Refused(why) => {
-                self.refusals.log(self.clock.now(), &pending, listener.serves, &why);
-                // Closed at once, the client would often lose the alert that says why.
-                let _ = pending.stream.shutdown(Shutdown::Write);
-                pending.refused = Some(self.clock.now());
-                self.pending.insert(token, pending);
+            Step::Plain => self.pass(pending),
+            Step::Done => match self.check_address(&pending) {
+                Ok(None) => self.pass(pending),
+                Ok(claim) => {
+                    self.pending.insert(token, Pending { claim, ..pending });
+                }
+                Err(why) => self.refuse(token, pending, &why),
+            },
+            Step::Refused(why) => self.refuse(token, pending, &why),
+        }
+    }
+
+    fn refuse(&mut self, token: usize, pending: Pending, why: &str) {
+        let now = self.clock.now();
+        self.refusals.log(now, &pending, self.listeners[pending.listener].serves, why);
+        // Closed at once, the client would often lose the alert that says why.
+        let _ = pending.stream.shutdown(Shutdown::Write);
+        self.pending.insert(token, Pending { claim: None, refused: Some(now), ..pending });
+    }
+
+    /// Compares a caller's certificate with its address. A claim is left for DNS to confirm.
+    fn check_address(&mut self, pending: &Pending) -> Result<Option<Claim>, String> {
+        let is_wanted = self.credentials.as_ref().is_some_and(Credentials::checks_address);
+        let claim = match (&pending.tls, pending.from.parse::<SocketAddr>()) {
+            // A caller at a Unix socket has no address.
+            (Some(tls), Ok(from)) if is_wanted => origin::check(tls, from.ip())?,
+            _ => None,
+        };
+        if let Some(claim) = &claim {
+            self.look_ups.begin(claim)?;
+        }
+        Ok(claim)
+    }
+
+    /// Lets in or refuses those about whom DNS has answered, or has not in time.
+    fn settle_claims(&mut self) {
+        while let Some((claim, verdict)) = self.look_ups.verdict() {
+            let waiting = self.pending.extract_if(.., |_, one| one.claim.as_ref() == Some(&claim));
+            for (token, pending) in waiting.collect::<Vec<_>>() {
+                match &verdict {
+                    Ok(()) => self.pass(pending),
+                    Err(why) => self.refuse(token, pending, why),
+                }
             }
         }
     }
@@ -322,6 +365,9 @@ impl Pending {
         if self.refused.is_some() {
             return self.see_off();
         }
+        if self.claim.is_some() {
+            return Step::Waits;
+        }
         if self.tls.is_none() {
             let mut first = [0];
             match self.stream.peek(&mut first) {
@@ -338,13 +384,15 @@ impl Pending {
             }
             let speaks = if listener.serves.speaks_http2() { Speaks::Both } else { Speaks::Http1 };
             let credentials = credentials.expect("a socket with TLS has credentials");
-            match ServerConnection::new(credentials.current(speaks)) {
+            let begin = |config| ServerConnection::new(config).map_err(|error| error.to_string());
+            match credentials.current(speaks).and_then(begin) {
                 Ok(tls) => self.tls = Some(Box::new(tls)),
-                Err(error) => return Step::Refused(error.to_string()),
+                Err(why) => return Step::Refused(why),
             }
         }
         let tls = self.tls.as_mut().expect("it was just made");
-        shake(tls, &mut self.stream)
+        let peer = if listener.serves == Serves::Peers { Peer::Member } else { Peer::Client };
+        shake(tls, &mut self.stream, peer)
     }
 
     /// Reads on, so that the client gets to read the alert, until it hangs up.
@@ -363,7 +411,7 @@ impl Pending {
 }
 
 /// Goes on with a handshake until it is done or waits for the client.
-fn shake(tls: &mut ServerConnection, stream: &mut TcpStream) -> Step {
+fn shake(tls: &mut ServerConnection, stream: &mut TcpStream, peer: Peer) -> Step {
     loop {
         while tls.wants_write() {
             match tls.write_tls(stream) {
@@ -383,7 +431,7 @@ fn shake(tls: &mut ServerConnection, stream: &mut TcpStream) -> Step {
         if let Err(error) = tls.process_new_packets() {
             // The alert; a client that does not take it is not waited for.
             let _ = tls.write_tls(stream);
-            return Step::Refused(reason(&error, Peer::Client));
+            return Step::Refused(reason(&error, peer));
         }
     }
 }

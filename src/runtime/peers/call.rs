@@ -8,6 +8,7 @@ use prost::Message as _;
 use rustls::{Connection, StreamOwned};
 
 use super::dialer::Address;
+use super::greeting::failed;
 use crate::base::limits::PEER_GREETING_MS;
 use crate::peers::{Hello, Preamble};
 use crate::runtime::net::tls::Secure;
@@ -31,10 +32,6 @@ pub(super) fn call(address: &Address, own: &Hello) -> Result<(Hello, Box<dyn Pip
     let hello = read_hello(&mut pipe)?;
     set_timeouts(&socket, SILENCE_MS)?;
     Ok((hello, pipe))
-}
-
-fn failed(error: std::io::Error) -> String {
-    error.to_string()
 }
 
 fn set_timeouts(stream: &TcpStream, ms: u64) -> Result<(), String> {

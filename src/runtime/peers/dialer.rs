@@ -2,7 +2,7 @@
 //! long to fail.
 
 use std::io;
-use std::net::{TcpStream, ToSocketAddrs as _};
+use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Weak};
@@ -10,9 +10,11 @@ use std::thread;
 use std::time::Duration;
 
 use rustls::ClientConnection;
+use rustls::pki_types::ServerName;
+use socket2::{SockAddr, Socket, Type};
 
 use crate::base::limits::PEER_GREETING_MS;
-use crate::config::{Tls, Url};
+use crate::config::{Config, Tls, Url};
 use crate::log;
 use crate::node::Topology;
 use crate::peers::Channel;
@@ -31,6 +33,16 @@ pub(super) struct Address {
     pub(super) urls: Vec<Url>,
     pub(super) tls: Option<Tls>,
     pub(super) data_dir: PathBuf,
+    /// Where connections come from; none: the kernel chooses.
+    pub(super) local: Option<IpAddr>,
+}
+
+/// The address that this member dials from, if the gate `SetMemberLocalAddr` asks for one.
+pub(super) fn local_address(config: &Config) -> Option<IpAddr> {
+    let urls = config.group.advertise_peer.iter().filter(|url| !url.is_unix());
+    urls.filter_map(|url| url.host().parse::<IpAddr>().ok())
+        .find(|address| !address.is_loopback() && !address.is_unspecified())
+        .filter(|_| config.gates.is_on("SetMemberLocalAddr"))
 }
 
 /// Makes connections to a member.
@@ -86,7 +98,7 @@ impl Address {
         let mut faults = Vec::new();
         for url in &self.urls {
             let failed = |why: String| format!("{}: {why}", url.as_str());
-            let addresses = match (url.host(), url.port()).to_socket_addrs() {
+            let addresses = match resolve(url) {
                 Ok(addresses) => addresses,
                 Err(error) => {
                     faults.push(failed(error.to_string()));
@@ -94,16 +106,33 @@ impl Address {
                 }
             };
             for address in addresses {
-                let wait = Duration::from_millis(PEER_DIAL_MS);
-                let stream = TcpStream::connect_timeout(&address, wait);
-                let connection = stream.map_err(|error| error.to_string());
-                match connection.and_then(|stream| self.greet(url, stream)) {
+                match self.connect(&address).and_then(|stream| self.greet(url, stream)) {
                     Ok(connection) => return Ok(connection),
                     Err(why) => faults.push(failed(why)),
                 }
             }
         }
         Err(faults.join("; "))
+    }
+
+    fn connect(&self, address: &SockAddr) -> Result<TcpStream, String> {
+        let plain = |error: io::Error| error.to_string();
+        let socket = Socket::new(address.domain(), Type::STREAM, None).map_err(plain)?;
+        if let Some(remote) = address.as_socket() {
+            socket.set_tcp_nodelay(true).map_err(plain)?;
+            if let Some(local) = self.local.filter(|local| local.is_ipv4() == remote.is_ipv4()) {
+                socket.bind(&SocketAddr::new(local, 0).into()).map_err(|error| {
+                    format!(
+                        "cannot dial from {local}: {error}; name a local address in \
+                         --initial-advertise-peer-urls, or turn SetMemberLocalAddr off in \
+                         --feature-gates"
+                    )
+                })?;
+            }
+        }
+        socket.connect_timeout(address, Duration::from_millis(PEER_DIAL_MS)).map_err(plain)?;
+        // From here on nobody asks which kind of stream it is.
+        Ok(socket.into())
     }
 
     /// Makes a connection ready for the executor, with TLS if the URL asks for it.
@@ -113,23 +142,40 @@ impl Address {
         mut stream: TcpStream,
     ) -> Result<(TcpStream, Option<Box<Secure>>), String> {
         let plain = |error: io::Error| error.to_string();
-        stream.set_nodelay(true).map_err(plain)?;
         let mut secure = None;
         if is_secure(url) {
             let tls =
                 self.tls.as_ref().ok_or("--peer-cert-file and --peer-key-file are missing")?;
-            let name = client::server_name(&format!("{}:{}", url.host(), url.port()));
             let config = client::for_peers(tls, &self.data_dir)?;
-            let tls = ClientConnection::new(config, name.map_err(plain)?);
+            let tls = ClientConnection::new(config, server_name(url).map_err(plain)?);
             let mut tls = tls.map_err(|error| error.to_string())?;
             let wait = Some(Duration::from_millis(PEER_GREETING_MS));
             stream.set_read_timeout(wait).and(stream.set_write_timeout(wait)).map_err(plain)?;
             while tls.is_handshaking() || tls.wants_write() {
-                tls.complete_io(&mut stream).map_err(|error| reason_of_io(&error, Peer::Server))?;
+                tls.complete_io(&mut stream).map_err(|error| reason_of_io(&error, Peer::Member))?;
             }
             secure = Some(Box::new(Secure { tls: tls.into(), common_name: None }));
         }
         stream.set_nonblocking(true).map_err(plain)?;
         Ok((stream, secure))
     }
+}
+
+fn resolve(url: &Url) -> io::Result<Vec<SockAddr>> {
+    if url.is_unix() {
+        return Ok(vec![SockAddr::unix(url.host())?]);
+    }
+    // The percent sign before the zone of an IPv6 address is escaped in a URL.
+    let host = url.host().replace("%25", "%");
+    Ok((host, url.port()).to_socket_addrs()?.map(SockAddr::from).collect())
+}
+
+/// What the certificate of the member at a URL must name. A socket's path stands for localhost.
+fn server_name(url: &Url) -> io::Result<ServerName<'static>> {
+    let host = url.host();
+    if url.is_unix() {
+        return client::server_name(if host.contains('/') { "localhost" } else { host });
+    }
+    let host = host.split_once('%').map_or(host, |(address, _zone)| address);
+    client::server_name(&format!("{host}:{}", url.port()))
 }

@@ -1,6 +1,7 @@
 //! The first words on a connection between members, and who is refused.
 
 use std::io;
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use prost::Message as _;
@@ -10,6 +11,7 @@ use super::dialer::Address;
 use crate::config::{Tls, Url};
 use crate::peers::{Hello, Preamble};
 use crate::runtime::net::pipe::SocketPipe;
+use crate::runtime::net::tls::{Peer, reason_of_io};
 use crate::runtime::process::metrics::PeerMetrics;
 
 /// What connections to other members are made with.
@@ -19,6 +21,8 @@ pub(in crate::runtime) struct Setup {
     pub(super) hello: Hello,
     pub(super) tls: Option<Tls>,
     pub(super) data_dir: PathBuf,
+    /// The address that this member dials from.
+    pub(super) local: Option<IpAddr>,
     /// The folder of the page files.
     pub(super) shards: PathBuf,
     pub(super) metrics: PeerMetrics,
@@ -28,7 +32,13 @@ impl Setup {
     /// How a member is dialed.
     pub(super) fn address(&self, member: u64, urls: &[String]) -> Result<Address, String> {
         let urls = urls.iter().map(|url| Url::parse(url)).collect::<Result<_, _>>()?;
-        Ok(Address { member, urls, tls: self.tls.clone(), data_dir: self.data_dir.clone() })
+        Ok(Address {
+            member,
+            urls,
+            tls: self.tls.clone(),
+            data_dir: self.data_dir.clone(),
+            local: self.local,
+        })
     }
 }
 
@@ -46,10 +56,11 @@ pub(super) async fn read_hello(pipe: &mut SocketPipe) -> Result<Hello, String> {
     Hello::decode(&hello[..]).map_err(|_| "its first message is malformed".to_owned())
 }
 
-fn failed(error: io::Error) -> String {
+/// With TLS 1.3 a caller learns only at its first read that its certificate is refused.
+pub(super) fn failed(error: io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::UnexpectedEof => "it hangs up".to_owned(),
-        _ => error.to_string(),
+        io::ErrorKind::UnexpectedEof => "it hangs up; its log may say why".to_owned(),
+        _ => reason_of_io(&error, Peer::Member),
     }
 }
 

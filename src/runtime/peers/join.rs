@@ -4,7 +4,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use super::call::{blocking, call, read_hello};
-use super::dialer::Address;
+use super::dialer::{Address, local_address};
 use crate::config::{Config, Founder, Url};
 use crate::log;
 use crate::peers::Hello;
@@ -83,7 +83,8 @@ pub fn join(config: &Config) -> Result<NewMember, String> {
     };
     for url in listed.iter().filter(|url| !own.contains(&url.as_str())) {
         let (tls, data_dir) = (config.peer_tls.clone(), config.data_dir.clone());
-        let address = Address { member: 0, urls: vec![(*url).clone()], tls, data_dir };
+        let local = local_address(config);
+        let address = Address { member: 0, urls: vec![(*url).clone()], tls, data_dir, local };
         match call(&address, &hello) {
             Ok((answer, _)) if !answer.members.is_empty() => {
                 return found(config, answer.cluster, &answer.members);

@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::Links;
+use super::dialer::local_address;
 use super::greeting::Setup;
 use crate::config::Config;
 use crate::node::Topology;
@@ -39,9 +40,9 @@ pub(in crate::runtime) fn peer_setup(
         && config.peer_tls.is_none()
     {
         return Err(format!(
-            "TLS key/cert (--peer-cert-file, --peer-key-file) must be provided for peer url {} \
-             with HTTPS scheme",
-            url.as_str()
+            "cannot listen on TLS for {}: KeyFile and CertFile are not presented: give \
+             --peer-cert-file and --peer-key-file, or --peer-auto-tls",
+            url.as_str().split_once("://").map_or(url.host(), |(_, address)| address)
         ));
     }
     let hello = Hello {
@@ -56,7 +57,14 @@ pub(in crate::runtime) fn peer_setup(
         ..Hello::default()
     };
     let (tls, root) = (config.peer_tls.clone(), data_dir.root.clone());
-    Ok(Setup { hello, tls, data_dir: root, shards: data_dir.shards(), metrics: metrics.clone() })
+    Ok(Setup {
+        hello,
+        tls,
+        data_dir: root,
+        local: local_address(config),
+        shards: data_dir.shards(),
+        metrics: metrics.clone(),
+    })
 }
 
 impl PeerPort {

@@ -16,6 +16,7 @@ use super::reason::{Peer, reason};
 use super::trust::{
     Certificate, ChainVerifier, Purpose, TrustAnchors, matches_host, verify_handshake,
 };
+use super::verifier::Rules;
 use super::{files, system};
 use crate::config::{Pair, Tls};
 
@@ -56,6 +57,7 @@ impl Files<'_> {
         let verifier = Verifier {
             anchors: (!self.is_unverified).then(|| self.trust_anchors(&ca_flag)).transpose()?,
             domain: domain.map(domain_name).transpose()?,
+            rules: Rules::default(),
             algorithms: provider.signature_verification_algorithms,
         };
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
@@ -118,8 +120,12 @@ pub(in crate::runtime) fn for_peers(tls: &Tls, dir: &Path) -> Result<Arc<ClientC
         }
     };
     let domain = tls.domain.as_deref().map(domain_name).transpose()?;
-    let verifier =
-        Verifier { anchors, domain, algorithms: provider.signature_verification_algorithms };
+    let verifier = Verifier {
+        anchors,
+        domain,
+        rules: Rules::load(tls)?,
+        algorithms: provider.signature_verification_algorithms,
+    };
     let config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&super::versions(tls))
         .map_err(broken)?
@@ -167,6 +173,7 @@ struct Verifier {
     anchors: Option<TrustAnchors>,
     /// What a certificate must name in place of the server's host.
     domain: Option<ServerName<'static>>,
+    rules: Rules,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -194,6 +201,7 @@ impl ServerCertVerifier for Verifier {
             let expected = server_name.to_owned();
             return Err(CertificateError::NotValidForNameContext { expected, presented }.into());
         }
+        self.rules.check(&leaf, &others)?;
         Ok(ServerCertVerified::assertion())
     }
 

@@ -123,7 +123,7 @@ pub(super) fn warn_if_expired(flag: &str, path: &Path, certificate: &Certificate
 
 /// A list of revoked certificates, in PEM or DER.
 pub(super) fn revoked(tls: &Tls, path: &Path) -> Result<CertRevocationList<'static>, String> {
-    let flag = if tls.prefix.is_empty() { "--client-crl-file" } else { "--peer-crl-file" };
+    let flag = if tls.is_for_peers() { "--peer-crl-file" } else { "--client-crl-file" };
     let bytes = read(flag, path)?;
     let der = match CertificateRevocationListDer::from_pem_slice(&bytes) {
         Ok(list) => list.as_ref().to_vec(),

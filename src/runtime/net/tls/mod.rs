@@ -2,16 +2,18 @@
 //!
 //! Invariants:
 //! - A new handshake uses the current files. If those are invalid, it uses the last valid ones.
+//!   Only a list of revoked members that is invalid refuses every handshake.
 //! - Sessions are not resumed, so a revoked certificate cannot open a connection.
 //! - Keys never reach the log.
 //!
 //! Must not: run handshakes on a core that serves requests.
 //!
-//! Tests: at the end of each file, tests/tls.rs.
+//! Tests: at the end of each file, tests/tls.rs, tests/peer_tls.rs.
 
 pub mod client;
 mod files;
 mod made;
+pub(super) mod origin;
 mod reason;
 mod session;
 mod system;
@@ -34,7 +36,7 @@ use files::{Stamp, stamps};
 pub(in crate::runtime) use reason::{Peer, reason, reason_of_io};
 pub(in crate::runtime) use session::{Scratch, Secure, Session};
 use trust::{Certificate, TrustAnchors};
-use verifier::Verifier;
+use verifier::{Rules, Verifier};
 
 const SUITES: &str = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, \
                       TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, \
@@ -81,9 +83,18 @@ impl Credentials {
     }
 
     /// What counts for a handshake that begins now.
-    pub(in crate::runtime) fn current(&mut self, speaks: Speaks) -> Arc<ServerConfig> {
+    ///
+    /// # Errors
+    /// The list of revoked members cannot be read.
+    pub(in crate::runtime) fn current(
+        &mut self,
+        speaks: Speaks,
+    ) -> Result<Arc<ServerConfig>, String> {
         let stamps = stamps(&self.tls);
         if stamps != self.stamps {
+            if let Some(path) = self.tls.revoked.as_ref().filter(|_| self.tls.is_for_peers()) {
+                files::revoked(&self.tls, path)?;
+            }
             // Taken before the files are read: a change meanwhile is seen the next time.
             self.stamps = stamps;
             match load(&self.tls) {
@@ -96,10 +107,15 @@ impl Credentials {
                                          they held before goes on counting", "error" => why),
             }
         }
-        Arc::clone(match speaks {
+        Ok(Arc::clone(match speaks {
             Speaks::Both => &self.loaded.both,
             Speaks::Http1 => &self.loaded.http1,
-        })
+        }))
+    }
+
+    /// Whether a client's certificate must name the address that it calls from.
+    pub(in crate::runtime) fn checks_address(&self) -> bool {
+        self.tls.checks_address
     }
 
     /// Whether a client's common name says which user calls.
@@ -119,7 +135,7 @@ fn pair_files(tls: &Tls, dir: &Path) -> Result<(PathBuf, PathBuf), String> {
     match &tls.pair {
         Pair::Files { cert, key } => Ok((cert.clone(), key.clone())),
         Pair::Made { hosts, years } => {
-            let folder = if tls.prefix.is_empty() { "fixtures/client" } else { "fixtures/peer" };
+            let folder = if tls.is_for_peers() { "fixtures/peer" } else { "fixtures/client" };
             made::pair(&tls.flag("auto-tls"), &dir.join(folder), hosts, *years)
         }
     }
@@ -204,7 +220,21 @@ fn provider(wanted: &[String]) -> Result<CryptoProvider, String> {
 }
 
 fn verifier(tls: &Tls, provider: &CryptoProvider) -> Result<Option<Verifier>, String> {
-    let Some(path) = &tls.trusted_ca else { return Ok(None) };
+    if !tls.demands_certificate {
+        return Ok(None);
+    }
+    let anchors = trust_anchors(tls)?;
+    Ok(Some(Verifier {
+        // Those of the system are too many to list in a handshake.
+        subjects: if tls.trusted_ca.is_some() { anchors.subjects() } else { Vec::new() },
+        anchors,
+        algorithms: provider.signature_verification_algorithms,
+        rules: Rules::load(tls)?,
+    }))
+}
+
+fn trust_anchors(tls: &Tls) -> Result<TrustAnchors, String> {
+    let Some(path) = &tls.trusted_ca else { return Ok(system::trust_anchors()) };
     let flag = tls.flag("trusted-ca-file");
     let mut anchors = TrustAnchors::default();
     for certificate in files::certificates(&flag, path)? {
@@ -216,20 +246,7 @@ fn verifier(tls: &Tls, provider: &CryptoProvider) -> Result<Option<Verifier>, St
             ));
         }
     }
-    let mut hosts = Vec::new();
-    for host in &tls.allowed_hosts {
-        hosts.push(host.clone().try_into().map_err(|_| {
-            format!("\"{host}\" is neither a host name nor an address that a certificate can hold")
-        })?);
-    }
-    Ok(Some(Verifier {
-        subjects: anchors.subjects(),
-        anchors,
-        algorithms: provider.signature_verification_algorithms,
-        revoked: tls.revoked.as_deref().map(|path| files::revoked(tls, path)).transpose()?,
-        hosts,
-        common_names: tls.allowed_names.clone(),
-    }))
+    Ok(anchors)
 }
 
 /// Now, as the dates of certificates are read: seconds since 1970.

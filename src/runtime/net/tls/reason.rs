@@ -11,6 +11,8 @@ use crate::runtime::log::date;
 pub(in crate::runtime) enum Peer {
     Client,
     Server,
+    /// Another member, whichever of the two has called.
+    Member,
 }
 
 /// Seconds since 1970 as a date.
@@ -28,14 +30,19 @@ impl std::fmt::Display for Date {
 /// Explains a failed handshake with `peer`.
 pub(in crate::runtime) fn reason(error: &Error, peer: Peer) -> String {
     match (error, peer) {
+        (Error::InvalidCertificate(why), Peer::Member) => member_refusal(why),
+        (Error::AlertReceived(alert), Peer::Member) => member_alert(*alert),
         (Error::InvalidCertificate(why), _) => refusal(why),
         (Error::AlertReceived(alert), Peer::Server) => server_alert(*alert),
         (Error::AlertReceived(alert), Peer::Client) => client_alert(*alert),
-        (Error::NoCertificatesPresented, Peer::Client) => {
+        (Error::NoCertificatesPresented, Peer::Client | Peer::Member) => {
             "the client gave no certificate, and has to".to_owned()
         }
         (Error::InvalidMessage(InvalidMessage::InvalidContentType), Peer::Server) => {
             "the server does not speak TLS there; http:// may reach it".to_owned()
+        }
+        (Error::InvalidMessage(InvalidMessage::InvalidContentType), Peer::Member) => {
+            "it does not speak TLS; use the scheme of its --listen-peer-urls".to_owned()
         }
         _ => error.to_string(),
     }
@@ -90,6 +97,54 @@ fn refusal(why: &CertificateError) -> String {
         }
         CertificateError::Other(other) => other.to_string(),
         other => other.to_string(),
+    }
+}
+
+/// Explains why a member's certificate is refused. Tools match how these texts begin.
+fn member_refusal(why: &CertificateError) -> String {
+    match why {
+        CertificateError::UnknownIssuer => {
+            "x509: certificate signed by unknown authority; add it to --peer-trusted-ca-file"
+                .to_owned()
+        }
+        CertificateError::InvalidPurpose => {
+            "x509: certificate specifies an incompatible key usage; a --peer-cert-file needs \
+             serverAuth, and clientAuth too unless there is a --peer-client-cert-file"
+                .to_owned()
+        }
+        CertificateError::NotValidForNameContext { expected, presented } => {
+            let fault = wrong_name(presented, &expected.to_str());
+            format!("{fault}; give that member a --peer-cert-file with this name")
+        }
+        other => refusal(other),
+    }
+}
+
+/// Says in Go's words that a certificate lacks a name.
+pub(super) fn wrong_name(presented: &[String], expected: &str) -> String {
+    let names = if presented.is_empty() { "no name".to_owned() } else { presented.join(", ") };
+    format!("x509: certificate is valid for {names}, not {expected}")
+}
+
+/// Explains an alert of a member. Tools match how these texts begin.
+fn member_alert(alert: Alert) -> String {
+    match alert {
+        Alert::BadCertificate
+        | Alert::UnknownCA
+        | Alert::UnsupportedCertificate
+        | Alert::CertificateUnknown
+        | Alert::CertificateExpired
+        | Alert::CertificateRevoked => {
+            "remote error: tls: bad certificate: the other side refuses this member's \
+             --peer-cert-file or --peer-client-cert-file; its log says why"
+                .to_owned()
+        }
+        Alert::ProtocolVersion | Alert::HandshakeFailure => {
+            "remote error: tls: handshake failure: give all members the same --tls-min-version, \
+             --tls-max-version and --cipher-suites"
+                .to_owned()
+        }
+        other => format!("remote error: tls: {other:?}"),
     }
 }
 

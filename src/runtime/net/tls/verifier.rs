@@ -1,4 +1,5 @@
 //! Verifies certificates of clients: the chain, revocation and the names that flags allow.
+//! A member applies the last two to those that it calls as well.
 
 use std::sync::Arc;
 
@@ -11,25 +12,45 @@ use rustls::{
 };
 use webpki::CertRevocationList;
 
+use super::files;
 use super::trust::{
     Certificate, ChainVerifier, Purpose, TrustAnchors, matches_host, verify_handshake,
 };
+use crate::config::Tls;
 
 /// Why a certificate with a valid chain is refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum Refusal {
-    /// It has none of the allowed host names.
-    Host,
+    /// It has none of the allowed host names. The text is what the flag begins with.
+    Host(&'static str),
     /// Its common name is not allowed.
-    CommonName,
+    CommonName(&'static str, String),
+    /// The serial number of a member's certificate is revoked.
+    Revoked(Vec<u8>),
 }
 
 impl std::fmt::Display for Refusal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Refusal::Host => "the client's certificate holds none of the allowed host names",
-            Refusal::CommonName => "the common name of the client's certificate is not allowed",
-        })
+        // Tools match how these texts begin.
+        match self {
+            Refusal::Host(side) => write!(
+                f,
+                "client certificate authentication failed: the certificate holds none of the \
+                 allowed host names; add one to --{side}-cert-allowed-hostname, or replace it"
+            ),
+            Refusal::CommonName(side, name) => write!(
+                f,
+                "client certificate authentication failed: the common name {name:?} is not \
+                 allowed; add it to --{side}-cert-allowed-cn, or replace the certificate"
+            ),
+            Refusal::Revoked(serial) => {
+                f.write_str("transport: certificate serial ")?;
+                for byte in serial.iter().skip_while(|byte| **byte == 0) {
+                    write!(f, "{byte:02x}")?;
+                }
+                f.write_str(" revoked by --peer-crl-file; give that member a new certificate")
+            }
+        }
     }
 }
 
@@ -42,16 +63,65 @@ pub(super) struct Verifier {
     /// Subjects of the trust anchors. Clients choose a certificate by them.
     pub(super) subjects: Vec<DistinguishedName>,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
-    /// A revoked serial number applies to every certificate that a client sends. As in etcd, the
-    /// list's issuer and its date are not checked.
-    pub(super) revoked: Option<CertRevocationList<'static>>,
-    /// The certificate must have one of these names. Empty: any certificate.
-    pub(super) hosts: Vec<ServerName<'static>>,
-    /// The common name must be one of these. Empty: any certificate.
-    pub(super) common_names: Vec<String>,
+    pub(super) rules: Rules,
 }
 
-impl Verifier {
+/// What flags demand of a certificate with a valid chain.
+#[derive(Debug, Default)]
+pub(super) struct Rules {
+    is_for_peers: bool,
+    /// A revoked serial number applies to every certificate that is presented. As in etcd, the
+    /// list's issuer and its date are not checked.
+    revoked: Option<CertRevocationList<'static>>,
+    /// The certificate must have one of these names. Empty: any certificate.
+    hosts: Vec<ServerName<'static>>,
+    /// The common name must be one of these. Empty: any certificate.
+    common_names: Vec<String>,
+}
+
+impl Rules {
+    /// The rules as the flags and the list of revoked certificates stand now.
+    pub(super) fn load(tls: &Tls) -> Result<Rules, String> {
+        let mut rules = Rules {
+            is_for_peers: tls.is_for_peers(),
+            revoked: tls.revoked.as_deref().map(|path| files::revoked(tls, path)).transpose()?,
+            hosts: Vec::new(),
+            common_names: tls.allowed_names.clone(),
+        };
+        let side = rules.side();
+        for host in &tls.allowed_hosts {
+            rules.hosts.push(host.clone().try_into().map_err(|_| {
+                format!(
+                    "\"{host}\" is neither a host name nor an address that a certificate can \
+                     hold; correct --{side}-cert-allowed-hostname"
+                )
+            })?);
+        }
+        Ok(rules)
+    }
+
+    fn side(&self) -> &'static str {
+        if self.is_for_peers { "peer" } else { "client" }
+    }
+
+    /// Checks a certificate and those that came with it.
+    pub(super) fn check<'a>(
+        &self,
+        leaf: &Certificate<'a>,
+        others: &[Certificate<'a>],
+    ) -> Result<(), CertificateError> {
+        let refused = |why: Refusal| CertificateError::Other(OtherError(Arc::new(why)));
+        for certificate in std::iter::once(leaf).chain(others) {
+            if self.is_revoked(certificate)? {
+                return Err(match self.is_for_peers {
+                    true => refused(Refusal::Revoked(certificate.serial.to_vec())),
+                    false => CertificateError::Revoked,
+                });
+            }
+        }
+        self.check_names(leaf).map_err(refused)
+    }
+
     fn is_revoked(&self, certificate: &Certificate<'_>) -> Result<bool, CertificateError> {
         let Some(list) = &self.revoked else { return Ok(false) };
         let found = list.find_serial(certificate.serial);
@@ -61,11 +131,13 @@ impl Verifier {
     fn check_names(&self, certificate: &Certificate<'_>) -> Result<(), Refusal> {
         let is_match = |host: &ServerName<'_>| matches_host(certificate.names(), host);
         if !self.hosts.is_empty() && !self.hosts.iter().any(is_match) {
-            return Err(Refusal::Host);
+            return Err(Refusal::Host(self.side()));
         }
-        let is_named = self.common_names.is_empty()
-            || certificate.common_name().is_some_and(|name| self.common_names.contains(&name));
-        if is_named { Ok(()) } else { Err(Refusal::CommonName) }
+        match certificate.common_name() {
+            _ if self.common_names.is_empty() => Ok(()),
+            Some(name) if self.common_names.contains(&name) => Ok(()),
+            name => Err(Refusal::CommonName(self.side(), name.unwrap_or_default())),
+        }
     }
 }
 
@@ -86,13 +158,7 @@ impl ClientCertVerifier for Verifier {
         let (anchors, algorithms) = (&self.anchors, &self.algorithms);
         let verifier = ChainVerifier { anchors, purpose: Purpose::Client, now, algorithms };
         verifier.verify(&leaf, &others)?;
-        for certificate in std::iter::once(&leaf).chain(&others) {
-            if self.is_revoked(certificate)? {
-                return Err(CertificateError::Revoked.into());
-            }
-        }
-        self.check_names(&leaf)
-            .map_err(|why| CertificateError::Other(OtherError(Arc::new(why))))?;
+        self.rules.check(&leaf, &others)?;
         Ok(ClientCertVerified::assertion())
     }
 

@@ -23,7 +23,7 @@ use rustls::{CertificateError, OtherError};
 
 pub(super) use certificate::{Certificate, Purpose};
 pub(super) use chain::{ChainVerifier, TrustAnchors, verify_handshake};
-pub(super) use names::matches_host;
+pub(super) use names::{Name, matches_host};
 
 /// Faults of a chain for which rustls has no error.
 #[derive(Clone, Debug, PartialEq, Eq)]
