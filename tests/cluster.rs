@@ -9,58 +9,24 @@ mod member;
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use member::certificates::Authority;
-use member::cluster::Cluster;
-use member::{Client, Folder, READY, STOP_LIMIT, bytes, delete, events_shown, get, list, put, run};
+use member::cluster::{ALL, Cluster};
+use member::{Client, Folder, READY, STOP_LIMIT, bytes, delete, events_shown, list, put, run};
 use ringbolt::base::prng::Prng;
 use ringbolt::wire::etcdserverpb as pb;
 use tokio::time::sleep;
-
-const ALL: [usize; 3] = [0, 1, 2];
-const LIMIT: Duration = Duration::from_secs(30);
-
-/// Writes a key at each of some members, and reads it at all of them.
-async fn write_and_read(cluster: &Cluster, places: &[usize], mark: &str) {
-    for at in places {
-        let (key, client, began) =
-            (format!("{mark}/{at}"), cluster.client(*at).await, Instant::now());
-        while let Err(status) = client.put(put(&key, mark)).await {
-            assert!(began.elapsed() < LIMIT, "{status}\n{}", cluster.member(*at).log_text());
-            sleep(Duration::from_millis(20)).await;
-        }
-        for other in places {
-            let found = cluster.client(*other).await.range(get(&key)).await.expect("a range");
-            assert_eq!(found.count, 1, "{key} is missing at member {other}");
-        }
-    }
-}
-
-/// All members have the same store.
-async fn compare(cluster: &Cluster) {
-    let newest = cluster.client(0).await.range(get("x")).await.expect("a range");
-    let revision = member::revision(newest.header.as_ref());
-    let mut hashes = BTreeSet::new();
-    for at in ALL {
-        let client = cluster.client(at).await;
-        client.range(get("x")).await.expect("a read that waits until it has caught up");
-        let path = "/etcdserverpb.Maintenance/HashKV";
-        let answer = client.unary(path, pb::HashKvRequest { revision }).await;
-        let answer: pb::HashKvResponse = answer.expect("a hash");
-        hashes.insert(answer.hash);
-    }
-    assert_eq!(hashes.len(), 1, "members differ at revision {revision}");
-}
 
 #[test]
 fn two_of_three_go_on_without_their_leader() {
     let mut cluster = Cluster::started("cluster");
     run(async {
-        write_and_read(&cluster, &ALL, "first").await;
+        cluster.write_and_read(&ALL, "first").await;
         let path = "/etcdserverpb.Cluster/MemberList";
         let request = pb::MemberListRequest { linearizable: true };
         let answer = cluster.client(0).await.unary(path, request).await;
@@ -73,11 +39,11 @@ fn two_of_three_go_on_without_their_leader() {
     let led = run(cluster.leader());
     cluster.kill(led);
     let others: Vec<usize> = ALL.into_iter().filter(|at| *at != led).collect();
-    run(write_and_read(&cluster, &others, "second"));
+    run(cluster.write_and_read(&others, "second"));
     cluster.start(&[led]);
     run(async {
-        write_and_read(&cluster, &ALL, "third").await;
-        compare(&cluster).await;
+        cluster.write_and_read(&ALL, "third").await;
+        cluster.compare().await;
     });
 }
 
@@ -116,15 +82,15 @@ fn watchers_at_any_member_see_what_was_there_before() {
 fn a_late_founder_and_an_empty_disk_are_admitted() {
     let mut cluster = Cluster::new("late", "http", &[]);
     cluster.start(&[0, 1]);
-    run(write_and_read(&cluster, &[0, 1], "first"));
+    run(cluster.write_and_read(&[0, 1], "first"));
     cluster.start(&[2]);
-    run(write_and_read(&cluster, &ALL, "second"));
+    run(cluster.write_and_read(&ALL, "second"));
     cluster.kill(2);
     cluster.wipe(2);
     cluster.start(&[2]);
     run(async {
-        write_and_read(&cluster, &ALL, "third").await;
-        compare(&cluster).await;
+        cluster.write_and_read(&ALL, "third").await;
+        cluster.compare().await;
     });
 }
 
@@ -132,7 +98,7 @@ fn a_late_founder_and_an_empty_disk_are_admitted() {
 fn a_member_that_the_log_no_longer_reaches_copies_a_store() {
     let mut cluster = Cluster::new("reach", "http", &["--memtable-bytes=16777216"]);
     cluster.start(&ALL);
-    run(write_and_read(&cluster, &ALL, "first"));
+    run(cluster.write_and_read(&ALL, "first"));
     let away = (run(cluster.leader()) + 1) % 3;
     for is_wiped in [false, true] {
         cluster.kill(away);
@@ -149,13 +115,13 @@ fn a_member_that_the_log_no_longer_reaches_copies_a_store() {
         cluster.launch(away);
         cluster.member(away).wait_logged_after("applied snapshot", READY);
         run(async {
-            write_and_read(&cluster, &ALL, &format!("wiped-{is_wiped}")).await;
-            compare(&cluster).await;
+            cluster.write_and_read(&ALL, &format!("wiped-{is_wiped}")).await;
+            cluster.compare().await;
         });
         // What was copied is a store like any other: it opens again, and lends itself.
         cluster.kill(away);
         cluster.start(&[away]);
-        run(compare(&cluster));
+        run(cluster.compare());
     }
 }
 
@@ -178,7 +144,7 @@ fn members_show_each_other_certificates() {
     for flags in [&flags[..], &["--peer-auto-tls"]] {
         let mut cluster = Cluster::new("secure", "https", flags);
         cluster.start(&ALL);
-        run(write_and_read(&cluster, &ALL, "secure"));
+        run(cluster.write_and_read(&ALL, "secure"));
     }
 }
 
@@ -270,6 +236,40 @@ fn a_rolling_restart_fails_no_write_elsewhere() {
 }
 
 #[test]
+fn a_rolling_restart_fails_no_request_of_the_load_generator() {
+let mut cluster = Cluster::started("rolling-bench");
+let endpoints: Vec<&str> = cluster.ports.iter().map(|ports| &ports.client[..]).collect();
+let result = cluster.folders[0].path.join("result.json");
+let mut bench = Command::new(member::binary())
+.args(["bench", "put", "--rate=200", "--connections=6", "--streams=20", "--quiet"])
+.args(["--warmup=0s", "--duration=9s", "--endpoints", &endpoints.join(","), "--json"])
+.arg(&result)
+.stdout(Stdio::null())
+.spawn()
+.expect("the binary runs");
+member::wait_for("the load", || run(cluster.status(0)).raft_index > 20);
+for at in ALL {
+let mut member = cluster.members[at].take().expect("a member that runs");
+member.signal("TERM");
+member.wait(STOP_LIMIT);
+cluster.start(&[at]);
+std::thread::sleep(Duration::from_secs(1));
+}
+assert!(bench.wait().expect("a child").success());
+let result: serde_json::Value = serde_json::from_slice(&fs::read(result).expect("a result")).expect("JSON");
+assert_eq!(result["runs"][0]["series"][0]["errors"], serde_json::json!({}));
+}
+
+#[test]
+fn a_member_at_a_new_address_works_before_the_others_know() {
+let mut cluster = Cluster::started("moved");
+cluster.kill(2);
+cluster.ports[2] = member::Ports::free();
+cluster.start(&[2]);
+run(cluster.write_and_read(&ALL, "moved"));
+}
+
+#[test]
 fn acknowledged_writes_survive_the_loss_of_any_member() {
     let cycles: u64 = std::env::var("CLUSTER_CYCLES")
         .map_or(6, |text| text.parse().expect("CLUSTER_CYCLES is a number"));
@@ -296,8 +296,8 @@ fn acknowledged_writes_survive_the_loss_of_any_member() {
     }
     assert!(all.len() as u64 > 10 * cycles, "the writers hardly wrote: {}", all.len());
     run(async {
-        write_and_read(&cluster, &ALL, "last").await;
+        cluster.write_and_read(&ALL, "last").await;
         expect_all(&cluster, &all).await;
-        compare(&cluster).await;
+        cluster.compare().await;
     });
 }

@@ -20,6 +20,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use member::{Client, Folder, Member, Ports, delete, get, put, refusal, revision, run};
+use member::cluster::{ALL, Cluster};
 use pb::alarm_request::AlarmAction;
 use ringbolt::base::prng::Prng;
 use ringbolt::wire::etcdserverpb as pb;
@@ -381,4 +382,39 @@ fn pages_at_the_limit_raise_the_alarm() {
     // Without the limit all is there.
     let member = Member::start(&folder.path, &ports, &flags);
     run(async { ledger.check(&member.client().await).await });
+}
+
+#[test]
+fn one_full_member_does_not_stop_the_others() {
+    let Some(disk) = Disk::mount("full-member", 128 * MIB) else { return };
+    let mut cluster = Cluster::new("full-member", "http", &SMALL);
+    let link = cluster.folders[0].path.join("data");
+    std::os::unix::fs::symlink(disk.at().join("data"), link).expect("a link");
+    cluster.start(&ALL);
+    let ballast = disk.fill();
+    run(async {
+        let target_id = cluster.status(0).await.header.expect("a header").member_id;
+        let leader = cluster.client(cluster.leader().await).await;
+        let moved = leader.unary("/etcdserverpb.Maintenance/MoveLeader", pb::MoveLeaderRequest { target_id });
+        // It may have noticed its full disk, and passed the lead on already.
+        let _: Result<pb::MoveLeaderResponse, _> = moved.await;
+        let (client, value) = (cluster.client(1).await, "v".repeat(1 << 18));
+        for number in 0..160 {
+            client.put(put(&format!("k{number}"), &value)).await.expect("a put");
+        }
+        assert_ne!(cluster.leader().await, 0);
+        assert_eq!(cluster.status(1).await.errors, [""; 0]);
+    });
+    let ask = |path: &str| {
+        let mut stream = std::net::TcpStream::connect(&cluster.ports[0].client).expect("a connection");
+        write!(stream, "GET {path} HTTP/1.0\r\n\r\n").expect("a request");
+        std::io::read_to_string(stream).expect("an answer")
+    };
+    cluster.member(0).wait_logged("the disk is full");
+    assert!(ask("/readyz?exclude=linearizable_read").contains("[-]disk_space failed"));
+    assert!(ask("/metrics").contains("\nringbolt_disk_full 1"));
+
+    fs::remove_file(ballast).expect("the ballast");
+    cluster.member(0).wait_logged("the disk has space again");
+    run(cluster.compare());
 }

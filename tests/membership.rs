@@ -25,12 +25,6 @@ async fn list(client: &Client) -> Vec<pb::Member> {
     answer.members
 }
 
-async fn add(client: &Client, peer_url: &str, is_learner: bool) -> Result<u64, Status> {
-    let request = pb::MemberAddRequest { peer_ur_ls: vec![peer_url.to_owned()], is_learner };
-    let answer = client.unary("/etcdserverpb.Cluster/MemberAdd", request).await;
-    answer.map(|answer: pb::MemberAddResponse| answer.member.expect("the new member").id)
-}
-
 /// Removes a member. One that is gone was removed by a call whose answer was lost, as tools see it.
 async fn remove(client: &Client, id: u64) -> Result<(), Status> {
     let request = pb::MemberRemoveRequest { id };
@@ -62,19 +56,10 @@ async fn write_and_read(writer: &Client, reader: &Client, key: &str) {
     assert_eq!(found.count, 1, "{key}");
 }
 
-/// The first member alone, and the others ready to join.
-fn alone(name: &str, more: &[&str]) -> Cluster {
-    let mut cluster = Cluster::new(name, "http", more);
-    let own = format!("--initial-cluster=a={}", cluster.peer_url(0));
-    cluster.launch_with(0, &[&own]);
-    cluster.member(0).wait_logged(READY);
-    cluster
-}
-
 #[test]
 fn one_becomes_three_and_each_is_replaced() {
     // Else each change waits until all members are connected for five seconds.
-    let mut cluster = alone("grow", &["--strict-reconfig-check=false"]);
+    let mut cluster = Cluster::alone("grow", &["--strict-reconfig-check=false"]);
     run(async {
         let first = cluster.client(0).await;
         for number in 0..200 {
@@ -85,7 +70,7 @@ fn one_becomes_three_and_each_is_replaced() {
         let url = cluster.peer_url(at);
         run(async {
             let first = cluster.client(0).await;
-            until_healthy(|| add(&first, &url, false)).await;
+            until_healthy(|| first.add_member(&url, false)).await;
             // Writes go on before the new member has ever run.
             write_and_read(&first, &first, &format!("unstarted/{at}")).await;
         });
@@ -114,7 +99,7 @@ fn one_becomes_three_and_each_is_replaced() {
         cluster.wipe(at);
         run(async {
             let client = cluster.client(one).await;
-            until_healthy(|| add(&client, &url, false)).await;
+            until_healthy(|| client.add_member(&url, false)).await;
         });
         cluster.join(at, &others);
         cluster.member(at).wait_logged(READY);
@@ -159,7 +144,7 @@ fn a_member_goes_on_alone_when_the_others_are_lost() {
 
 #[test]
 fn a_stranger_gets_no_store() {
-    let cluster = alone("stranger", &[]);
+    let cluster = Cluster::alone("stranger", &[]);
     let header = run(async { cluster.status(0).await.header.expect("a header") });
     let hello = Hello {
         cluster: header.cluster_id,
@@ -182,14 +167,14 @@ fn a_stranger_gets_no_store() {
 
 #[test]
 fn the_last_voter_stays() {
-    let cluster = alone("last", &["--strict-reconfig-check=false"]);
+    let cluster = Cluster::alone("last", &["--strict-reconfig-check=false"]);
     run(async {
         let client = cluster.client(0).await;
         let own = list(&client).await[0].id;
         let refused = remove(&client, own).await.expect_err("nobody would be left");
         assert!(refused.message().contains("not enough started members"), "{refused}");
         // One that never came has no vote yet.
-        add(&client, "http://127.0.0.1:1", false).await.expect("a member");
+        client.add_member("http://127.0.0.1:1", false).await.expect("a member");
         remove(&client, own).await.expect_err("nobody could lead");
         write_and_read(&client, &client, "still").await;
     });
@@ -197,17 +182,17 @@ fn the_last_voter_stays() {
 
 #[test]
 fn a_learner_serves_little_until_it_is_promoted() {
-    let mut cluster = alone("learner", &[]);
+    let mut cluster = Cluster::alone("learner", &[]);
     let url = cluster.peer_url(1);
     let id = run(async {
         let first = cluster.client(0).await;
         first.put(put("k", "v")).await.expect("a put");
-        let id = add(&first, &url, true).await.expect("a learner");
-        let refused = add(&first, &url, true).await.expect_err("its address is taken");
+        let id = first.add_member(&url, true).await.expect("a learner");
+        let refused = first.add_member(&url, true).await.expect_err("its address is taken");
         assert_eq!(refused.message(), "etcdserver: Peer URLs already exists");
-        let refused = add(&first, "no-url", false).await.expect_err("no address");
+        let refused = first.add_member("no-url", false).await.expect_err("no address");
         assert_eq!(refused.message(), "etcdserver: given member URLs are invalid");
-        let refused = add(&first, "http://127.0.0.1:1", true).await.expect_err("one is the most");
+        let refused = first.add_member("http://127.0.0.1:1", true).await.expect_err("one is the most");
         assert_eq!(refused.message(), "etcdserver: too many learner members in cluster");
         let refused = promote(&first, id).await.expect_err("it never ran");
         assert!(refused.message().contains("in sync with leader"), "{refused}");

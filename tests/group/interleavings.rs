@@ -449,8 +449,9 @@ fn leader_joined_while_i_was_away() {
     group.kill(2);
     let newcomer = group.add_voter();
     group.move_leader(newcomer);
-    group.start(2);
-    write(&mut group, 2, "k");
+    group.settle();
+write(&mut group, 2, "k");
+assert_eq!(group.leader_among(&[newcomer]), Some(newcomer));
 }
 
 #[test]

@@ -58,7 +58,7 @@ impl MemberLog {
         None
     }
 
-    /// The leader no longer keeps the entries up to `gone`, and believes that this member lacks some.
+    /// The leader no longer keeps entries up to `gone`, and believes that this member lacks some.
     fn out_of_reach(&mut self, leader: u64, gone: RaftIndex, out: &mut Outbox) {
         if self.admission.is_silent() || self.orderer.leader() != leader {
             return;

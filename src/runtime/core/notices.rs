@@ -36,7 +36,7 @@ pub(super) fn log(own: u64, notice: Notice) {
         Notice::StoreDiffers(revision) => {
             log!(Fatal, "checkInitialHashKV failed", "revision" => revision.0,
                 "error" => format!("{own:x} found data inconsistency with peers: find the member \
-                    that differs (etcdctl endpoint hashkv), and start it with an empty --data-dir"));
+                    that differs (etcdctl endpoint hashkv) and start it with an empty --data-dir"));
         }
     }
 }

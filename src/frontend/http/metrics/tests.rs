@@ -30,6 +30,8 @@ fn full() -> Sample {
             has_leader: Some(true),
             is_leader: Some(true),
             is_learner: false,
+peers: [(7, Arc::default())].into(),
+slow_rounds: 0, unconfirmed_reads: 0, late_heartbeats: 0, promotions: 0, refused_promotions: Vec::new(), is_disk_full: false,
             leader_changes: Some(1),
             proposals_committed: Some(10),
             proposals_applied: Some(9),
