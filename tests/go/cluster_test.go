@@ -16,22 +16,80 @@ func startCluster(t *testing.T, n int, flags ...string) []*server {
 	if testing.Short() {
 		t.Skip("clusters are left out of short runs")
 	}
+	return runCluster(t, newCluster(t, n, flags...))
+}
+
+// newCluster makes n members and starts none. It does not skip a short run.
+func newCluster(t *testing.T, n int, flags ...string) (members []*server) {
+	t.Helper()
 	t.Parallel()
-	var members []*server
-	var urls []string
 	for i := range n {
-		s := newServer(t, executable, fmt.Sprintf("member%d", i), flags)
-		members, urls = append(members, s), append(urls, s.name+"=http://"+s.peer)
+		members = append(members, newServer(t, executable, fmt.Sprintf("member%d", i), slices.Clone(flags)))
+	}
+	advertise(members, func(s *server) string { return "http://" + s.peer })
+	t.Cleanup(func() {
+		for _, s := range members {
+			if s.process == nil {
+				continue
+			}
+			s.kill()
+			if t.Failed() {
+				lines := strings.Split(s.log.text(), "\n")
+				for _, line := range lines[max(0, len(lines)-15):] {
+					t.Logf("%s: %.300s", s.name, line)
+				}
+			}
+		}
+	})
+	return members
+}
+
+// advertise gives every member the list of all peer URLs.
+func advertise(members []*server, peerURL func(*server) string) {
+	var urls []string
+	for _, s := range members {
+		urls = append(urls, s.name+"="+peerURL(s))
 	}
 	for _, s := range members {
 		s.cluster = strings.Join(urls, ",")
+	}
+}
+
+// runCluster starts these members together and waits until all serve.
+func runCluster(t *testing.T, members []*server) []*server {
+	t.Helper()
+	for _, s := range members {
 		s.launch()
-		t.Cleanup(s.kill)
 	}
 	for _, s := range members {
 		s.ready()
 	}
 	return members
+}
+
+// eventually repeats an attempt until it succeeds. Its limit allows for a loaded machine.
+func eventually(t *testing.T, attempt func() error) {
+	t.Helper()
+	for deadline := time.Now().Add(45 * time.Second); ; time.Sleep(100 * time.Millisecond) {
+		err := attempt()
+		if err == nil {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatal("after 45 s: ", err)
+		}
+	}
+}
+
+// await repeats a call until it has this answer. An election may fail any single call.
+func await(t *testing.T, s *server, call, req, want string) {
+	t.Helper()
+	eventually(t, func() error {
+		if got := s.call(call, req); !matches(got, want) {
+			return fmt.Errorf("%s %s at %s: %s, want %s", call, req, s.name, got, want)
+		}
+		return nil
+	})
 }
 
 // leader waits until all these members agree on a leader among them.

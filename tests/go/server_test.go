@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -22,6 +23,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 )
@@ -73,6 +75,9 @@ type server struct {
 	flags   []string
 	file    string // the configuration file; without one there are flags for all
 	token   string // sent with every call, if not empty
+
+	words []string    // the whole command line, if the test dictates it
+	tls   *tls.Config // of the test's clients, if the server wants TLS
 
 	process *exec.Cmd
 	exited  chan struct{}
@@ -153,7 +158,11 @@ func (s *server) ready() {
 		s.t.Fatalf("the server did not serve within 30 s:\n%s", s.log.text())
 	}
 
-	s.conn = dial(s.t, s.address)
+	var options []grpc.DialOption
+	if s.tls != nil {
+		options = append(options, grpc.WithTransportCredentials(credentials.NewTLS(s.tls)))
+	}
+	s.conn = dial(s.t, s.address, options...)
 	status, err := pb.NewMaintenanceClient(s.conn).Status(s.context(), &pb.StatusRequest{})
 	must(s.t, err)
 	s.header = status.Header
@@ -186,6 +195,9 @@ func (s *server) kill() {
 }
 
 func (s *server) arguments() []string {
+	if s.words != nil {
+		return s.words
+	}
 	client, peer := "http://"+s.address, "http://"+s.peer
 	if s.file != "" {
 		return append([]string{"--config-file=" + s.file}, s.given()...)
@@ -237,6 +249,13 @@ func (s *server) terminate(limit time.Duration) {
 	}
 }
 
+// freeze stops the process until the returned function is called.
+func (s *server) freeze() (thaw func()) {
+	s.t.Helper()
+	must(s.t, s.process.Process.Signal(syscall.SIGSTOP))
+	return func() { must(s.t, s.process.Process.Signal(syscall.SIGCONT)) }
+}
+
 // context bounds one call.
 func (s *server) context() context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
@@ -278,15 +297,16 @@ func (s *server) client() *clientv3.Client {
 }
 
 func (s *server) clientConfig() clientv3.Config {
-	return clientv3.Config{Endpoints: []string{s.address}, DialTimeout: 10 * time.Second, Logger: zap.NewNop()}
+	return clientv3.Config{Endpoints: []string{s.address}, TLS: s.tls, DialTimeout: 10 * time.Second, Logger: zap.NewNop()}
 }
 
 // dial gives a bare connection, without the retries of the official client.
-func dial(t testing.TB, address string) *grpc.ClientConn {
+func dial(t testing.TB, address string, options ...grpc.DialOption) *grpc.ClientConn {
 	t.Helper()
-	conn, err := grpc.NewClient("passthrough:///"+address,
+	conn, err := grpc.NewClient("passthrough:///"+address, append([]grpc.DialOption{
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30)))
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1 << 30)),
+	}, options...)...)
 	must(t, err)
 	return conn
 }
@@ -299,10 +319,18 @@ var (
 // freeAddress gives a loopback address that no other test was given.
 func freeAddress(t testing.TB) string {
 	t.Helper()
+	return freeAddressOn(t, "127.0.0.1")
+}
+
+func freeAddressOn(t testing.TB, host string) string {
+	t.Helper()
 	portsMutex.Lock()
 	defer portsMutex.Unlock()
+	// A child that is forked meanwhile would hold the port until its exec.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
 	for {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
+		l, err := net.Listen("tcp", net.JoinHostPort(host, "0"))
 		must(t, err)
 		address := l.Addr().String()
 		must(t, l.Close())
