@@ -4,10 +4,12 @@ kind: InitConfiguration
 localAPIEndpoint:
   advertiseAddress: 192.0.2.10
 nodeRegistration:
-  name: node
+  name: node1
+certificateKey: "0000000000000000000000000000000000000000000000000000000000000000"
 patches:
   directory: PATCHES
 ---
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 kubernetesVersion: VERSION
+controlPlaneEndpoint: 192.0.2.10:6443

@@ -12,7 +12,7 @@ if [ "${1-}" != inside ]; then
 	ringbolt=$(realpath "${RINGBOLT_BIN:-$root/target/release/ringbolt}")
 	"$ringbolt" --version >/dev/null
 	"$here/../build.sh" kube-apiserver kubeadm
-	(cd "$here" && go build -o ../bin/node ./driver)
+	(cd "$here" && go build -trimpath -o ../bin/node ./driver)
 	for tool in etcd etcdctl; do
 		(cd "$root/tests/go/$tool" && go build -o ../bin/$tool .)
 	done
@@ -40,10 +40,15 @@ ln -s "$root/tests/go/bin/etcdctl" "$root/tests/go/bin/etcdutl" "$bin/kubeadm" t
 ln -s "$bin/kube-apiserver" images/kubernetes/
 sed "s|PATCHES|$root/docs/deploy/kubeadm-patches|; s|VERSION|$("$bin/kubeadm" version -o short)|" \
 	"$here/config.yaml" >kubeadm.yaml
+sed "s|PATCHES|$root/docs/deploy/kubeadm-patches|" "$here/join.yaml" >join.yaml
 echo "127.0.0.1 localhost" >etc/hosts
 mount --bind etc /etc
 mount --bind lib /var/lib
+# kubeadm must not find a container runtime of the host.
+mount -t tmpfs none /run
 ip link set lo up
-ip address add 192.0.2.10/32 dev lo
+# The other nodes are plugged into this bridge. A fixed address keeps it from taking one of theirs.
+ip link add switch address 02:00:00:00:00:01 up type bridge
+ip address add 192.0.2.10/24 dev switch
 exec "$bin/node" -images="$node/images" -tools="$node/tools" -logs="$node/logs" \
 	-config="$node/kubeadm.yaml" -guide="$root/docs/migrate.md"

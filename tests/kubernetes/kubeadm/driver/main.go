@@ -1,6 +1,6 @@
 // driver is a control-plane node without a kubelet: kubeadm writes certificates and manifests, the
 // driver runs what they say and asks their probes. It tries what the guides promise: Ringbolt in the
-// place of etcd, backup and restore, and the way from etcd to Ringbolt and back.
+// place of etcd, backup and restore, the way from etcd to Ringbolt and back, and three nodes.
 //
 // It takes /etc/kubernetes, /var/lib and the ports of etcd and kube-apiserver for its own, and leaves
 // its processes to whoever ends its process namespace: see ../run.sh.
@@ -16,7 +16,7 @@ import (
 	"k8s.io/klog/v2"
 )
 
-const runWithin = 8 * time.Minute
+const runWithin = 15 * time.Minute
 
 func main() {
 	n := &node{started: time.Now()}
@@ -25,15 +25,21 @@ func main() {
 	flag.StringVar(&n.logs, "logs", "", "folder for logs and backups")
 	flag.StringVar(&n.config, "config", "", "what kubeadm init is given")
 	flag.StringVar(&n.guide, "guide", "", "docs/migrate.md, whose service is started")
+	flag.IntVar(&n.number, "number", 1, "of this node; the driver of the first starts the others")
 	flag.Parse()
 	klog.SetLogger(logr.Discard()) // What client-go has to say of a stopped server is expected.
 	time.AfterFunc(runWithin, func() { must(fmt.Errorf("not done within %v", runWithin)) })
 
+	if n.number > 1 {
+		n.obey()
+		return
+	}
 	n.prepare()
 	n.deploy()
 	n.backUpAndRestore()
 	n.migrateThere()
 	n.migrateBack()
+	n.growToThree()
 	fmt.Println("ok: all of it is as on etcd")
 }
 

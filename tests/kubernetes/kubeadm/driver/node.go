@@ -15,6 +15,7 @@ import (
 
 const (
 	certificates = "/etc/kubernetes/pki/etcd/"
+	superAdmin   = "/etc/kubernetes/super-admin.conf"
 	readyWithin  = time.Minute
 )
 
@@ -22,6 +23,7 @@ const (
 type node struct {
 	images, tools, logs string // folders
 	config, guide       string // files
+	number              int    // from 1
 	started             time.Time
 
 	etcd      *pod
@@ -33,7 +35,8 @@ type node struct {
 
 // say prints a step that is done.
 func (n *node) say(format string, args ...any) {
-	fmt.Printf("%6.1fs  %s\n", time.Since(n.started).Seconds(), fmt.Sprintf(format, args...))
+	fmt.Printf("%6.1fs  %s: %s\n", time.Since(n.started).Seconds(), nodeName(n.number),
+		fmt.Sprintf(format, args...))
 }
 
 // run runs one of the tools, like "ringbolt utl", and returns what it prints.
@@ -82,8 +85,9 @@ func (n *node) startAPIServer() {
 	n.say("kube-apiserver runs with its manifest's flags and is ready after %.1f s",
 		time.Since(began).Seconds())
 
-	config, err := clientcmd.BuildConfigFromFlags("", "/etc/kubernetes/super-admin.conf")
+	config, err := clientcmd.BuildConfigFromFlags("", superAdmin)
 	must(err)
+	config.Host = "https://" + nodeAddress(n.number) + ":6443"
 	config.QPS, config.Timeout = -1, readyWithin
 	n.client, err = kubernetes.NewForConfig(config)
 	must(err)
