@@ -3,5 +3,5 @@
 set -eu
 cd "$(dirname "$0")"
 ../build.sh kube-apiserver
-go build -o ../bin/driver ./driver
+go build -trimpath -o ../bin/driver ./driver
 exec ../bin/driver "$@"

@@ -85,6 +85,9 @@ func New(dir string, flags ...string) (*Server, error) {
 // Endpoint is the client URL.
 func (s *Server) Endpoint() string { return s.endpoint }
 
+// PID is the process of the last start.
+func (s *Server) PID() int { return s.process.Pid }
+
 // LogPath is the file with all that the server wrote to stderr, over all its starts.
 func (s *Server) LogPath() string { return filepath.Join(s.dir, "server.log") }
 

@@ -39,7 +39,9 @@ type apiserver struct {
 }
 
 // startAPIServer starts kube-apiserver and returns once it is ready.
-func startAPIServer(ctx context.Context, binary, dir, etcdEndpoint string) (*apiserver, error) {
+func startAPIServer(
+	ctx context.Context, binary, dir, etcdEndpoint string, flags ...string,
+) (*apiserver, error) {
 	pki, err := newPKI(dir)
 	if err != nil {
 		return nil, err
@@ -55,9 +57,6 @@ func startAPIServer(ctx context.Context, binary, dir, etcdEndpoint string) (*api
 	}
 	a.process = exec.Command(binary,
 		"--etcd-servers="+etcdEndpoint,
-		"--etcd-compaction-interval="+compactEvery.String(),
-		// Pods are watched through the cache, configmaps straight from the judged server.
-		"--watch-cache-sizes=configmaps#0",
 		"--bind-address=127.0.0.1",
 		"--secure-port="+strconv.Itoa(port),
 		"--cert-dir="+dir,
@@ -72,6 +71,7 @@ func startAPIServer(ctx context.Context, binary, dir, etcdEndpoint string) (*api
 		// Nobody makes service accounts here: that is kube-controller-manager's work.
 		"--disable-admission-plugins=ServiceAccount",
 	)
+	a.process.Args = append(a.process.Args, flags...)
 	a.process.Stdout, a.process.Stderr = log, log
 	a.process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	started := make(chan error, 1)

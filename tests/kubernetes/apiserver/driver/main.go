@@ -27,7 +27,20 @@ const runWithin = 6 * time.Minute
 func main() {
 	binary := flag.String("kube-apiserver", "../bin/kube-apiserver", "the built apiserver")
 	keep := flag.Bool("keep", false, "keep data and logs even if nothing is wrong")
+	cost := flag.Bool("cost", false, "measure the server's CPU time per pod instead")
+	var size fleet
+	flag.IntVar(&size.nodes, "nodes", 100, "with -cost: hollow nodes")
+	flag.IntVar(&size.pods, "pods", 1000, "with -cost: pods")
+	flag.IntVar(&size.rate, "rate", 20, "with -cost: pods that start or end per second")
+	flag.DurationVar(&size.rest, "rest", 30*time.Second, "with -cost: how long all pods run")
 	flag.Parse()
+	if min(size.nodes, size.pods, size.rate) < 1 || size.rest <= 0 {
+		fatal(errors.New("-nodes, -pods, -rate and -rest must be above 0"))
+	}
+	trial, within := judge, runWithin
+	if *cost {
+		trial, within = size.measure, runWithin+size.length()
+	}
 	klog.SetLogger(logr.Discard()) // What client-go has to say of a crash is expected.
 	if _, err := judged.Binary(); err != nil {
 		fatal(err)
@@ -36,10 +49,10 @@ func main() {
 	if err != nil {
 		fatal(err)
 	}
-	time.AfterFunc(runWithin, func() {
-		fatal(fmt.Errorf("not done within %v, logs are in %s", runWithin, dir))
+	time.AfterFunc(within, func() {
+		fatal(fmt.Errorf("not done within %v, logs are in %s", within, dir))
 	})
-	violations, err := judge(context.Background(), *binary, dir)
+	violations, err := trial(context.Background(), *binary, dir)
 	if err != nil || violations > 0 || *keep {
 		fmt.Fprintln(os.Stderr, "data and logs are in", dir)
 	} else {
@@ -51,7 +64,9 @@ func main() {
 	case violations > 0:
 		fatal(fmt.Errorf("%d violations", violations))
 	}
-	fmt.Println("ok: no violation")
+	if !*cost {
+		fmt.Println("ok: no violation")
+	}
 }
 
 func fatal(err error) {
@@ -87,7 +102,12 @@ func judge(ctx context.Context, binary, dir string) (violations int, err error) 
 		return 0, err
 	}
 	r.report("server", "%s at %s", path, r.server.Endpoint())
-	if r.apiserver, err = startAPIServer(ctx, binary, dir, r.server.Endpoint()); err != nil {
+	r.apiserver, err = startAPIServer(ctx, binary, dir, r.server.Endpoint(),
+		"--etcd-compaction-interval="+compactEvery.String(),
+		// Pods are watched through the cache, configmaps straight from the judged server.
+		"--watch-cache-sizes=configmaps#0",
+	)
+	if err != nil {
 		return 0, err
 	}
 	defer r.apiserver.kill()
