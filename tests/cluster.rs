@@ -237,36 +237,37 @@ fn a_rolling_restart_fails_no_write_elsewhere() {
 
 #[test]
 fn a_rolling_restart_fails_no_request_of_the_load_generator() {
-let mut cluster = Cluster::started("rolling-bench");
-let endpoints: Vec<&str> = cluster.ports.iter().map(|ports| &ports.client[..]).collect();
-let result = cluster.folders[0].path.join("result.json");
-let mut bench = Command::new(member::binary())
-.args(["bench", "put", "--rate=200", "--connections=6", "--streams=20", "--quiet"])
-.args(["--warmup=0s", "--duration=9s", "--endpoints", &endpoints.join(","), "--json"])
-.arg(&result)
-.stdout(Stdio::null())
-.spawn()
-.expect("the binary runs");
-member::wait_for("the load", || run(cluster.status(0)).raft_index > 20);
-for at in ALL {
-let mut member = cluster.members[at].take().expect("a member that runs");
-member.signal("TERM");
-member.wait(STOP_LIMIT);
-cluster.start(&[at]);
-std::thread::sleep(Duration::from_secs(1));
-}
-assert!(bench.wait().expect("a child").success());
-let result: serde_json::Value = serde_json::from_slice(&fs::read(result).expect("a result")).expect("JSON");
-assert_eq!(result["runs"][0]["series"][0]["errors"], serde_json::json!({}));
+    let mut cluster = Cluster::started("rolling-bench");
+    let endpoints: Vec<&str> = cluster.ports.iter().map(|ports| &ports.client[..]).collect();
+    let result = cluster.folders[0].path.join("result.json");
+    let mut bench = Command::new(member::binary())
+        .args(["bench", "put", "--rate=200", "--connections=6", "--streams=20", "--quiet"])
+        .args(["--warmup=0s", "--duration=9s", "--endpoints", &endpoints.join(","), "--json"])
+        .arg(&result)
+        .stdout(Stdio::null())
+        .spawn()
+        .expect("the binary runs");
+    member::wait_for("the load", || run(cluster.status(0)).raft_index > 20);
+    for at in ALL {
+        let mut member = cluster.members[at].take().expect("a member that runs");
+        member.signal("TERM");
+        member.wait(STOP_LIMIT);
+        cluster.start(&[at]);
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    assert!(bench.wait().expect("a child").success());
+    let result: serde_json::Value =
+        serde_json::from_slice(&fs::read(result).expect("a result")).expect("JSON");
+    assert_eq!(result["runs"][0]["series"][0]["errors"], serde_json::json!({}));
 }
 
 #[test]
 fn a_member_at_a_new_address_works_before_the_others_know() {
-let mut cluster = Cluster::started("moved");
-cluster.kill(2);
-cluster.ports[2] = member::Ports::free();
-cluster.start(&[2]);
-run(cluster.write_and_read(&ALL, "moved"));
+    let mut cluster = Cluster::started("moved");
+    cluster.kill(2);
+    cluster.ports[2] = member::Ports::free();
+    cluster.start(&[2]);
+    run(cluster.write_and_read(&ALL, "moved"));
 }
 
 #[test]

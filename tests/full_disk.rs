@@ -19,8 +19,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use member::{Client, Folder, Member, Ports, delete, get, put, refusal, revision, run};
 use member::cluster::{ALL, Cluster};
+use member::{Client, Folder, Member, Ports, delete, get, put, refusal, revision, run};
 use pb::alarm_request::AlarmAction;
 use ringbolt::base::prng::Prng;
 use ringbolt::wire::etcdserverpb as pb;
@@ -395,7 +395,8 @@ fn one_full_member_does_not_stop_the_others() {
     run(async {
         let target_id = cluster.status(0).await.header.expect("a header").member_id;
         let leader = cluster.client(cluster.leader().await).await;
-        let moved = leader.unary("/etcdserverpb.Maintenance/MoveLeader", pb::MoveLeaderRequest { target_id });
+        let moved = leader
+            .unary("/etcdserverpb.Maintenance/MoveLeader", pb::MoveLeaderRequest { target_id });
         // It may have noticed its full disk, and passed the lead on already.
         let _: Result<pb::MoveLeaderResponse, _> = moved.await;
         let (client, value) = (cluster.client(1).await, "v".repeat(1 << 18));
@@ -406,7 +407,8 @@ fn one_full_member_does_not_stop_the_others() {
         assert_eq!(cluster.status(1).await.errors, [""; 0]);
     });
     let ask = |path: &str| {
-        let mut stream = std::net::TcpStream::connect(&cluster.ports[0].client).expect("a connection");
+        let mut stream =
+            std::net::TcpStream::connect(&cluster.ports[0].client).expect("a connection");
         write!(stream, "GET {path} HTTP/1.0\r\n\r\n").expect("a request");
         std::io::read_to_string(stream).expect("an answer")
     };

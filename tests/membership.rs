@@ -192,7 +192,8 @@ fn a_learner_serves_little_until_it_is_promoted() {
         assert_eq!(refused.message(), "etcdserver: Peer URLs already exists");
         let refused = first.add_member("no-url", false).await.expect_err("no address");
         assert_eq!(refused.message(), "etcdserver: given member URLs are invalid");
-        let refused = first.add_member("http://127.0.0.1:1", true).await.expect_err("one is the most");
+        let refused =
+            first.add_member("http://127.0.0.1:1", true).await.expect_err("one is the most");
         assert_eq!(refused.message(), "etcdserver: too many learner members in cluster");
         let refused = promote(&first, id).await.expect_err("it never ran");
         assert!(refused.message().contains("in sync with leader"), "{refused}");

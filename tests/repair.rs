@@ -11,7 +11,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use member::cluster::{ALL, Cluster};
-use member::{Client, Folder, Member, Ports, READY, STOP_LIMIT, binary, get, list, put, run, wait_for};
+use member::{
+    Client, Folder, Member, Ports, READY, STOP_LIMIT, binary, get, list, put, run, wait_for,
+};
 use ringbolt::base::prng::Prng;
 use ringbolt::wire::etcdserverpb as pb;
 
@@ -25,7 +27,8 @@ async fn fill(client: &Client, count: usize, bytes: usize) {
     let noise: Vec<u8> = (0..bytes / 8).flat_map(|_| prng.next_u64().to_le_bytes()).collect();
     let mut revision = 0;
     for number in 0..count {
-        let request = pb::PutRequest { value: noise.clone().into(), ..put(&format!("k{number}"), "") };
+        let request =
+            pb::PutRequest { value: noise.clone().into(), ..put(&format!("k{number}"), "") };
         revision = member::revision(client.put(request).await.expect("a put").header.as_ref());
     }
     client.compact(revision).await.expect("a compaction with its checkpoint");
@@ -40,7 +43,9 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 fn spoil(cluster: &Cluster, at: usize, folder: &str, (offset, len): (usize, usize)) {
     for path in files(&cluster.store(at).join(folder)) {
         let file = fs::OpenOptions::new().write(true).open(path).expect("a file");
-        file.write_all_at(&vec![0x5a; len], offset as u64).and_then(|()| file.sync_all()).expect("written");
+        file.write_all_at(&vec![0x5a; len], offset as u64)
+            .and_then(|()| file.sync_all())
+            .expect("written");
     }
 }
 
@@ -104,7 +109,10 @@ fn a_broken_copy_goes_on_where_it_was() {
     let copied = || {
         let is_copy = |path: &PathBuf| path.to_string_lossy().contains("/copy-");
         let pages = files(&store).into_iter().filter(is_copy).flat_map(|folder| files(&folder));
-        pages.filter_map(|path| fs::metadata(path).ok()).map(|file| file.blocks() as usize * 512).sum::<usize>()
+        pages
+            .filter_map(|path| fs::metadata(path).ok())
+            .map(|file| file.blocks() as usize * 512)
+            .sum::<usize>()
     };
     cluster.join(1, &[0]);
     wait_for("a part of the copy", || copied() > 16 * MIB);
@@ -131,7 +139,8 @@ fn a_wiped_founder_rejoins_instead_of_founding() {
     cluster.ports[0].peer = cluster.ports[0].peer.replace("127.0.0.1", "127.0.0.2");
     cluster.start_alone();
     for (at, others) in [(1, &[0][..]), (2, &[0, 1])] {
-        run(async { cluster.client(0).await.add_member(&cluster.peer_url(at), false).await }).expect("a member");
+        run(async { cluster.client(0).await.add_member(&cluster.peer_url(at), false).await })
+            .expect("a member");
         cluster.join(at, others);
         cluster.member(at).wait_logged(READY);
     }
@@ -218,10 +227,14 @@ fn claim_same_birth(cluster: &Cluster) {
 #[test]
 fn a_store_that_differs_is_found() {
     let ((_one, one), (_two, two)) = (snapshot("one"), snapshot("two"));
-    let after_compaction = ["--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=1s"];
+    let after_compaction =
+        ["--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=1s"];
     for flags in [&["--corrupt-check-time=1s"][..], &after_compaction] {
         let mut cluster = Cluster::new("differs", "http", flags);
-        [&one, &one, &two].into_iter().enumerate().for_each(|(at, file)| restore(&cluster, at, file));
+        [&one, &one, &two]
+            .into_iter()
+            .enumerate()
+            .for_each(|(at, file)| restore(&cluster, at, file));
         claim_same_birth(&cluster);
         cluster.start(&[0, 1]);
         cluster.launch_more(2, &["--feature-gates=InitialCorruptCheck=true"]);
@@ -235,7 +248,8 @@ fn a_store_that_differs_is_found() {
             run(async { fill(&cluster.client(0).await, 1, 8).await });
         }
         let id = run(cluster.status(2)).header.expect("a header").member_id;
-        let names_it = |error: &String| error.contains("CORRUPT") && error.contains(&id.to_string());
+        let names_it =
+            |error: &String| error.contains("CORRUPT") && error.contains(&id.to_string());
         wait_for("the alarm", || run(cluster.status(0)).errors.iter().any(names_it));
         let refused = run(async { cluster.client(1).await.put(put("k", "v")).await });
         assert_eq!(member::refusal(refused).1, "etcdserver: corrupt cluster");

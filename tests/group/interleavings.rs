@@ -450,8 +450,8 @@ fn leader_joined_while_i_was_away() {
     let newcomer = group.add_voter();
     group.move_leader(newcomer);
     group.settle();
-write(&mut group, 2, "k");
-assert_eq!(group.leader_among(&[newcomer]), Some(newcomer));
+    write(&mut group, 2, "k");
+    assert_eq!(group.leader_among(&[newcomer]), Some(newcomer));
 }
 
 #[test]
@@ -500,11 +500,17 @@ fn removed_member_leaves_too_early() {
 
 #[test]
 fn only_a_quorum_of_full_disks_stops_writes() {
-    let mut group = Script::new(3);
+    // Segments of the least real size. Their last one takes what a hand-over or an alarm needs.
+    let mut group = Script::planned(3, |plan| {
+        (plan.layout.segment_bytes, plan.node.memtable_bytes) = (8 << 20, 256 << 20);
+    });
     let write_many = |group: &mut Script, name: &str| {
-        (0..300).find_map(|number| {
-            group.run(20);
-            group.ask(2, put(&format!("{name}{number}"))).err()
+        (0..80).find_map(|number| {
+            group.run(50);
+            let key = format!("{name}{number}");
+            let value = [key.as_bytes(), &[0; 256 << 10]].concat().into();
+            let request = pb::PutRequest { key: key.into(), value, ..Default::default() };
+            group.ask(2, Request::Put(request)).err()
         })
     };
     group.fill_disk(0);
@@ -512,5 +518,5 @@ fn only_a_quorum_of_full_disks_stops_writes() {
     assert!(group.last_index(0) < group.last_index(2), "its log takes no more");
     group.fill_disk(1);
     assert_eq!(write_many(&mut group, "b"), Some(Reject::NoSpace));
-    expect_kept(&mut group, "a299");
+    expect_kept(&mut group, "a79");
 }

@@ -18,8 +18,8 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 pub struct Cluster {
     pub folders: Vec<Folder>,
     pub ports: Vec<Ports>,
-/// The first one names the founders.
-pub flags: Vec<String>,
+    /// The first one names the founders.
+    pub flags: Vec<String>,
     /// By place; those that run.
     pub members: Vec<Option<Member>>,
 }
@@ -93,52 +93,56 @@ impl Cluster {
     }
 
     /// The first member serves alone, and the others are ready to join.
-pub fn alone(name: &str, more: &[&str]) -> Cluster {
-let mut cluster = Cluster::new(name, "http", more);
-cluster.start_alone();
-cluster
-}
+    pub fn alone(name: &str, more: &[&str]) -> Cluster {
+        let mut cluster = Cluster::new(name, "http", more);
+        cluster.start_alone();
+        cluster
+    }
 
-/// Starts the first member with flags that name no other.
-pub fn start_alone(&mut self) {
-self.launch_with(0, &[&format!("--initial-cluster=a={}", self.peer_url(0))]);
-self.member(0).wait_logged(super::READY);
-}
+    /// Starts the first member with flags that name no other.
+    pub fn start_alone(&mut self) {
+        self.launch_with(0, &[&format!("--initial-cluster=a={}", self.peer_url(0))]);
+        self.member(0).wait_logged(super::READY);
+    }
 
-/// Ringbolt's own folder in a member's data directory.
-pub fn store(&self, at: usize) -> PathBuf {
-self.folders[at].path.join("data/ringbolt")
-}
+    /// Ringbolt's own folder in a member's data directory.
+    pub fn store(&self, at: usize) -> PathBuf {
+        self.folders[at].path.join("data/ringbolt")
+    }
 
-/// Writes a key at each of some members, and reads it at all of them.
-pub async fn write_and_read(&self, places: &[usize], mark: &str) {
-for at in places {
-let (key, client, began) = (format!("{mark}/{at}"), self.client(*at).await, Instant::now());
-while let Err(status) = client.put(put(&key, mark)).await {
-assert!(began.elapsed() < STOP_LIMIT, "{status}\n{}", self.member(*at).log_text());
-tokio::time::sleep(Duration::from_millis(20)).await;
-}
-for other in places {
-let found = self.client(*other).await.range(get(&key)).await.expect("a range");
-assert_eq!(found.count, 1, "{key} is missing at member {other}");
-}
-}
-}
+    /// Writes a key at each of some members, and reads it at all of them.
+    pub async fn write_and_read(&self, places: &[usize], mark: &str) {
+        for at in places {
+            let (key, client, began) =
+                (format!("{mark}/{at}"), self.client(*at).await, Instant::now());
+            while let Err(status) = client.put(put(&key, mark)).await {
+                assert!(began.elapsed() < STOP_LIMIT, "{status}\n{}", self.member(*at).log_text());
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            for other in places {
+                let found = self.client(*other).await.range(get(&key)).await.expect("a range");
+                assert_eq!(found.count, 1, "{key} is missing at member {other}");
+            }
+        }
+    }
 
-/// All members that run have the same store.
-pub async fn compare(&self) {
-let (mut first, mut hashes) = (None, BTreeSet::new());
-for member in self.members.iter().flatten() {
-let client = member.client().await;
-let read = client.range(get("x")).await.expect("a read that waits until it has caught up");
-let revision = *first.get_or_insert(super::revision(read.header.as_ref()));
-let answer = client.unary("/etcdserverpb.Maintenance/HashKV", pb::HashKvRequest { revision }).await;
-hashes.insert(answer.map(|answer: pb::HashKvResponse| answer.hash).expect("a hash"));
-}
-assert_eq!(hashes.len(), 1, "members differ at revision {first:?}");
-}
+    /// All members that run have the same store.
+    pub async fn compare(&self) {
+        let (mut first, mut hashes) = (None, BTreeSet::new());
+        for member in self.members.iter().flatten() {
+            let client = member.client().await;
+            let read =
+                client.range(get("x")).await.expect("a read that waits until it has caught up");
+            let revision = *first.get_or_insert(super::revision(read.header.as_ref()));
+            let answer = client
+                .unary("/etcdserverpb.Maintenance/HashKV", pb::HashKvRequest { revision })
+                .await;
+            hashes.insert(answer.map(|answer: pb::HashKvResponse| answer.hash).expect("a hash"));
+        }
+        assert_eq!(hashes.len(), 1, "members differ at revision {first:?}");
+    }
 
-pub fn member(&self, at: usize) -> &Member {
+    pub fn member(&self, at: usize) -> &Member {
         self.members[at].as_ref().expect("a member that runs")
     }
 
@@ -164,15 +168,15 @@ pub fn member(&self, at: usize) -> &Member {
     /// The place of the member that leads.
     pub async fn leader(&self) -> usize {
         let began = Instant::now();
-loop {
-for at in ALL.into_iter().filter(|at| self.members[*at].is_some()) {
-let status = self.status(at).await;
-if status.header.expect("a header").member_id == status.leader {
-return at;
-}
-}
-assert!(began.elapsed() < STOP_LIMIT, "no member leads");
-tokio::time::sleep(Duration::from_millis(20)).await;
-}
+        loop {
+            for at in ALL.into_iter().filter(|at| self.members[*at].is_some()) {
+                let status = self.status(at).await;
+                if status.header.expect("a header").member_id == status.leader {
+                    return at;
+                }
+            }
+            assert!(began.elapsed() < STOP_LIMIT, "no member leads");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
     }
 }

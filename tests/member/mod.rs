@@ -204,11 +204,11 @@ impl Drop for Member {
 /// Waits until something holds.
 #[track_caller]
 pub fn wait_for(what: &str, mut holds: impl FnMut() -> bool) {
-let deadline = Instant::now() + START_LIMIT;
-while !holds() {
-assert!(Instant::now() < deadline, "waited in vain for {what}");
-std::thread::sleep(Duration::from_millis(5));
-}
+    let deadline = Instant::now() + START_LIMIT;
+    while !holds() {
+        assert!(Instant::now() < deadline, "waited in vain for {what}");
+        std::thread::sleep(Duration::from_millis(5));
+    }
 }
 
 /// Runs a test's calls.
@@ -344,13 +344,13 @@ impl Client {
     }
 
     /// Adds a member. Its ID.
-pub async fn add_member(&self, peer_url: &str, is_learner: bool) -> Result<u64, Status> {
-let request = pb::MemberAddRequest { peer_ur_ls: vec![peer_url.to_owned()], is_learner };
-let answer = self.unary("/etcdserverpb.Cluster/MemberAdd", request).await;
-answer.map(|answer: pb::MemberAddResponse| answer.member.expect("the new member").id)
-}
+    pub async fn add_member(&self, peer_url: &str, is_learner: bool) -> Result<u64, Status> {
+        let request = pb::MemberAddRequest { peer_ur_ls: vec![peer_url.to_owned()], is_learner };
+        let answer = self.unary("/etcdserverpb.Cluster/MemberAdd", request).await;
+        answer.map(|answer: pb::MemberAddResponse| answer.member.expect("the new member").id)
+    }
 
-pub async fn watch(
+    pub async fn watch(
         &self,
         request: pb::WatchCreateRequest,
     ) -> Result<Duplex<pb::WatchRequest, pb::WatchResponse>, Status> {

@@ -166,7 +166,14 @@ mod tests {
         assert_eq!((code, &*err), (1, "Error: /nosuch/one holds no store\n"));
         let dir = std::env::temp_dir().join(format!("ringbolt-migrate-{}", std::process::id()));
         let (peer_urls, founders) = (Vec::new(), Vec::new());
-        let member = NewMember { cluster_id: 1, member_id: 2, peer_urls, shards: 1, founders };
+        let member = NewMember {
+            cluster_id: 1,
+            member_id: 2,
+            peer_urls,
+            shards: 1,
+            founders,
+            has_joined: false,
+        };
         drop(DataDir::open(&dir, || Ok(member)).expect("a new store"));
         let data = format!("--data-dir={}", dir.display());
         assert_eq!(called(&["migrate", &data, "--target-version=3.7"]).0, 0);

@@ -151,7 +151,8 @@ impl MemberLog {
     /// Admits members that the group no longer depends on, and notes whether this one is lost.
     pub(super) fn advance_admission(&mut self, out: &mut Outbox) {
         let admission = &mut self.admission;
-        if let Standing::CatchesUp(barrier) = admission.standing && barrier <= self.orderer.handed_out()
+        if let Standing::CatchesUp(barrier) = admission.standing
+            && barrier <= self.orderer.handed_out()
         {
             admission.standing = Standing::Member;
         }

@@ -351,8 +351,8 @@ impl MemberLog {
         if self.leadership.as_ref().is_some_and(|leadership| leadership.leaves()) {
             self.hand_over();
         }
-        self.advance_hand_over(ctx, out);
         moved |= self.time(ctx, out);
+        self.advance_hand_over(ctx, out);
         moved |= self.write(ctx, out);
         self.refuse_lost(ctx, out);
         self.wake(ctx.now, out);

@@ -176,7 +176,7 @@ impl Group {
     /// An entry was answered.
     pub(super) fn expect_on_quorum(&self, index: RaftIndex) {
         let (term, _) = self.ledger.log[&index];
-        // A disk that was replaced may have had it. The newest change of members may not have counted.
+        // A wiped disk may have had it, and the newest change of members may not have counted.
         let stored = self.members.iter().filter(|member| member.stores(index, term)).count();
         let voters = self.ledger.voters.range(..index).rev().take(2).map(|(_, count)| *count).min();
         let is_enough = voters.is_some_and(|voters| stored + self.report.wiped > voters / 2);

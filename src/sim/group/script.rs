@@ -9,6 +9,7 @@ use crate::base::prng::Prng;
 use crate::base::{RaftIndex, Revision};
 use crate::peers::Channel;
 use crate::sim::disk::End;
+use crate::sim::machine::Plan;
 use crate::wire::auth::Caller;
 use crate::wire::call::{CallId, MemberRequest, Reply, Request};
 
@@ -28,8 +29,16 @@ impl Script {
     /// So many members that serve. The first one leads.
     #[must_use]
     pub fn new(count: u64) -> Script {
+        Script::planned(count, |_| ())
+    }
+
+    /// The same with a change to the plan of each member.
+    #[must_use]
+    pub fn planned(count: u64, change: fn(&mut Plan)) -> Script {
         let mut prng = Prng::new(count);
-        let mut script = Script(Group::new(founders(count, &mut prng), prng));
+        let mut plans = founders(count, &mut prng);
+        plans.iter_mut().for_each(change);
+        let mut script = Script(Group::new(plans, prng));
         script.settle();
         script.move_leader(0);
         script

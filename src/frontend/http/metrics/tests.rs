@@ -29,9 +29,7 @@ fn full() -> Sample {
         group: GroupSample {
             has_leader: Some(true),
             is_leader: Some(true),
-            is_learner: false,
-peers: [(7, Arc::default())].into(),
-slow_rounds: 0, unconfirmed_reads: 0, late_heartbeats: 0, promotions: 0, refused_promotions: Vec::new(), is_disk_full: false,
+            peers: [(7, Arc::default())].into(),
             leader_changes: Some(1),
             proposals_committed: Some(10),
             proposals_applied: Some(9),
@@ -41,6 +39,7 @@ slow_rounds: 0, unconfirmed_reads: 0, late_heartbeats: 0, promotions: 0, refused
             members: vec![0xab, 0xcd],
             applies: vec![("Put", buckets.clone()), ("Txn", Buckets::default())],
             slow_applies: Some(3),
+            ..GroupSample::default()
         },
         store: store(&buckets),
         compaction: CompactionSample {
