@@ -12,8 +12,8 @@ use member::{Folder, Member, Ports, STOP_LIMIT, bytes, run};
 use ringbolt::wire::etcdserverpb as pb;
 
 const WINDOW: Duration = Duration::from_secs(3);
-/// Heartbeat and tick share a wake-up ten times a second; twice a second connections keep house.
-const WAKES_PER_S_MAX: u64 = 20;
+/// A lone member ticks twice a second. Connections and the pings of members wake it once each.
+const WAKES_PER_S_MAX: u64 = 9;
 
 /// Times that each thread has gone to sleep.
 fn sleeps(member: &Member) -> BTreeMap<String, u64> {

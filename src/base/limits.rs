@@ -132,8 +132,6 @@ pub const PAGE_PUNCH_UNITS_MIN: u32 = 256;
 pub const MAIL_MAX: usize = 16_384;
 /// Rest of a core between two slices of long work.
 pub const SLICE_PAUSE_NS: u64 = 50_000;
-/// A core wakes at least this often.
-pub const HEARTBEAT_MS: u64 = 100;
 /// Shards of a member.
 pub const SHARDS_MAX: u16 = 16;
 /// Bytes of watch events queued at the frontend per stream; above it the watcher lags.

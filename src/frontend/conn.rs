@@ -48,8 +48,6 @@ const ROUNDS_MAX: usize = 8;
 const LINGER_BYTES_MAX: usize = 4 << 10;
 /// A timer that ends so soon is asked whether it has ended already.
 const TIMER_SLACK_NS: u64 = 5_000_000;
-/// How often calls under way are looked at.
-const HOUSEKEEPING_MS: u64 = 500;
 
 /// What is known of a client before it says anything.
 #[derive(Clone, Debug)]
@@ -310,9 +308,9 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Task<P> {
         if !self.pipe.has_settings() {
             return self.opened.plus_ms(self.settings.preface_timeout_ms);
         }
-        if self.state.needs_housekeeping() {
+        if let Some(period_ms) = self.state.housekeeping_ms() {
             // All connections at the same moments: one wake-up of the core serves them together.
-            return self.state.now.plus_ms(1).rounded_up_ms(HOUSEKEEPING_MS);
+            return self.state.now.plus_ms(1).rounded_up_ms(period_ms);
         }
         match self.pinged {
             Some(pinged) => pinged.plus_ms(self.settings.keepalive_timeout_ms),

@@ -23,6 +23,10 @@ use crate::base::reject::Reject;
 use crate::wire::auth::Credentials;
 use crate::wire::call::{CallId, Reply, Request};
 
+/// How often a connection looks for calls and streams whose time is over.
+const HOUSEKEEPING_MS: u64 = 500;
+/// The same while it has only streams that may last for ever.
+const IDLE_HOUSEKEEPING_MS: u64 = 1_000;
 /// Polls without a leader before a call that requires one ends.
 const LEADERLESS_POLLS: u64 = 3;
 
@@ -52,6 +56,8 @@ pub(super) struct Connection {
     inbox: Rc<Inbox>,
     leaderless_since: Option<Tick>,
     is_stopping: bool,
+    /// A call with a deadline was made since the last housekeeping, or was under way then.
+    has_timed_calls: bool,
     /// The node was asked something since this was last taken.
     has_asked: bool,
     /// Empty lists of actions, for reuse.
@@ -93,6 +99,7 @@ impl Connection {
             inbox,
             leaderless_since: None,
             is_stopping: false,
+            has_timed_calls: false,
             has_asked: false,
             scratch: Vec::new(),
             expanded: 0,
@@ -100,13 +107,14 @@ impl Connection {
         }
     }
 
-    /// Whether the housekeeping has something to look at.
-    pub(super) fn needs_housekeeping(&self) -> bool {
-        !self.calls.is_empty()
-            || self.deadlines > 0
-            || self.leader_waiters > 0
-            || self.has_unfinished
-            || self.slots.has_waiting()
+    /// How often something may end by time; `None`: nothing can.
+    pub(super) fn housekeeping_ms(&self) -> Option<u64> {
+        let shared = self.ctx.port.shared();
+        let is_waiting = self.deadlines > 0 || self.has_unfinished || self.slots.has_waiting();
+        if self.has_timed_calls || is_waiting || self.leader_waiters > 0 && !shared.has_leader() {
+            return Some(HOUSEKEEPING_MS);
+        }
+        (!self.calls.is_empty() || self.leader_waiters > 0).then_some(IDLE_HOUSEKEEPING_MS)
     }
 
     pub(super) fn has_mail(&self) -> bool {
@@ -138,7 +146,10 @@ impl Connection {
             }
             // It is answered when pages are rewritten; etcd waits for that without end, too.
             Request::Compact(ref compact) if compact.physical => Tick(u64::MAX),
-            _ => self.now.plus_ms(self.ctx.settings.request_timeout_ms),
+            _ => {
+                self.has_timed_calls = true;
+                self.now.plus_ms(self.ctx.settings.request_timeout_ms)
+            }
         };
         let number = self.calls.insert(Call { slot, sub, is_admitted, deadline });
         if let Some(stream) = slot.and_then(|index| self.slots.stream(index)) {
@@ -549,6 +560,7 @@ impl Connection {
             self.ctx.port.gone(self.call_id(number));
             self.reply(number, Err(Reject::Timeout));
         }
+        self.has_timed_calls = self.calls.iter().any(|(_, call)| call.deadline != Tick(u64::MAX));
         self.end_unread();
         self.ask_waiting();
         let has_leader = self.ctx.port.shared().has_leader();

@@ -211,10 +211,12 @@ fn a_term_that_ends_loses_what_is_not_in_the_log_and_nothing_else() {
     assert_eq!((calls(&lost), credit), (vec![3, 5], 20));
     // A lone voter campaigns once its log is durable, not before.
     (0..50).for_each(|_| rig.orderer.tick(&mut rig.out));
+    rig.orderer.campaign_if_due(false, &mut rig.out);
     assert_eq!(rig.orderer.leading(), None);
     rig.persist(2);
     assert!(rig.out.committed.is_empty(), "no leader has committed it");
     (0..50).for_each(|_| rig.orderer.tick(&mut rig.out));
+    rig.orderer.campaign_if_due(false, &mut rig.out);
     assert_eq!(rig.orderer.leading(), Some(Term(3)));
     assert_eq!(rig.write(), 3);
     rig.persist(3);

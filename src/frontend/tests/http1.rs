@@ -83,7 +83,7 @@ fn requests_sent_ahead_are_answered_one_after_the_other() {
         assert!(answer.contains("\r\n\r\n{\"health\":\"true\",\"reason\":\"\"}HTTP/1.1 405"));
         assert!(!answer.contains("# HELP"), "a HEAD has no body");
         assert!(answer.ends_with("connection: close\r\n\r\nok\n"), "{answer}");
-        assert_eq!(rig.port.submitted.borrow().len(), 2 + 1 + 4);
+        assert_eq!(rig.port.submitted.borrow().len(), 2 + 1 + 5);
         rig.assert_settled();
     });
 }

@@ -597,7 +597,10 @@ impl MemberLog {
         if is_late && self.leading.is_some() && !ctx.is_alone() {
             self.state.metrics.late_heartbeats.one();
         }
-        self.next_tick = ctx.now.plus_ms(ctx.config.tick_ms);
+        // A lone leader sends no heartbeats. It ticks only to tell a pause from idleness.
+        let is_idle = self.is_open() && self.state.members.len() == 1;
+        let ticks = if is_idle { ctx.config.election_ticks as u64 / 2 } else { 1 };
+        self.next_tick = ctx.now.plus_ms(ticks * ctx.config.tick_ms);
         if self.admission.is_silent() {
             self.ask_admission(out);
         } else {

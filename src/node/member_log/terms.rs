@@ -136,6 +136,7 @@ impl MemberLog {
                 Effect::Compact { at } => self.pruning.compacted(ctx, *at),
                 Effect::Member(change) => {
                     self.orderer.set_members(&self.state.members);
+                    self.next_tick = self.next_tick.min(ctx.now.plus_ms(ctx.config.tick_ms));
                     self.state.member_changed(change, self.orderer.indexes().0);
                 }
                 _ => {}

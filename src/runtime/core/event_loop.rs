@@ -8,7 +8,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use crate::base::limits::{HEARTBEAT_MS, SLICE_PAUSE_NS};
+use crate::base::limits::SLICE_PAUSE_NS;
 use crate::base::shared::Shared;
 use crate::base::{CoreId, Tick};
 use crate::frontend::port::{Delivery, FrontendContext, Port, Sleep};
@@ -149,6 +149,7 @@ impl EventLoop {
     /// The node, between two steps.
     pub(in crate::runtime) fn with_core(&self, change: impl FnOnce(&mut Core)) {
         change(&mut self.core.borrow_mut());
+        self.wake_at.set(Some(Tick(0)));
         self.wake();
     }
 
@@ -394,12 +395,9 @@ impl EventLoop {
             cx.waker().wake_by_ref();
             return;
         }
-        let now = self.clock.now();
-        let beat = now.plus_ms(HEARTBEAT_MS);
-        let at = self.wake_at.get().map_or(beat, |at| at.min(beat));
         // Between slices of long work the core rests, for whatever else the processor has to do.
-        let slice = now.plus_ns(SLICE_PAUSE_NS);
-        self.reactor.call_driver_at(if self.out.borrow().more { slice } else { at });
+        let slice = self.out.borrow().more.then(|| self.clock.now().plus_ns(SLICE_PAUSE_NS));
+        self.reactor.call_driver_at(slice.or(self.wake_at.get()));
     }
 }
 

@@ -146,8 +146,8 @@ impl Reactor {
     }
 
     /// The driver is called at that time, too. Only the last such time counts.
-    pub(in crate::runtime) fn call_driver_at(&self, at: Tick) {
-        self.driver_at.set(Some(at));
+    pub(in crate::runtime) fn call_driver_at(&self, at: Option<Tick>) {
+        self.driver_at.set(at);
     }
 
     pub(in crate::runtime) fn call_driver(&self) {

@@ -400,7 +400,7 @@ fn an_idle_log_stamps_once() {
     rig.append(small(1, 1));
     assert_eq!(rig.wal.stamp_due(), None);
     rig.finish_all();
-    assert_eq!(rig.wal.stamp_due(), Some(Tick(5).plus_ms(10)));
+    assert_eq!(rig.wal.stamp_due(), Some(Tick(5).plus_ms(100)));
     rig.stamp(None);
     assert_eq!(rig.wal.stamp_due(), None);
     rig.finish_all();
