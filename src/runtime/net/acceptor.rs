@@ -12,7 +12,7 @@ use std::io;
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -56,7 +56,7 @@ pub(in crate::runtime) type Alert = Box<dyn Fn() + Send>;
 /// The thread's handle. It closes the listeners when it is dropped.
 pub(in crate::runtime) struct Acceptor {
     failure: Arc<OnceLock<String>>,
-    begin: Sender<()>,
+    begin: SyncSender<()>,
     caller: Arc<Waker>,
     is_shut: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
@@ -85,7 +85,7 @@ impl Acceptor {
     ) -> io::Result<Acceptor> {
         let caller = Arc::new(Waker::new(poll.registry(), CALLED)?);
         let is_shut = Arc::new(AtomicBool::new(false));
-        let (begin, begun) = channel();
+        let (begin, begun) = sync_channel(1);
         let failure = Arc::default();
         let keeper = AcceptorThread {
             poll,
@@ -111,8 +111,8 @@ impl Acceptor {
 
     /// Lets clients in.
     pub(in crate::runtime) fn open(&self) {
-        // The thread waits for this as long as there is an acceptor.
-        let _ = self.begin.send(());
+        // Only the first call counts.
+        let _ = self.begin.try_send(());
     }
 
     /// Why nobody can connect any more, if that is so.
@@ -485,7 +485,7 @@ mod tests {
 
     #[test]
     fn a_door_that_cannot_be_kept_says_so() {
-        let (told, alerted) = channel();
+        let (told, alerted) = std::sync::mpsc::channel();
         let alert: Alert = Box::new(move || told.send(()).expect("somebody listens"));
         let give: Give = Box::new(|_| unreachable!("nobody comes"));
         let poll = Poll::new().expect("an epoll");

@@ -34,6 +34,12 @@ pub(super) struct Ports {
     pub(super) metrics: Option<Acceptor>,
 }
 
+impl Ports {
+    fn all(&self) -> impl Iterator<Item = &Acceptor> {
+        self.metrics.iter().chain([&self.clients])
+    }
+}
+
 /// A core without the orderer: it serves until the process stops.
 pub(super) async fn follow(start: &Start, event_loop: &Rc<EventLoop>) -> signals::End {
     let mut stopping = false;
@@ -73,13 +79,11 @@ pub(super) async fn lead(
     .detach();
     let (mut is_serving, mut has_waited) = (false, false);
     let mut tell_at = start.clock.now().plus_ms(WAITING_MS.0);
-    ports.metrics.iter().for_each(Acceptor::open);
     loop {
         if let Some(why) = event_loop.halted() {
             return halt(start, event_loop, why);
         }
-        if let Some(why) = ports.metrics.iter().chain([&ports.clients]).find_map(Acceptor::failure)
-        {
+        if let Some(why) = ports.all().find_map(Acceptor::failure) {
             log!(Fatal, "the member stops", "error" => why);
             return signals::End::Code(EXIT_FAULT);
         }
@@ -95,7 +99,8 @@ pub(super) async fn lead(
         }
         if let Some(why) = event_loop.leaving() {
             drop(ports);
-            return leave(start, event_loop, config, why).await;
+            let end = leave(start, event_loop, config, why).await;
+            return signal.get().map_or(end, signals::End::Signal);
         }
         if is_serving {
             event_loop.noticed().await;
@@ -106,7 +111,9 @@ pub(super) async fn lead(
                 notify::waiting(&format!("waiting for {what}"));
             }
             // A member that is alone is ready in no time; others may come hours later.
-            sleep(if start.shared.has_others() { 20 } else { 1 }).await;
+            let has_others = start.shared.members().len() > 1;
+            ports.metrics.iter().filter(|_| has_others).for_each(Acceptor::open);
+            sleep(if has_others { 20 } else { 1 }).await;
         } else if let Err(error) = mark_used(&config.data_dir) {
             log!(Fatal, "cannot note that the data directory is in use",
                 "error" => error.to_string());
@@ -114,7 +121,7 @@ pub(super) async fn lead(
             return signals::End::Code(1);
         } else {
             is_serving = true;
-            ports.clients.open();
+            ports.all().for_each(Acceptor::open);
             announce(start, config);
             if has_waited || start.shared.has_others() {
                 notify::waiting("");
