@@ -9,8 +9,7 @@ use flate2::write::DeflateEncoder;
 use flate2::{Compression, Crc};
 use http::HeaderValue;
 
-use super::frame::{COMPRESSED, PREFIX_BYTES};
-use super::message::Message;
+use super::message::{COMPRESSED, Message, PREFIX_BYTES};
 use super::status::{Code, Status};
 
 /// Answers that are compressed for a client that compresses. A larger one is sent as it is: it

@@ -6,12 +6,9 @@
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::encoding::Encoding;
+use super::message::{COMPRESSED, PREFIX_BYTES};
 use super::status::{Code, Status};
 
-/// Bytes before each message.
-pub const PREFIX_BYTES: usize = 5;
-/// The flag of a message that is compressed.
-pub const COMPRESSED: u8 = 1;
 /// A message is not given more memory than this before its bytes have arrived.
 const RESERVE_BYTES_MAX: usize = 64 << 10;
 

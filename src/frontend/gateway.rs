@@ -8,14 +8,10 @@ use http::header::{
 };
 use http::{Response, StatusCode};
 
-use super::connection::Connection;
-use super::frame::PREFIX_BYTES;
-use super::http_call::JsonCall;
-use super::message::Message;
+use super::message::{Message, PREFIX_BYTES};
 use super::methods::{self, Flow, METHODS, Method};
 use super::settings::Settings;
 use super::status::{Code, Status};
-use super::streams::Kind;
 use crate::base::limits::{JSON_ANSWER_BYTES_MAX, JSON_REQUESTS_MAX};
 use crate::wire::json::Mapping;
 
@@ -130,6 +126,10 @@ pub(super) struct JsonAnswers {
 }
 
 impl JsonAnswers {
+    pub(super) fn new(mapping: Mapping, is_stream: bool, headers: HeaderMap) -> JsonAnswers {
+        JsonAnswers { mapping, is_stream, headers, bytes: None }
+    }
+
     /// The answers of a method, with its path and how its messages flow.
     ///
     /// # Errors
@@ -252,51 +252,8 @@ pub(super) fn metadata(headers: &HeaderMap) -> HeaderMap {
     metadata
 }
 
-impl Connection {
-    /// Begins a call on a stream whose request is whole, or says why not.
-    pub(super) fn begin_json(&mut self, index: usize, call: JsonCall) {
-        let headers = call.headers.clone();
-        if let Err(status) = self.try_json(index, call) {
-            self.plain_response(index, refusal(&status, headers));
-        }
-    }
-
-    fn try_json(&mut self, index: usize, call: JsonCall) -> Result<(), Status> {
-        let JsonCall { method, request, headers } = call;
-        let Method { service, name, path, flow, .. } = METHODS[method];
-        let is_bidi = flow == Flow::BidiStream;
-        let mapping = Mapping::find(service, name).ok_or_else(|| methods::unimplemented(path))?;
-        let requests = requests(&mapping, request.body(), is_bidi, &self.ctx.settings)?;
-        let metadata = metadata(request.headers());
-        self.ctx.meters.methods[method].started.one();
-        let (role, said) = match self.judge(path, &metadata, Some(method)) {
-            Ok((_, role, said)) => (role, said),
-            Err(status) => {
-                self.ctx.meters.methods[method].ended(status.code, 0);
-                return Err(status);
-            }
-        };
-        let credentials = said.credentials(None);
-        self.heed(index, said.requires_leader, said.timeout_ns);
-        if let Some(stream) = self.slots.stream(index) {
-            stream.kind = Kind::Grpc(method, role);
-            // A certificate names no user here, as in etcd: it may be that of a proxy.
-            stream.credentials = credentials;
-            let is_stream = flow != Flow::Unary;
-            stream.json = Some(Box::new(JsonAnswers { mapping, is_stream, headers, bytes: None }));
-        }
-        for request in requests {
-            self.message(index, request);
-        }
-        if is_bidi {
-            self.run(index, |machine, out| machine.on_end(out));
-        }
-        Ok(())
-    }
-}
-
 /// The messages of a text: one, or as many as it holds.
-fn requests(
+pub(super) fn requests(
     mapping: &Mapping,
     text: &[u8],
     many: bool,

@@ -4,10 +4,9 @@
 
 use bytes::Bytes;
 
-use super::frame::PREFIX_BYTES;
 use super::kv::{kvs_len, range_response, write_range};
 use super::machine::{Actions, Machine, Sub};
-use super::message::{MESSAGE_BYTES_MAX, Writer, int_len};
+use super::message::{MESSAGE_BYTES_MAX, PREFIX_BYTES, Writer, int_len};
 use super::pages::Pages;
 use super::status::{Code, Status};
 use crate::base::Revision;

@@ -8,9 +8,13 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::frame::PREFIX_BYTES;
 use crate::base::limits::BULK_SLICE_BYTES;
 use crate::base::record::{Record, put_bytes_field, put_int_field, put_varint, varint_len};
+
+/// Bytes before each message.
+pub const PREFIX_BYTES: usize = 5;
+/// The flag of a message that is compressed.
+pub const COMPRESSED: u8 = 1;
 
 /// The largest message that gRPC's clients take, with its prefix.
 pub const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;

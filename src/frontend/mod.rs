@@ -27,6 +27,7 @@ mod health;
 pub mod http;
 pub mod http_call;
 mod intake;
+mod json_intake;
 mod kv;
 mod large_range;
 mod lease;

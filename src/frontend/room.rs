@@ -1,16 +1,12 @@
 //! Room for answers that clients do not take: which calls wait for it, which lists are answered in
 //! pieces, and when a client loses a stream that it does not read.
 
-use std::collections::VecDeque;
-use std::sync::Arc;
-
 use h2::Reason;
 
 use super::connection::Connection;
 use super::large_range::{LargeRange, is_divisible};
 use super::machine::Sub;
 use super::streams::{Kind, Role, Sending};
-use crate::base::answers::{Answers, Held};
 use crate::wire::auth::Credentials;
 use crate::wire::call::Request;
 
@@ -18,21 +14,6 @@ use crate::wire::call::Request;
 const CONNECTION_ANSWERS_BYTES_MAX: usize = 4 << 20;
 /// A connection tells the account of changes from this on.
 const ANSWERS_GRAIN_BYTES: usize = 16 << 10;
-
-/// One connection's part in the account of answers.
-#[derive(Debug)]
-pub(super) struct Room {
-    /// What the account holds for this connection.
-    held: Held,
-    /// Calls that wait for room, the oldest first.
-    waiting: VecDeque<(u32, Credentials, Request)>,
-}
-
-impl Room {
-    pub(super) fn new(answers: &Arc<Answers>) -> Room {
-        Room { held: Held::new(answers), waiting: VecDeque::new() }
-    }
-}
 
 impl Connection {
     /// Asks for the one answer of a call. While memory is short, a list is answered in pieces from

@@ -5,7 +5,7 @@ use std::fmt::{self, Write as _};
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::frame::PREFIX_BYTES;
+use super::message::PREFIX_BYTES;
 use super::methods::{METHODS, RANGE, Serve};
 use super::settings::Settings;
 use crate::wire::call::{Answer, Reply, Request};

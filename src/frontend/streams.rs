@@ -20,8 +20,10 @@ use super::slow::Asked;
 use super::status::Status;
 use super::wakes::{SlotWake, Wakes};
 use crate::base::Tick;
+use crate::base::answers::{Answers, Held};
 use crate::base::limits::{ANSWER_IDLE_MS, SNAPSHOT_IDLE_MS, STREAM_QUEUE_MESSAGES_MAX};
 use crate::wire::auth::Credentials;
+use crate::wire::call::Request;
 use crate::wire::etcdserverpb::RangeRequest;
 
 /// One HTTP/2 stream.
@@ -358,5 +360,20 @@ impl Calls {
 
     pub(super) fn is_empty(&self) -> bool {
         self.calls.is_empty()
+    }
+}
+
+/// One connection's part in the account of answers.
+#[derive(Debug)]
+pub(super) struct Room {
+    /// What the account holds for this connection.
+    pub(super) held: Held,
+    /// Calls that wait for room, the oldest first.
+    pub(super) waiting: VecDeque<(u32, Credentials, Request)>,
+}
+
+impl Room {
+    pub(super) fn new(answers: &Arc<Answers>) -> Room {
+        Room { held: Held::new(answers), waiting: VecDeque::new() }
     }
 }

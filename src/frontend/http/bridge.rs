@@ -22,8 +22,8 @@ use super::super::conn as http2;
 use super::super::flood_guard::Pings;
 use super::super::http_call::HttpHandler;
 use super::super::port::FrontendContext;
-use super::conn::{head_text, send};
-use super::socket::Upgrade;
+use super::upgrade::Upgrade;
+use super::write::{head_text, send};
 use crate::base::limits::{HTTP1_READ_BYTES, SEND_BUFFER_BYTES};
 
 /// Headers that are about one connection.

@@ -18,7 +18,9 @@ mod reply;
 mod socket;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 pub mod websocket;
+mod write;
 
 use std::rc::Rc;
 use std::sync::Arc;

@@ -4,8 +4,9 @@ use super::*;
 use crate::base::limits::{ADMITTED_MAX, CORE_REQUEST_BYTES_MAX, REQUEST_REST_MS};
 use crate::base::reject::Reject;
 use crate::frontend::encoding::{Compressor, Encoding};
-use crate::frontend::frame::{Decoder, PREFIX_BYTES};
+use crate::frontend::frame::Decoder;
 use crate::frontend::http_call::{HttpContinuation, HttpHandler, HttpStep};
+use crate::frontend::message::PREFIX_BYTES;
 use crate::wire::etcdserverpb as pb;
 
 const PUT: &str = "/etcdserverpb.KV/Put";

@@ -8,8 +8,9 @@
 use bytes::Bytes;
 use prost::Message as _;
 use ringbolt::base::Term;
-use ringbolt::frontend::frame::{Decoder, PREFIX_BYTES};
+use ringbolt::frontend::frame::Decoder;
 use ringbolt::frontend::machine::{Action, Actions, Machine};
+use ringbolt::frontend::message::PREFIX_BYTES;
 use ringbolt::frontend::methods::{METHODS, METHODS_COUNT, Serve, find};
 use ringbolt::frontend::{Header, Settings};
 use ringbolt::wire::etcdserverpb as pb;
