@@ -15,10 +15,10 @@ use bytes::Bytes;
 use ringbolt::base::prng::Prng;
 use ringbolt::base::record::{PutFields, Record};
 use ringbolt::base::{LeaseId, RaftIndex, Revision, ShardId, Sub, Term, Tick};
-use ringbolt::shard::Sizes;
-use ringbolt::shard::mvcc::source::Stop;
-use ringbolt::shard::pages::{Action, DiskOp, Identity, Superblock, UNIT_BYTES};
-use ringbolt::shard::store::{ScrubSettings, Settings, Store, WorkError};
+use ringbolt::shard::PageSizes;
+use ringbolt::shard::mvcc::source::ReadStop;
+use ringbolt::shard::pages::{FileIdentity, PageAction, PageOp, Superblock, UNIT_BYTES};
+use ringbolt::shard::store::{ScrubSettings, Store, StoreSettings, WorkError};
 use ringbolt::shard::wal::ChainPoint;
 
 /// As in the server.
@@ -28,7 +28,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 struct Shard {
     store: Store,
     file: Vec<u8>,
-    ops: Vec<DiskOp>,
+    ops: Vec<PageOp>,
     revision: i64,
     versions: Vec<i64>,
     prng: Prng,
@@ -38,7 +38,7 @@ struct Shard {
 
 impl Shard {
     fn new(keys: usize) -> Shard {
-        let identity = Identity {
+        let identity = FileIdentity {
             data_dir: 1,
             cluster: 2,
             member: 3,
@@ -47,13 +47,13 @@ impl Shard {
             hash_seed: 4,
         };
         let scrub = ScrubSettings { rest_ms: None, bytes_per_s: 1 };
-        let settings = Settings {
+        let settings = StoreSettings {
             cache_bytes: 1 << 30,
             cache_pages: 0,
             memtable_bytes: 4 << 30,
             seed: 5,
             scrub,
-            sizes: Sizes::default(),
+            sizes: PageSizes::default(),
         };
         let store = Store::open(Superblock::fresh(identity), 16 << 10, BTreeSet::new(), settings);
         Shard {
@@ -100,7 +100,7 @@ impl Shard {
             let begun = Instant::now();
             match self.store.work(Tick(0), &mut self.ops) {
                 Ok(_) => {}
-                Err(WorkError::Stop(Stop::Wanted(pages))) => {
+                Err(WorkError::Stop(ReadStop::Wanted(pages))) => {
                     self.store.request_pages(&pages, &mut self.ops);
                 }
                 Err(other) => panic!("{other:?}"),
@@ -112,10 +112,10 @@ impl Shard {
         }
     }
 
-    fn finish(&mut self, DiskOp { token, action }: DiskOp) {
+    fn finish(&mut self, PageOp { token, action }: PageOp) {
         let unit = UNIT_BYTES as usize;
         match action {
-            Action::Read { extent } => {
+            PageAction::Read { extent } => {
                 let start = extent.unit as usize * unit;
                 let bytes = &self.file[start..start + extent.units as usize * unit];
                 let read =
@@ -123,7 +123,7 @@ impl Shard {
                 read.expect("an intact page");
                 return;
             }
-            Action::Write { unit: first, blocks } => {
+            PageAction::Write { unit: first, blocks } => {
                 self.written += blocks.padded_len() as u64;
                 let start = first as usize * unit;
                 let len = self.file.len().max(start + blocks.padded_len());
@@ -132,8 +132,8 @@ impl Shard {
                     self.file[start + at * unit..start + (at + 1) * unit].copy_from_slice(block);
                 }
             }
-            Action::Cut { units } => self.file.truncate(units as usize * unit),
-            Action::Sync | Action::Punch { .. } => {}
+            PageAction::Cut { units } => self.file.truncate(units as usize * unit),
+            PageAction::Sync | PageAction::Punch { .. } => {}
         }
         self.store.on_done(token, Ok(()), &mut self.ops).expect("nothing fails");
     }

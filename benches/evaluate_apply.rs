@@ -17,11 +17,11 @@ use pb::request_op::Request as Op;
 use ringbolt::base::prng::Prng;
 use ringbolt::base::record::{PutFields, Record};
 use ringbolt::base::{LeaseId, Revision, ShardId, Sub};
-use ringbolt::shard::Sizes;
+use ringbolt::shard::PageSizes;
 use ringbolt::shard::eval::{Conditions, Missing, View, Write, materialise, plan};
-use ringbolt::shard::mvcc::run::{Run, ShardAsk};
-use ringbolt::shard::pages::{Identity, Superblock};
-use ringbolt::shard::store::{ScrubSettings, Settings, Store};
+use ringbolt::shard::mvcc::run::{ShardAsk, ShardRun};
+use ringbolt::shard::pages::{FileIdentity, Superblock};
+use ringbolt::shard::store::{ScrubSettings, Store, StoreSettings};
 use ringbolt::wire::etcdserverpb as pb;
 
 const KEYS: u64 = 100_000;
@@ -39,10 +39,10 @@ impl View for Newest<'_> {
         Ok(self.0.newest(key).expect("everything is in memory"))
     }
 
-    fn range(&self, ask: &ShardAsk) -> Result<Run, Missing> {
+    fn range(&self, ask: &ShardAsk) -> Result<ShardRun, Missing> {
         let key = ask.range.as_single().expect("these operations name single keys");
         let records: Vec<_> = self.newest(key)?.into_iter().collect();
-        Ok(Run { count: records.len() as u64, records, more: false })
+        Ok(ShardRun { count: records.len() as u64, records, more: false })
     }
 
     fn lease_exists(&self, id: LeaseId) -> Result<bool, Missing> {
@@ -159,15 +159,16 @@ impl Shard {
 
 fn store() -> Store {
     let shard = ShardId(0);
-    let identity = Identity { data_dir: 1, cluster: 1, member: 1, shard, shards: 1, hash_seed: 1 };
+    let identity =
+        FileIdentity { data_dir: 1, cluster: 1, member: 1, shard, shards: 1, hash_seed: 1 };
     let scrub = ScrubSettings { rest_ms: None, bytes_per_s: 1 };
-    let settings = Settings {
+    let settings = StoreSettings {
         cache_bytes: 1 << 20,
         cache_pages: 0,
         memtable_bytes: 8 << 30,
         seed: 1,
         scrub,
-        sizes: Sizes::default(),
+        sizes: PageSizes::default(),
     };
     Store::open(Superblock::fresh(identity), 16 << 10, BTreeSet::new(), settings)
         .expect("an empty file")

@@ -17,10 +17,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use ringbolt::base::shared::Shared;
 use ringbolt::base::{Revision, Term, Tick};
 use ringbolt::frontend::Pings;
-use ringbolt::frontend::conn::Client;
+use ringbolt::frontend::conn::ClientInfo;
 use ringbolt::frontend::meters::Meters;
 use ringbolt::frontend::port::{Delivery, FrontendContext, Port, Sleep};
-use ringbolt::frontend::settings::Settings;
+use ringbolt::frontend::settings::FrontendSettings;
 use ringbolt::frontend::slow::SlowCall;
 use ringbolt::wire::auth::Credentials;
 use ringbolt::wire::call::{Answer, CallId, PutAnswer, Request};
@@ -173,9 +173,9 @@ fn measure(together: usize) -> (f64, f64) {
     node.shared.set_term(Term(2), true);
     let port = Rc::new(NodePort(Rc::clone(&node)));
     let meters = Arc::new(Meters::default());
-    let ctx = Rc::new(FrontendContext::new(port, Settings::default(), meters));
+    let ctx = Rc::new(FrontendContext::new(port, FrontendSettings::default(), meters));
     let wire = Rc::new(Wire::default());
-    let client = Client { common_name: None, pings: Pings::Limited };
+    let client = ClientInfo { common_name: None, pings: Pings::Limited };
     let serve =
         ringbolt::frontend::serve(WirePipe(Rc::clone(&wire)), Rc::clone(&ctx), 0, client, None);
     let mut serve = std::pin::pin!(serve);

@@ -17,9 +17,9 @@ use ringbolt::base::prng::Prng;
 use ringbolt::base::range::{KeyRange, RangeEnd};
 use ringbolt::base::record::{PutFields, Record};
 use ringbolt::base::{LeaseId, Revision, Sub};
-use ringbolt::shard::Sizes;
+use ringbolt::shard::PageSizes;
 use ringbolt::shard::pages::{HEADER_BYTES, PageRef, PageSink, Pages, SUPERBLOCK_UNITS};
-use ringbolt::shard::tree::{Change, Kind, Merge, Reader, Root, Step};
+use ringbolt::shard::tree::{MergeStep, Root, TreeChange, TreeKind, TreeMerge, TreeReader};
 
 const SLICE_BYTES: usize = 256 << 10;
 
@@ -59,7 +59,7 @@ fn key(number: u64) -> Bytes {
     format!("/registry/pods/default/deployment-{number:012}").into()
 }
 
-fn put(number: u64, revision: i64) -> Change {
+fn put(number: u64, revision: i64) -> TreeChange {
     let key = key(number);
     let record = Record::put(PutFields {
         key: &key,
@@ -70,26 +70,26 @@ fn put(number: u64, revision: i64) -> Change {
         version: revision,
         lease: LeaseId::NONE,
     });
-    Change { key, value: Some(record.log().clone().into()) }
+    TreeChange { key, value: Some(record.log().clone().into()) }
 }
 
 /// The new root, and the longest slice in microseconds.
-fn merge(memory: &Memory, root: Option<Root>, changes: Vec<Change>) -> (Option<Root>, f64) {
-    let kind = (Kind::Current, Sizes::default());
-    let mut merge = Merge::new(kind, root, Revision(0), changes.into_iter());
+fn merge(memory: &Memory, root: Option<Root>, changes: Vec<TreeChange>) -> (Option<Root>, f64) {
+    let kind = (TreeKind::Current, PageSizes::default());
+    let mut merge = TreeMerge::new(kind, root, Revision(0), changes.into_iter());
     let mut sink = memory.clone();
     let mut worst = 0.0_f64;
     loop {
         let start = Instant::now();
-        let mut take = |change: &Change, old: Option<Bytes>| {
+        let mut take = |change: &TreeChange, old: Option<Bytes>| {
             black_box(old);
             change.value.clone()
         };
         let step = merge.step(&mut sink, &mut take, SLICE_BYTES);
         worst = worst.max(start.elapsed().as_nanos() as f64 / 1e3);
         match step {
-            Ok(Step::Paused) => {}
-            Ok(Step::Done(root)) => return (root, worst),
+            Ok(MergeStep::Paused) => {}
+            Ok(MergeStep::Done(root)) => return (root, worst),
             other => panic!("{other:?}"),
         }
     }
@@ -107,7 +107,7 @@ fn main() {
         println!("{name:<36} {each:>8.0} ns each {worst:>8.0} us longest slice");
     };
 
-    let all: Vec<Change> = (0..keys).map(|number| put(number, 2)).collect();
+    let all: Vec<TreeChange> = (0..keys).map(|number| put(number, 2)).collect();
     timed("load, sorted", keys, &mut || {
         let (loaded, worst) = merge(&memory, root, all.clone());
         root = loaded;
@@ -119,7 +119,7 @@ fn main() {
         numbers.sort_unstable();
         numbers.dedup();
         let count = numbers.len() as u64;
-        let changes: Vec<Change> =
+        let changes: Vec<TreeChange> =
             numbers.into_iter().map(|number| put(number, round as i64 + 3)).collect();
         timed("merge of updates here and there", count, &mut || {
             let (merged, worst) = merge(&memory, root, changes.clone());
@@ -131,7 +131,7 @@ fn main() {
 }
 
 fn read(memory: &Memory, root: Option<Root>, keys: u64) {
-    let reader = Reader::new(Kind::Current, root, memory);
+    let reader = TreeReader::new(TreeKind::Current, root, memory);
     let mut prng = Prng::new(9);
     let wanted: Vec<Bytes> = (0..200_000).map(|_| key(prng.below(keys))).collect();
     let start = Instant::now();

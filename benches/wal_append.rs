@@ -11,7 +11,7 @@ use ringbolt::base::log::Entry;
 use ringbolt::base::{RaftIndex, Term, Tick};
 use ringbolt::shard::disk::DiskFault;
 use ringbolt::shard::wal::{
-    Action, ChainPoint, DiskOp, Known, Layout, Medium, SegmentId, Wal, recover,
+    ChainPoint, Layout, LogAction, LogExpectation, LogOp, Medium, SegmentId, Wal, recover,
 };
 
 const RECORD_BYTES: usize = 256;
@@ -38,14 +38,14 @@ impl Medium for Nothing {
 /// A log whose operations end at once.
 struct Log {
     wal: Wal,
-    out: Vec<DiskOp>,
+    out: Vec<LogOp>,
     waiting: VecDeque<Entry>,
     next: u64,
 }
 
 impl Log {
     fn new() -> Log {
-        let known = Known { data_dir: 1, base: ChainPoint::start(1), is_used: false };
+        let known = LogExpectation { data_dir: 1, base: ChainPoint::start(1), is_used: false };
         let recovered = recover(&Nothing, &known).expect("no file, no damage");
         let mut out = Vec::new();
         let wal = Wal::open(Layout::new(1, 1), &recovered, Tick(0), &mut out);
@@ -68,7 +68,7 @@ impl Log {
 
     fn finish(&mut self) {
         while let Some(op) = self.out.pop() {
-            if let Action::Write { blocks, .. } = &op.action {
+            if let LogAction::Write { blocks, .. } = &op.action {
                 black_box(blocks.as_ptr());
             }
             self.wal.on_done(op.token, Ok(()), &mut self.out).expect("nothing fails here");

@@ -13,7 +13,7 @@ use ringbolt::base::prng::Prng;
 use ringbolt::base::record::{PutFields, Record};
 use ringbolt::base::shared::Shared;
 use ringbolt::base::{CoreId, LeaseId, RaftIndex, Revision, ShardId, Sub, Term, Tick};
-use ringbolt::watch::{Hub, More, Output, Settings, WatchMetrics};
+use ringbolt::watch::{Hub, HubOutput, HubSettings, More, WatchMetrics};
 use ringbolt::wire::call::CallId;
 use ringbolt::wire::etcdserverpb as pb;
 
@@ -53,9 +53,10 @@ fn batch(index: u64, events: u64) -> Arc<Batch> {
 fn run(watchers: u32, streams: u32, events: u64) -> f64 {
     let shared = Shared::new(1, 1);
     let metrics = Arc::new(WatchMetrics::default());
-    let settings = Settings { stream_bytes: usize::MAX, ..Settings::new(1, 600_000, 1 << 20) };
+    let settings =
+        HubSettings { stream_bytes: usize::MAX, ..HubSettings::new(1, 600_000, 1 << 20) };
     let mut hub = Hub::new(settings, Prng::new(1), (0, Revision::EMPTY), Arc::clone(&metrics));
-    let mut out = Output::default();
+    let mut out = HubOutput::default();
     for watcher in 0..watchers {
         let create = pb::WatchCreateRequest {
             key: Bytes::from_static(b"/registry/pods/"),

@@ -7,7 +7,7 @@
 
 use std::ops::Range;
 
-use ringbolt::sim::group::{self, Report};
+use ringbolt::sim::group::{self, GroupReport};
 
 #[path = "group/interleavings.rs"]
 mod interleavings;
@@ -26,7 +26,7 @@ fn members_agree_whatever_fails() {
     let begun = seeds::cpu_s();
     let (failed, reports) = seeds::run_all(seeds::chosen(SEEDS), |seed| group::run(seed, None));
     let cpu_s = seeds::cpu_s() - begun;
-    let sum = |count: fn(&Report) -> usize| reports.iter().map(count).sum::<usize>();
+    let sum = |count: fn(&GroupReport) -> usize| reports.iter().map(count).sum::<usize>();
     // What happened, how often, and how often it has to in 200 seeds.
     let counts = [
         ("writes answered", sum(|report| report.written), 5_000),

@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use ringbolt::sim::world::{self, Report};
+use ringbolt::sim::world::{self, WorldReport};
 
 #[path = "sim/canaries.rs"]
 mod canaries;
@@ -34,7 +34,7 @@ fn every_answer_of_every_seed_has_its_place() {
     let begun = seeds::cpu_s();
     let (failed, reports) = seeds::run_all(all, |seed| world::run(seed, None));
     let cpu_s = seeds::cpu_s() - begun;
-    let sum = |count: fn(&Report) -> usize| reports.iter().map(count).sum::<usize>();
+    let sum = |count: fn(&WorldReport) -> usize| reports.iter().map(count).sum::<usize>();
     println!(
         "{} seeds in {cpu_s:.0} s of CPU: {} answers judged, {:.0} per second, {} watch events, \
          {} fragments, {} crashes, {} of them within a start, {} torn logs, {} halts, {} terms \

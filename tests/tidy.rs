@@ -335,6 +335,25 @@ fn some_words_have_a_home() {
 }
 
 #[test]
+fn no_type_name_stands_for_two_things() {
+    let mut homes = std::collections::BTreeMap::new();
+    let mut found = Vec::new();
+    for source in sources(&["src"]).iter().filter(|source| !source.is_test()) {
+        for line in source.code.lines().filter(|line| !line.starts_with(' ')) {
+            let mut words = line.split(|c: char| !c.is_alphanumeric() && c != '_');
+            words.find(|word| ["struct", "enum", "trait", "type"].contains(word));
+            if let Some(name) = words.next()
+                && let Some(other) = homes.insert(name.to_owned(), source.path.clone())
+            {
+                found.push(format!("{name}: {other} and {}", source.path));
+            }
+        }
+    }
+    assert!(homes.contains_key("Leadership"), "types are found");
+    fail_if_any("types that share a name", &found);
+}
+
+#[test]
 fn banned_words_are_absent() {
     let mut found = Vec::new();
     for source in sources(&["src"]) {

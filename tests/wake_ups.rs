@@ -23,9 +23,9 @@ use ringbolt::base::shared::Shared;
 use ringbolt::base::{CoreId, Tick};
 use ringbolt::node::{Boot, Core, Input, MemberLog, Outbox, Topology};
 use ringbolt::router::Router;
-use ringbolt::sim::disk::Disk;
-use ringbolt::sim::machine::Plan;
-use ringbolt::sim::page_disk::PageDisk;
+use ringbolt::sim::disk::SimLogDisk;
+use ringbolt::sim::machine::MachinePlan;
+use ringbolt::sim::page_disk::SimPageDisk;
 use ringbolt::wire::auth::Caller;
 use ringbolt::wire::call::{CallId, Request};
 use ringbolt::wire::etcdserverpb as pb;
@@ -83,7 +83,7 @@ impl Drop for Stall {
 
 /// What the threads of one member share.
 struct Board {
-    plan: Plan,
+    plan: MachinePlan,
     topology: Arc<Topology>,
     shared: Arc<Shared>,
     /// `None` ends a core.
@@ -111,7 +111,7 @@ impl Board {
 
     /// Drives a core as its event loop does. Its disks end every operation before the next step.
     fn drive(&self, id: CoreId, mail: &Receiver<Option<Input>>) {
-        let (mut disk, mut pages) = (Disk::default(), PageDisk::new(SHARDS));
+        let (mut disk, mut pages) = (SimLogDisk::default(), SimPageDisk::new(SHARDS));
         let Board { plan, topology, shared, .. } = self;
         let boot = Boot::recover(&disk, &pages, &plan.whose(false), plan.layout).expect("a start");
         let (starts, node) = (boot.starts.clone(), Arc::new(plan.node.clone()));
@@ -167,7 +167,7 @@ struct Member {
 
 impl Member {
     fn start(seed: u64) -> Member {
-        let mut plan = Plan::new(CORES, SHARDS, seed);
+        let mut plan = MachinePlan::new(CORES, SHARDS, seed);
         // Each write is a batch of its own.
         plan.node.entry_sizes.entry_effects_max = 1;
         plan.node.checkpoint_behind = (150, u64::MAX);

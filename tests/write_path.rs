@@ -9,7 +9,7 @@ use ringbolt::base::limits;
 use ringbolt::base::reject::Reject;
 use ringbolt::base::{CoreId, LeaseId, Revision};
 use ringbolt::node::{Input, Mail, ToOrderer, ToShard};
-use ringbolt::sim::machine::Plan;
+use ringbolt::sim::machine::MachinePlan;
 use ringbolt::sim::model::{Model, shown};
 use ringbolt::sim::rig::Rig;
 use ringbolt::sim::workload::everything;
@@ -33,7 +33,7 @@ mod terms;
 mod watches;
 
 fn rig() -> Rig {
-    Rig::new(Plan::new(2, 2, 1))
+    Rig::new(MachinePlan::new(2, 2, 1))
 }
 
 fn put_of(key: &Bytes, value: &str, lease: i64) -> pb::PutRequest {
@@ -171,7 +171,7 @@ fn a_txn_that_names_no_key_is_answered() {
 
 #[test]
 fn changes_are_numbered_in_key_order_over_shards() {
-    let mut rig = Rig::new(Plan::new(2, 5, 1));
+    let mut rig = Rig::new(MachinePlan::new(2, 5, 1));
     let mut model = Model::new();
     let keys: Vec<Bytes> = (0..20).map(|n| Bytes::from(format!("k{n:02}"))).collect();
     let writes = [
@@ -188,7 +188,7 @@ fn changes_are_numbered_in_key_order_over_shards() {
 
 #[test]
 fn a_delete_over_several_entries_takes_effect_at_once() {
-    let mut plan = Plan::new(1, 2, 1);
+    let mut plan = MachinePlan::new(1, 2, 1);
     plan.layout.segment_bytes = 8 << 20;
     plan.ring = 1024;
     let mut rig = Rig::new(plan);
@@ -318,7 +318,7 @@ fn what_waits_at_a_latch_sees_what_the_latch_did() {
 #[test]
 fn who_is_refused_for_space_finds_the_alarm_raised() {
     for case in 0..3 {
-        let mut plan = Plan::new(2, 2, 1);
+        let mut plan = MachinePlan::new(2, 2, 1);
         plan.node.quota_bytes = Some(plan.empty_bytes() + 3_000);
         let mut rig = Rig::new(plan);
         let (a, b) = (rig.key(0, 0), rig.key(1, 0));
@@ -349,7 +349,7 @@ fn who_is_refused_for_space_finds_the_alarm_raised() {
 
 #[test]
 fn a_core_that_nothing_concerns_does_not_fill_the_ring() {
-    let mut plan = Plan::new(3, 2, 1);
+    let mut plan = MachinePlan::new(3, 2, 1);
     plan.ring = 32;
     let mut rig = Rig::new(plan);
     let b = rig.key(1, 0);
@@ -386,7 +386,7 @@ fn a_core_that_nothing_concerns_does_not_fill_the_ring() {
 
 #[test]
 fn what_waits_at_a_latch_is_bounded() {
-    let mut plan = Plan::new(2, 2, 1);
+    let mut plan = MachinePlan::new(2, 2, 1);
     plan.layout.segment_bytes = 8 << 20;
     let mut rig = Rig::new(plan);
     let (a, b) = (rig.key(0, 0), rig.key(1, 0));

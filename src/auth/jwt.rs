@@ -10,7 +10,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::keys::{self, KeyFile, Keys};
+use super::keys::{self, KeyFile, SigningKeys};
 use crate::base::reject::{AuthReject, Reject};
 use crate::base::secret::Secret;
 
@@ -22,7 +22,7 @@ const VERIFIED_TOKENS_MAX: usize = 10_000;
 pub struct Jwt {
     /// The name of the algorithm: a token that names another one is none.
     method: String,
-    keys: Keys,
+    keys: SigningKeys,
     ttl_s: u64,
 }
 
@@ -38,13 +38,13 @@ pub struct Claims {
 }
 
 #[derive(Deserialize)]
-struct Header {
+struct JwtHeader {
     alg: String,
 }
 
 /// Numbers are floating ones in JSON, and others than this member may have made the token.
 #[derive(Deserialize)]
-struct Payload {
+struct JwtPayload {
     username: String,
     revision: f64,
     exp: Option<f64>,
@@ -97,8 +97,8 @@ impl Jwt {
         let (signed, signature) = token.rsplit_once('.')?;
         let (header, payload) = signed.split_once('.')?;
         let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).ok();
-        let header: Header = serde_json::from_slice(&decode(header)?).ok()?;
-        let payload: Payload = serde_json::from_slice(&decode(payload)?).ok()?;
+        let header: JwtHeader = serde_json::from_slice(&decode(header)?).ok()?;
+        let payload: JwtPayload = serde_json::from_slice(&decode(payload)?).ok()?;
         // The signature is looked at last: it alone takes time.
         let now = now_s as f64;
         let is_now =

@@ -40,27 +40,27 @@ pub(super) enum Private {
 }
 
 /// The keys of one method. They are never printed.
-pub(super) enum Keys {
+pub(super) enum SigningKeys {
     /// One for both.
     Shared(hmac::Key),
     /// One to verify with, and one to sign with if this member may make tokens.
     Pair(ParsedPublicKey, Option<Private>),
 }
 
-impl Keys {
+impl SigningKeys {
     /// The signature of a message; `None` if there is no key for it.
     pub(super) fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
         match self {
-            Keys::Shared(key) => Some(hmac::sign(key, message).as_ref().to_vec()),
-            Keys::Pair(_, private) => private.as_ref()?.sign(message),
+            SigningKeys::Shared(key) => Some(hmac::sign(key, message).as_ref().to_vec()),
+            SigningKeys::Pair(_, private) => private.as_ref()?.sign(message),
         }
     }
 
     /// Whether a signature is that of a message.
     pub(super) fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
         match self {
-            Keys::Shared(key) => hmac::verify(key, message, signature).is_ok(),
-            Keys::Pair(public, _) => public.verify_sig(message, signature).is_ok(),
+            SigningKeys::Shared(key) => hmac::verify(key, message, signature).is_ok(),
+            SigningKeys::Pair(public, _) => public.verify_sig(message, signature).is_ok(),
         }
     }
 }
@@ -124,7 +124,7 @@ pub(super) fn read(
     method: &str,
     public: Option<&KeyFile>,
     private: Option<&KeyFile>,
-) -> Result<Keys, String> {
+) -> Result<SigningKeys, String> {
     let shared = match method {
         "HS256" => Some(hmac::HMAC_SHA256),
         "HS384" => Some(hmac::HMAC_SHA384),
@@ -135,7 +135,7 @@ pub(super) fn read(
         let key = private.filter(|file| !file.bytes.reveal().is_empty()).ok_or_else(|| {
             format!("sign-method={method} takes a secret; name a file that holds one by priv-key=")
         })?;
-        return Ok(Keys::Shared(hmac::Key::new(algorithm, key.bytes.reveal())));
+        return Ok(SigningKeys::Shared(hmac::Key::new(algorithm, key.bytes.reveal())));
     }
     let Some((signs, verifies)) = pair_of(method) else {
         return Err(match method {
@@ -164,7 +164,7 @@ pub(super) fn read(
              if others make the tokens"
         )
     })?;
-    Ok(Keys::Pair(verifying, signing))
+    Ok(SigningKeys::Pair(verifying, signing))
 }
 
 fn private_key(method: &str, signs: Signs, file: &KeyFile) -> Result<Private, String> {

@@ -23,6 +23,6 @@ pub mod tokens;
 
 pub use keys::KeyFile;
 pub use needs::leases_of;
-pub use policy::{Pass, Policy};
-pub use rights::{Right, Rights, Span};
+pub use policy::{Permit, Policy};
+pub use rights::{KeySpan, Right, Rights};
 pub use rules::{change, lookup};

@@ -13,7 +13,7 @@ use pb::watch_request::RequestUnion;
 
 /// Whose word a request takes, whatever its keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Whose<'a> {
+pub(super) enum RequiredCaller<'a> {
     /// Anyone's.
     #[default]
     Anyone,
@@ -30,7 +30,7 @@ pub(super) enum Whose<'a> {
 /// What a request needs.
 #[derive(Debug, Default)]
 pub(super) struct Needs<'a> {
-    pub(super) whose: Whose<'a>,
+    pub(super) whose: RequiredCaller<'a>,
     /// Ranges that it touches.
     pub(super) keys: Vec<(Right, KeyRange)>,
     /// What it does to all keys that are on leases: those that it names, or all there are.
@@ -47,17 +47,17 @@ impl<'a> Needs<'a> {
             Request::DeleteRange(delete) => needs.delete(delete),
             Request::Txn(txn) => needs.txn(txn),
             Request::Watch(watch) => needs.watch(watch),
-            Request::LeaseGrant(_) => needs.whose = Whose::AnyUser,
+            Request::LeaseGrant(_) => needs.whose = RequiredCaller::AnyUser,
             Request::LeaseRevoke(_) | Request::LeaseKeepAlive(_) => needs.lease(Right::Write),
             Request::LeaseTimeToLive { keys: true, .. } | Request::LeaseLeases => {
                 needs.lease(Right::Read);
             }
             Request::LeaseTimeToLive { keys: false, .. }
             | Request::Status
-            | Request::MemberList { .. } => needs.whose = Whose::AnyUser,
+            | Request::MemberList { .. } => needs.whose = RequiredCaller::AnyUser,
             Request::Alarm(alarm) => {
                 let is_get = alarm.action() == pb::alarm_request::AlarmAction::Get;
-                needs.whose = if is_get { Whose::AnyUser } else { Whose::Root };
+                needs.whose = if is_get { RequiredCaller::AnyUser } else { RequiredCaller::Root };
             }
             Request::Compact(_)
             | Request::HashKv(_)
@@ -66,7 +66,7 @@ impl<'a> Needs<'a> {
             | Request::MoveLeader(_)
             | Request::ChangeMembers(_)
             | Request::Downgrade(_)
-            | Request::Snapshot(_) => needs.whose = Whose::Root,
+            | Request::Snapshot(_) => needs.whose = RequiredCaller::Root,
             Request::Auth(request) => needs.whose = whose_auth(request),
         }
         needs
@@ -81,7 +81,7 @@ impl<'a> Needs<'a> {
     }
 
     fn lease(&mut self, right: Right) {
-        self.whose = Whose::AnyUser;
+        self.whose = RequiredCaller::AnyUser;
         self.leased = Some(right);
     }
 
@@ -131,11 +131,11 @@ impl<'a> Needs<'a> {
     }
 }
 
-fn whose_auth(request: &AuthRequest) -> Whose<'_> {
+fn whose_auth(request: &AuthRequest) -> RequiredCaller<'_> {
     match request {
-        AuthRequest::Authenticate { .. } | AuthRequest::Status => Whose::Anyone,
-        AuthRequest::UserGet { name } => Whose::Oneself(name),
-        AuthRequest::RoleGet { name } => Whose::WithRole(name),
+        AuthRequest::Authenticate { .. } | AuthRequest::Status => RequiredCaller::Anyone,
+        AuthRequest::UserGet { name } => RequiredCaller::Oneself(name),
+        AuthRequest::RoleGet { name } => RequiredCaller::WithRole(name),
         AuthRequest::Enable
         | AuthRequest::Disable
         | AuthRequest::UserAdd { .. }
@@ -148,7 +148,7 @@ fn whose_auth(request: &AuthRequest) -> Whose<'_> {
         | AuthRequest::RoleList
         | AuthRequest::RoleDelete { .. }
         | AuthRequest::RoleGrantPermission { .. }
-        | AuthRequest::RoleRevokePermission { .. } => Whose::Root,
+        | AuthRequest::RoleRevokePermission { .. } => RequiredCaller::Root,
     }
 }
 

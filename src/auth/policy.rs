@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::needs::{Needs, Whose};
+use super::needs::{Needs, RequiredCaller};
 use super::rights::Rights;
 use crate::base::access::{Account, Directory, ROOT};
 use crate::base::reject::{AuthReject, Reject};
@@ -12,7 +12,7 @@ use crate::wire::call::Request;
 
 /// How a request is let in.
 #[derive(Clone, Debug)]
-pub enum Pass {
+pub enum Permit {
     /// As it is.
     Free,
     /// If these rights cover the keys that are on its leases, too: to write them, or to read
@@ -29,13 +29,13 @@ pub struct Policy {
 }
 
 /// A caller who is a user.
-struct Known<'a> {
+struct KnownUser<'a> {
     name: &'a Arc<str>,
     proof: Proof,
     account: Option<&'a Account>,
 }
 
-impl Known<'_> {
+impl KnownUser<'_> {
     fn is_root(&self) -> bool {
         self.has_role(ROOT)
     }
@@ -62,17 +62,17 @@ impl Policy {
     ///
     /// # Errors
     /// Why not, in etcd's order of reasons.
-    pub fn admit(&mut self, caller: &Caller, request: &Request) -> Result<Pass, Reject> {
+    pub fn admit(&mut self, caller: &Caller, request: &Request) -> Result<Permit, Reject> {
         if !self.directory.enabled {
-            return Ok(Pass::Free);
+            return Ok(Permit::Free);
         }
         // Who logs in again may still send the token that is over.
         if matches!(request, Request::Auth(AuthRequest::Authenticate { .. })) {
-            return Ok(Pass::Free);
+            return Ok(Permit::Free);
         }
         let directory = Arc::clone(&self.directory);
         let known = match caller {
-            Caller::Member => return Ok(Pass::Free),
+            Caller::Member => return Ok(Permit::Free),
             Caller::Nobody => None,
             Caller::Impostor => return Err(AuthReject::InvalidToken.into()),
             Caller::User(name, proof) => {
@@ -83,13 +83,13 @@ impl Policy {
                 {
                     return Err(AuthReject::InvalidToken.into());
                 }
-                Some(Known { name, proof: *proof, account })
+                Some(KnownUser { name, proof: *proof, account })
             }
         };
         let needs = Needs::of(request);
         check_whose(known.as_ref(), needs.whose)?;
         if needs.keys.is_empty() && needs.leased.is_none() {
-            return Ok(Pass::Free);
+            return Ok(Permit::Free);
         }
         let known = known.ok_or(AuthReject::UserEmpty)?;
         // A signed token says for itself what it is good for; leases alone do not ask.
@@ -102,16 +102,16 @@ impl Policy {
             Proof::Signed(_) | Proof::Token(_) | Proof::Certificate => {}
         }
         if known.is_root() {
-            return Ok(Pass::Free);
+            return Ok(Permit::Free);
         }
         let rights = self.rights_of(&known);
         if !needs.keys.iter().all(|(right, range)| rights.cover(*right, range)) {
             return Err(AuthReject::PermissionDenied.into());
         }
-        Ok(if needs.leased.is_some() { Pass::Leased(rights) } else { Pass::Free })
+        Ok(if needs.leased.is_some() { Permit::Leased(rights) } else { Permit::Free })
     }
 
-    fn rights_of(&mut self, known: &Known<'_>) -> Arc<Rights> {
+    fn rights_of(&mut self, known: &KnownUser<'_>) -> Arc<Rights> {
         if let Some(rights) = self.rights.get(known.name) {
             return Arc::clone(rights);
         }
@@ -124,13 +124,13 @@ impl Policy {
     }
 }
 
-fn check_whose(known: Option<&Known<'_>>, whose: Whose<'_>) -> Result<(), AuthReject> {
+fn check_whose(known: Option<&KnownUser<'_>>, whose: RequiredCaller<'_>) -> Result<(), AuthReject> {
     let is_exempt = match whose {
-        Whose::Anyone => return Ok(()),
-        Whose::AnyUser => return known.map(|_| ()).ok_or(AuthReject::UserEmpty),
-        Whose::Root => false,
-        Whose::Oneself(name) => known.is_some_and(|known| **known.name == *name),
-        Whose::WithRole(role) => known.is_some_and(|known| known.has_role(role)),
+        RequiredCaller::Anyone => return Ok(()),
+        RequiredCaller::AnyUser => return known.map(|_| ()).ok_or(AuthReject::UserEmpty),
+        RequiredCaller::Root => false,
+        RequiredCaller::Oneself(name) => known.is_some_and(|known| **known.name == *name),
+        RequiredCaller::WithRole(role) => known.is_some_and(|known| known.has_role(role)),
     };
     match known {
         _ if is_exempt => Ok(()),

@@ -17,11 +17,11 @@ pub enum Right {
 }
 
 /// Keys from a first one on, up to an end.
-pub type Span = (Bytes, Bound<Bytes>);
+pub type KeySpan = (Bytes, Bound<Bytes>);
 
 /// Disjoint stretches of keys, ascending; nothing lies between two that touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Spans(Vec<Span>);
+struct Spans(Vec<KeySpan>);
 
 /// All that a user may do with keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -49,13 +49,13 @@ impl Rights {
 
     /// Rights to read and to write keys of these spans.
     #[must_use]
-    pub fn of_spans(reads: Vec<Span>, writes: Vec<Span>) -> Rights {
+    pub fn of_spans(reads: Vec<KeySpan>, writes: Vec<KeySpan>) -> Rights {
         Rights { reads: Spans::melted(reads), writes: Spans::melted(writes) }
     }
 
     /// The spans of keys that may be read, and of those that may be written.
     #[must_use]
-    pub fn spans(&self) -> (&[Span], &[Span]) {
+    pub fn spans(&self) -> (&[KeySpan], &[KeySpan]) {
         (&self.reads.0, &self.writes.0)
     }
 
@@ -75,7 +75,7 @@ impl Rights {
 }
 
 /// A range with its end as a bound; a single key ends before the next one that there can be.
-fn span_of(range: &KeyRange) -> Span {
+fn span_of(range: &KeyRange) -> KeySpan {
     let end = match &range.end {
         RangeEnd::Open => Bound::Unbounded,
         RangeEnd::Before(end) => Bound::Excluded(end.clone()),
@@ -101,9 +101,9 @@ fn reaches(end: &Bound<Bytes>, other: &Bound<Bytes>) -> bool {
 }
 
 impl Spans {
-    fn melted(mut spans: Vec<Span>) -> Spans {
+    fn melted(mut spans: Vec<KeySpan>) -> Spans {
         spans.sort_by(|a, b| a.0.cmp(&b.0));
-        let mut melted: Vec<Span> = Vec::with_capacity(spans.len());
+        let mut melted: Vec<KeySpan> = Vec::with_capacity(spans.len());
         for (start, end) in spans {
             match melted.last_mut() {
                 Some((_, last)) if reaches(last, &Bound::Excluded(start.clone())) => {

@@ -15,7 +15,7 @@ const LETTERS_COUNT: usize = 16;
 const STEP_MS: u64 = 1_000;
 
 #[derive(Clone, Debug)]
-struct Held {
+struct IssuedToken {
     user: Arc<str>,
     revision: u64,
     ends: Tick,
@@ -23,17 +23,17 @@ struct Held {
 
 /// The tokens that were given out.
 #[derive(Debug)]
-pub struct Tokens {
+pub struct SimpleTokens {
     ttl_ms: u64,
-    held: BTreeMap<Secret, Held>,
+    held: BTreeMap<Secret, IssuedToken>,
     by_end: BTreeSet<(Tick, Secret)>,
 }
 
-impl Tokens {
+impl SimpleTokens {
     /// None yet. Each lives for so long after its last use.
     #[must_use]
-    pub fn new(ttl_ms: u64) -> Tokens {
-        Tokens { ttl_ms, held: BTreeMap::new(), by_end: BTreeSet::new() }
+    pub fn new(ttl_ms: u64) -> SimpleTokens {
+        SimpleTokens { ttl_ms, held: BTreeMap::new(), by_end: BTreeSet::new() }
     }
 
     /// Gives a token to a user: letters from `random`, which nobody can foresee, and an index of
@@ -61,7 +61,7 @@ impl Tokens {
         if !self.held.contains_key(&token) {
             let ends = now.plus_ms(self.ttl_ms);
             self.by_end.insert((ends, token.clone()));
-            self.held.insert(token, Held { user, revision, ends });
+            self.held.insert(token, IssuedToken { user, revision, ends });
         }
     }
 
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn a_token_lives_as_long_as_it_is_used() {
-        let mut tokens = Tokens::new(5_000);
+        let mut tokens = SimpleTokens::new(5_000);
         let at = |ms| Tick(0).plus_ms(ms);
         let token = tokens.give(Arc::from("ada"), 3, (u128::MAX / 7, 12), at(0));
         let text = String::from_utf8(token.reveal().to_vec()).expect("a text");

@@ -10,18 +10,18 @@ use super::limits::ANSWERS_BYTES_MAX;
 
 /// The account.
 #[derive(Debug, Default)]
-pub struct Answers {
+pub struct AnswerBudget {
     held: AtomicUsize,
 }
 
 /// Bytes that the account holds until this is dropped.
 #[derive(Debug)]
-pub struct Held {
-    answers: Arc<Answers>,
+pub struct Reservation {
+    answers: Arc<AnswerBudget>,
     bytes: usize,
 }
 
-impl Answers {
+impl AnswerBudget {
     /// Bytes held.
     #[must_use]
     pub fn held(&self) -> usize {
@@ -43,11 +43,11 @@ impl Answers {
     }
 }
 
-impl Held {
+impl Reservation {
     /// A share of the account that holds nothing yet.
     #[must_use]
-    pub fn new(answers: &Arc<Answers>) -> Held {
-        Held { answers: Arc::clone(answers), bytes: 0 }
+    pub fn new(answers: &Arc<AnswerBudget>) -> Reservation {
+        Reservation { answers: Arc::clone(answers), bytes: 0 }
     }
 
     /// Bytes of this share.
@@ -67,7 +67,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.set(0);
     }
@@ -79,9 +79,9 @@ mod tests {
 
     #[test]
     fn a_share_counts_until_it_is_dropped() {
-        let answers = Arc::new(Answers::default());
-        let mut first = Held::new(&answers);
-        let mut second = Held::new(&answers);
+        let answers = Arc::new(AnswerBudget::default());
+        let mut first = Reservation::new(&answers);
+        let mut second = Reservation::new(&answers);
         first.set(ANSWERS_BYTES_MAX / 2);
         assert!(answers.is_tight() && !answers.is_full());
         second.set(ANSWERS_BYTES_MAX / 2);

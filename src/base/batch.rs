@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use super::canary::{Canary, is_planted};
 use super::change::Change;
 use super::effect::Effect;
-use super::record::{Record, Turn};
+use super::record::{KeyTransition, Record};
 use super::{RaftIndex, Revision, ShardId, Term};
 
 /// A set of shards.
@@ -97,7 +97,7 @@ impl Placed {
     pub fn knows_previous(&self) -> bool {
         let Effect::Record(record) = &self.effect else { return true };
         // A key that begins has nothing before it.
-        record.turn() == Turn::Created || self.previous.get().is_some()
+        record.turn() == KeyTransition::Created || self.previous.get().is_some()
     }
 }
 

@@ -18,7 +18,7 @@ const MEMBER: u8 = 6;
 
 /// How a member takes part.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Role {
+pub enum MemberRole {
     /// It votes.
     #[default]
     Voter,
@@ -28,15 +28,15 @@ pub enum Role {
     Joining,
 }
 
-impl Role {
-    const ALL: [Role; 3] = [Role::Voter, Role::Learner, Role::Joining];
+impl MemberRole {
+    const ALL: [MemberRole; 3] = [MemberRole::Voter, MemberRole::Learner, MemberRole::Joining];
 }
 
 /// What is known of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
     /// How it takes part.
-    pub role: Role,
+    pub role: MemberRole,
     /// Its name; empty before its first start.
     pub name: String,
     /// Where other members reach it.
@@ -95,7 +95,7 @@ impl MemberChange {
         if value.is_empty() {
             return Ok(MemberChange { id, member: None });
         }
-        let role = Role::ALL.get(usize::from(value.get_u8()));
+        let role = MemberRole::ALL.get(usize::from(value.get_u8()));
         let role = *role.ok_or(Malformed("a member of a role that there is not"))?;
         let name = take_text(&mut value)?;
         let (peer_urls, client_urls) = (take_texts(&mut value)?, take_texts(&mut value)?);
@@ -155,7 +155,7 @@ impl Members {
     /// Forgets all others: they are lost, and this member goes on with what it has.
     pub fn stay_alone(&mut self, own: u64) {
         self.known.retain(|id, _| *id == own);
-        self.known.entry(own).or_default().role = Role::Voter;
+        self.known.entry(own).or_default().role = MemberRole::Voter;
     }
 
     /// The same members, but for one whose removal nobody is to be told yet.
@@ -188,13 +188,13 @@ impl Members {
 
     /// Those that vote.
     pub fn voters(&self) -> impl Iterator<Item = u64> {
-        let votes = |(_, member): &(u64, &Member)| member.role == Role::Voter;
+        let votes = |(_, member): &(u64, &Member)| member.role == MemberRole::Voter;
         self.iter().filter(votes).map(|(id, _)| id)
     }
 
     /// Those that follow without a vote.
     pub fn learners(&self) -> impl Iterator<Item = u64> {
-        let learns = |(_, member): &(u64, &Member)| member.role != Role::Voter;
+        let learns = |(_, member): &(u64, &Member)| member.role != MemberRole::Voter;
         self.iter().filter(learns).map(|(id, _)| id)
     }
 
@@ -218,7 +218,7 @@ mod tests {
     #[test]
     fn changes_read_back() {
         let member = Member {
-            role: Role::Joining,
+            role: MemberRole::Joining,
             name: "b".to_owned(),
             peer_urls: vec!["http://b:2380".to_owned(), "http://c:2380".to_owned()],
             client_urls: Vec::new(),
@@ -240,7 +240,7 @@ mod tests {
         let mut members = Members::founding([(1, Member::default()), (2, Member::default())]);
         assert!(!members.is_recorded());
         members.apply(&MemberChange { id: 2, member: None });
-        let learner = Member { role: Role::Learner, ..Member::default() };
+        let learner = Member { role: MemberRole::Learner, ..Member::default() };
         members.apply(&MemberChange { id: 3, member: Some(learner) });
         assert!(members.is_recorded() && members.is_removed(2) && members.get(2).is_none());
         assert_eq!(members.voters().collect::<Vec<_>>(), [1]);

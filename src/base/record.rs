@@ -62,7 +62,7 @@ impl std::fmt::Debug for Record {
 
 /// What a change did to its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Turn {
+pub enum KeyTransition {
     /// The key did not exist before.
     Created,
     /// It was live before and after.
@@ -73,7 +73,7 @@ pub enum Turn {
 
 /// What the header of a log form tells by itself; see [`Record::head`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Head {
+pub struct RecordHeader {
     /// Revision that made the version.
     pub revision: Revision,
     /// Order within that revision.
@@ -143,11 +143,11 @@ impl Record {
     /// What this version did to its key: a deletion is of a live key, and the first version of a
     /// generation says so.
     #[must_use]
-    pub fn turn(&self) -> Turn {
+    pub fn turn(&self) -> KeyTransition {
         match (self.tombstone, self.version) {
-            (true, _) => Turn::Deleted,
-            (false, 1) => Turn::Created,
-            (false, _) => Turn::Updated,
+            (true, _) => KeyTransition::Deleted,
+            (false, 1) => KeyTransition::Created,
+            (false, _) => KeyTransition::Updated,
         }
     }
 
@@ -247,7 +247,7 @@ impl Record {
     /// # Errors
     /// [`Malformed`] when there is no header, the kind is unknown, or fewer bytes stand there than
     /// it says.
-    pub fn head(bytes: &[u8]) -> Result<Head, Malformed> {
+    pub fn head(bytes: &[u8]) -> Result<RecordHeader, Malformed> {
         let Some(mut head) = bytes.get(..HEADER_BYTES) else {
             return Err(Malformed("a record shorter than its header"));
         };
@@ -267,7 +267,7 @@ impl Record {
             return Err(Malformed("a record shorter than it says"));
         }
         let (revision, lease) = (Revision(ints[0]), LeaseId(ints[3]));
-        Ok(Head { revision, sub, is_tombstone, lease, kv_len, log_len })
+        Ok(RecordHeader { revision, sub, is_tombstone, lease, kv_len, log_len })
     }
 
     /// Whether `log` starts as a record does; other effects have other kinds.

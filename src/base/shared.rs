@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::access::Directory;
-use super::answers::Answers;
+use super::answers::AnswerBudget;
 use super::batch::Batch;
 use super::kv_hashes::KvHashes;
 use super::limits::RING_BATCHES;
-use super::members::{Members, Role};
+use super::members::{MemberRole, Members};
 use super::{CoreId, RaftIndex, Revision, Term};
 
 /// Bytes of writes that hold a revision and are not visible yet. Above it: too many requests.
@@ -26,11 +26,11 @@ const RING_BYTES_MAX: u64 = 64 << 20;
 pub type RingIndex = u64;
 
 /// A place of the ring: what was published last among the positions that share it.
-type Slot = Option<(RingIndex, Arc<Batch>)>;
+type RingSlot = Option<(RingIndex, Arc<Batch>)>;
 
 /// What the ring's batches take of memory; the publisher's own.
 #[derive(Debug, Default)]
-struct Kept {
+struct RingUsage {
     /// Of each, the newest last.
     bytes: VecDeque<u64>,
     sum: u64,
@@ -39,8 +39,8 @@ struct Kept {
 /// Shared words and the ring.
 #[derive(Debug)]
 pub struct Shared {
-    slots: Vec<Mutex<Slot>>,
-    kept: Mutex<Kept>,
+    slots: Vec<Mutex<RingSlot>>,
+    kept: Mutex<RingUsage>,
     committed: AtomicU64,
     committed_revision: AtomicI64,
     visible: AtomicU64,
@@ -63,7 +63,7 @@ pub struct Shared {
     term: AtomicU64,
     has_leader: AtomicBool,
     admitted: AtomicI64,
-    answers: Arc<Answers>,
+    answers: Arc<AnswerBudget>,
     kv_hashes: KvHashes,
     /// Position up to which each core has consumed the ring, shards and hub both.
     consumed: Vec<AtomicU64>,
@@ -198,7 +198,7 @@ impl Shared {
         slot.as_ref().filter(|(held, _)| *held == position).map(|(_, batch)| Arc::clone(batch))
     }
 
-    fn slot(&self, position: RingIndex) -> &Mutex<Slot> {
+    fn slot(&self, position: RingIndex) -> &Mutex<RingSlot> {
         let index = (position % self.ring_batches()) as usize;
         &self.slots[index]
     }
@@ -457,7 +457,7 @@ impl Shared {
 
     /// Memory of answers that no client has taken yet.
     #[must_use]
-    pub fn answers(&self) -> &Arc<Answers> {
+    pub fn answers(&self) -> &Arc<AnswerBudget> {
         &self.answers
     }
 
@@ -470,7 +470,7 @@ impl Shared {
     /// The members have changed. `own` is the ID of this one.
     pub fn set_members(&self, members: Arc<Members>, own: u64) {
         self.has_others.store(members.voters().any(|id| id != own), Ordering::SeqCst);
-        let is_learner = members.get(own).is_some_and(|member| member.role == Role::Learner);
+        let is_learner = members.get(own).is_some_and(|member| member.role == MemberRole::Learner);
         self.is_learner.store(is_learner, Ordering::SeqCst);
         *self.members.lock().unwrap_or_else(PoisonError::into_inner) = members;
     }

@@ -141,14 +141,14 @@ impl PageHeader {
 
 /// The head of a bucket: what a leaf holds as the bucket's value, or begins it with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bucket {
+pub struct BucketHeader {
     /// Its topmost page. 0: an inline bucket, whose only page follows the header.
     pub root: u64,
     /// A counter for its users.
     pub sequence: u64,
 }
 
-impl Bucket {
+impl BucketHeader {
     /// The bytes.
     #[must_use]
     pub fn encode(&self) -> [u8; BUCKET_BYTES] {
@@ -162,10 +162,10 @@ impl Bucket {
     ///
     /// # Errors
     /// Too few bytes.
-    pub fn decode(bytes: &[u8]) -> Result<Bucket, BadLayout> {
+    pub fn decode(bytes: &[u8]) -> Result<BucketHeader, BadLayout> {
         let head: [u8; BUCKET_BYTES] = front(bytes, "a bucket is shorter than its header")?;
         let mut rest = &head[..];
-        Ok(Bucket { root: rest.get_u64_le(), sequence: rest.get_u64_le() })
+        Ok(BucketHeader { root: rest.get_u64_le(), sequence: rest.get_u64_le() })
     }
 }
 
@@ -175,7 +175,7 @@ pub struct Meta {
     /// Bytes of a page.
     pub page_bytes: u32,
     /// The bucket of buckets.
-    pub root: Bucket,
+    pub root: BucketHeader,
     /// The page of the free list, or [`NO_FREELIST`].
     pub freelist: u64,
     /// Pages in use or free: what lies beyond them does not count.
@@ -218,7 +218,7 @@ impl Meta {
         }
         let page_bytes = rest.get_u32_le();
         rest.advance(4);
-        let root = Bucket { root: rest.get_u64_le(), sequence: rest.get_u64_le() };
+        let root = BucketHeader { root: rest.get_u64_le(), sequence: rest.get_u64_le() };
         let (freelist, pages, transaction) =
             (rest.get_u64_le(), rest.get_u64_le(), rest.get_u64_le());
         if rest.get_u64_le() != fnv_64a(&meta[..CHECKSUM_AT]) {
@@ -319,7 +319,7 @@ mod tests {
 
     const META: Meta = Meta {
         page_bytes: 4096,
-        root: Bucket { root: 7, sequence: 1 },
+        root: BucketHeader { root: 7, sequence: 1 },
         freelist: NO_FREELIST,
         pages: 9,
         transaction: 3,
@@ -359,7 +359,7 @@ mod tests {
         assert!(Meta::decode(&good[..63]).is_err());
         assert!(PageHeader::decode(&[0; PAGE_HEADER_BYTES]).is_err(), "no kind at all");
         assert!(PageHeader::decode(&[2; 15]).is_err());
-        assert!(Bucket::decode(&[0; 15]).is_err());
+        assert!(BucketHeader::decode(&[0; 15]).is_err());
         assert!(LeafElement::decode(&[0; 15]).is_err());
         assert!(BranchElement::decode(&[0; 15]).is_err());
     }

@@ -12,8 +12,8 @@ use std::fmt;
 use bytes::Bytes;
 
 use super::layout::{
-    BUCKET_BYTES, BadLayout, BranchElement, Bucket, ELEMENT_BYTES, LeafElement, META_BYTES, Meta,
-    PAGE_HEADER_BYTES, PageHeader, PageKind,
+    BUCKET_BYTES, BadLayout, BranchElement, BucketHeader, ELEMENT_BYTES, LeafElement, META_BYTES,
+    Meta, PAGE_HEADER_BYTES, PageHeader, PageKind,
 };
 use crate::base::limits::{BOLT_PAGE_BYTES_MAX, BOLT_PASSES_MAX};
 
@@ -25,7 +25,7 @@ const BOLT_DEPTH_MAX: usize = 40;
 const PAGE_BYTES_POWERS: std::ops::RangeInclusive<u32> = 10..=24;
 
 /// A file's bytes.
-pub trait Source {
+pub trait BoltSource {
     /// Reads so many bytes, all of which lie within the file.
     ///
     /// # Errors
@@ -35,7 +35,7 @@ pub trait Source {
 
 /// Why a file cannot be read any further.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Broken {
+pub enum BoltError {
     /// Its bytes are not to be had.
     Unreadable(String),
     /// Neither of its meta pages is one.
@@ -49,21 +49,21 @@ pub enum Broken {
     },
 }
 
-impl fmt::Display for Broken {
+impl fmt::Display for BoltError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Broken::Unreadable(why) => write!(f, "it cannot be read: {why}"),
-            Broken::NoBolt(why) => write!(f, "it is no bolt file: {why}"),
-            Broken::Page { page, what } => write!(f, "it is damaged: page {page}: {what}"),
+            BoltError::Unreadable(why) => write!(f, "it cannot be read: {why}"),
+            BoltError::NoBolt(why) => write!(f, "it is no bolt file: {why}"),
+            BoltError::Page { page, what } => write!(f, "it is damaged: page {page}: {what}"),
         }
     }
 }
 
-impl std::error::Error for Broken {}
+impl std::error::Error for BoltError {}
 
 /// An open file.
 #[derive(Debug)]
-pub struct Reader<S> {
+pub struct BoltReader<S> {
     source: S,
     meta: Meta,
     /// Bytes of pages that may still be read.
@@ -72,7 +72,7 @@ pub struct Reader<S> {
 
 /// A key of a bucket, and its value or the bucket that it names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct BoltEntry {
     /// The key.
     pub key: Bytes,
     /// The value. It shares the memory of its page.
@@ -83,17 +83,17 @@ pub struct Entry {
 
 /// A place in a bucket.
 #[derive(Clone, Debug)]
-pub struct Cursor {
+pub struct BucketCursor {
     /// The page that is to be read first.
-    start: Option<Start>,
-    path: Vec<Node>,
+    start: Option<BucketStart>,
+    path: Vec<ReadNode>,
     last: Option<Bytes>,
     /// Pages that were read, those that a long one takes up each counted.
     pages: u64,
 }
 
 #[derive(Clone, Debug)]
-enum Start {
+enum BucketStart {
     Page(u64),
     /// The page stands in the bucket's own value.
     Inline(Bytes),
@@ -101,7 +101,7 @@ enum Start {
 
 /// A page that is gone through.
 #[derive(Clone, Debug)]
-struct Node {
+struct ReadNode {
     id: u64,
     bytes: Bytes,
     kind: PageKind,
@@ -111,26 +111,26 @@ struct Node {
     left: usize,
 }
 
-impl<S: Source> Reader<S> {
+impl<S: BoltSource> BoltReader<S> {
     /// Opens a file of so many bytes: as of the newest of its intact meta pages.
     ///
     /// # Errors
-    /// [`Broken`].
-    pub fn open(source: S, file_bytes: u64) -> Result<Reader<S>, Broken> {
-        let read = |offset: u64| -> Result<Meta, Broken> {
+    /// [`BoltError`].
+    pub fn open(source: S, file_bytes: u64) -> Result<BoltReader<S>, BoltError> {
+        let read = |offset: u64| -> Result<Meta, BoltError> {
             let len = PAGE_HEADER_BYTES + META_BYTES;
             if file_bytes < offset + len as u64 {
-                return Err(Broken::NoBolt("it is too short"));
+                return Err(BoltError::NoBolt("it is too short"));
             }
-            let bytes = source.read(offset, len).map_err(Broken::Unreadable)?;
+            let bytes = source.read(offset, len).map_err(BoltError::Unreadable)?;
             let meta = bytes.get(PAGE_HEADER_BYTES..).unwrap_or_default();
-            Meta::decode(meta).map_err(|BadLayout { why }| Broken::NoBolt(why))
+            Meta::decode(meta).map_err(|BadLayout { why }| BoltError::NoBolt(why))
         };
         let first = read(0);
         // Where the first one is damaged, the size of a page is not known.
         let second = match &first {
             Ok(meta) => read(meta.page_bytes.into()),
-            Err(Broken::Unreadable(why)) => return Err(Broken::Unreadable(why.clone())),
+            Err(BoltError::Unreadable(why)) => return Err(BoltError::Unreadable(why.clone())),
             Err(broken) => PAGE_BYTES_POWERS
                 .map(|power| (1 << power, read(1 << power)))
                 .find_map(|(at, meta)| meta.ok().filter(|meta| u64::from(meta.page_bytes) == at))
@@ -142,14 +142,14 @@ impl<S: Source> Reader<S> {
         };
         let is_power = { PAGE_BYTES_POWERS }.any(|power| meta.page_bytes == 1 << power);
         if !is_power {
-            return Err(Broken::NoBolt("its pages are of a size that there is not"));
+            return Err(BoltError::NoBolt("its pages are of a size that there is not"));
         }
         let end = meta.pages.checked_mul(meta.page_bytes.into());
         if end.is_none_or(|end| end > file_bytes) {
-            return Err(Broken::NoBolt("it ends before its last page"));
+            return Err(BoltError::NoBolt("it ends before its last page"));
         }
         let left = Cell::new(end.unwrap_or(0).saturating_mul(BOLT_PASSES_MAX));
-        Ok(Reader { source, meta, left })
+        Ok(BoltReader { source, meta, left })
     }
 
     /// Bytes of the file that are in use or were.
@@ -160,15 +160,15 @@ impl<S: Source> Reader<S> {
 
     /// The bucket of all buckets, at its beginning.
     #[must_use]
-    pub fn buckets(&self) -> Cursor {
-        Cursor::new(Start::Page(self.meta.root.root))
+    pub fn buckets(&self) -> BucketCursor {
+        BucketCursor::new(BucketStart::Page(self.meta.root.root))
     }
 
     /// A bucket of this name, at its beginning; `None`: there is none.
     ///
     /// # Errors
-    /// [`Broken`].
-    pub fn bucket(&self, name: &[u8]) -> Result<Option<Cursor>, Broken> {
+    /// [`BoltError`].
+    pub fn bucket(&self, name: &[u8]) -> Result<Option<BucketCursor>, BoltError> {
         let mut buckets = self.buckets();
         while let Some(entry) = self.next(&mut buckets)? {
             if entry.is_bucket && entry.key == name {
@@ -181,24 +181,26 @@ impl<S: Source> Reader<S> {
     /// The bucket that an entry is, at its beginning.
     ///
     /// # Errors
-    /// [`Broken`].
-    pub fn within(&self, entry: &Entry) -> Result<Cursor, Broken> {
-        let head = Bucket::decode(&entry.value);
-        let head = head.map_err(|BadLayout { why }| Broken::Page { page: 0, what: why })?;
-        Ok(Cursor::new(match head.root {
-            0 => Start::Inline(entry.value.slice(BUCKET_BYTES..)),
-            root => Start::Page(root),
+    /// [`BoltError`].
+    pub fn within(&self, entry: &BoltEntry) -> Result<BucketCursor, BoltError> {
+        let head = BucketHeader::decode(&entry.value);
+        let head = head.map_err(|BadLayout { why }| BoltError::Page { page: 0, what: why })?;
+        Ok(BucketCursor::new(match head.root {
+            0 => BucketStart::Inline(entry.value.slice(BUCKET_BYTES..)),
+            root => BucketStart::Page(root),
         }))
     }
 
     /// The next entry, in the order of keys; `None` at the end.
     ///
     /// # Errors
-    /// [`Broken`].
-    pub fn next(&self, cursor: &mut Cursor) -> Result<Option<Entry>, Broken> {
+    /// [`BoltError`].
+    pub fn next(&self, cursor: &mut BucketCursor) -> Result<Option<BoltEntry>, BoltError> {
         match cursor.start.take() {
-            Some(Start::Page(page)) => cursor.enter(self.load(page)?, &self.meta)?,
-            Some(Start::Inline(bytes)) => cursor.enter(Node::open(0, bytes)?, &self.meta)?,
+            Some(BucketStart::Page(page)) => cursor.enter(self.load(page)?, &self.meta)?,
+            Some(BucketStart::Inline(bytes)) => {
+                cursor.enter(ReadNode::open(0, bytes)?, &self.meta)?
+            }
             None => {}
         }
         while let Some(node) = cursor.path.last_mut() {
@@ -223,8 +225,8 @@ impl<S: Source> Reader<S> {
         Ok(None)
     }
 
-    fn load(&self, page: u64) -> Result<Node, Broken> {
-        let broken = |what| Broken::Page { page, what };
+    fn load(&self, page: u64) -> Result<ReadNode, BoltError> {
+        let broken = |what| BoltError::Page { page, what };
         let page_bytes = u64::from(self.meta.page_bytes);
         if page >= self.meta.pages {
             return Err(broken("it is named and lies behind the file's last page"));
@@ -233,7 +235,7 @@ impl<S: Source> Reader<S> {
             let left = self.left.get().checked_sub(len);
             self.left.set(left.ok_or(broken("it is named by too many buckets"))?);
             let len = usize::try_from(len).expect("a page fits memory");
-            self.source.read(page * page_bytes, len).map_err(Broken::Unreadable)
+            self.source.read(page * page_bytes, len).map_err(BoltError::Unreadable)
         };
         let mut bytes = read(page_bytes)?;
         let header = PageHeader::decode(&bytes).map_err(|BadLayout { why }| broken(why))?;
@@ -250,16 +252,16 @@ impl<S: Source> Reader<S> {
             }
             bytes = read(pages * page_bytes)?;
         }
-        Node::open(page, bytes.into())
+        ReadNode::open(page, bytes.into())
     }
 }
 
-impl Cursor {
-    fn new(start: Start) -> Cursor {
-        Cursor { start: Some(start), path: Vec::new(), last: None, pages: 0 }
+impl BucketCursor {
+    fn new(start: BucketStart) -> BucketCursor {
+        BucketCursor { start: Some(start), path: Vec::new(), last: None, pages: 0 }
     }
 
-    fn enter(&mut self, node: Node, meta: &Meta) -> Result<(), Broken> {
+    fn enter(&mut self, node: ReadNode, meta: &Meta) -> Result<(), BoltError> {
         self.pages += (node.bytes.len() as u64).div_ceil(meta.page_bytes.into());
         if self.path.len() == BOLT_DEPTH_MAX || self.pages > meta.pages {
             return Err(node.broken("it is named more than once"));
@@ -269,20 +271,20 @@ impl Cursor {
     }
 }
 
-impl Node {
-    fn open(id: u64, bytes: Bytes) -> Result<Node, Broken> {
-        let broken = |what| Broken::Page { page: id, what };
+impl ReadNode {
+    fn open(id: u64, bytes: Bytes) -> Result<ReadNode, BoltError> {
+        let broken = |what| BoltError::Page { page: id, what };
         let header = PageHeader::decode(&bytes).map_err(|BadLayout { why }| broken(why))?;
         let PageHeader { kind, count, .. } = header;
         if !matches!(kind, PageKind::Branch | PageKind::Leaf) {
             return Err(broken("it stands in a bucket and holds no keys"));
         }
         let left = bytes.len() - PAGE_HEADER_BYTES;
-        Ok(Node { id, bytes, kind, count: count.into(), next: 0, left })
+        Ok(ReadNode { id, bytes, kind, count: count.into(), next: 0, left })
     }
 
-    fn broken(&self, what: &'static str) -> Broken {
-        Broken::Page { page: self.id, what }
+    fn broken(&self, what: &'static str) -> BoltError {
+        BoltError::Page { page: self.id, what }
     }
 
     /// An element's first byte, and those from there on.
@@ -291,13 +293,13 @@ impl Node {
         (start, self.bytes.get(start..).unwrap_or_default())
     }
 
-    fn child(&self, at: usize) -> Result<u64, Broken> {
+    fn child(&self, at: usize) -> Result<u64, BoltError> {
         let (_, bytes) = self.element(at);
         let element = BranchElement::decode(bytes);
         element.map(|one| one.child).map_err(|BadLayout { why }| self.broken(why))
     }
 
-    fn entry(&mut self, at: usize) -> Result<Entry, Broken> {
+    fn entry(&mut self, at: usize) -> Result<BoltEntry, BoltError> {
         let (start, bytes) = self.element(at);
         let element = LeafElement::decode(bytes).map_err(|BadLayout { why }| self.broken(why))?;
         let LeafElement { is_bucket, position, key_len, value_len } = element;
@@ -311,7 +313,7 @@ impl Node {
         let left = self.left.checked_sub(ELEMENT_BYTES + key_len + value_len);
         self.left = left.ok_or(self.broken("its keys and values overlap"))?;
         let (key, value) = (self.bytes.slice(key_at..value_at), self.bytes.slice(value_at..end));
-        Ok(Entry { key, value, is_bucket })
+        Ok(BoltEntry { key, value, is_bucket })
     }
 }
 

@@ -1,7 +1,8 @@
 //! A bolt file from front to back.
 //!
-//! The first page names the last one, so the file is gone through twice: [`Sizes`] is told the
-//! lengths of all keys and values, [`Writer`] their bytes, and both pack them by the same rules:
+//! The first page names the last one, so the file is gone through twice: [`ShapeBuilder`] is told
+//! the lengths of all keys and values, [`BoltWriter`] their bytes, and both pack them by the same
+//! rules:
 //!
 //! - A leaf takes entries until the next does not fit, and four at least, which bolt does not split
 //!   either: of large values only every fourth is followed by what is left of a page.
@@ -10,7 +11,7 @@
 //! - The buckets' pages follow each other, and the root bucket's are the last. Nothing is free.
 
 use super::layout::{
-    BUCKET_BYTES, BranchElement, Bucket, ELEMENT_BYTES, LeafElement, Meta, PAGE_BYTES,
+    BUCKET_BYTES, BranchElement, BucketHeader, ELEMENT_BYTES, LeafElement, Meta, PAGE_BYTES,
     PAGE_HEADER_BYTES, PageHeader, PageKind,
 };
 
@@ -24,13 +25,13 @@ const BRANCH_ENTRIES_MIN: usize = 3;
 
 /// What has to be known of a file before its first byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shape {
+pub struct BoltShape {
     /// The root bucket's topmost page.
     root: u64,
     pages: u64,
 }
 
-impl Shape {
+impl BoltShape {
     /// Bytes of the file.
     #[must_use]
     pub fn bytes(&self) -> u64 {
@@ -40,13 +41,13 @@ impl Shape {
 
 /// Finds out a file's shape.
 #[derive(Debug, Default)]
-pub struct Sizes(Packer);
+pub struct ShapeBuilder(Packer);
 
-impl Sizes {
+impl ShapeBuilder {
     /// Of a file without buckets.
     #[must_use]
-    pub fn new() -> Sizes {
-        Sizes::default()
+    pub fn new() -> ShapeBuilder {
+        ShapeBuilder::default()
     }
 
     /// Begins a bucket. Names come in order.
@@ -56,34 +57,34 @@ impl Sizes {
 
     /// Adds an entry to the bucket.
     pub fn entry(&mut self, key_len: usize, value_len: usize) {
-        let part = |len| Part { len, bytes: &[] };
+        let part = |len| BoltBytes { len, bytes: &[] };
         self.0.tree.entry(part(key_len), part(value_len), &mut self.0.next, None);
     }
 
     /// The shape, when all entries were added.
     #[must_use]
-    pub fn finish(mut self) -> Shape {
+    pub fn finish(mut self) -> BoltShape {
         self.0.finish(None)
     }
 }
 
 /// Writes a file whose shape is known.
 #[derive(Debug)]
-pub struct Writer {
+pub struct BoltWriter {
     packer: Packer,
-    shape: Shape,
+    shape: BoltShape,
 }
 
-impl Writer {
+impl BoltWriter {
     /// Begins a file. All bytes are appended to the `out` that each call is given; who calls takes
     /// them from there.
     #[must_use]
-    pub fn new(shape: Shape, out: &mut Vec<u8>) -> Writer {
+    pub fn new(shape: BoltShape, out: &mut Vec<u8>) -> BoltWriter {
         for page in 0..FREELIST_PAGE {
             let header = PageHeader { id: page, kind: PageKind::Meta, count: 0, overflow: 0 };
             let meta = Meta {
                 page_bytes: PAGE_BYTES as u32,
-                root: Bucket { root: shape.root, sequence: 0 },
+                root: BucketHeader { root: shape.root, sequence: 0 },
                 freelist: FREELIST_PAGE,
                 pages: shape.pages,
                 transaction: page,
@@ -96,7 +97,7 @@ impl Writer {
             PageHeader { id: FREELIST_PAGE, kind: PageKind::Freelist, count: 0, overflow: 0 };
         out.extend_from_slice(&header.encode());
         fill(out);
-        Writer { packer: Packer::default(), shape }
+        BoltWriter { packer: Packer::default(), shape }
     }
 
     /// Begins a bucket.
@@ -107,7 +108,7 @@ impl Writer {
     /// Adds an entry to the bucket. Keys come in order.
     pub fn entry(&mut self, key: &[u8], value: &[u8], out: &mut Vec<u8>) {
         let Packer { tree, next, .. } = &mut self.packer;
-        tree.entry(Part::of(key), Part::of(value), next, Some(out));
+        tree.entry(BoltBytes::of(key), BoltBytes::of(value), next, Some(out));
     }
 
     /// Ends the file. False if it did not come out in the shape that it was said to have: then it
@@ -125,14 +126,14 @@ fn fill(out: &mut Vec<u8>) {
 
 /// A key or a value: its length, and its bytes where they are written.
 #[derive(Clone, Copy, Debug)]
-struct Part<'a> {
+struct BoltBytes<'a> {
     len: usize,
     bytes: &'a [u8],
 }
 
-impl Part<'_> {
-    fn of(bytes: &[u8]) -> Part<'_> {
-        Part { len: bytes.len(), bytes }
+impl BoltBytes<'_> {
+    fn of(bytes: &[u8]) -> BoltBytes<'_> {
+        BoltBytes { len: bytes.len(), bytes }
     }
 }
 
@@ -171,15 +172,20 @@ impl Packer {
         }
     }
 
-    fn finish(&mut self, mut out: Out<'_>) -> Shape {
+    fn finish(&mut self, mut out: Out<'_>) -> BoltShape {
         self.close(out.as_deref_mut());
         let mut root = Tree { holds_buckets: true, ..Tree::default() };
         for (name, page) in &self.closed {
-            let bucket = Bucket { root: *page, sequence: 0 }.encode();
-            root.entry(Part::of(name), Part::of(&bucket), &mut self.next, out.as_deref_mut());
+            let bucket = BucketHeader { root: *page, sequence: 0 }.encode();
+            root.entry(
+                BoltBytes::of(name),
+                BoltBytes::of(&bucket),
+                &mut self.next,
+                out.as_deref_mut(),
+            );
         }
         let root = root.finish(&mut self.next, out);
-        Shape { root, pages: self.next }
+        BoltShape { root, pages: self.next }
     }
 }
 
@@ -187,15 +193,15 @@ impl Packer {
 #[derive(Debug, Default)]
 struct Tree {
     holds_buckets: bool,
-    leaf: Node,
+    leaf: OpenNode,
     /// From the leaves up.
-    branches: Vec<Node>,
+    branches: Vec<OpenNode>,
 }
 
 /// An open page.
 #[derive(Debug, Default)]
-struct Node {
-    elements: Vec<Element>,
+struct OpenNode {
+    elements: Vec<BoltElement>,
     /// Bytes of elements, keys and values.
     bytes: usize,
     /// Keys and values, one behind the other.
@@ -203,7 +209,7 @@ struct Node {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Element {
+struct BoltElement {
     key_len: usize,
     /// 0 in a branch.
     value_len: usize,
@@ -212,8 +218,8 @@ struct Element {
 }
 
 impl Tree {
-    fn entry(&mut self, key: Part<'_>, value: Part<'_>, next: &mut u64, out: Out<'_>) {
-        let element = Element { key_len: key.len, value_len: value.len, child: 0 };
+    fn entry(&mut self, key: BoltBytes<'_>, value: BoltBytes<'_>, next: &mut u64, out: Out<'_>) {
+        let element = BoltElement { key_len: key.len, value_len: value.len, child: 0 };
         if self.leaf.elements.len() >= LEAF_ENTRIES_MIN && !self.leaf.has_room(element) {
             self.close_leaf(next, out);
         }
@@ -241,11 +247,11 @@ impl Tree {
     ) {
         loop {
             if self.branches.len() == level {
-                self.branches.push(Node::default());
+                self.branches.push(OpenNode::default());
             }
             let node = &mut self.branches[level];
             let (key_len, key) = first;
-            let element = Element { key_len, value_len: 0, child: page };
+            let element = BoltElement { key_len, value_len: 0, child: page };
             if node.elements.len() < BRANCH_ENTRIES_MIN || node.has_room(element) {
                 return node.add(element, &key);
             }
@@ -290,19 +296,19 @@ enum Holds {
     Pages,
 }
 
-impl Node {
-    fn has_room(&self, element: Element) -> bool {
+impl OpenNode {
+    fn has_room(&self, element: BoltElement) -> bool {
         PAGE_HEADER_BYTES + self.bytes + element.bytes() <= PAGE_BYTES
     }
 
-    fn add(&mut self, element: Element, key: &[u8]) {
+    fn add(&mut self, element: BoltElement, key: &[u8]) {
         self.bytes += element.bytes();
         self.elements.push(element);
         self.text.extend_from_slice(key);
     }
 
     /// Takes back the last child of a branch.
-    fn take_last(&mut self) -> (Element, Vec<u8>) {
+    fn take_last(&mut self) -> (BoltElement, Vec<u8>) {
         let last = self.elements.pop().expect("a full page has elements");
         self.bytes -= last.bytes();
         let key = self.text.split_off(self.text.len().saturating_sub(last.key_len));
@@ -332,7 +338,7 @@ impl Node {
             &PageHeader { id, kind, count, overflow: narrow(pages - 1) }.encode(),
         );
         let mut position = self.elements.len() * ELEMENT_BYTES;
-        for Element { key_len, value_len, child } in &self.elements {
+        for BoltElement { key_len, value_len, child } in &self.elements {
             let key_at = narrow(position);
             out.extend_from_slice(&match holds {
                 Holds::Pages => {
@@ -356,7 +362,7 @@ impl Node {
     }
 }
 
-impl Element {
+impl BoltElement {
     fn bytes(&self) -> usize {
         ELEMENT_BYTES + self.key_len + self.value_len
     }
@@ -372,14 +378,14 @@ mod tests {
     type Buckets = Vec<(Vec<u8>, Vec<(Vec<u8>, Vec<u8>)>)>;
 
     fn written(buckets: &Buckets) -> Vec<u8> {
-        let mut sizes = Sizes::new();
+        let mut sizes = ShapeBuilder::new();
         for (name, entries) in buckets {
             sizes.bucket(name);
             entries.iter().for_each(|(key, value)| sizes.entry(key.len(), value.len()));
         }
         let shape = sizes.finish();
         let mut out = Vec::new();
-        let mut writer = Writer::new(shape, &mut out);
+        let mut writer = BoltWriter::new(shape, &mut out);
         for (name, entries) in buckets {
             writer.bucket(name, &mut out);
             entries.iter().for_each(|(key, value)| writer.entry(key, value, &mut out));
@@ -433,7 +439,7 @@ mod tests {
         walk.entries(meta.root.root, &mut roots);
         let buckets = roots.into_iter().map(|(name, value)| {
             let mut entries = Vec::new();
-            walk.entries(Bucket::decode(&value).expect("a bucket").root, &mut entries);
+            walk.entries(BucketHeader::decode(&value).expect("a bucket").root, &mut entries);
             (name, entries)
         });
         let buckets = buckets.collect();
@@ -477,11 +483,11 @@ mod tests {
 
     #[test]
     fn another_shape_is_noticed() {
-        let mut sizes = Sizes::new();
+        let mut sizes = ShapeBuilder::new();
         sizes.bucket(b"key");
         sizes.entry(1, 5_000);
         let mut out = Vec::new();
-        let mut writer = Writer::new(sizes.finish(), &mut out);
+        let mut writer = BoltWriter::new(sizes.finish(), &mut out);
         writer.bucket(b"key", &mut out);
         writer.entry(b"a", &[0; 3_000], &mut out);
         assert!(!writer.finish(&mut out));

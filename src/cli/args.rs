@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use super::flag::{Flag, flag};
+use super::flag::{ToolFlag, flag};
 use super::program::{Program, Verb};
 use crate::config::go;
 
@@ -21,14 +21,14 @@ const SHORT: [(char, &str); 5] = [
     ('l', "listen"),
     ('w', "write-out"),
 ];
-const HELP: Flag = flag("help", "false", "say how a command is used");
+const HELP: ToolFlag = flag("help", "false", "say how a command is used");
 /// A command is suggested for a word within this edit distance of its name.
 const TYPOS_MAX: usize = 2;
 
 /// Flags of a command and their values.
 #[derive(Clone, Default)]
 pub struct Flags {
-    known: Vec<Flag>,
+    known: Vec<ToolFlag>,
     given: BTreeMap<&'static str, Vec<String>>,
 }
 
@@ -52,7 +52,7 @@ pub struct Args {
 
 /// What the user asks for.
 #[derive(Debug)]
-pub enum Asked {
+pub enum Invocation {
     /// Run the command with this index in the program's table.
     Run(usize, Args),
     /// Print the help of these commands. The text is what their names have in common.
@@ -64,10 +64,15 @@ impl Program {
     ///
     /// # Errors
     /// A sentence.
-    pub fn parse(&self, words: impl IntoIterator<Item = Vec<u8>>) -> Result<Asked, String> {
+    pub fn parse(&self, words: impl IntoIterator<Item = Vec<u8>>) -> Result<Invocation, String> {
         let left = self.verbs().copied().enumerate().collect();
-        let mut line =
-            Line { program: self, left, path: Vec::new(), is_chosen: false, args: Args::default() };
+        let mut line = CommandLine {
+            program: self,
+            left,
+            path: Vec::new(),
+            is_chosen: false,
+            args: Args::default(),
+        };
         let mut words = words.into_iter().peekable();
         // `help get` is `get --help`.
         let is_help = words.next_if(|first| first == b"help").is_some();
@@ -90,7 +95,7 @@ fn text(bytes: Vec<u8>) -> Result<String, String> {
 }
 
 /// A command line that is being read.
-struct Line<'p> {
+struct CommandLine<'p> {
     program: &'p Program,
     /// Commands that may be meant, with their places.
     left: Vec<(usize, Verb)>,
@@ -101,8 +106,8 @@ struct Line<'p> {
     args: Args,
 }
 
-impl Line<'_> {
-    fn find(&self, name: &str) -> Option<Flag> {
+impl CommandLine<'_> {
+    fn find(&self, name: &str) -> Option<ToolFlag> {
         let own = self.left.iter().flat_map(|(_, verb)| verb.flags());
         own.chain(self.program.common).chain([&HELP]).find(|flag| flag.name == name).copied()
     }
@@ -197,7 +202,7 @@ impl Line<'_> {
         out + &format!("\nRun '{name} --help' for usage.")
     }
 
-    fn end(mut self) -> Result<Asked, String> {
+    fn end(mut self) -> Result<Invocation, String> {
         let flags = &mut self.args.flags;
         let is_help = flags.is_on(HELP.name) || {
             let takes_words = self.left.iter().any(|(_, verb)| !verb.words.is_empty());
@@ -205,7 +210,7 @@ impl Line<'_> {
         };
         if !self.is_chosen || is_help {
             let left = self.left.into_iter().map(|(_, verb)| verb).collect();
-            return Ok(Asked::Help(left, self.path.join(" ")));
+            return Ok(Invocation::Help(left, self.path.join(" ")));
         }
         let (place, verb) = self.left[0];
         flags.known = verb.flags().chain(self.program.common).copied().collect();
@@ -213,7 +218,7 @@ impl Line<'_> {
         let is_known = |name: &&str| flags.known.iter().any(|flag| flag.name == *name);
         match flags.given.keys().find(|name| !is_known(name)) {
             Some(other) => Err(unknown(other)),
-            None => Ok(Asked::Run(place, self.args)),
+            None => Ok(Invocation::Run(place, self.args)),
         }
     }
 }
@@ -242,7 +247,7 @@ fn invalid(name: &str, value: &str, why: &str) -> String {
 }
 
 impl Flags {
-    fn give(&mut self, flag: Flag, value: String) -> Result<(), String> {
+    fn give(&mut self, flag: ToolFlag, value: String) -> Result<(), String> {
         if flag.is_switch() && go::parse_bool(&value).is_none() {
             return Err(format!("--{} is true or false, not {value:?}", flag.name));
         }
@@ -323,10 +328,10 @@ impl Flags {
 mod tests {
     use super::*;
 
-    const COMMON: [Flag; 2] = [flag("write-out", "simple", ""), flag("hex", "false", "")];
-    const GET: [Flag; 3] =
+    const COMMON: [ToolFlag; 2] = [flag("write-out", "simple", ""), flag("hex", "false", "")];
+    const GET: [ToolFlag; 3] =
         [flag("prefix", "false", ""), flag("limit", "0", ""), flag("interactive", "false", "")];
-    const RUN: [Flag; 1] = [flag("populate", "true", "")];
+    const RUN: [ToolFlag; 1] = [flag("populate", "true", "")];
 
     fn program() -> Program {
         let verb = |group, name, words, flags| Verb {
@@ -350,10 +355,10 @@ mod tests {
     fn parse(line: &str) -> Result<(String, Args), String> {
         let program = program();
         match program.parse(line.split_whitespace().map(|word| word.as_bytes().to_vec()))? {
-            Asked::Run(place, args) => {
+            Invocation::Run(place, args) => {
                 Ok((program.verbs().nth(place).expect("a command").title(), args))
             }
-            Asked::Help(_, path) => Err(format!("help {path}")),
+            Invocation::Help(_, path) => Err(format!("help {path}")),
         }
     }
 

@@ -7,15 +7,15 @@ use std::time::Duration;
 use prost::Message as _;
 use rustls::ClientConfig;
 
-use super::login::Login;
-use crate::config::discovery::{Discovery, Registration, Service, Standing};
-use crate::config::{Config, Group};
+use super::login::UserCredentials;
+use crate::config::discovery::{Discovery, FoundingState, Registration, Service};
+use crate::config::{Config, InitialCluster};
 use crate::log;
 use crate::runtime::client::{Client, Patience, SILENCE_MIN};
 use crate::runtime::endpoint::Endpoint;
 use crate::runtime::names;
 use crate::runtime::net::tls::client::Files;
-use crate::wire::client::Status;
+use crate::wire::client::CallStatus;
 use crate::wire::etcdserverpb as pb;
 
 /// Between two looks at who has registered.
@@ -28,7 +28,7 @@ const RETRY_MAX: Duration = Duration::from_secs(256);
 const INVALID_ARGUMENT: u32 = 3;
 
 /// The group of a new data directory. Waits until all of its members are known.
-pub(super) fn group(config: &Config) -> Result<Group, String> {
+pub(super) fn group(config: &Config) -> Result<InitialCluster, String> {
     let group = match config.discovery()? {
         None => return Ok(config.group.clone()),
         Some(Discovery::Service(service)) => register(&service, &config.group)?,
@@ -41,28 +41,28 @@ pub(super) fn group(config: &Config) -> Result<Group, String> {
 }
 
 /// Why an endpoint did not lead to a group.
-enum Fault {
+enum DiscoveryError {
     /// Another try may succeed.
     Passing(String),
     /// The operator has to change something.
     Lasting(String),
 }
 
-impl From<Status> for Fault {
-    fn from(Status { code, message }: Status) -> Fault {
+impl From<CallStatus> for DiscoveryError {
+    fn from(CallStatus { code, message }: CallStatus) -> DiscoveryError {
         // An expired token has one of these codes too, and the next login replaces it.
-        let is_denied = [INVALID_ARGUMENT, Status::PERMISSION_DENIED].contains(&code);
+        let is_denied = [INVALID_ARGUMENT, CallStatus::PERMISSION_DENIED].contains(&code);
         if !is_denied || message.ends_with("revision of auth store is old") {
-            return Fault::Passing(message);
+            return DiscoveryError::Passing(message);
         }
-        Fault::Lasting(format!(
+        DiscoveryError::Lasting(format!(
             "failed to join discovery cluster ({message}): --discovery-user and \
              --discovery-password must name a user who may read and write the token's keys"
         ))
     }
 }
 
-fn register(service: &Service, own: &Group) -> Result<Group, String> {
+fn register(service: &Service, own: &InitialCluster) -> Result<InitialCluster, String> {
     let registration = Registration::new(own, &service.token)?;
     let endpoints = service.endpoints.iter().map(|text| endpoint(service, text));
     let endpoints = endpoints.collect::<Result<Vec<_>, _>>()?;
@@ -79,8 +79,8 @@ fn register(service: &Service, own: &Group) -> Result<Group, String> {
                     client.close();
                     match found {
                         Ok(group) => return Ok(group),
-                        Err(Fault::Lasting(why)) => return Err(why),
-                        Err(Fault::Passing(why)) => why,
+                        Err(DiscoveryError::Lasting(why)) => return Err(why),
+                        Err(DiscoveryError::Passing(why)) => why,
                     }
                 }
                 Err(unreached) => {
@@ -123,23 +123,26 @@ fn await_all(
     service: &Service,
     registration: &Registration,
     pause: &mut Duration,
-) -> Result<Group, Fault> {
+) -> Result<InitialCluster, DiscoveryError> {
     let user = service.user.clone();
-    let login = user.map_or(Login::None, |(name, password)| Login::Password(name, password));
+    let login = user.map_or(UserCredentials::None, |(name, password)| {
+        UserCredentials::Password(name, password)
+    });
     let token = login.token(client, service.request)?;
     let metadata: Vec<_> = token.iter().map(|token| ("token", token.as_str())).collect();
     let ask = |path, request: &[u8]| client.unary(path, &metadata, request, Some(service.request));
     let mut logged = None;
     loop {
         let listed = ask("/etcdserverpb.KV/Range", &registration.list().encode_to_vec())?;
-        let listed = pb::RangeResponse::decode(&listed[..])
-            .map_err(|error| Fault::Passing(format!("the answer makes no sense: {error}")))?;
-        match registration.standing(&listed).map_err(Fault::Lasting)? {
-            Standing::Complete(group) => return Ok(group),
-            Standing::Unregistered => {
+        let listed = pb::RangeResponse::decode(&listed[..]).map_err(|error| {
+            DiscoveryError::Passing(format!("the answer makes no sense: {error}"))
+        })?;
+        match registration.standing(&listed).map_err(DiscoveryError::Lasting)? {
+            FoundingState::Complete(group) => return Ok(group),
+            FoundingState::Unregistered => {
                 ask("/etcdserverpb.KV/Put", &registration.put().encode_to_vec())?;
             }
-            Standing::Missing(missing) => {
+            FoundingState::Missing(missing) => {
                 *pause = RETRY_MIN;
                 if logged.replace(missing) != Some(missing) {
                     log!(Info, "waiting for other members to register", "missing" => missing);

@@ -6,7 +6,7 @@ pub(super) const HELP_COLUMNS: usize = 92;
 
 /// One flag.
 #[derive(Clone, Copy, Debug)]
-pub struct Flag {
+pub struct ToolFlag {
     /// Its name, without the dashes.
     pub name: &'static str,
     /// Its value unless given; empty for none. A switch is `false` or `true`.
@@ -15,7 +15,7 @@ pub struct Flag {
     pub about: &'static str,
 }
 
-impl Flag {
+impl ToolFlag {
     /// Whether it may stand without a value.
     pub(super) fn is_switch(&self) -> bool {
         matches!(self.default, "false" | "true")
@@ -24,8 +24,8 @@ impl Flag {
 
 /// A flag.
 #[must_use]
-pub const fn flag(name: &'static str, default: &'static str, about: &'static str) -> Flag {
-    Flag { name, default, about }
+pub const fn flag(name: &'static str, default: &'static str, about: &'static str) -> ToolFlag {
+    ToolFlag { name, default, about }
 }
 
 /// Appends a text behind a head, in lines that fit a terminal.

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use super::args::Asked;
-use super::flag::{Flag, wrap};
+use super::args::Invocation;
+use super::flag::{ToolFlag, wrap};
 use super::program::{Program, Verb};
 
 /// The command that lists the flags of all commands, in programs that have many.
@@ -26,7 +26,7 @@ impl Program {
             out.push('\n');
             wrap(&mut out, "", paragraph);
         }
-        let own: Vec<Flag> = verb.flags().copied().collect();
+        let own: Vec<ToolFlag> = verb.flags().copied().collect();
         flags(&mut out, "Flags", &own);
         if self.verbs().any(|verb| verb.name == OPTIONS) {
             let _ = writeln!(out, "\n\"{} {OPTIONS}\" lists the flags of all commands.", self.name);
@@ -74,7 +74,7 @@ impl Program {
         let last = words.pop().unwrap_or_default();
         // With --help it is not the words of a command that are missing.
         let asked = self.parse(words.into_iter().chain([b"--help".to_vec()]));
-        let Ok(Asked::Help(left, path)) = asked else { return String::new() };
+        let Ok(Invocation::Help(left, path)) = asked else { return String::new() };
         let known: Vec<String> = match &left[..] {
             _ if last.starts_with(b"-") => {
                 let flags = left.iter().flat_map(Verb::flags).chain(self.common);
@@ -95,7 +95,7 @@ impl Program {
 }
 
 /// A list of flags with their defaults.
-pub(super) fn flags(out: &mut String, title: &str, flags: &[Flag]) {
+pub(super) fn flags(out: &mut String, title: &str, flags: &[ToolFlag]) {
     if flags.is_empty() {
         return;
     }

@@ -8,7 +8,7 @@ use prost::Message as _;
 use super::args::Flags;
 use crate::runtime::client::Client;
 use crate::runtime::client::terminal;
-use crate::wire::client::Status;
+use crate::wire::client::CallStatus;
 use crate::wire::etcdserverpb as pb;
 
 const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
@@ -23,7 +23,7 @@ const STALE: [&str; 3] = [
 
 /// Credentials of the user.
 #[derive(Clone)]
-pub enum Login {
+pub enum UserCredentials {
     /// No user.
     None,
     /// A token from another issuer.
@@ -33,25 +33,25 @@ pub enum Login {
 }
 
 /// Without what is secret.
-impl fmt::Debug for Login {
+impl fmt::Debug for UserCredentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Login").finish_non_exhaustive()
+        f.debug_struct("UserCredentials").finish_non_exhaustive()
     }
 }
 
-impl Login {
+impl UserCredentials {
     /// Reads `--auth-jwt-token`, or `--user` and `--password`.
     #[must_use]
-    pub fn read(flags: &Flags) -> Login {
+    pub fn read(flags: &Flags) -> UserCredentials {
         let [user, password, token] = SECRET.map(|name| flags.text(name));
         let (name, password) = match user.split_once(':') {
             Some(both) if password.is_empty() => both,
             _ => (user, password),
         };
         match () {
-            () if !token.is_empty() => Login::Token(token.to_owned()),
-            () if user.is_empty() => Login::None,
-            () => Login::Password(name.to_owned(), password.to_owned()),
+            () if !token.is_empty() => UserCredentials::Token(token.to_owned()),
+            () if user.is_empty() => UserCredentials::None,
+            () => UserCredentials::Password(name.to_owned(), password.to_owned()),
         }
     }
 
@@ -80,18 +80,21 @@ impl Login {
     ///
     /// # Errors
     /// The server's answer.
-    pub fn token(&self, client: &Client, time: Duration) -> Result<Option<String>, Status> {
+    pub fn token(&self, client: &Client, time: Duration) -> Result<Option<String>, CallStatus> {
         let (name, password) = match self {
-            Login::None => return Ok(None),
-            Login::Token(token) => return Ok(Some(token.clone())),
-            Login::Password(name, password) => (name.clone(), password.clone()),
+            UserCredentials::None => return Ok(None),
+            UserCredentials::Token(token) => return Ok(Some(token.clone())),
+            UserCredentials::Password(name, password) => (name.clone(), password.clone()),
         };
         let request = pb::AuthenticateRequest { name, password }.encode_to_vec();
         match client.unary(AUTHENTICATE, &[], &request, Some(time)) {
             Ok(answer) => {
                 let answer = pb::AuthenticateResponse::decode(&answer[..]);
                 let wrong = |error| {
-                    Status::new(Status::INTERNAL, format!("the answer makes no sense: {error}"))
+                    CallStatus::new(
+                        CallStatus::INTERNAL,
+                        format!("the answer makes no sense: {error}"),
+                    )
                 };
                 answer.map(|answer| Some(answer.token)).map_err(wrong)
             }
@@ -104,12 +107,12 @@ impl Login {
     /// Whether tokens come from the server and expire.
     #[must_use]
     pub fn is_renewed(&self) -> bool {
-        matches!(self, Login::Password(..))
+        matches!(self, UserCredentials::Password(..))
     }
 
     /// Whether the call may succeed with a new token.
     #[must_use]
-    pub fn is_stale(&self, status: &Status) -> bool {
+    pub fn is_stale(&self, status: &CallStatus) -> bool {
         self.is_renewed() && STALE.contains(&status.message.as_str())
     }
 }

@@ -23,16 +23,16 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read as _, Write};
 
-use crate::config::{self, Config, Exit, LogLevel, Stream, shards_by_rule};
+use crate::config::{self, Config, Exit, LogLevel, StdStream, shards_by_rule};
 use crate::log;
-use crate::runtime::log::{self as member_log, Field};
+use crate::runtime::log::{self as member_log, LogField};
 use crate::runtime::names;
 use crate::runtime::peers::{join, recall};
 use crate::runtime::process::probe::{self, Cores, Grant};
 use crate::runtime::process::rlimits::{check_threads, connections_max};
 use crate::runtime::process::signals::available_cores;
 use crate::runtime::routes::default_host;
-use crate::runtime::storage::datadir::{DataDir, Location, NewMember};
+use crate::runtime::storage::datadir::{DataDir, DataLocation, NewMember};
 
 /// Largest configuration file.
 const CONFIG_BYTES_MAX: u64 = 1 << 20;
@@ -61,14 +61,14 @@ pub fn server(
         Err(Exit::Print { code, stream, text }) => {
             // Whoever closed the stream does not want the text.
             let _ = match stream {
-                Stream::Out => out.write_all(text.as_bytes()),
-                Stream::Err => err.write_all(text.as_bytes()),
+                StdStream::Out => out.write_all(text.as_bytes()),
+                StdStream::Err => err.write_all(text.as_bytes()),
             };
             code
         }
         Err(Exit::Refuse { message, fields }) => {
-            let mut line = vec![("error", Field::Text(&message))];
-            line.extend(fields.iter().map(|(name, value)| (*name, Field::Text(value))));
+            let mut line = vec![("error", LogField::Text(&message))];
+            line.extend(fields.iter().map(|(name, value)| (*name, LogField::Text(value))));
             let caller = concat!(file!(), ":", line!());
             member_log::line(LogLevel::Fatal, caller, "failed to start", &line);
             1
@@ -92,8 +92,8 @@ fn prepare(
     let (mut config, warnings) = config::load(&args, env, &read_config)?;
     member_log::init(&config.log).map_err(refuse)?;
     for warning in &warnings {
-        let fields: Vec<(&str, Field<'_>)> =
-            warning.fields.iter().map(|(name, value)| (*name, Field::Text(value))).collect();
+        let fields: Vec<(&str, LogField<'_>)> =
+            warning.fields.iter().map(|(name, value)| (*name, LogField::Text(value))).collect();
         if member_log::is_on(LogLevel::Warn) {
             let caller = concat!(file!(), ":", line!());
             member_log::line(LogLevel::Warn, caller, &warning.message, &fields);
@@ -117,7 +117,7 @@ fn prepare(
     }
     connections_max(grant.cores).map_err(refuse)?;
     check_threads(grant.cores).map_err(refuse)?;
-    let location = Location { root: &config.data_dir, wal_dir: config.wal_dir.as_deref() };
+    let location = DataLocation { root: &config.data_dir, wal_dir: config.wal_dir.as_deref() };
     let data_dir = DataDir::open(location, || {
         let member = new_member(&config, grant.cores)?;
         Ok(if member.founders.is_empty() { recall(&config).unwrap_or(member) } else { member })
@@ -187,11 +187,11 @@ fn log_config(config: &Config, cores: u16) {
     }
     let described = config.describe();
     let mut fields = vec![
-        ("etcd-version", Field::Text(config::ETCD_VERSION)),
-        ("ringbolt-version", Field::Text(env!("CARGO_PKG_VERSION"))),
-        ("cores", Field::Uint(u64::from(cores))),
+        ("etcd-version", LogField::Text(config::ETCD_VERSION)),
+        ("ringbolt-version", LogField::Text(env!("CARGO_PKG_VERSION"))),
+        ("cores", LogField::Uint(u64::from(cores))),
     ];
-    fields.extend(described.iter().map(|(name, value)| (*name, Field::from(value))));
+    fields.extend(described.iter().map(|(name, value)| (*name, LogField::from(value))));
     let caller = concat!(file!(), ":", line!());
     member_log::line(LogLevel::Info, caller, "starting an etcd server", &fields);
 }

@@ -1,6 +1,6 @@
 //! The commands of a program and their flags, for the command line and the help.
 
-use super::flag::Flag;
+use super::flag::ToolFlag;
 
 /// A command in a program's table.
 #[derive(Debug)]
@@ -12,7 +12,7 @@ pub struct Command<R: 'static> {
     /// What it does; the first sentence stands in the overview.
     pub about: &'static str,
     /// Its flags.
-    pub flags: &'static [Flag],
+    pub flags: &'static [ToolFlag],
     /// The function that runs it.
     pub run: R,
 }
@@ -29,7 +29,7 @@ pub struct Verb {
     /// What it does.
     pub about: &'static str,
     /// Its flags, in several lists.
-    pub flags: [&'static [Flag]; 3],
+    pub flags: [&'static [ToolFlag]; 3],
 }
 
 /// A program of several commands.
@@ -42,7 +42,7 @@ pub struct Program {
     /// Its commands, by topic.
     pub chapters: Vec<(&'static str, Vec<Verb>)>,
     /// Flags of all commands.
-    pub common: &'static [Flag],
+    pub common: &'static [ToolFlag],
     /// Commands of earlier versions, and their replacements.
     pub moved: &'static [(&'static str, &'static str)],
 }
@@ -69,7 +69,7 @@ impl Verb {
     }
 
     /// Its flags.
-    pub fn flags(&self) -> impl Iterator<Item = &'static Flag> {
+    pub fn flags(&self) -> impl Iterator<Item = &'static ToolFlag> {
         self.flags.into_iter().flatten()
     }
 }

@@ -3,7 +3,7 @@
 use std::io::Write;
 
 /// Where progress is told.
-pub struct Progress<'p> {
+pub struct ProgressLine<'p> {
     /// Lines go there.
     pub out: &'p mut dyn Write,
     /// One line that is written over, for a person who watches.
@@ -12,7 +12,7 @@ pub struct Progress<'p> {
     pub is_quiet: bool,
 }
 
-impl Progress<'_> {
+impl ProgressLine<'_> {
     /// How far it is.
     pub(super) fn line(&mut self, text: &str) {
         if self.is_quiet {

@@ -2,24 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use super::flag::{Flag, Kind, Support, Value};
+use super::flag::{Flag, FlagKind, FlagValue, Support};
 use super::gates::Gates;
-use super::{Exit, Stream, Warning, help, table};
+use super::{Exit, StdStream, Warning, help, table};
 
 /// What a person or a file has said; what was not said has its default.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Settings {
-    given: BTreeMap<&'static str, Value>,
+pub(super) struct GivenSettings {
+    given: BTreeMap<&'static str, FlagValue>,
 }
 
-impl Settings {
+impl GivenSettings {
     /// Whether the flag was given at all.
     pub(super) fn is_given(&self, name: &str) -> bool {
         self.given.contains_key(name)
     }
 
     /// The value in force.
-    pub(super) fn value(&self, name: &str) -> Value {
+    pub(super) fn value(&self, name: &str) -> FlagValue {
         match self.given.get(name) {
             Some(value) => value.clone(),
             None => table::find(name).map_or_else(
@@ -30,7 +30,7 @@ impl Settings {
     }
 
     /// The flags given with another value than their default, in the order of their names.
-    pub(super) fn changed(&self) -> impl Iterator<Item = (&'static Flag, &Value)> {
+    pub(super) fn changed(&self) -> impl Iterator<Item = (&'static Flag, &FlagValue)> {
         self.given.iter().filter_map(|(name, value)| {
             let flag = table::find(name)?;
             (*value != flag.default_value()).then_some((flag, value))
@@ -38,10 +38,10 @@ impl Settings {
     }
 
     /// Sets a value; a later one replaces it. Feature gates add up.
-    pub(super) fn set(&mut self, flag: &'static Flag, value: Value) {
+    pub(super) fn set(&mut self, flag: &'static Flag, value: FlagValue) {
         let value = match (self.given.remove(flag.name), value) {
-            (Some(Value::Gates(earlier)), Value::Gates(gates)) => {
-                Value::Gates(gates.after(earlier))
+            (Some(FlagValue::Gates(earlier)), FlagValue::Gates(gates)) => {
+                FlagValue::Gates(gates.after(earlier))
             }
             (_, value) => value,
         };
@@ -52,61 +52,61 @@ impl Settings {
     pub(super) fn set_gate(&mut self, gate: &str, on: bool) -> Result<(), String> {
         let Some(flag) = table::find("feature-gates") else { return Ok(()) };
         let mut gates = match self.given.remove(flag.name) {
-            Some(Value::Gates(gates)) => gates,
+            Some(FlagValue::Gates(gates)) => gates,
             _ => Gates::default(),
         };
         let outcome = gates.set(gate, on);
-        self.given.insert(flag.name, Value::Gates(gates));
+        self.given.insert(flag.name, FlagValue::Gates(gates));
         outcome
     }
 }
 
 /// What a name on the command line, in the environment or in a file stands for.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Target {
+pub(super) enum FlagTarget {
     /// A flag of the table.
     Flag(&'static Flag),
     /// A feature gate under the name of the switch that it once was.
     Gate(&'static str),
 }
 
-impl Target {
+impl FlagTarget {
     /// Finds a name. The second field: it is an old `experimental-` name.
-    pub(super) fn find(name: &str) -> Option<(Target, bool)> {
+    pub(super) fn find(name: &str) -> Option<(FlagTarget, bool)> {
         if let Some(flag) = table::find(name) {
-            return Some((Target::Flag(flag), false));
+            return Some((FlagTarget::Flag(flag), false));
         }
         let rest = name.strip_prefix("experimental-")?;
         let gate = table::EXPERIMENTAL_GATES.iter().find(|(old, _)| *old == rest);
         if let Some((_, gate)) = gate {
-            return Some((Target::Gate(gate), true));
+            return Some((FlagTarget::Gate(gate), true));
         }
-        table::find(rest).map(|flag| (Target::Flag(flag), true))
+        table::find(rest).map(|flag| (FlagTarget::Flag(flag), true))
     }
 
     fn is_switch(self) -> bool {
         match self {
-            Target::Flag(flag) => flag.kind.is_switch(),
-            Target::Gate(_) => true,
+            FlagTarget::Flag(flag) => flag.kind.is_switch(),
+            FlagTarget::Gate(_) => true,
         }
     }
 
     /// Reads `text` and sets the value.
-    pub(super) fn set(self, text: &str, settings: &mut Settings) -> Result<(), String> {
+    pub(super) fn set(self, text: &str, settings: &mut GivenSettings) -> Result<(), String> {
         match self {
-            Target::Flag(flag) => {
+            FlagTarget::Flag(flag) => {
                 let value = match flag.kind {
                     // As in etcd, no URLs at all leave the default in place.
-                    Kind::Urls if text.is_empty() => flag.default_value(),
+                    FlagKind::Urls if text.is_empty() => flag.default_value(),
                     kind => kind.parse(text)?,
                 };
-                if flag.kind != Kind::Dropped {
+                if flag.kind != FlagKind::Dropped {
                     settings.set(flag, value);
                 }
                 Ok(())
             }
-            Target::Gate(gate) => match Kind::Bool.parse(text)? {
-                Value::Bool(on) => settings.set_gate(gate, on),
+            FlagTarget::Gate(gate) => match FlagKind::Bool.parse(text)? {
+                FlagValue::Bool(on) => settings.set_gate(gate, on),
                 other => unreachable!("a switch was read as {other:?}"),
             },
         }
@@ -114,10 +114,10 @@ impl Target {
 }
 
 /// The warning for an `experimental-` name.
-pub(super) fn experimental(name: &str, target: Target) -> Warning {
+pub(super) fn experimental(name: &str, target: FlagTarget) -> Warning {
     let now = match target {
-        Target::Flag(flag) => format!("--{}", flag.name),
-        Target::Gate(gate) => format!("--feature-gates={gate}=..."),
+        FlagTarget::Flag(flag) => format!("--{}", flag.name),
+        FlagTarget::Gate(gate) => format!("--feature-gates={gate}=..."),
     };
     Warning::new("an experimental name was taken for the flag that replaced it")
         .field("given", name)
@@ -127,13 +127,13 @@ pub(super) fn experimental(name: &str, target: Target) -> Warning {
 /// A command line that cannot be read: one line, the usage, exit 2.
 fn unreadable(line: &str) -> Exit {
     let text = format!("{line}\n{}", help::usage());
-    Exit::Print { code: 2, stream: Stream::Err, text }
+    Exit::Print { code: 2, stream: StdStream::Err, text }
 }
 
 /// Reads the arguments behind the program's name.
 pub(super) fn read(
     args: &[String],
-    settings: &mut Settings,
+    settings: &mut GivenSettings,
     warnings: &mut Vec<Warning>,
 ) -> Result<(), Exit> {
     let mut rest = args.iter();
@@ -151,9 +151,9 @@ pub(super) fn read(
         }
         let (name, inline) =
             body.split_once('=').map_or((body, None), |(name, value)| (name, Some(value)));
-        let Some((target, old)) = Target::find(name) else {
+        let Some((target, old)) = FlagTarget::find(name) else {
             if matches!(name, "h" | "help") {
-                return Err(Exit::Print { code: 0, stream: Stream::Out, text: help::full() });
+                return Err(Exit::Print { code: 0, stream: StdStream::Out, text: help::full() });
             }
             return Err(unreadable(&format!("flag provided but not defined: -{name}")));
         };
@@ -184,16 +184,19 @@ fn positional(arg: &str) -> Exit {
 }
 
 /// The flag of a variable, by the variable's name without `ETCD_`.
-fn target_of(tail: &str) -> Option<(Target, bool)> {
+fn target_of(tail: &str) -> Option<(FlagTarget, bool)> {
     // A name in lower case is another variable.
     let is_upper = !tail.contains(|c: char| c.is_ascii_lowercase() || c == '-');
     let name = tail.to_ascii_lowercase().replace('_', "-");
-    Target::find(&name).filter(|_| is_upper)
+    FlagTarget::find(&name).filter(|_| is_upper)
 }
 
 /// The warning that names the flags and variables that a configuration file disables. Their values
 /// may be secret.
-pub(super) fn beside_file(settings: &Settings, env: &BTreeMap<String, String>) -> Option<Warning> {
+pub(super) fn beside_file(
+    settings: &GivenSettings,
+    env: &BTreeMap<String, String>,
+) -> Option<Warning> {
     let flags = settings.given.keys().filter(|name| **name != "config-file");
     let flags: Vec<String> = flags.map(|name| format!("--{name}")).collect();
     let counts = |(name, value): &(&String, &String)| {
@@ -212,10 +215,10 @@ pub(super) fn beside_file(settings: &Settings, env: &BTreeMap<String, String>) -
 /// Adds what the environment says about flags that the command line left open.
 pub(super) fn read_env(
     env: &BTreeMap<String, String>,
-    settings: &mut Settings,
+    settings: &mut GivenSettings,
     warnings: &mut Vec<Warning>,
 ) -> Result<(), Exit> {
-    let mut from_env = Settings::default();
+    let mut from_env = GivenSettings::default();
     for (variable, text) in env {
         let Some(tail) = variable.strip_prefix("ETCD_") else { continue };
         if matches!(tail, "UNSUPPORTED_ARCH" | "VERSION" | "VERIFY") {
@@ -225,7 +228,7 @@ pub(super) fn read_env(
             warnings.push(unrecognized(variable));
             continue;
         };
-        if let Target::Flag(flag) = target
+        if let FlagTarget::Flag(flag) = target
             && settings.is_given(flag.name)
         {
             return Err(Exit::Refuse {
@@ -258,7 +261,10 @@ fn unrecognized(variable: &str) -> Warning {
 
 /// One warning for each flag that was given and changes nothing; an exit for the first that is
 /// not built and was given something else than its default.
-pub(super) fn check_support(settings: &Settings, warnings: &mut Vec<Warning>) -> Result<(), Exit> {
+pub(super) fn check_support(
+    settings: &GivenSettings,
+    warnings: &mut Vec<Warning>,
+) -> Result<(), Exit> {
     for (name, text) in table::DEPRECATED {
         if settings.is_given(name) {
             warnings.push(Warning::new(text));

@@ -1,14 +1,14 @@
 //! The configuration as fields for the log. Names and formats are etcd's, because tools read them.
 
-use super::args::Settings;
-use super::flag::{Flag, Support, Value};
+use super::args::GivenSettings;
+use super::flag::{Flag, FlagValue, Support};
 use super::url::Url;
 use super::validate::{text_of, uint_of};
 use super::{AutoCompaction, Config, go, table};
 
 /// A field's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Shown {
+pub enum DescribedValue {
     /// A text.
     Text(String),
     /// A list.
@@ -24,7 +24,7 @@ pub enum Shown {
 impl Config {
     /// Names and values of all settings in use.
     #[must_use]
-    pub fn describe(&self) -> Vec<(&'static str, Shown)> {
+    pub fn describe(&self) -> Vec<(&'static str, DescribedValue)> {
         let is_shown = |flag: &&Flag| {
             let is_left_out =
                 ["config-file", "cores", "discovery-password", "version"].contains(&flag.name);
@@ -35,13 +35,16 @@ impl Config {
         let settings = &self.settings;
         let member_dir = self.data_dir.join("member").display().to_string();
         fields.extend([
-            ("member-dir", Shown::Text(member_dir)),
+            ("member-dir", DescribedValue::Text(member_dir)),
             ("wal-dir-dedicated", shown(settings, "wal-dir")),
-            ("local-address", Shown::Text(String::new())),
-            ("initial-corrupt-check", Shown::Bool(self.gates.is_on("InitialCorruptCheck"))),
+            ("local-address", DescribedValue::Text(String::new())),
+            (
+                "initial-corrupt-check",
+                DescribedValue::Bool(self.gates.is_on("InitialCorruptCheck")),
+            ),
             ("corrupt-check-time-interval", shown(settings, "corrupt-check-time")),
             ("compact-check-time-interval", shown(settings, "compact-hash-check-time")),
-            ("auto-compaction-interval", Shown::Text(retention(self.auto_compaction))),
+            ("auto-compaction-interval", DescribedValue::Text(retention(self.auto_compaction))),
             ("downgrade-check-interval", shown(settings, "downgrade-check-time")),
         ]);
         fields
@@ -54,16 +57,16 @@ impl Config {
     }
 
     /// The value of a flag. Some differ from what was given, or have another format in etcd's log.
-    fn shown(&self, flag: &Flag) -> Shown {
+    fn shown(&self, flag: &Flag) -> DescribedValue {
         let list = |list: &Option<Vec<String>>| {
-            Shown::Texts(list.clone().unwrap_or_else(|| vec!["*".to_owned()]))
+            DescribedValue::Texts(list.clone().unwrap_or_else(|| vec!["*".to_owned()]))
         };
         match flag.name {
-            "name" => Shown::Text(self.name.clone()),
-            "data-dir" => Shown::Text(self.data_dir.display().to_string()),
+            "name" => DescribedValue::Text(self.name.clone()),
+            "data-dir" => DescribedValue::Text(self.data_dir.display().to_string()),
             "heartbeat-interval" => time(self.heartbeat_ms),
             "election-timeout" => time(self.election_ms),
-            "initial-cluster" => Shown::Text(self.group.text()),
+            "initial-cluster" => DescribedValue::Text(self.group.text()),
             "initial-advertise-peer-urls" => urls(&self.group.advertise_peer),
             "advertise-client-urls" => urls(&self.advertise_client),
             "listen-peer-urls" => urls(&self.listen_peer),
@@ -73,39 +76,41 @@ impl Config {
             // A password may follow the name.
             "discovery-user" => {
                 let user = text_of(&self.settings, flag.name);
-                Shown::Text(user.split(':').next().unwrap_or_default().to_owned())
+                DescribedValue::Text(user.split(':').next().unwrap_or_default().to_owned())
             }
             "cors" => list(&self.cors),
             "host-whitelist" => list(&self.host_whitelist),
-            "quota-backend-bytes" => self.quota_bytes.map_or(Shown::Int(-1), Shown::Uint),
-            "auto-compaction-retention" => Shown::Text(retention(self.auto_compaction)),
+            "quota-backend-bytes" => {
+                self.quota_bytes.map_or(DescribedValue::Int(-1), DescribedValue::Uint)
+            }
+            "auto-compaction-retention" => DescribedValue::Text(retention(self.auto_compaction)),
             // As in etcd, the given value is ignored.
-            "v2-deprecation" => Shown::Text(flag.default.to_owned()),
+            "v2-deprecation" => DescribedValue::Text(flag.default.to_owned()),
             name => shown(&self.settings, name),
         }
     }
 }
 
 /// The given value of a flag, or its default.
-fn shown(settings: &Settings, name: &str) -> Shown {
+fn shown(settings: &GivenSettings, name: &str) -> DescribedValue {
     match settings.value(name) {
-        Value::Bool(value) => Shown::Bool(value),
-        Value::Text(text) => Shown::Text(text),
-        Value::Uint(value) => Shown::Uint(value),
-        Value::Int(value) => Shown::Int(value),
-        Value::Duration(ns) => Shown::Text(go::print_duration(ns)),
-        Value::Urls(list) => urls(&list),
-        Value::List(list) => Shown::Texts(list),
-        Value::Gates(gates) => Shown::Text(gates.text()),
+        FlagValue::Bool(value) => DescribedValue::Bool(value),
+        FlagValue::Text(text) => DescribedValue::Text(text),
+        FlagValue::Uint(value) => DescribedValue::Uint(value),
+        FlagValue::Int(value) => DescribedValue::Int(value),
+        FlagValue::Duration(ns) => DescribedValue::Text(go::print_duration(ns)),
+        FlagValue::Urls(list) => urls(&list),
+        FlagValue::List(list) => DescribedValue::Texts(list),
+        FlagValue::Gates(gates) => DescribedValue::Text(gates.text()),
     }
 }
 
-fn urls(urls: &[Url]) -> Shown {
-    Shown::Texts(urls.iter().map(|url| url.as_str().to_owned()).collect())
+fn urls(urls: &[Url]) -> DescribedValue {
+    DescribedValue::Texts(urls.iter().map(|url| url.as_str().to_owned()).collect())
 }
 
-fn time(ms: u64) -> Shown {
-    Shown::Text(duration(ms))
+fn time(ms: u64) -> DescribedValue {
+    DescribedValue::Text(duration(ms))
 }
 
 fn duration(ms: u64) -> String {

@@ -17,15 +17,15 @@ const DEPTH_MAX: usize = 100;
 const MERGED_KEYS_MAX: usize = 10_000;
 
 /// A map's keys in the order of their bytes.
-pub(super) type Map = BTreeMap<String, Rc<Node>>;
+pub(super) type Map = BTreeMap<String, Rc<YamlNode>>;
 
 /// A value of the document.
 #[derive(Debug)]
-pub(super) enum Node {
+pub(super) enum YamlNode {
     /// A single value, and its text as written.
     Scalar(Scalar, String),
     /// Several values.
-    List(Vec<Rc<Node>>),
+    List(Vec<Rc<YamlNode>>),
     /// Keys with values.
     Map(Map),
 }
@@ -49,7 +49,7 @@ pub(super) enum Scalar {
 #[derive(Debug, Default)]
 pub(super) struct Document {
     /// The first document; `None` if the file is empty.
-    pub(super) root: Option<Rc<Node>>,
+    pub(super) root: Option<Rc<YamlNode>>,
     /// Keys that have several values, with the line of each later value.
     pub(super) replaced: Vec<String>,
     /// Whether the file holds more documents, which are ignored.
@@ -104,7 +104,7 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
 /// The problem and its line.
 pub(super) fn parse(text: &str) -> Result<Document, String> {
     let text: String = text.split_inclusive('\n').map(without_tab).collect();
-    let mut reader = Reader {
+    let mut reader = DocumentParser {
         text: &text,
         parser: Parser::new_from_str(&text),
         open: Vec::new(),
@@ -130,7 +130,7 @@ fn without_tab(line: &str) -> String {
 /// A list or map that is still being read.
 struct Open {
     anchor: usize,
-    kind: Kind,
+    kind: YamlKind,
     /// Depth of the values in it so far.
     height: usize,
 }
@@ -138,13 +138,13 @@ struct Open {
 /// A complete value and its depth.
 #[derive(Clone)]
 struct Whole {
-    node: Rc<Node>,
+    node: Rc<YamlNode>,
     height: usize,
 }
 
-enum Kind {
-    List(Vec<Rc<Node>>),
-    Map(BTreeMap<String, Entry>, Option<Key>),
+enum YamlKind {
+    List(Vec<Rc<YamlNode>>),
+    Map(BTreeMap<String, MapEntry>, Option<Key>),
 }
 
 /// A key that still needs its value.
@@ -153,13 +153,13 @@ enum Key {
     Merge,
 }
 
-struct Entry {
-    value: Rc<Node>,
+struct MapEntry {
+    value: Rc<YamlNode>,
     /// It was copied by a merge, so replacing it is normal.
     is_merged: bool,
 }
 
-struct Reader<'a> {
+struct DocumentParser<'a> {
     text: &'a str,
     parser: Parser<Chars<'a>>,
     open: Vec<Open>,
@@ -168,7 +168,7 @@ struct Reader<'a> {
     out: Document,
 }
 
-impl Reader<'_> {
+impl DocumentParser<'_> {
     fn read(&mut self) -> Result<(), String> {
         loop {
             let (event, at) = self.parser.next_token().map_err(|error| self.told(&error))?;
@@ -193,17 +193,17 @@ impl Reader<'_> {
                     let is_tagged = tag.as_ref().is_some_and(|tag| tag.suffix == "merge");
                     let is_merge = text == "<<" && (is_tagged || is_plain && tag.is_none());
                     let scalar = scalar(&text, is_plain, tag.as_ref()).map_err(located)?;
-                    let whole = Whole { node: Rc::new(Node::Scalar(scalar, text)), height: 0 };
+                    let whole = Whole { node: Rc::new(YamlNode::Scalar(scalar, text)), height: 0 };
                     self.keep(anchor, &whole);
                     self.put(whole, is_merge, at)?;
                 }
                 Event::SequenceStart(anchor, _) => {
-                    let kind = Kind::List(Vec::new());
+                    let kind = YamlKind::List(Vec::new());
                     self.open.push(Open { anchor, kind, height: 0 });
                     self.check_depth(0, at)?;
                 }
                 Event::MappingStart(anchor, _) => {
-                    let kind = Kind::Map(BTreeMap::new(), None);
+                    let kind = YamlKind::Map(BTreeMap::new(), None);
                     self.open.push(Open { anchor, kind, height: 0 });
                     self.check_depth(0, at)?;
                 }
@@ -244,10 +244,10 @@ impl Reader<'_> {
     fn end(&mut self, at: Marker) -> Result<(), String> {
         let Some(Open { anchor, kind, height }) = self.open.pop() else { return Ok(()) };
         let node = Rc::new(match kind {
-            Kind::List(items) => Node::List(items),
-            Kind::Map(entries, _) => {
-                Node::Map(entries.into_iter().map(|(name, entry)| (name, entry.value)).collect())
-            }
+            YamlKind::List(items) => YamlNode::List(items),
+            YamlKind::Map(entries, _) => YamlNode::Map(
+                entries.into_iter().map(|(name, entry)| (name, entry.value)).collect(),
+            ),
         });
         let whole = Whole { node, height: height + 1 };
         self.keep(anchor, &whole);
@@ -261,8 +261,8 @@ impl Reader<'_> {
         if let Some(open) = self.open.last_mut() {
             // A merge copies the values in a map, or in a list of maps.
             let copied = match (&open.kind, &*node) {
-                (Kind::Map(_, Some(Key::Merge)), Node::List(_)) => 2,
-                (Kind::Map(_, Some(Key::Merge)), _) => 1,
+                (YamlKind::Map(_, Some(Key::Merge)), YamlNode::List(_)) => 2,
+                (YamlKind::Map(_, Some(Key::Merge)), _) => 1,
                 _ => 0,
             };
             open.height = open.height.max(height.saturating_sub(copied));
@@ -270,8 +270,8 @@ impl Reader<'_> {
         let located = |why: &str| format!("line {}: {why}", at.line());
         match self.open.last_mut().map(|open| &mut open.kind) {
             None => self.out.root = Some(node),
-            Some(Kind::List(items)) => items.push(node),
-            Some(Kind::Map(entries, key)) => match mem::take(key) {
+            Some(YamlKind::List(items)) => items.push(node),
+            Some(YamlKind::Map(entries, key)) => match mem::take(key) {
                 None if is_merge => *key = Some(Key::Merge),
                 None => {
                     let name = name(&node)
@@ -279,7 +279,7 @@ impl Reader<'_> {
                     *key = Some(Key::Name(name));
                 }
                 Some(Key::Name(name)) => {
-                    let entry = Entry { value: node, is_merged: false };
+                    let entry = MapEntry { value: node, is_merged: false };
                     if entries.insert(name.clone(), entry).is_some_and(|old| !old.is_merged) {
                         self.out.replaced.push(format!("{name} (line {})", at.line()));
                     }
@@ -300,24 +300,29 @@ impl Reader<'_> {
 }
 
 /// The maps that a merge copies, in ascending order of precedence.
-fn merged(node: &Node) -> Result<Vec<&Map>, &'static str> {
-    fn map(node: &Node) -> Result<&Map, &'static str> {
+fn merged(node: &YamlNode) -> Result<Vec<&Map>, &'static str> {
+    fn map(node: &YamlNode) -> Result<&Map, &'static str> {
         match node {
-            Node::Map(map) => Ok(map),
+            YamlNode::Map(map) => Ok(map),
             _ => Err("a merge takes a map, or a list of maps"),
         }
     }
     match node {
-        Node::List(items) => items.iter().rev().map(|item| map(item)).collect(),
+        YamlNode::List(items) => items.iter().rev().map(|item| map(item)).collect(),
         other => Ok(vec![map(other)?]),
     }
 }
 
 /// Copies a map's keys. As in etcd, they also replace keys above the merge. If that changes a
 /// value, the operator gets a warning.
-fn merge(entries: &mut BTreeMap<String, Entry>, map: &Map, at: Marker, replaced: &mut Vec<String>) {
+fn merge(
+    entries: &mut BTreeMap<String, MapEntry>,
+    map: &Map,
+    at: Marker,
+    replaced: &mut Vec<String>,
+) {
     for (name, value) in map {
-        let entry = Entry { value: Rc::clone(value), is_merged: true };
+        let entry = MapEntry { value: Rc::clone(value), is_merged: true };
         let old = entries.insert(name.clone(), entry);
         if old.is_some_and(|old| !old.is_merged && !is_same(&old.value, value)) {
             replaced.push(format!("{name} (merged in line {})", at.line()));
@@ -327,20 +332,20 @@ fn merge(entries: &mut BTreeMap<String, Entry>, map: &Map, at: Marker, replaced:
 
 /// Whether two values are the same. Lists and maps are not compared in depth: with aliases that
 /// could take forever.
-fn is_same(a: &Rc<Node>, b: &Rc<Node>) -> bool {
+fn is_same(a: &Rc<YamlNode>, b: &Rc<YamlNode>) -> bool {
     match (&**a, &**b) {
-        (Node::Scalar(a, a_text), Node::Scalar(b, b_text)) => (a, a_text) == (b, b_text),
+        (YamlNode::Scalar(a, a_text), YamlNode::Scalar(b, b_text)) => (a, a_text) == (b, b_text),
         _ => Rc::ptr_eq(a, b),
     }
 }
 
 /// A key as text.
-fn name(node: &Node) -> Option<String> {
+fn name(node: &YamlNode) -> Option<String> {
     match node {
-        Node::Scalar(Scalar::Bool(value), _) => Some(value.to_string()),
-        Node::Scalar(Scalar::Int(value), _) => Some(value.to_string()),
-        Node::Scalar(Scalar::Float(_) | Scalar::Text, text) => Some(text.clone()),
-        Node::Scalar(Scalar::Null, _) | Node::List(_) | Node::Map(_) => None,
+        YamlNode::Scalar(Scalar::Bool(value), _) => Some(value.to_string()),
+        YamlNode::Scalar(Scalar::Int(value), _) => Some(value.to_string()),
+        YamlNode::Scalar(Scalar::Float(_) | Scalar::Text, text) => Some(text.clone()),
+        YamlNode::Scalar(Scalar::Null, _) | YamlNode::List(_) | YamlNode::Map(_) => None,
     }
 }
 
@@ -400,18 +405,18 @@ mod tests {
     use super::*;
 
     /// A document in a form like JSON.
-    fn shown(node: &Node) -> String {
+    fn shown(node: &YamlNode) -> String {
         match node {
-            Node::Scalar(Scalar::Text, text) => format!("{text:?}"),
-            Node::Scalar(Scalar::Null, _) => "null".to_owned(),
-            Node::Scalar(Scalar::Bool(value), _) => value.to_string(),
-            Node::Scalar(Scalar::Int(value), _) => value.to_string(),
-            Node::Scalar(Scalar::Float(value), _) => format!("{value:?}"),
-            Node::List(items) => {
+            YamlNode::Scalar(Scalar::Text, text) => format!("{text:?}"),
+            YamlNode::Scalar(Scalar::Null, _) => "null".to_owned(),
+            YamlNode::Scalar(Scalar::Bool(value), _) => value.to_string(),
+            YamlNode::Scalar(Scalar::Int(value), _) => value.to_string(),
+            YamlNode::Scalar(Scalar::Float(value), _) => format!("{value:?}"),
+            YamlNode::List(items) => {
                 let items: Vec<String> = items.iter().map(|item| shown(item)).collect();
                 format!("[{}]", items.join(","))
             }
-            Node::Map(map) => {
+            YamlNode::Map(map) => {
                 let all = map.iter().map(|(name, value)| format!("{name}:{}", shown(value)));
                 format!("{{{}}}", all.collect::<Vec<_>>().join(","))
             }

@@ -2,14 +2,14 @@
 
 use std::rc::Rc;
 
-use super::document::{Node, Scalar};
+use super::document::{Scalar, YamlNode};
 use super::gates::Gates;
 use super::go;
 use super::url::Url;
 
 /// The value that a flag takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum FlagKind {
     /// A switch: bare, `=true` or `=false`.
     Bool,
     /// Any text.
@@ -42,7 +42,7 @@ pub(super) enum Kind {
 
 /// A value that was read.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Value {
+pub(super) enum FlagValue {
     /// Of a switch.
     Bool(bool),
     /// Of a text or a choice.
@@ -82,7 +82,7 @@ pub(super) struct Flag {
     /// Name, without dashes.
     pub(super) name: &'static str,
     /// The kind of its value.
-    pub(super) kind: Kind,
+    pub(super) kind: FlagKind,
     /// Default, as it would be given.
     pub(super) default: &'static str,
     /// How far it is built.
@@ -95,7 +95,7 @@ impl Flag {
     /// A row of the table.
     pub(super) const fn new(
         name: &'static str,
-        kind: Kind,
+        kind: FlagKind,
         default: &'static str,
         support: Support,
         help: &'static str,
@@ -104,7 +104,7 @@ impl Flag {
     }
 
     /// The value it has when nobody gives one.
-    pub(super) fn default_value(&self) -> Value {
+    pub(super) fn default_value(&self) -> FlagValue {
         match self.kind.parse(self.default) {
             Ok(value) => value,
             Err(why) => unreachable!("the default of --{} is no value of it: {why}", self.name),
@@ -112,71 +112,75 @@ impl Flag {
     }
 }
 
-impl Kind {
+impl FlagKind {
     /// Whether the flag may stand alone, without a value.
     pub(super) fn is_switch(self) -> bool {
-        matches!(self, Kind::Bool | Kind::Dropped)
+        matches!(self, FlagKind::Bool | FlagKind::Dropped)
     }
 
     /// Reads a value from the command line or the environment.
-    pub(super) fn parse(self, text: &str) -> Result<Value, String> {
+    pub(super) fn parse(self, text: &str) -> Result<FlagValue, String> {
         match self {
-            Kind::Bool => {
+            FlagKind::Bool => {
                 let value = go::parse_bool(text).ok_or_else(|| go::PARSE_ERROR.to_owned())?;
-                Ok(Value::Bool(value))
+                Ok(FlagValue::Bool(value))
             }
-            Kind::Text | Kind::Dropped => Ok(Value::Text(text.to_owned())),
-            Kind::Uint => Ok(Value::Uint(go::parse_uint(text, u64::MAX)?)),
-            Kind::Uint32 => match go::parse_uint(text, u64::from(u32::MAX)) {
-                Ok(value) => Ok(Value::Uint(value)),
+            FlagKind::Text | FlagKind::Dropped => Ok(FlagValue::Text(text.to_owned())),
+            FlagKind::Uint => Ok(FlagValue::Uint(go::parse_uint(text, u64::MAX)?)),
+            FlagKind::Uint32 => match go::parse_uint(text, u64::from(u32::MAX)) {
+                Ok(value) => Ok(FlagValue::Uint(value)),
                 // This kind is etcd's own, so its words are not those of Go's flag package.
                 Err(go::PARSE_ERROR) => {
                     Err(format!("strconv.ParseUint: parsing {text:?}: invalid syntax"))
                 }
                 Err(why) => Err(format!("strconv.ParseUint: parsing {text:?}: {why}")),
             },
-            Kind::Size => {
+            FlagKind::Size => {
                 let bytes = go::parse_size(text).ok_or_else(|| go::SIZE_FORM.to_owned())?;
-                Ok(Value::Uint(bytes))
+                Ok(FlagValue::Uint(bytes))
             }
-            Kind::Int => Ok(Value::Int(go::parse_int(text)?)),
-            Kind::Duration => {
+            FlagKind::Int => Ok(FlagValue::Int(go::parse_int(text)?)),
+            FlagKind::Duration => {
                 let ns = go::parse_duration(text).ok_or_else(|| go::PARSE_ERROR.to_owned())?;
-                Ok(Value::Duration(ns))
+                Ok(FlagValue::Duration(ns))
             }
-            Kind::Urls => Ok(Value::Urls(Url::parse_list(text)?)),
-            Kind::Origins => {
+            FlagKind::Urls => Ok(FlagValue::Urls(Url::parse_list(text)?)),
+            FlagKind::Origins => {
                 if text != "*" {
                     Url::parse_list(text)?;
                 }
-                Ok(Value::List(split(text)))
+                Ok(FlagValue::List(split(text)))
             }
-            Kind::List => Ok(Value::List(split(text))),
-            Kind::Choice(choices) if choices.contains(&text) => Ok(Value::Text(text.to_owned())),
-            Kind::Choice(_) => Err("invalid value".to_owned()),
-            Kind::Choices(choices) => match text.split(',').find(|part| !choices.contains(part)) {
-                Some(part) => Err(format!("invalid value \"{part}\"")),
-                None => Ok(Value::Text(text.to_owned())),
-            },
-            Kind::Gates => Ok(Value::Gates(Gates::parse(text)?)),
+            FlagKind::List => Ok(FlagValue::List(split(text))),
+            FlagKind::Choice(choices) if choices.contains(&text) => {
+                Ok(FlagValue::Text(text.to_owned()))
+            }
+            FlagKind::Choice(_) => Err("invalid value".to_owned()),
+            FlagKind::Choices(choices) => {
+                match text.split(',').find(|part| !choices.contains(part)) {
+                    Some(part) => Err(format!("invalid value \"{part}\"")),
+                    None => Ok(FlagValue::Text(text.to_owned())),
+                }
+            }
+            FlagKind::Gates => Ok(FlagValue::Gates(Gates::parse(text)?)),
         }
     }
 
     /// Reads a value from a configuration file. `None`: the file leaves it open.
-    pub(super) fn read_yaml(self, key: &str, node: &Node) -> Result<Option<Value>, String> {
+    pub(super) fn read_yaml(self, key: &str, node: &YamlNode) -> Result<Option<FlagValue>, String> {
         let wrong = |wanted: &str| Err(format!("cannot take the value of \"{key}\" as {wanted}"));
         let (scalar, text) = match (self, node) {
-            (Kind::List, Node::List(items)) => {
-                let text = |item: &Rc<Node>| match &**item {
-                    Node::Scalar(_, text) => Some(text.clone()),
+            (FlagKind::List, YamlNode::List(items)) => {
+                let text = |item: &Rc<YamlNode>| match &**item {
+                    YamlNode::Scalar(_, text) => Some(text.clone()),
                     _ => None,
                 };
                 return match items.iter().map(text).collect::<Option<Vec<_>>>() {
-                    Some(texts) => Ok(Some(Value::List(texts))),
+                    Some(texts) => Ok(Some(FlagValue::List(texts))),
                     None => wrong("a list of texts"),
                 };
             }
-            (_, Node::Scalar(scalar, text)) => (*scalar, text),
+            (_, YamlNode::Scalar(scalar, text)) => (*scalar, text),
             _ => return wrong("a single value"),
         };
         let number = match scalar {
@@ -190,25 +194,25 @@ impl Kind {
         let uint = number.and_then(|value| u64::try_from(value).ok());
         let value = match (self, scalar) {
             (_, Scalar::Null) => return Ok(None),
-            (Kind::Bool, Scalar::Bool(value)) => Some(Value::Bool(value)),
-            (Kind::Bool, _) => return wrong("a boolean: write true or false, without quotes"),
-            (Kind::Duration, _) => match int {
-                Some(ns) => Some(Value::Duration(ns)),
+            (FlagKind::Bool, Scalar::Bool(value)) => Some(FlagValue::Bool(value)),
+            (FlagKind::Bool, _) => return wrong("a boolean: write true or false, without quotes"),
+            (FlagKind::Duration, _) => match int {
+                Some(ns) => Some(FlagValue::Duration(ns)),
                 None => {
                     return wrong(
                         "a duration: files hold integer nanoseconds, not text like \"5s\"",
                     );
                 }
             },
-            (Kind::Size, Scalar::Text) => go::parse_size(text).map(Value::Uint),
-            (Kind::Int, _) => int.map(Value::Int),
-            (Kind::Uint | Kind::Size, _) => uint.map(Value::Uint),
-            (Kind::Uint32, _) => {
-                uint.filter(|value| *value <= u64::from(u32::MAX)).map(Value::Uint)
+            (FlagKind::Size, Scalar::Text) => go::parse_size(text).map(FlagValue::Uint),
+            (FlagKind::Int, _) => int.map(FlagValue::Int),
+            (FlagKind::Uint | FlagKind::Size, _) => uint.map(FlagValue::Uint),
+            (FlagKind::Uint32, _) => {
+                uint.filter(|value| *value <= u64::from(u32::MAX)).map(FlagValue::Uint)
             }
             // Of these kinds an empty text is no value, as in etcd.
-            (kind, _) if text.is_empty() && kind != Kind::Text => return Ok(None),
-            (Kind::Choice(choices), _) if !choices.contains(&&text[..]) => {
+            (kind, _) if text.is_empty() && kind != FlagKind::Text => return Ok(None),
+            (FlagKind::Choice(choices), _) if !choices.contains(&&text[..]) => {
                 return Err(format!("{key}: {text:?} is not one of {}", choices.join(", ")));
             }
             _ => {
@@ -218,7 +222,7 @@ impl Kind {
         };
         match value {
             Some(value) => Ok(Some(value)),
-            None if self == Kind::Size => wrong(go::SIZE_FORM),
+            None if self == FlagKind::Size => wrong(go::SIZE_FORM),
             None => wrong("a number: write a whole one that fits, without quotes"),
         }
     }

@@ -6,7 +6,7 @@ use super::go;
 
 /// How mature a gate's feature is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub enum GateStage {
     /// Off unless asked for.
     Alpha,
     /// On unless declined.
@@ -14,16 +14,16 @@ pub enum Stage {
 }
 
 /// The gates of etcd 3.7 with their stages; a gate's default follows from its stage.
-pub const GATES: [(&str, Stage); 9] = [
-    ("CompactHashCheck", Stage::Alpha),
-    ("FastLeaseKeepAlive", Stage::Beta),
-    ("InitialCorruptCheck", Stage::Alpha),
-    ("LeaseCheckpoint", Stage::Alpha),
-    ("LeaseCheckpointPersist", Stage::Alpha),
-    ("PriorityRequest", Stage::Alpha),
-    ("SetMemberLocalAddr", Stage::Alpha),
-    ("StopGRPCServiceOnDefrag", Stage::Alpha),
-    ("TxnModeWriteWithSharedBuffer", Stage::Beta),
+pub const GATES: [(&str, GateStage); 9] = [
+    ("CompactHashCheck", GateStage::Alpha),
+    ("FastLeaseKeepAlive", GateStage::Beta),
+    ("InitialCorruptCheck", GateStage::Alpha),
+    ("LeaseCheckpoint", GateStage::Alpha),
+    ("LeaseCheckpointPersist", GateStage::Alpha),
+    ("PriorityRequest", GateStage::Alpha),
+    ("SetMemberLocalAddr", GateStage::Alpha),
+    ("StopGRPCServiceOnDefrag", GateStage::Alpha),
+    ("TxnModeWriteWithSharedBuffer", GateStage::Beta),
 ];
 
 /// The state of every gate.
@@ -89,8 +89,8 @@ impl Gates {
         }
         let stage = GATES.iter().find(|(known, _)| *known == name).map(|(_, stage)| *stage);
         match stage {
-            Some(Stage::Alpha) => self.all_alpha.unwrap_or(false),
-            Some(Stage::Beta) => self.all_beta.unwrap_or(true),
+            Some(GateStage::Alpha) => self.all_alpha.unwrap_or(false),
+            Some(GateStage::Beta) => self.all_beta.unwrap_or(true),
             None => false,
         }
     }
@@ -99,8 +99,8 @@ impl Gates {
     pub fn all(&self) -> impl Iterator<Item = (&'static str, &'static str, bool)> {
         GATES.iter().map(|(name, stage)| {
             let stage = match stage {
-                Stage::Alpha => "ALPHA",
-                Stage::Beta => "BETA",
+                GateStage::Alpha => "ALPHA",
+                GateStage::Beta => "BETA",
             };
             (*name, stage, self.is_on(name))
         })

@@ -20,7 +20,7 @@ pub struct Founder {
 /// The group as the flags describe it. It counts once, when the data directory is made; from
 /// then on the directory says who this member is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Group {
+pub struct InitialCluster {
     /// This member's name.
     pub name: String,
     /// Members by name, in the order given; a name may stand several times.
@@ -33,7 +33,7 @@ pub struct Group {
     pub existing: bool,
 }
 
-impl Group {
+impl InitialCluster {
     /// Reads `name=URL,name=URL`.
     pub(super) fn parse_members(text: &str) -> Result<Vec<(String, Url)>, String> {
         let mut members = Vec::new();
@@ -179,10 +179,10 @@ fn first_eight(hash: Sha1) -> u64 {
 mod tests {
     use super::*;
 
-    fn group(name: &str, members: &str, advertise: &str) -> Group {
-        Group {
+    fn group(name: &str, members: &str, advertise: &str) -> InitialCluster {
+        InitialCluster {
             name: name.to_owned(),
-            members: Group::parse_members(members).expect("members"),
+            members: InitialCluster::parse_members(members).expect("members"),
             token: "etcd-cluster".to_owned(),
             advertise_peer: Url::parse_list(advertise).expect("URLs"),
             existing: false,
@@ -200,7 +200,7 @@ mod tests {
     fn ids_of_a_cluster_are_those_that_etcd_gives() {
         let urls = ["http://127.0.0.1:32001", "http://127.0.0.1:32011", "http://127.0.0.1:32021"];
         let members = format!("c={},a={},b={}", urls[2], urls[0], urls[1]);
-        let group = Group { token: "tok".to_owned(), ..group("a", &members, urls[0]) };
+        let group = InitialCluster { token: "tok".to_owned(), ..group("a", &members, urls[0]) };
         assert_eq!(group.ids(&|_| None), Ok((0xd433_dfc4_c701_a375, 0xd6a5_f979_1974_8c0b)));
         let known: Vec<(u64, &str)> = [
             (0x0489_9b4b_896d_8a68, "c"),
@@ -249,6 +249,9 @@ mod tests {
 
     #[test]
     fn members_need_urls() {
-        assert_eq!(Group::parse_members("foo"), Err("empty URL given for \"foo\"".to_owned()));
+        assert_eq!(
+            InitialCluster::parse_members("foo"),
+            Err("empty URL given for \"foo\"".to_owned())
+        );
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::flag::{Kind, Support};
+use super::flag::{FlagKind, Support};
 use super::table;
 
 /// The few lines behind a mistake.
@@ -37,7 +37,7 @@ pub(super) fn full() -> String {
                 Support::Built | Support::Own | Support::Hidden => "",
             };
             let value = match flag.kind {
-                Kind::Bool if flag.default == "false" => String::new(),
+                FlagKind::Bool if flag.default == "false" => String::new(),
                 _ => format!(" '{}'", flag.default),
             };
             let _ = writeln!(out, "  --{}{value}{note}", flag.name);

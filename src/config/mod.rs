@@ -33,14 +33,14 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
-pub use describe::Shown;
-pub use gates::{GATES, Gates, Stage};
-pub use group::{Founder, Group};
+pub use describe::DescribedValue;
+pub use gates::{GATES, GateStage, Gates};
+pub use group::{Founder, InitialCluster};
 pub use tls::{Pair, Tls, TlsVersion};
-pub use token::{SignedTokens, Tokens};
+pub use token::{SignedTokens, TokenConfig};
 pub use url::{Resolve, Scheme, Url};
 
-use args::Settings;
+use args::GivenSettings;
 
 /// The etcd release whose contract is kept: `/version`, Status and metrics say this one.
 pub const ETCD_VERSION: &str = "3.7.3";
@@ -149,7 +149,7 @@ impl Default for Membership {
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The given flags, for the log.
-    settings: Settings,
+    settings: GivenSettings,
     /// The member's name.
     pub name: String,
     /// Where the data lives.
@@ -157,7 +157,7 @@ pub struct Config {
     /// Where the log lies, if not in the data directory.
     pub wal_dir: Option<PathBuf>,
     /// What goes into the IDs when the data directory is made.
-    pub group: Group,
+    pub group: InitialCluster,
     /// Time between heartbeats.
     pub heartbeat_ms: u64,
     /// Time without a heartbeat until an election.
@@ -203,7 +203,7 @@ pub struct Config {
     /// What a password's hash costs, as a power of two.
     pub bcrypt_cost: u32,
     /// The tokens that users get.
-    pub tokens: Tokens,
+    pub tokens: TokenConfig,
     /// Origins that HTTP answers; `None`: all.
     pub cors: Option<Vec<String>>,
     /// Whether those were named by somebody; else no page may call the API.
@@ -303,7 +303,7 @@ impl Warning {
 
 /// Which stream a text goes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stream {
+pub enum StdStream {
     /// Standard output.
     Out,
     /// Standard error.
@@ -318,7 +318,7 @@ pub enum Exit {
         /// The process's exit code.
         code: i32,
         /// Where the text goes.
-        stream: Stream,
+        stream: StdStream,
         /// The text, with its last newline.
         text: String,
     },
@@ -351,10 +351,10 @@ pub fn load(
 ) -> Result<(Config, Vec<Warning>), Exit> {
     let env: BTreeMap<String, String> = env.collect();
     let mut warnings = Vec::new();
-    let mut settings = Settings::default();
+    let mut settings = GivenSettings::default();
     args::read(args, &mut settings, &mut warnings)?;
     if validate::flag_is_on(&settings, "version") {
-        return Err(Exit::Print { code: 0, stream: Stream::Out, text: version_text() });
+        return Err(Exit::Print { code: 0, stream: StdStream::Out, text: version_text() });
     }
     let path = match validate::text_of(&settings, "config-file") {
         path if path.is_empty() => env.get("ETCD_CONFIG_FILE").cloned().unwrap_or_default(),
@@ -364,7 +364,7 @@ pub fn load(
     if from_file {
         // A file counts alone: flags and environment are ignored, as in etcd.
         warnings = args::beside_file(&settings, &env).into_iter().collect();
-        settings = Settings::default();
+        settings = GivenSettings::default();
         let bytes = read_file(&path).map_err(|why| {
             Exit::refuse(format!(
                 "open {path}: {why}: --config-file must name a file that can be read"

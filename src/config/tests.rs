@@ -31,7 +31,7 @@ fn refusal(args: &[&str]) -> String {
     }
 }
 
-fn printed(args: &[&str]) -> (i32, Stream, String) {
+fn printed(args: &[&str]) -> (i32, StdStream, String) {
     match load_with(args, &[], None) {
         Err(Exit::Print { code, stream, text }) => (code, stream, text),
         other => panic!("{args:?}: {other:?}"),
@@ -83,11 +83,16 @@ fn a_password_costs_what_a_core_can_bear() {
 
 #[test]
 fn tokens_are_simple_or_signed() {
-    assert_eq!(config(&["--auth-token-ttl=0"]).tokens, Tokens::Simple { ttl_s: 300 });
-    assert_eq!(config(&["--auth-token-ttl=7"]).tokens, Tokens::Simple { ttl_s: 7 });
+    assert_eq!(config(&["--auth-token-ttl=0"]).tokens, TokenConfig::Simple { ttl_s: 300 });
+    assert_eq!(config(&["--auth-token-ttl=7"]).tokens, TokenConfig::Simple { ttl_s: 7 });
     let signed = |method: &str, public: Option<&str>, private: Option<&str>, ttl_s| {
         let (public_key, private_key) = (public.map(PathBuf::from), private.map(PathBuf::from));
-        Tokens::Signed(SignedTokens { method: method.to_owned(), public_key, private_key, ttl_s })
+        TokenConfig::Signed(SignedTokens {
+            method: method.to_owned(),
+            public_key,
+            private_key,
+            ttl_s,
+        })
     };
     let all = "--auth-token=jwt,pub-key=a,priv-key=b,sign-method=RS256,ttl=10m";
     assert_eq!(config(&[all]).tokens, signed("RS256", Some("a"), Some("b"), 600));
@@ -166,7 +171,7 @@ fn mistakes_on_the_command_line_end_with_two_and_etcds_line() {
     ];
     for (args, expect) in cases {
         let (code, stream, text) = printed(args);
-        assert_eq!((code, stream, text.lines().next()), (2, Stream::Err, Some(expect)));
+        assert_eq!((code, stream, text.lines().next()), (2, StdStream::Err, Some(expect)));
         assert!(text.contains("Usage:"));
     }
 }
@@ -174,12 +179,12 @@ fn mistakes_on_the_command_line_end_with_two_and_etcds_line() {
 #[test]
 fn help_and_version_go_to_standard_output() {
     let (code, stream, text) = printed(&["--help"]);
-    assert_eq!((code, stream), (0, Stream::Out));
+    assert_eq!((code, stream), (0, StdStream::Out));
     assert!(text.contains("--listen-client-urls 'http://localhost:2379'"));
     assert!(text.contains("(not built yet)"));
     assert!(!text.contains("wal-segment-bytes"));
     let (code, stream, text) = printed(&["--version"]);
-    assert_eq!((code, stream), (0, Stream::Out));
+    assert_eq!((code, stream), (0, StdStream::Out));
     assert!(text.starts_with("etcd Version: 3.7.3\nRingbolt Version: "));
 }
 
@@ -504,11 +509,11 @@ fn judged(row: &Json) -> (i64, BTreeMap<&'static str, Json>) {
     };
     let value = |shown| -> Json {
         match shown {
-            Shown::Text(text) => text.into(),
-            Shown::Texts(texts) => texts.into(),
-            Shown::Uint(number) => number.into(),
-            Shown::Int(number) => number.into(),
-            Shown::Bool(truth) => truth.into(),
+            DescribedValue::Text(text) => text.into(),
+            DescribedValue::Texts(texts) => texts.into(),
+            DescribedValue::Uint(number) => number.into(),
+            DescribedValue::Int(number) => number.into(),
+            DescribedValue::Bool(truth) => truth.into(),
         }
     };
     (0, config.describe().into_iter().map(|(name, shown)| (name, value(shown))).collect())

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use super::Warning;
-use super::args::Settings;
+use super::args::GivenSettings;
 use super::url::{Scheme, Url};
 use super::validate::{flag_is_on, list_of, text_of, uint_of};
 
@@ -95,7 +95,7 @@ fn is_secure(url: &Url) -> bool {
 
 /// TLS for clients; `None`: it was not asked for.
 pub(super) fn for_clients(
-    settings: &Settings,
+    settings: &GivenSettings,
     urls: &ClientUrls<'_>,
     warnings: &mut Vec<Warning>,
 ) -> Result<Option<Tls>, String> {
@@ -144,7 +144,7 @@ pub(super) fn for_clients(
 
 /// TLS between members; `None`: it was not asked for.
 pub(super) fn for_peers(
-    settings: &Settings,
+    settings: &GivenSettings,
     urls: &[Url],
     warnings: &mut Vec<Warning>,
 ) -> Result<Option<Tls>, String> {
@@ -174,7 +174,12 @@ pub(super) fn for_peers(
 }
 
 /// What is served in the clear though flags speak of certificates is said, as etcd does.
-fn warn_of_clear(settings: &Settings, urls: &[Url], has_pair: bool, warnings: &mut Vec<Warning>) {
+fn warn_of_clear(
+    settings: &GivenSettings,
+    urls: &[Url],
+    has_pair: bool,
+    warnings: &mut Vec<Warning>,
+) {
     for url in urls.iter().filter(|url| !is_secure(url)) {
         let mut warn = |text: &str| {
             warnings.push(Warning::new(text).field("client-url", url.as_str()));
@@ -188,13 +193,13 @@ fn warn_of_clear(settings: &Settings, urls: &[Url], has_pair: bool, warnings: &m
     }
 }
 
-fn path(settings: &Settings, name: &str) -> Option<PathBuf> {
+fn path(settings: &GivenSettings, name: &str) -> Option<PathBuf> {
     Some(text_of(settings, name)).filter(|path| !path.is_empty()).map(PathBuf::from)
 }
 
 /// Certificate and key, which come together.
 fn both(
-    settings: &Settings,
+    settings: &GivenSettings,
     (cert, key): (&str, &str),
 ) -> Result<Option<(PathBuf, PathBuf)>, String> {
     match (path(settings, cert), path(settings, key)) {
@@ -205,13 +210,13 @@ fn both(
     }
 }
 
-fn pair(settings: &Settings, prefix: &str) -> Result<Option<Pair>, String> {
+fn pair(settings: &GivenSettings, prefix: &str) -> Result<Option<Pair>, String> {
     let names = (format!("{prefix}cert-file"), format!("{prefix}key-file"));
     let files = both(settings, (&names.0, &names.1))?;
     Ok(files.map(|(cert, key)| Pair::Files { cert, key }))
 }
 
-fn made(settings: &Settings, urls: &[Url]) -> Result<Pair, String> {
+fn made(settings: &GivenSettings, urls: &[Url]) -> Result<Pair, String> {
     let years = uint_of(settings, "self-signed-cert-validity");
     if !(1..=100).contains(&years) {
         return Err("--self-signed-cert-validity must be 1 to 100 years".to_owned());
@@ -223,7 +228,7 @@ fn made(settings: &Settings, urls: &[Url]) -> Result<Pair, String> {
     Ok(Pair::Made { hosts, years })
 }
 
-fn read(settings: &Settings, prefix: &'static str, pair: Pair) -> Result<Tls, String> {
+fn read(settings: &GivenSettings, prefix: &'static str, pair: Pair) -> Result<Tls, String> {
     let is_peer = !prefix.is_empty();
     let name = |tail: &str| format!("{prefix}{tail}");
     let (oldest, newest) = versions(settings)?;
@@ -269,7 +274,7 @@ fn read(settings: &Settings, prefix: &'static str, pair: Pair) -> Result<Tls, St
 }
 
 /// Oldest and newest version, in etcd's words where they do not fit.
-fn versions(settings: &Settings) -> Result<(TlsVersion, TlsVersion), String> {
+fn versions(settings: &GivenSettings) -> Result<(TlsVersion, TlsVersion), String> {
     let version = |name: &str, unsaid| match text_of(settings, name).as_str() {
         "" => Ok(unsaid),
         "TLS1.2" => Ok(TlsVersion::V12),

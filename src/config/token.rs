@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use super::Warning;
-use super::args::Settings;
+use super::args::GivenSettings;
 use super::go::parse_duration;
 use super::validate::{text_of, uint_of};
 
@@ -13,7 +13,7 @@ const TTL_S: u64 = 300;
 
 /// What proves to this member who calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Tokens {
+pub enum TokenConfig {
     /// Random words that this member remembers.
     Simple {
         /// Seconds that one lives after its last use.
@@ -37,7 +37,10 @@ pub struct SignedTokens {
 }
 
 /// Reads `--auth-token` and `--auth-token-ttl`, which counts for simple tokens alone.
-pub(super) fn tokens(settings: &Settings, warnings: &mut Vec<Warning>) -> Result<Tokens, String> {
+pub(super) fn tokens(
+    settings: &GivenSettings,
+    warnings: &mut Vec<Warning>,
+) -> Result<TokenConfig, String> {
     let text = text_of(settings, "auth-token");
     let mut parts = text.split(',');
     let kind = parts.next().unwrap_or_default();
@@ -54,12 +57,12 @@ pub(super) fn tokens(settings: &Settings, warnings: &mut Vec<Warning>) -> Result
     }
     match kind {
         // As in etcd, no time at all counts as the default, and options say nothing.
-        "simple" => Ok(Tokens::Simple {
+        "simple" => Ok(TokenConfig::Simple {
             ttl_s: Some(uint_of(settings, "auth-token-ttl"))
                 .filter(|ttl| *ttl > 0)
                 .unwrap_or(TTL_S),
         }),
-        "jwt" => signed(&options, warnings).map(Tokens::Signed),
+        "jwt" => signed(&options, warnings).map(TokenConfig::Signed),
         other => Err(format!("--auth-token: there is no kind \"{other}\"; use simple or jwt")),
     }
 }

@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use super::args::Settings;
+use super::args::GivenSettings;
 use super::discovery;
-use super::flag::Value;
+use super::flag::FlagValue;
 use super::gates::Gates;
 use super::go;
-use super::group::Group;
+use super::group::InitialCluster;
 use super::tls::{self, ClientUrls, Tls};
 use super::token;
 use super::url::{Url, join};
@@ -28,50 +28,50 @@ const WARN_UNARY_NS_DEFAULT: i64 = 300_000_000;
 const PROGRESS_INTERVAL_MS_MIN: u64 = 100;
 
 /// Whether a switch is on.
-pub(super) fn flag_is_on(settings: &Settings, name: &str) -> bool {
-    matches!(settings.value(name), Value::Bool(true))
+pub(super) fn flag_is_on(settings: &GivenSettings, name: &str) -> bool {
+    matches!(settings.value(name), FlagValue::Bool(true))
 }
 
 /// A text; empty for a flag of another kind.
-pub(super) fn text_of(settings: &Settings, name: &str) -> String {
+pub(super) fn text_of(settings: &GivenSettings, name: &str) -> String {
     match settings.value(name) {
-        Value::Text(text) => text,
+        FlagValue::Text(text) => text,
         other => unreachable!("--{name} is no text but {other:?}"),
     }
 }
 
 /// An unsigned number.
-pub(super) fn uint_of(settings: &Settings, name: &str) -> u64 {
+pub(super) fn uint_of(settings: &GivenSettings, name: &str) -> u64 {
     match settings.value(name) {
-        Value::Uint(value) => value,
+        FlagValue::Uint(value) => value,
         other => unreachable!("--{name} is no unsigned number but {other:?}"),
     }
 }
 
-fn urls_of(settings: &Settings, name: &str) -> Vec<Url> {
+fn urls_of(settings: &GivenSettings, name: &str) -> Vec<Url> {
     match settings.value(name) {
-        Value::Urls(urls) => urls,
+        FlagValue::Urls(urls) => urls,
         other => unreachable!("--{name} is no list of URLs but {other:?}"),
     }
 }
 
 /// A list of texts.
-pub(super) fn list_of(settings: &Settings, name: &str) -> Vec<String> {
+pub(super) fn list_of(settings: &GivenSettings, name: &str) -> Vec<String> {
     match settings.value(name) {
-        Value::List(list) => list,
+        FlagValue::List(list) => list,
         other => unreachable!("--{name} is no list but {other:?}"),
     }
 }
 
-fn ns_of(settings: &Settings, name: &str) -> i64 {
+fn ns_of(settings: &GivenSettings, name: &str) -> i64 {
     match settings.value(name) {
-        Value::Duration(ns) => ns,
+        FlagValue::Duration(ns) => ns,
         other => unreachable!("--{name} is no duration but {other:?}"),
     }
 }
 
 /// A duration in milliseconds, rounded up so that a short one does not become "never".
-pub(super) fn ms_of(settings: &Settings, name: &str) -> Result<u64, String> {
+pub(super) fn ms_of(settings: &GivenSettings, name: &str) -> Result<u64, String> {
     let ns = ns_of(settings, name);
     let ns = u64::try_from(ns).map_err(|_| {
         format!("--{name} must not be negative (set to {})", go::print_duration(ns))
@@ -82,7 +82,7 @@ pub(super) fn ms_of(settings: &Settings, name: &str) -> Result<u64, String> {
 /// Builds the configuration. The checks stand in etcd's order: of two mistakes the same one is
 /// named.
 pub(super) fn config(
-    settings: &Settings,
+    settings: &GivenSettings,
     from_file: bool,
     warnings: &mut Vec<Warning>,
 ) -> Result<Config, String> {
@@ -152,7 +152,7 @@ pub(super) fn config(
     })
 }
 
-fn name(group: &Group, warnings: &mut Vec<Warning>) -> String {
+fn name(group: &InitialCluster, warnings: &mut Vec<Warning>) -> String {
     let name = group.name.clone();
     if name == DEFAULT_NAME {
         warnings.push(Warning::new(
@@ -163,11 +163,11 @@ fn name(group: &Group, warnings: &mut Vec<Warning>) -> String {
     name
 }
 
-fn membership(settings: &Settings) -> Membership {
+fn membership(settings: &GivenSettings) -> Membership {
     Membership {
         // With fewer than none, none is taken.
         learners_max: match settings.value("max-learners") {
-            Value::Int(most) => usize::try_from(most).unwrap_or(0),
+            FlagValue::Int(most) => usize::try_from(most).unwrap_or(0),
             other => unreachable!("--max-learners is no number but {other:?}"),
         },
         is_strict: flag_is_on(settings, "strict-reconfig-check"),
@@ -175,7 +175,7 @@ fn membership(settings: &Settings) -> Membership {
     }
 }
 
-fn wal_dir(settings: &Settings) -> Option<PathBuf> {
+fn wal_dir(settings: &GivenSettings) -> Option<PathBuf> {
     Some(text_of(settings, "wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from)
 }
 
@@ -184,14 +184,14 @@ fn check_advertised(urls: &[Url]) -> Result<(), String> {
     if urls.is_empty() { Err(text.to_owned()) } else { Ok(()) }
 }
 
-fn wal_sync(settings: &Settings) -> WalSync {
+fn wal_sync(settings: &GivenSettings) -> WalSync {
     match text_of(settings, "wal-sync").as_str() {
         "fdatasync" => WalSync::Fdatasync,
         _ => WalSync::Dsync,
     }
 }
 
-fn check_fallback(settings: &Settings) -> Result<(), String> {
+fn check_fallback(settings: &GivenSettings) -> Result<(), String> {
     if text_of(settings, "discovery-fallback") != "proxy" {
         return Ok(());
     }
@@ -199,7 +199,7 @@ fn check_fallback(settings: &Settings) -> Result<(), String> {
         .to_owned())
 }
 
-fn compact_hash_check_ms(settings: &Settings, gates: &Gates) -> Result<u64, String> {
+fn compact_hash_check_ms(settings: &GivenSettings, gates: &Gates) -> Result<u64, String> {
     match ns_of(settings, "compact-hash-check-time") {
         1.. if gates.is_on("CompactHashCheck") => ms_of(settings, "compact-hash-check-time"),
         1.. => Ok(0),
@@ -210,7 +210,7 @@ fn compact_hash_check_ms(settings: &Settings, gates: &Gates) -> Result<u64, Stri
     }
 }
 
-fn data_dir(settings: &Settings, name: &str, warnings: &mut Vec<Warning>) -> PathBuf {
+fn data_dir(settings: &GivenSettings, name: &str, warnings: &mut Vec<Warning>) -> PathBuf {
     let given = text_of(settings, "data-dir");
     if !given.is_empty() {
         return PathBuf::from(given);
@@ -220,7 +220,7 @@ fn data_dir(settings: &Settings, name: &str, warnings: &mut Vec<Warning>) -> Pat
     PathBuf::from(dir)
 }
 
-fn log(settings: &Settings) -> Result<LogConfig, String> {
+fn log(settings: &GivenSettings) -> Result<LogConfig, String> {
     match text_of(settings, "logger").as_str() {
         "zap" => {}
         "capnslog" => return Err("--logger=capnslog is removed in v3.5".to_owned()),
@@ -276,7 +276,7 @@ struct Listen {
 }
 
 impl Listen {
-    fn read(settings: &Settings) -> Result<Listen, String> {
+    fn read(settings: &GivenSettings) -> Result<Listen, String> {
         let peer = bindable(settings, "listen-peer-urls")?;
         let client = bindable(settings, "listen-client-urls")?;
         let http = bindable(settings, "listen-client-http-urls")?;
@@ -302,7 +302,7 @@ impl Listen {
     /// TLS of these listeners: for clients and between members.
     fn tls(
         &self,
-        settings: &Settings,
+        settings: &GivenSettings,
         warnings: &mut Vec<Warning>,
     ) -> Result<(Option<Tls>, Option<Tls>), String> {
         let clients = [&self.client[..], &self.http].concat();
@@ -314,13 +314,13 @@ impl Listen {
     }
 }
 
-fn bindable(settings: &Settings, flag: &str) -> Result<Vec<Url>, String> {
+fn bindable(settings: &GivenSettings, flag: &str) -> Result<Vec<Url>, String> {
     let urls = urls_of(settings, flag);
     urls.iter().try_for_each(Url::check_bind)?;
     Ok(urls)
 }
 
-fn advertise_client(settings: &Settings, from_file: bool) -> Result<Vec<Url>, String> {
+fn advertise_client(settings: &GivenSettings, from_file: bool) -> Result<Vec<Url>, String> {
     let flag = "advertise-client-urls";
     // On the command line a listen URL of one's own drops the default; a file keeps it.
     if !from_file && settings.is_given("listen-client-urls") && !settings.is_given(flag) {
@@ -337,7 +337,11 @@ fn advertise_client(settings: &Settings, from_file: bool) -> Result<Vec<Url>, St
     Ok(urls)
 }
 
-fn group(settings: &Settings, listen: &Listen, from_file: bool) -> Result<Group, String> {
+fn group(
+    settings: &GivenSettings,
+    listen: &Listen,
+    from_file: bool,
+) -> Result<InitialCluster, String> {
     let advertise_peer = urls_of(settings, "initial-advertise-peer-urls");
     if let Some(why) = advertise_peer.iter().find_map(|url| url.check_host().err()) {
         return Err(format!(
@@ -348,7 +352,7 @@ fn group(settings: &Settings, listen: &Listen, from_file: bool) -> Result<Group,
     discovery::check(settings, from_file)?;
     let name = text_of(settings, "name");
     let members = if settings.is_given("initial-cluster") {
-        Group::parse_members(&text_of(settings, "initial-cluster"))?
+        InitialCluster::parse_members(&text_of(settings, "initial-cluster"))?
     } else {
         // Nothing said: this member under its own name at its own URLs.
         let own = if name.is_empty() { DEFAULT_NAME } else { &name };
@@ -359,7 +363,7 @@ fn group(settings: &Settings, listen: &Listen, from_file: bool) -> Result<Group,
             "--initial-advertise-peer-urls and --listen-peer-urls name no address".to_owned()
         );
     }
-    Ok(Group {
+    Ok(InitialCluster {
         name,
         members,
         token: text_of(settings, "initial-cluster-token"),
@@ -368,7 +372,7 @@ fn group(settings: &Settings, listen: &Listen, from_file: bool) -> Result<Group,
     })
 }
 
-fn timing(settings: &Settings) -> Result<(u64, u64), String> {
+fn timing(settings: &GivenSettings) -> Result<(u64, u64), String> {
     let heartbeat = uint_of(settings, "heartbeat-interval");
     let election = uint_of(settings, "election-timeout");
     if heartbeat == 0 {
@@ -392,7 +396,7 @@ fn timing(settings: &Settings) -> Result<(u64, u64), String> {
     Ok((heartbeat, election))
 }
 
-fn auto_compaction(settings: &Settings) -> Result<AutoCompaction, String> {
+fn auto_compaction(settings: &GivenSettings) -> Result<AutoCompaction, String> {
     let mode = text_of(settings, "auto-compaction-mode");
     let retention = match text_of(settings, "auto-compaction-retention") {
         text if text.is_empty() => "0".to_owned(),
@@ -421,9 +425,9 @@ fn auto_compaction(settings: &Settings) -> Result<AutoCompaction, String> {
     })
 }
 
-fn gates(settings: &Settings, warnings: &mut Vec<Warning>) -> Result<Gates, String> {
+fn gates(settings: &GivenSettings, warnings: &mut Vec<Warning>) -> Result<Gates, String> {
     let gates = match settings.value("feature-gates") {
-        Value::Gates(gates) => gates,
+        FlagValue::Gates(gates) => gates,
         other => unreachable!("--feature-gates holds {other:?}"),
     };
     gates.check()?;
@@ -438,15 +442,15 @@ fn gates(settings: &Settings, warnings: &mut Vec<Warning>) -> Result<Gates, Stri
     Ok(gates)
 }
 
-fn quota(settings: &Settings) -> Option<u64> {
+fn quota(settings: &GivenSettings) -> Option<u64> {
     match settings.value("quota-backend-bytes") {
-        Value::Int(0) => Some(QUOTA_BYTES_DEFAULT),
-        Value::Int(bytes) => u64::try_from(bytes).ok(),
+        FlagValue::Int(0) => Some(QUOTA_BYTES_DEFAULT),
+        FlagValue::Int(bytes) => u64::try_from(bytes).ok(),
         other => unreachable!("--quota-backend-bytes is no number but {other:?}"),
     }
 }
 
-fn max_request_bytes(settings: &Settings) -> Result<usize, String> {
+fn max_request_bytes(settings: &GivenSettings) -> Result<usize, String> {
     let bytes = usize_of(settings, "max-request-bytes");
     if bytes > limits::REQUEST_BYTES_CEILING {
         return Err(format!(
@@ -459,12 +463,12 @@ fn max_request_bytes(settings: &Settings) -> Result<usize, String> {
 }
 
 /// As in etcd, 0 means the default.
-fn warn_unary_ns(settings: &Settings) -> u64 {
+fn warn_unary_ns(settings: &GivenSettings) -> u64 {
     let ns = ns_of(settings, "warning-unary-request-duration");
     u64::try_from(if ns == 0 { WARN_UNARY_NS_DEFAULT } else { ns }).unwrap_or(0)
 }
 
-fn progress_interval(settings: &Settings) -> Result<u64, String> {
+fn progress_interval(settings: &GivenSettings) -> Result<u64, String> {
     Ok(match ms_of(settings, "watch-progress-notify-interval")? {
         0 => PROGRESS_INTERVAL_MS_DEFAULT,
         ms => ms.max(PROGRESS_INTERVAL_MS_MIN),
@@ -472,7 +476,7 @@ fn progress_interval(settings: &Settings) -> Result<u64, String> {
 }
 
 /// Shards, log depth and segment size: Ringbolt's own flags, bounded.
-fn own(settings: &Settings) -> Result<(Option<u16>, usize, u64), String> {
+fn own(settings: &GivenSettings) -> Result<(Option<u16>, usize, u64), String> {
     let shards = u16_of(settings, "shards")?;
     if shards.is_some_and(|shards| shards > limits::SHARDS_MAX) {
         return Err(format!("--shards must be 0 to {}", limits::SHARDS_MAX));
@@ -492,7 +496,7 @@ fn own(settings: &Settings) -> Result<(Option<u16>, usize, u64), String> {
 }
 
 /// A share of the memory; `None`: by rule.
-fn memory_of(settings: &Settings, name: &str) -> Result<Option<u64>, String> {
+fn memory_of(settings: &GivenSettings, name: &str) -> Result<Option<u64>, String> {
     match uint_of(settings, name) {
         0 => Ok(None),
         bytes if bytes < MEMORY_SHARE_BYTES_MIN => {
@@ -502,18 +506,18 @@ fn memory_of(settings: &Settings, name: &str) -> Result<Option<u64>, String> {
     }
 }
 
-fn u16_of(settings: &Settings, name: &str) -> Result<Option<u16>, String> {
+fn u16_of(settings: &GivenSettings, name: &str) -> Result<Option<u16>, String> {
     let value = u16::try_from(uint_of(settings, name))
         .map_err(|_| format!("--{name} must be 0 to {}", u16::MAX))?;
     Ok((value != 0).then_some(value))
 }
 
-fn u32_of(settings: &Settings, name: &str) -> u32 {
+fn u32_of(settings: &GivenSettings, name: &str) -> u32 {
     u32::try_from(uint_of(settings, name)).unwrap_or(u32::MAX)
 }
 
 /// As in etcd, a cost that bcrypt does not have counts as the default.
-fn bcrypt_cost(settings: &Settings, warnings: &mut Vec<Warning>) -> Result<u32, String> {
+fn bcrypt_cost(settings: &GivenSettings, warnings: &mut Vec<Warning>) -> Result<u32, String> {
     match u32_of(settings, "bcrypt-cost") {
         cost @ 4..=BCRYPT_COST_MAX => Ok(cost),
         cost @ ..=31 if cost > BCRYPT_COST_MAX => Err(format!(
@@ -527,7 +531,7 @@ fn bcrypt_cost(settings: &Settings, warnings: &mut Vec<Warning>) -> Result<u32, 
     }
 }
 
-fn usize_of(settings: &Settings, name: &str) -> usize {
+fn usize_of(settings: &GivenSettings, name: &str) -> usize {
     usize::try_from(uint_of(settings, name)).unwrap_or(usize::MAX)
 }
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::args::{self, Settings, Target};
-use super::document::{self, Map, Node, Scalar};
-use super::flag::{Flag, Kind, Value};
+use super::args::{self, FlagTarget, GivenSettings};
+use super::document::{self, Map, Scalar, YamlNode};
+use super::flag::{Flag, FlagKind, FlagValue};
 use super::{Exit, Warning};
 
 /// Keys whose path in the file differs from the flag's name.
@@ -59,7 +59,7 @@ const FLAG_ONLY: [&str; 3] = ["config-file", "version", "discovery-fallback"];
 pub(super) fn read(
     path: &str,
     bytes: &[u8],
-    settings: &mut Settings,
+    settings: &mut GivenSettings,
     warnings: &mut Vec<Warning>,
 ) -> Result<(), Exit> {
     let refuse =
@@ -68,18 +68,18 @@ pub(super) fn read(
         .and_then(|text| document::parse(&text))
         .map_err(|why| refuse(format!("the configuration file is no YAML: {why}")))?;
     let (keys, replaced) = (BTreeMap::new(), document.replaced);
-    let mut reader = Reader { settings, warnings, keys, unknown: Vec::new(), replaced };
+    let mut reader = SettingsReader { settings, warnings, keys, unknown: Vec::new(), replaced };
     match document.root.as_deref() {
-        None | Some(Node::Scalar(Scalar::Null, _)) => reader.warnings.push(
+        None | Some(YamlNode::Scalar(Scalar::Null, _)) => reader.warnings.push(
             Warning::new("the configuration file is empty, so all settings have their defaults")
                 .field("config-file", path),
         ),
-        Some(Node::Map(map)) => reader.section("", map).map_err(refuse)?,
+        Some(YamlNode::Map(map)) => reader.section("", map).map_err(refuse)?,
         Some(_) => {
             return Err(refuse("the configuration file holds no keys with values".to_owned()));
         }
     }
-    let Reader { unknown, replaced, .. } = reader;
+    let SettingsReader { unknown, replaced, .. } = reader;
     let (unknown, replaced) = (unknown.join(", "), replaced.join(", "));
     let mut warn = |message: &str, keys: &str| {
         let warning = Warning::new(message).field("config-file", path);
@@ -97,8 +97,8 @@ pub(super) fn read(
     Ok(())
 }
 
-struct Reader<'a> {
-    settings: &'a mut Settings,
+struct SettingsReader<'a> {
+    settings: &'a mut GivenSettings,
     warnings: &'a mut Vec<Warning>,
     /// The key that set each flag.
     keys: BTreeMap<&'static str, String>,
@@ -108,7 +108,7 @@ struct Reader<'a> {
     replaced: Vec<String>,
 }
 
-impl Reader<'_> {
+impl SettingsReader<'_> {
     /// Reads a map at a path that ends with a dot. Keys ignore case, as in etcd.
     fn section(&mut self, place: &str, map: &Map) -> Result<(), String> {
         for (key, node) in map {
@@ -116,8 +116,8 @@ impl Reader<'_> {
             let inner = format!("{place}{name}.");
             if PLACES.iter().any(|(known, _)| known.starts_with(&inner)) {
                 match &**node {
-                    Node::Map(map) => self.section(&inner, map)?,
-                    Node::Scalar(Scalar::Null, _) => {}
+                    YamlNode::Map(map) => self.section(&inner, map)?,
+                    YamlNode::Scalar(Scalar::Null, _) => {}
                     _ => {
                         return Err(format!("invalid {place}{key}: it must hold keys with values"));
                     }
@@ -129,16 +129,16 @@ impl Reader<'_> {
         Ok(())
     }
 
-    fn entry(&mut self, place: &str, key: &str, node: &Rc<Node>) -> Result<(), String> {
+    fn entry(&mut self, place: &str, key: &str, node: &Rc<YamlNode>) -> Result<(), String> {
         let path = format!("{place}{key}");
         let name = path.to_ascii_lowercase();
         let placed = PLACES.iter().find(|(known, _)| *known == name).map(|(_, flag)| *flag);
         // At the top level every flag also works under its own name.
         let name = placed.or_else(|| place.is_empty().then_some(&name[..]));
-        let found = name.filter(|name| !FLAG_ONLY.contains(name)).and_then(Target::find);
+        let found = name.filter(|name| !FLAG_ONLY.contains(name)).and_then(FlagTarget::find);
         let Some((target, is_old)) = found else {
             // By convention such keys only hold anchors.
-            let says_nothing = matches!(**node, Node::Scalar(Scalar::Null, _));
+            let says_nothing = matches!(**node, YamlNode::Scalar(Scalar::Null, _));
             if !says_nothing && !path.starts_with("x-") {
                 self.unknown.push(path);
             }
@@ -148,24 +148,24 @@ impl Reader<'_> {
             self.warnings.push(args::experimental(key, target));
         }
         match target {
-            Target::Flag(flag) => {
-                if flag.kind != Kind::Dropped
+            FlagTarget::Flag(flag) => {
+                if flag.kind != FlagKind::Dropped
                     && let Some(value) = flag.kind.read_yaml(&path, node)?
                 {
                     self.set(flag, path, value)?;
                 }
                 Ok(())
             }
-            Target::Gate(gate) => match &**node {
-                Node::Scalar(Scalar::Null, _) => Ok(()),
-                Node::Scalar(Scalar::Bool(on), _) => self.settings.set_gate(gate, *on),
+            FlagTarget::Gate(gate) => match &**node {
+                YamlNode::Scalar(Scalar::Null, _) => Ok(()),
+                YamlNode::Scalar(Scalar::Bool(on), _) => self.settings.set_gate(gate, *on),
                 _ => Err(format!("cannot take the value of \"{key}\" as a boolean")),
             },
         }
     }
 
     /// Sets a flag. Two different keys must not give it different values.
-    fn set(&mut self, flag: &'static Flag, path: String, value: Value) -> Result<(), String> {
+    fn set(&mut self, flag: &'static Flag, path: String, value: FlagValue) -> Result<(), String> {
         let is_old = |path: &str| path.starts_with("experimental-");
         if let Some(other) = self.keys.get(flag.name)
             && self.settings.value(flag.name) != value

@@ -1,14 +1,14 @@
 //! Answers of the node as messages of the API.
 
 use super::header::Header;
-use super::message::Message;
+use super::message::GrpcMessage;
 use super::methods::DEFRAGMENT;
 use super::{auth, cluster, kv, lease, maintenance};
 use crate::wire::call::Answer;
 
 /// The message that answers a call of `method`.
 #[must_use]
-pub fn encode(method: usize, header: &Header, answer: Answer) -> Message {
+pub fn encode(method: usize, header: &Header, answer: Answer) -> GrpcMessage {
     match answer {
         Answer::Range(answer) => kv::range_response(header, answer),
         Answer::Put(answer) => kv::put_response(header, answer),

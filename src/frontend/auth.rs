@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::header::Header;
-use super::message::{Message, generated};
+use super::message::{GrpcMessage, generated};
 use super::request::{check_size, decode};
-use super::settings::Settings;
+use super::settings::FrontendSettings;
 use super::status::Status;
 use crate::base::Revision;
 use crate::base::access::Permission;
@@ -19,7 +19,10 @@ use crate::wire::etcdserverpb as pb;
 /// Defines a method's decoder: its message, and what is asked by it.
 macro_rules! method {
     ($name:ident, $message:ident, |$request:pat_param| $asked:expr) => {
-        pub(super) fn $name(message: Bytes, settings: &Settings) -> Result<Request, Status> {
+        pub(super) fn $name(
+            message: Bytes,
+            settings: &FrontendSettings,
+        ) -> Result<Request, Status> {
             check_size(message.len(), settings)?;
             let $request: pb::$message = decode(message)?;
             Ok(Request::Auth($asked))
@@ -65,7 +68,10 @@ method!(role_revoke_permission, AuthRoleRevokePermissionRequest, |request| {
     AuthRequest::RoleRevokePermission { role: request.role, permission }
 });
 
-pub(super) fn user_change_password(message: Bytes, settings: &Settings) -> Result<Request, Status> {
+pub(super) fn user_change_password(
+    message: Bytes,
+    settings: &FrontendSettings,
+) -> Result<Request, Status> {
     use base64::Engine as _;
     check_size(message.len(), settings)?;
     let request: pb::AuthUserChangePasswordRequest = decode(message)?;
@@ -80,7 +86,7 @@ pub(super) fn user_change_password(message: Bytes, settings: &Settings) -> Resul
 
 pub(super) fn role_grant_permission(
     message: Bytes,
-    settings: &Settings,
+    settings: &FrontendSettings,
 ) -> Result<Request, Status> {
     check_size(message.len(), settings)?;
     let request: pb::AuthRoleGrantPermissionRequest = decode(message)?;
@@ -91,7 +97,7 @@ pub(super) fn role_grant_permission(
 
 /// The response of whichever method: those with lists have them in the same field.
 #[must_use]
-pub fn response(header: &Header, revision: Revision, answer: AuthAnswer) -> Message {
+pub fn response(header: &Header, revision: Revision, answer: AuthAnswer) -> GrpcMessage {
     let message = header.message(revision);
     match answer {
         AuthAnswer::Done => header.alone(revision),

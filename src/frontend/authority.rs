@@ -13,9 +13,11 @@ use std::ops::Range;
 use http::uri::Authority;
 use tokio::io::ReadBuf;
 
-use super::flood_guard::{FRAME_HEADER_BYTES, Frames, HEADERS};
+use super::flood_guard::{FRAME_HEADER_BYTES, FrameScanner, HEADERS};
 use super::sniff::PREFACE;
-use crate::wire::client::hpack::{INDEXED, LITERAL_INDEXED, LITERAL_PLAIN, Reader, TABLE_SIZE};
+use crate::wire::client::hpack::{
+    HpackReader, INDEXED, LITERAL_INDEXED, LITERAL_PLAIN, TABLE_SIZE,
+};
 use crate::wire::client::huffman;
 
 const PADDED: u8 = 0x08;
@@ -33,7 +35,7 @@ const PSEUDO_HEADERS: usize = 4;
 /// Looks at the requests of one connection.
 #[derive(Debug)]
 pub(super) struct AuthorityFilter {
-    frames: Frames,
+    frames: FrameScanner,
     /// The beginning of a frame that was cut in front of or within its authority.
     held: Vec<u8>,
     /// Bytes of its header among these.
@@ -48,7 +50,7 @@ pub(super) struct AuthorityFilter {
 impl AuthorityFilter {
     /// A filter for a connection on which the preface is still to come.
     pub(super) fn new() -> AuthorityFilter {
-        let frames = Frames::new(PREFACE.len());
+        let frames = FrameScanner::new(PREFACE.len());
         AuthorityFilter { frames, held: Vec::new(), header: 0, flags: 0, missing: 0, given: 0 }
     }
 
@@ -152,7 +154,7 @@ fn mend(frame: &mut [u8], header: usize, flags: u8) -> Option<()> {
 }
 
 /// The field `:authority` of a block.
-struct Field {
+struct AuthorityField {
     begin: usize,
     value: Range<usize>,
     is_huffman: bool,
@@ -161,8 +163,8 @@ struct Field {
 }
 
 /// Finds `:authority` among the pseudo-headers. None if the block ends before that is known.
-fn find(block: &[u8]) -> Option<Option<Field>> {
-    let mut reader = Reader { rest: block };
+fn find(block: &[u8]) -> Option<Option<AuthorityField>> {
+    let mut reader = HpackReader { rest: block };
     let mut seen = 0;
     while seen < PSEUDO_HEADERS {
         let begin = block.len() - reader.rest.len();
@@ -171,7 +173,12 @@ fn find(block: &[u8]) -> Option<Option<Field>> {
             0x80.. => {
                 if reader.integer(INDEXED)? == STATIC_AUTHORITY {
                     let value = begin + 1..begin + 1;
-                    return Some(Some(Field { begin, value, is_huffman: false, is_kept: false }));
+                    return Some(Some(AuthorityField {
+                        begin,
+                        value,
+                        is_huffman: false,
+                        is_kept: false,
+                    }));
                 }
                 seen += 1;
                 continue;
@@ -198,7 +205,7 @@ fn find(block: &[u8]) -> Option<Option<Field>> {
         reader.rest = reader.rest.get(length..)?;
         if is_authority {
             let (value, is_kept) = (start..start + length, form == LITERAL_INDEXED);
-            return Some(Some(Field { begin, value, is_huffman, is_kept }));
+            return Some(Some(AuthorityField { begin, value, is_huffman, is_kept }));
         }
         seen += 1;
     }

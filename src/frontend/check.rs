@@ -65,8 +65,8 @@ pub fn lease_grant(request: &pb::LeaseGrantRequest) -> Result<(), Reject> {
 /// `KeyNotFound` for an operation that was left empty.
 pub fn txn(request: &mut pb::TxnRequest, ops_max: usize) -> Result<(), Reject> {
     txn_ops(request, ops_max, 1)?;
-    Writes::of(&request.success)?;
-    Writes::of(&request.failure)?;
+    BranchWrites::of(&request.success)?;
+    BranchWrites::of(&request.failure)?;
     Ok(())
 }
 
@@ -96,19 +96,19 @@ fn txn_ops(request: &mut pb::TxnRequest, ops_max: usize, depth: usize) -> Result
 
 /// What the operations of one branch write, nested ones included.
 #[derive(Default)]
-struct Writes<'a> {
+struct BranchWrites<'a> {
     puts: BTreeSet<&'a [u8]>,
     deleted_keys: BTreeSet<&'a [u8]>,
     /// Disjoint ranges, start -> end.
     deleted_ranges: BTreeMap<&'a [u8], &'a [u8]>,
 }
 
-impl<'a> Writes<'a> {
+impl<'a> BranchWrites<'a> {
     /// Puts conflict with each other and with deletes, deletes never with deletes. A nested
     /// Txn is held against the deletes of its own level and of the nested ones before it; so of
     /// two siblings the first may put what the second deletes, but not the other way round.
-    fn of(ops: &'a [pb::RequestOp]) -> Result<Writes<'a>, Reject> {
-        let mut writes = Writes::default();
+    fn of(ops: &'a [pb::RequestOp]) -> Result<BranchWrites<'a>, Reject> {
+        let mut writes = BranchWrites::default();
         for op in ops {
             if let Some(Op::RequestDeleteRange(request)) = &op.request {
                 writes.delete(&request.key, &request.range_end);
@@ -116,7 +116,10 @@ impl<'a> Writes<'a> {
         }
         for op in ops {
             if let Some(Op::RequestTxn(request)) = &op.request {
-                writes.nest(Writes::of(&request.success)?, Writes::of(&request.failure)?)?;
+                writes.nest(
+                    BranchWrites::of(&request.success)?,
+                    BranchWrites::of(&request.failure)?,
+                )?;
             }
         }
         for op in ops {
@@ -135,7 +138,7 @@ impl<'a> Writes<'a> {
     }
 
     /// Only one branch of a nested Txn is taken, so the two may put the same keys.
-    fn nest(&mut self, success: Writes<'a>, failure: Writes<'a>) -> Result<(), Reject> {
+    fn nest(&mut self, success: BranchWrites<'a>, failure: BranchWrites<'a>) -> Result<(), Reject> {
         for key in &success.puts {
             self.put(key)?;
         }

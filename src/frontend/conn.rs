@@ -20,7 +20,7 @@ use super::flood_guard::{Flood, FloodGuard, Pings};
 use super::http_call::HttpHandler;
 use super::pipe::Pipe;
 use super::port::{FrontendContext, Sleep};
-use super::settings::Settings;
+use super::settings::FrontendSettings;
 use super::streams::Listed;
 use super::wakes::{Wakes, connection_waker};
 use crate::base::Tick;
@@ -51,7 +51,7 @@ const TIMER_SLACK_NS: u64 = 5_000_000;
 
 /// What is known of a client before it says anything.
 #[derive(Clone, Debug)]
-pub struct Client {
+pub struct ClientInfo {
     /// The name in its certificate, if that was verified.
     pub common_name: Option<Arc<str>>,
     /// How often it may ping.
@@ -64,7 +64,7 @@ pub async fn serve<P>(
     pipe: P,
     ctx: Rc<FrontendContext>,
     connection: u32,
-    client: Client,
+    client: ClientInfo,
     http: Option<Rc<dyn HttpHandler>>,
 ) where
     P: AsyncRead + AsyncWrite + Unpin,
@@ -74,7 +74,7 @@ pub async fn serve<P>(
     let settings = state.ctx.settings.clone();
     let pipe = Pipe::new(pipe, FloodGuard::new(client.pings, settings.ping_interval_min_ms));
     let mut task = Task {
-        phase: Phase::Handshake(Box::new(builder(&settings).handshake(pipe.clone()))),
+        phase: ConnectionPhase::Handshake(Box::new(builder(&settings).handshake(pipe.clone()))),
         pipe,
         opened: state.now,
         heard: state.now,
@@ -91,7 +91,7 @@ pub async fn serve<P>(
     poll_fn(|cx| task.poll(cx)).await;
 }
 
-fn builder(settings: &Settings) -> Builder {
+fn builder(settings: &FrontendSettings) -> Builder {
     let mut builder = Builder::new();
     builder
         .max_concurrent_streams(settings.streams_max.min(limits::STREAMS_PER_CONNECTION))
@@ -105,7 +105,7 @@ fn builder(settings: &Settings) -> Builder {
     builder
 }
 
-enum Phase<P> {
+enum ConnectionPhase<P> {
     Handshake(Box<Handshake<Pipe<P>, Bytes>>),
     Open(Box<h2::server::Connection<Pipe<P>, Bytes>>),
 }
@@ -114,7 +114,7 @@ enum Phase<P> {
 struct Over;
 
 struct Task<P> {
-    phase: Phase<P>,
+    phase: ConnectionPhase<P>,
     pipe: Pipe<P>,
     opened: Tick,
     /// When the client was last heard.
@@ -128,7 +128,7 @@ struct Task<P> {
     waker: Waker,
     ready: Vec<usize>,
     state: Connection,
-    settings: Settings,
+    settings: FrontendSettings,
     wakes: Arc<Wakes>,
 }
 
@@ -178,14 +178,16 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Task<P> {
     fn receive(&mut self) -> Result<(), Over> {
         let waker = self.waker.clone();
         let mut cx = Context::from_waker(&waker);
-        if let Phase::Handshake(handshake) = &mut self.phase {
+        if let ConnectionPhase::Handshake(handshake) = &mut self.phase {
             match Pin::new(handshake).poll(&mut cx) {
                 Poll::Pending => return Ok(()),
                 Poll::Ready(Err(_)) => return Err(Over),
-                Poll::Ready(Ok(connection)) => self.phase = Phase::Open(Box::new(connection)),
+                Poll::Ready(Ok(connection)) => {
+                    self.phase = ConnectionPhase::Open(Box::new(connection))
+                }
             }
         }
-        let Phase::Open(connection) = &mut self.phase else {
+        let ConnectionPhase::Open(connection) = &mut self.phase else {
             return Ok(());
         };
         loop {
@@ -241,7 +243,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Task<P> {
 
     fn stop(&mut self) {
         if self.state.stop()
-            && let Phase::Open(connection) = &mut self.phase
+            && let ConnectionPhase::Open(connection) = &mut self.phase
         {
             connection.graceful_shutdown();
         }
@@ -338,7 +340,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Task<P> {
     }
 
     fn ping(&mut self) {
-        let Phase::Open(connection) = &mut self.phase else {
+        let ConnectionPhase::Open(connection) = &mut self.phase else {
             return;
         };
         if self.ping_pong.is_none() {

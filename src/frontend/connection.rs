@@ -8,13 +8,16 @@ use std::sync::Arc;
 use super::answer;
 use super::header::Header;
 use super::http_call::{HttpHandler, HttpStep, plain};
-use super::machine::{Action, Actions, Machine, Sub};
-use super::message::{MESSAGE_BYTES_MAX, Message};
+use super::machine::{CallMachine, MachineAction, MachineActions, Sub};
+use super::message::{GrpcMessage, MESSAGE_BYTES_MAX};
 use super::methods::{Flow, METHODS, RANGE};
 use super::port::{Delivery, FrontendContext, Inbox};
 use super::slow::SlowCall;
 use super::status::Status;
-use super::streams::{Call, Calls, Ending, Kind, Listed, Plain, Queued, Role, Room, Slots, Stream};
+use super::streams::{
+    CallRole, Calls, Ending, Listed, NodeCall, PlainRequest, QueuedMessage, Room, Slots, Stream,
+    StreamKind,
+};
 use super::wakes::Wakes;
 use crate::base::Tick;
 use crate::base::limits::{ADMITTED_MAX, REQUEST_REST_MS};
@@ -60,7 +63,7 @@ pub(super) struct Connection {
     /// The node was asked something since this was last taken.
     has_asked: bool,
     /// Empty lists of actions, for reuse.
-    scratch: Vec<Action>,
+    scratch: Vec<MachineAction>,
     /// Bytes of compressed requests that this turn has expanded.
     pub(super) expanded: usize,
     /// Streams that are read on in the next turn.
@@ -150,7 +153,7 @@ impl Connection {
                 self.now.plus_ms(self.ctx.settings.request_timeout_ms)
             }
         };
-        let number = self.calls.insert(Call { slot, sub, is_admitted, deadline });
+        let number = self.calls.insert(NodeCall { slot, sub, is_admitted, deadline });
         if let Some(stream) = slot.and_then(|index| self.slots.stream(index)) {
             stream.subs.push((sub, number));
             if !self.has_room(&request) {
@@ -175,7 +178,7 @@ impl Connection {
     /// Too many writes are under way: the answer comes as any other, later.
     fn refuse_request(&mut self, index: usize, sub: Sub) {
         let slot = Some(index);
-        let call = Call { slot, sub, is_admitted: false, deadline: Tick(u64::MAX) };
+        let call = NodeCall { slot, sub, is_admitted: false, deadline: Tick(u64::MAX) };
         let number = self.calls.insert(call);
         if let Some(stream) = self.slots.stream(index) {
             stream.subs.push((sub, number));
@@ -210,7 +213,7 @@ impl Connection {
                 Delivery::Reply(id, reply) => self.reply(id.call, reply),
                 Delivery::Watch(id, message) => {
                     let call = self.calls.find(id.call);
-                    let Some(Call { slot: Some(index), sub, .. }) = call else {
+                    let Some(NodeCall { slot: Some(index), sub, .. }) = call else {
                         continue;
                     };
                     self.run(index, |machine, out| machine.on_watch(sub, message, out));
@@ -241,7 +244,7 @@ impl Connection {
             return;
         };
         let ns = self.now.since(stream.started);
-        if let Kind::Grpc(RANGE, Role::Unary) = stream.kind {
+        if let StreamKind::Grpc(RANGE, CallRole::Unary) = stream.kind {
             let meters = &self.ctx.meters;
             meters.ranges[usize::from(reply.is_ok())].observe_ns(ns);
             if ns > self.ctx.settings.warn_apply_ns {
@@ -249,7 +252,7 @@ impl Connection {
             }
         }
         match &mut stream.kind {
-            Kind::Grpc(method, Role::Unary) => {
+            StreamKind::Grpc(method, CallRole::Unary) => {
                 let method = *method;
                 let asked = std::mem::take(&mut stream.asked);
                 let settings = &self.ctx.settings;
@@ -266,11 +269,11 @@ impl Connection {
                 }
                 slow.iter().for_each(|call| self.ctx.port.took_long(self.id, call));
             }
-            Kind::Grpc(..) => {
+            StreamKind::Grpc(..) => {
                 self.run(index, |machine, out| machine.on_reply(call.sub, reply, out));
             }
-            Kind::Http(state) => {
-                if let Plain::Waiting(next) = std::mem::replace(state, Plain::Ended) {
+            StreamKind::Http(state) => {
+                if let PlainRequest::Waiting(next) = std::mem::replace(state, PlainRequest::Ended) {
                     let step = next.resume(reply);
                     self.plain_step(index, step);
                 }
@@ -288,14 +291,14 @@ impl Connection {
     pub(super) fn run(
         &mut self,
         index: usize,
-        tell: impl FnOnce(&mut dyn Machine, &mut Actions<'_>),
+        tell: impl FnOnce(&mut dyn CallMachine, &mut MachineActions<'_>),
     ) {
         let header = self.header();
         let mut list = std::mem::take(&mut self.scratch);
-        if let Some(Stream { kind: Kind::Grpc(_, Role::Machine(machine)), .. }) =
+        if let Some(Stream { kind: StreamKind::Grpc(_, CallRole::Machine(machine)), .. }) =
             self.slots.stream(index)
         {
-            tell(machine.as_mut(), &mut Actions::new(&self.ctx.settings, header, &mut list));
+            tell(machine.as_mut(), &mut MachineActions::new(&self.ctx.settings, header, &mut list));
         }
         let credentials = self.credentials_of(index);
         for action in list.drain(..) {
@@ -310,16 +313,16 @@ impl Connection {
         self.slots.stream(index).map_or(Credentials::None, |stream| stream.credentials.clone())
     }
 
-    fn perform(&mut self, index: usize, credentials: &Credentials, action: Action) {
+    fn perform(&mut self, index: usize, credentials: &Credentials, action: MachineAction) {
         match action {
-            Action::Submit(sub, request) => match (&request, self.call_of(index, sub)) {
+            MachineAction::Submit(sub, request) => match (&request, self.call_of(index, sub)) {
                 (Request::Watch(_), Some(number)) => self.ask(number, credentials, request),
                 (_, known) => {
                     assert!(known.is_none(), "a machine used the name of a request under way");
                     self.submit(Some(index), sub, credentials, request);
                 }
             },
-            Action::GiveUp(sub) => {
+            MachineAction::GiveUp(sub) => {
                 if let Some(number) = self.call_of(index, sub) {
                     if let Some(stream) = self.slots.stream(index) {
                         stream.subs.retain(|(_, known)| *known != number);
@@ -327,12 +330,12 @@ impl Connection {
                     self.give_up([number]);
                 }
             }
-            Action::Respond(message, drains) => self.respond(index, message, drains),
-            Action::RespondPart(message) => {
-                self.queue(index, Queued { message, drains: None, is_part: true });
+            MachineAction::Respond(message, drains) => self.respond(index, message, drains),
+            MachineAction::RespondPart(message) => {
+                self.queue(index, QueuedMessage { message, drains: None, is_part: true });
             }
-            Action::Drained(sub, bytes) => self.drain_watch(index, sub, bytes),
-            Action::End(status) => self.end(index, status),
+            MachineAction::Drained(sub, bytes) => self.drain_watch(index, sub, bytes),
+            MachineAction::End(status) => self.end(index, status),
         }
     }
 
@@ -375,8 +378,9 @@ impl Connection {
             HttpStep::Done(response) => self.plain_response(index, response),
             HttpStep::Call(call) => self.begin_json(index, *call),
             HttpStep::Ask(request, next) => {
-                if let Some(Stream { kind: Kind::Http(state), .. }) = self.slots.stream(index) {
-                    *state = Plain::Waiting(next);
+                if let Some(Stream { kind: StreamKind::Http(state), .. }) = self.slots.stream(index)
+                {
+                    *state = PlainRequest::Waiting(next);
                     self.submit(Some(index), Sub(0), &Credentials::Member, request);
                 }
             }
@@ -391,12 +395,13 @@ impl Connection {
             return;
         };
         let (parts, body) = response.into_parts();
-        stream.kind = Kind::Http(Plain::Ended);
+        stream.kind = StreamKind::Http(PlainRequest::Ended);
         stream.recv = None;
         self.ctx.hold_request_bytes(&mut stream.request_bytes, 0);
         stream.ending = Some(Ending::Http(Box::new(http::Response::from_parts(parts, ()))));
         if !body.is_empty() {
-            let queued = Queued { message: Message::text(body), drains: None, is_part: false };
+            let queued =
+                QueuedMessage { message: GrpcMessage::text(body), drains: None, is_part: false };
             self.slots.queue(self.now, index, queued);
         }
         self.list(index);
@@ -411,9 +416,9 @@ impl Connection {
         };
         let subs = std::mem::take(&mut stream.subs);
         match &mut stream.kind {
-            Kind::Grpc(method, role) => {
-                let had_machine = matches!(role, Role::Machine(_));
-                *role = Role::Ended;
+            StreamKind::Grpc(method, role) => {
+                let had_machine = matches!(role, CallRole::Machine(_));
+                *role = CallRole::Ended;
                 let (ns, settings) = (self.now.since(stream.started), &self.ctx.settings);
                 // Other unary calls are reported when the node answers.
                 if had_machine
@@ -424,7 +429,7 @@ impl Connection {
                     self.ctx.port.took_long(self.id, &call);
                 }
             }
-            Kind::Http(_) => {
+            StreamKind::Http(_) => {
                 self.give_up(subs.into_iter().map(|(_, number)| number));
                 let code = http::StatusCode::PAYLOAD_TOO_LARGE;
                 return self.plain_response(index, plain(code, "request is too large\n"));
@@ -461,20 +466,22 @@ impl Connection {
     fn say_farewell(&mut self, index: usize) {
         let header = self.header();
         let mut list = Vec::new();
-        if let Some(Stream { kind: Kind::Grpc(_, Role::Machine(machine)), .. }) =
+        if let Some(Stream { kind: StreamKind::Grpc(_, CallRole::Machine(machine)), .. }) =
             self.slots.stream(index)
         {
-            machine.on_cancel(&mut Actions::new(&self.ctx.settings, header, &mut list));
+            machine.on_cancel(&mut MachineActions::new(&self.ctx.settings, header, &mut list));
         }
         let credentials = self.credentials_of(index);
         for action in list {
             match action {
-                Action::Submit(sub, request) => self.submit(None, sub, &credentials, request),
-                Action::GiveUp(_)
-                | Action::Respond(..)
-                | Action::RespondPart(_)
-                | Action::Drained(..)
-                | Action::End(_) => {}
+                MachineAction::Submit(sub, request) => {
+                    self.submit(None, sub, &credentials, request)
+                }
+                MachineAction::GiveUp(_)
+                | MachineAction::Respond(..)
+                | MachineAction::RespondPart(_)
+                | MachineAction::Drained(..)
+                | MachineAction::End(_) => {}
             }
         }
     }
@@ -487,7 +494,7 @@ impl Connection {
         self.ctx.hold_request_bytes(&mut stream.request_bytes, 0);
         self.leader_waiters -= usize::from(stream.requires_leader);
         self.deadlines -= usize::from(stream.deadline != Tick(u64::MAX));
-        if let Kind::Grpc(method, _) = stream.kind {
+        if let StreamKind::Grpc(method, _) = stream.kind {
             let ns = self.now.since(stream.started);
             self.ctx.meters.methods[method].ended(status.code, ns);
         }
@@ -496,7 +503,12 @@ impl Connection {
     // --- messages out ---------------------------------------------------------------------
 
     /// Queues a message.
-    pub(super) fn respond(&mut self, index: usize, message: Message, drains: Option<(Sub, usize)>) {
+    pub(super) fn respond(
+        &mut self,
+        index: usize,
+        message: GrpcMessage,
+        drains: Option<(Sub, usize)>,
+    ) {
         if message.remaining() > MESSAGE_BYTES_MAX {
             return self.end_early(index, Status::answer_too_large(message.remaining()));
         }
@@ -522,10 +534,10 @@ impl Connection {
                 Err(status) => return self.end_early(index, status),
             },
         };
-        self.queue(index, Queued { message, drains, is_part: false });
+        self.queue(index, QueuedMessage { message, drains, is_part: false });
     }
 
-    fn queue(&mut self, index: usize, queued: Queued) {
+    fn queue(&mut self, index: usize, queued: QueuedMessage) {
         self.slots.queue(self.now, index, queued);
         self.list(index);
     }
@@ -553,7 +565,7 @@ impl Connection {
     /// Ends what took too long.
     pub(super) fn keep_house(&mut self) {
         let now = self.now;
-        let late = |(number, call): (u32, Call)| (call.deadline <= now).then_some(number);
+        let late = |(number, call): (u32, NodeCall)| (call.deadline <= now).then_some(number);
         let late: Vec<u32> = self.calls.iter().filter_map(late).collect();
         for number in late {
             self.ctx.port.gone(self.call_id(number));
@@ -604,8 +616,8 @@ impl Connection {
                 calls.find(*number).is_some_and(|call| call.deadline != Tick(u64::MAX))
             };
             let is_asking = !stream.subs.is_empty() && stream.subs.iter().all(is_timed);
-            let is_unary =
-                matches!(stream.kind, Kind::Grpc(_, Role::Unary)) && stream.subs.is_empty();
+            let is_unary = matches!(stream.kind, StreamKind::Grpc(_, CallRole::Unary))
+                && stream.subs.is_empty();
             stream.ending.is_some() || is_unary || (is_asking && !stream.is_bidi())
         };
         let endless =

@@ -9,7 +9,7 @@ use flate2::write::DeflateEncoder;
 use flate2::{Compression, Crc};
 use http::HeaderValue;
 
-use super::message::{COMPRESSED, Message, PREFIX_BYTES};
+use super::message::{COMPRESSED, GrpcMessage, PREFIX_BYTES};
 use super::status::{Code, Status};
 
 /// Answers that are compressed for a client that compresses. A larger one is sent as it is: it
@@ -89,7 +89,7 @@ pub struct Compressor(Option<DeflateEncoder<Vec<u8>>>);
 
 impl Compressor {
     /// The message in an encoding. One above `COMPRESSED_ANSWER_BYTES_MAX` stays as it is.
-    pub fn compress(&mut self, encoding: Encoding, mut message: Message) -> Message {
+    pub fn compress(&mut self, encoding: Encoding, mut message: GrpcMessage) -> GrpcMessage {
         let bytes = message.remaining();
         if encoding == Encoding::Identity || bytes > COMPRESSED_ANSWER_BYTES_MAX {
             return message;
@@ -107,7 +107,7 @@ impl Compressor {
         out.put_slice(&deflated);
         out.put_u32_le(checksum.sum());
         out.put_u32_le(checksum.amount());
-        Message::text(out.freeze())
+        GrpcMessage::text(out.freeze())
     }
 
     fn deflate(&mut self, plain: &[u8]) -> Vec<u8> {
@@ -130,7 +130,7 @@ mod tests {
         pb::PutRequest { value: vec![b'v'; value].into(), ..Default::default() }
     }
 
-    fn taken(mut message: Message) -> Bytes {
+    fn taken(mut message: GrpcMessage) -> Bytes {
         message.take(usize::MAX)
     }
 

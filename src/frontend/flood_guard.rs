@@ -63,16 +63,16 @@ pub(super) struct Frame {
 
 /// Finds frame headers in a byte stream, wherever it is cut.
 #[derive(Debug)]
-pub(super) struct Frames {
+pub(super) struct FrameScanner {
     head: [u8; FRAME_HEADER_BYTES],
     head_len: usize,
     /// Bytes to pass over before the next header.
     skip: usize,
 }
 
-impl Frames {
-    pub(super) fn new(skip: usize) -> Frames {
-        Frames { head: [0; FRAME_HEADER_BYTES], head_len: 0, skip }
+impl FrameScanner {
+    pub(super) fn new(skip: usize) -> FrameScanner {
+        FrameScanner { head: [0; FRAME_HEADER_BYTES], head_len: 0, skip }
     }
 
     /// The next frame whose header ends within `bytes`, which then begin with its payload.
@@ -107,8 +107,8 @@ impl Frames {
 /// The frames of one connection, both ways.
 #[derive(Debug)]
 pub struct FloodGuard {
-    received: Frames,
-    sent: Frames,
+    received: FrameScanner,
+    sent: FrameScanner,
     pings: Pings,
     ping_interval_ms: u64,
     last_ping: Option<Tick>,
@@ -127,8 +127,8 @@ impl FloodGuard {
     pub fn new(pings: Pings, ping_interval_ms: u64) -> FloodGuard {
         FloodGuard {
             pings,
-            received: Frames::new(PREFACE.len()),
-            sent: Frames::new(0),
+            received: FrameScanner::new(PREFACE.len()),
+            sent: FrameScanner::new(0),
             ping_interval_ms,
             last_ping: None,
             strikes: 0,

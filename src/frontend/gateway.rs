@@ -8,9 +8,9 @@ use http::header::{
 };
 use http::{Response, StatusCode};
 
-use super::message::{Message, PREFIX_BYTES};
+use super::message::{GrpcMessage, PREFIX_BYTES};
 use super::methods::{self, Flow, METHODS, Method};
-use super::settings::Settings;
+use super::settings::FrontendSettings;
 use super::status::{Code, Status};
 use crate::base::limits::{JSON_ANSWER_BYTES_MAX, JSON_REQUESTS_MAX};
 use crate::wire::json::Mapping;
@@ -143,13 +143,13 @@ impl JsonAnswers {
     }
 
     /// Writes the message of a gRPC call as JSON.
-    pub(super) fn message(&mut self, mut message: Message) -> Result<Message, Status> {
+    pub(super) fn message(&mut self, mut message: GrpcMessage) -> Result<GrpcMessage, Status> {
         if message.remaining() > JSON_ANSWER_BYTES_MAX {
             return Err(ANSWER_TOO_LARGE);
         }
         let mut answer = message.take(usize::MAX);
         answer.advance(PREFIX_BYTES);
-        self.text(answer).map(|text| Message::text(text.into()))
+        self.text(answer).map(|text| GrpcMessage::text(text.into()))
     }
 
     /// Writes an answer as JSON.
@@ -173,7 +173,7 @@ impl JsonAnswers {
         &self,
         text: &[u8],
         many: bool,
-        settings: &Settings,
+        settings: &FrontendSettings,
     ) -> Result<Vec<Bytes>, Status> {
         requests(&self.mapping, text, many, settings)
     }
@@ -257,7 +257,7 @@ pub(super) fn requests(
     mapping: &Mapping,
     text: &[u8],
     many: bool,
-    settings: &Settings,
+    settings: &FrontendSettings,
 ) -> Result<Vec<Bytes>, Status> {
     let count_max = if many { JSON_REQUESTS_MAX + 1 } else { 1 };
     let mut requests = mapping.requests(text, count_max).map_err(|error| {

@@ -1,7 +1,7 @@
 //! The ResponseHeader: which cluster and member answers, at which revision and term.
 
-use super::message::{Message, Writer, field_len, int_len};
-use super::settings::Settings;
+use super::message::{GrpcMessage, MessageWriter, field_len, int_len};
+use super::settings::FrontendSettings;
 use crate::base::{Revision, Term};
 use crate::wire::etcdserverpb as pb;
 
@@ -24,7 +24,7 @@ pub struct HeaderAt {
 impl Header {
     /// The header of this member in `term`.
     #[must_use]
-    pub fn new(settings: &Settings, term: Term) -> Header {
+    pub fn new(settings: &FrontendSettings, term: Term) -> Header {
         Header { cluster_id: settings.cluster_id, member_id: settings.member_id, term }
     }
 
@@ -40,9 +40,9 @@ impl Header {
 
     /// An answer that is the header alone: Compact and LeaseRevoke have no more.
     #[must_use]
-    pub fn alone(&self, revision: Revision) -> Message {
+    pub fn alone(&self, revision: Revision) -> GrpcMessage {
         let header = self.at(revision);
-        let mut writer = Writer::new(header.field_len());
+        let mut writer = MessageWriter::new(header.field_len());
         header.write(&mut writer);
         writer.finish()
     }
@@ -67,7 +67,7 @@ impl HeaderAt {
     }
 
     /// Writes it as field 1.
-    pub fn write(&self, writer: &mut Writer) {
+    pub fn write(&self, writer: &mut MessageWriter) {
         writer.embedded(1, self.len);
         writer.int(1, self.header.cluster_id as i64);
         writer.int(2, self.header.member_id as i64);

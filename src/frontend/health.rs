@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::machine::{Actions, Machine, Sub};
+use super::machine::{CallMachine, MachineActions, Sub};
 use super::message::generated;
 use super::request::decode;
 use super::status::{Code, Status};
@@ -30,8 +30,8 @@ impl Health {
     }
 }
 
-impl Machine for Health {
-    fn on_message(&mut self, message: Bytes, out: &mut Actions<'_>) {
+impl CallMachine for Health {
+    fn on_message(&mut self, message: Bytes, out: &mut MachineActions<'_>) {
         let request: pb::HealthCheckRequest = match decode(message) {
             Ok(request) => request,
             Err(status) => return out.end(status),
@@ -45,7 +45,7 @@ impl Machine for Health {
         if self.is_watch { out.respond(response) } else { out.finish(response) }
     }
 
-    fn on_reply(&mut self, _sub: Sub, _reply: Reply, _out: &mut Actions<'_>) {
+    fn on_reply(&mut self, _sub: Sub, _reply: Reply, _out: &mut MachineActions<'_>) {
         unreachable!("health asks the node nothing");
     }
 }

@@ -14,9 +14,9 @@ use super::encoding::Encoding;
 use super::frame::Decoder;
 use super::http_call::plain;
 use super::methods::{self, Flow, METHODS, Serve};
-use super::slow::Asked;
+use super::slow::RequestSummary;
 use super::status::{Code, Status};
-use super::streams::{Kind, Plain, Role, Sending, Stream};
+use super::streams::{CallRole, PlainRequest, SendHalf, Stream, StreamKind};
 use crate::base::Tick;
 use crate::base::limits::HTTP1_HEADERS_MAX;
 use crate::base::reject::Reject;
@@ -150,7 +150,7 @@ impl Connection {
                 let credentials = headers.credentials(self.common_name.as_ref());
                 let CallHeaders { requires_leader, timeout_ns, encoding, .. } = headers;
                 let recv = request.into_body();
-                let mut stream = Stream::new(Kind::Grpc(method, role), recv, send);
+                let mut stream = Stream::new(StreamKind::Grpc(method, role), recv, send);
                 stream.credentials = credentials;
                 stream.decoder = Decoder::new(encoding);
                 let slot = self.slots.insert(&self.wakes, stream);
@@ -187,7 +187,7 @@ impl Connection {
         path: &str,
         headers: &'a HeaderMap,
         method: Option<usize>,
-    ) -> Result<(usize, Role, CallHeaders<'a>), Status> {
+    ) -> Result<(usize, CallRole, CallHeaders<'a>), Status> {
         let headers = read_headers(headers)?;
         let Some(method) = method else {
             return Err(methods::unimplemented(path));
@@ -195,12 +195,12 @@ impl Connection {
         let is_stream = METHODS[method].flow != Flow::Unary;
         self.ctx.meters.clients.count(headers.version, is_stream);
         let role = match METHODS[method].serve {
-            Serve::Unary(_) => Role::Unary,
-            Serve::Machine(start) => Role::Machine(start()),
+            Serve::Unary(_) => CallRole::Unary,
+            Serve::Machine(start) => CallRole::Machine(start()),
             Serve::Absent => return Err(methods::unimplemented(path)),
         };
         // Clients do not repeat a write, so one that was sent before GOAWAY arrived is served.
-        if self.ctx.is_stopping() && !matches!(role, Role::Unary) {
+        if self.ctx.is_stopping() && !matches!(role, CallRole::Unary) {
             return Err(Reject::Stopped.into());
         }
         if headers.requires_leader && !self.ctx.port.shared().has_leader() {
@@ -222,7 +222,7 @@ impl Connection {
             return;
         }
         let (parts, recv) = request.into_parts();
-        let kind = Kind::Http(Plain::Reading(Box::new(parts), BytesMut::new()));
+        let kind = StreamKind::Http(PlainRequest::Reading(Box::new(parts), BytesMut::new()));
         let mut stream = Stream::new(kind, recv, send);
         stream.started = self.now;
         let slot = self.slots.insert(&self.wakes, stream);
@@ -245,7 +245,7 @@ impl Connection {
             if !may_read {
                 return;
             }
-            if matches!(stream.kind, Kind::Grpc(..)) {
+            if matches!(stream.kind, StreamKind::Grpc(..)) {
                 let is_expanded = stream.decoder.encoding() != Encoding::Identity;
                 if is_expanded && self.expanded >= EXPANDED_BYTES_PER_TURN {
                     // Few bytes can expand to many: other connections have their turn first.
@@ -294,7 +294,7 @@ impl Connection {
         let Some(stream) = self.slots.stream(index) else {
             return Ok(());
         };
-        let Kind::Http(Plain::Reading(_, body)) = &mut stream.kind else {
+        let StreamKind::Http(PlainRequest::Reading(_, body)) = &mut stream.kind else {
             self.ctx.meters.received_bytes.add(data.len() as u64);
             stream.decoder.push(data);
             return Ok(());
@@ -326,7 +326,7 @@ impl Connection {
         let Some(stream) = self.slots.stream(index) else {
             return;
         };
-        let Kind::Grpc(method, role) = &mut stream.kind else {
+        let StreamKind::Grpc(method, role) = &mut stream.kind else {
             return;
         };
         let method = *method;
@@ -342,13 +342,13 @@ impl Connection {
                 return self.end(index, Status::TOO_MANY_BYTES);
             }
         }
-        if let Role::Unary = role {
+        if let CallRole::Unary = role {
             let Serve::Unary(decode) = METHODS[method].serve else {
                 unreachable!("a unary role comes from a unary method");
             };
             match decode(message.clone(), &self.ctx.settings) {
                 Ok(request) => {
-                    stream.asked = Asked::keep(message, &request);
+                    stream.asked = RequestSummary::keep(message, &request);
                     self.ask_unary(index, request);
                 }
                 Err(status) => self.end(index, status),
@@ -369,8 +369,10 @@ impl Connection {
             return self.end(index, Status::fixed(Code::Internal, "unexpected EOF"));
         }
         match &mut stream.kind {
-            Kind::Http(state) => {
-                let Plain::Reading(parts, body) = std::mem::replace(state, Plain::Ended) else {
+            StreamKind::Http(state) => {
+                let PlainRequest::Reading(parts, body) =
+                    std::mem::replace(state, PlainRequest::Ended)
+                else {
                     return;
                 };
                 let request = Request::from_parts(*parts, body.freeze());
@@ -385,11 +387,11 @@ impl Connection {
                     }
                 }
             }
-            Kind::Grpc(method, _) if METHODS[*method].flow != Flow::BidiStream => {
+            StreamKind::Grpc(method, _) if METHODS[*method].flow != Flow::BidiStream => {
                 let text = "the call ended without a request message";
                 self.end(index, Status::fixed(Code::Internal, text));
             }
-            Kind::Grpc(..) => self.run(index, |machine, out| machine.on_end(out)),
+            StreamKind::Grpc(..) => self.run(index, |machine, out| machine.on_end(out)),
         }
     }
 
@@ -403,9 +405,9 @@ impl Connection {
         };
         let mut cx = Context::from_waker(&slot.waker);
         let reset = match &mut stream.send {
-            Sending::Fresh(send) => send.poll_reset(&mut cx),
-            Sending::Open(send) => send.poll_reset(&mut cx),
-            Sending::Closed => Poll::Pending,
+            SendHalf::Fresh(send) => send.poll_reset(&mut cx),
+            SendHalf::Open(send) => send.poll_reset(&mut cx),
+            SendHalf::Closed => Poll::Pending,
         };
         if reset.is_ready() {
             self.cancel(index);

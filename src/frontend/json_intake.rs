@@ -5,7 +5,7 @@ use super::gateway::{JsonAnswers, metadata, refusal, requests};
 use super::http_call::JsonCall;
 use super::methods::{self, Flow, METHODS, Method};
 use super::status::Status;
-use super::streams::Kind;
+use super::streams::StreamKind;
 use crate::wire::json::Mapping;
 
 impl Connection {
@@ -35,7 +35,7 @@ impl Connection {
         let credentials = said.credentials(None);
         self.heed(index, said.requires_leader, said.timeout_ns);
         if let Some(stream) = self.slots.stream(index) {
-            stream.kind = Kind::Grpc(method, role);
+            stream.kind = StreamKind::Grpc(method, role);
             // A certificate names no user here, as in etcd: it may be that of a proxy.
             stream.credentials = credentials;
             let is_stream = flow != Flow::Unary;

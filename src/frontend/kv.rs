@@ -6,22 +6,22 @@ use bytes::Bytes;
 
 use super::check;
 use super::header::Header;
-use super::message::{Message, Writer, field_len, int_len, records_len};
+use super::message::{GrpcMessage, MessageWriter, field_len, int_len, records_len};
 use super::request::{check_size, decode};
-use super::settings::Settings;
+use super::settings::FrontendSettings;
 use super::status::Status;
 use crate::base::Revision;
 use crate::base::record::Record;
 use crate::wire::call::{DeleteRangeAnswer, OpAnswer, PutAnswer, RangeAnswer, Request, TxnAnswer};
 use crate::wire::etcdserverpb as pb;
 
-pub(super) fn range(message: Bytes, _: &Settings) -> Result<Request, Status> {
+pub(super) fn range(message: Bytes, _: &FrontendSettings) -> Result<Request, Status> {
     let mut request: pb::RangeRequest = decode(message)?;
     check::range(&mut request)?;
     Ok(Request::Range(request))
 }
 
-pub(super) fn put(message: Bytes, settings: &Settings) -> Result<Request, Status> {
+pub(super) fn put(message: Bytes, settings: &FrontendSettings) -> Result<Request, Status> {
     let bytes = message.len();
     let request: pb::PutRequest = decode(message)?;
     check::put(&request)?;
@@ -29,7 +29,7 @@ pub(super) fn put(message: Bytes, settings: &Settings) -> Result<Request, Status
     Ok(Request::Put(request))
 }
 
-pub(super) fn delete_range(message: Bytes, settings: &Settings) -> Result<Request, Status> {
+pub(super) fn delete_range(message: Bytes, settings: &FrontendSettings) -> Result<Request, Status> {
     let bytes = message.len();
     let request: pb::DeleteRangeRequest = decode(message)?;
     check::delete_range(&request)?;
@@ -37,7 +37,7 @@ pub(super) fn delete_range(message: Bytes, settings: &Settings) -> Result<Reques
     Ok(Request::DeleteRange(request))
 }
 
-pub(super) fn txn(message: Bytes, settings: &Settings) -> Result<Request, Status> {
+pub(super) fn txn(message: Bytes, settings: &FrontendSettings) -> Result<Request, Status> {
     let bytes = message.len();
     let mut request: pb::TxnRequest = decode(message)?;
     check::txn(&mut request, settings.txn_ops_max)?;
@@ -47,7 +47,7 @@ pub(super) fn txn(message: Bytes, settings: &Settings) -> Result<Request, Status
     Ok(Request::Txn(request))
 }
 
-pub(super) fn compact(message: Bytes, _: &Settings) -> Result<Request, Status> {
+pub(super) fn compact(message: Bytes, _: &FrontendSettings) -> Result<Request, Status> {
     Ok(Request::Compact(decode(message)?))
 }
 
@@ -55,9 +55,9 @@ pub(super) fn compact(message: Bytes, _: &Settings) -> Result<Request, Status> {
 
 /// A RangeResponse.
 #[must_use]
-pub fn range_response(header: &Header, answer: RangeAnswer) -> Message {
+pub fn range_response(header: &Header, answer: RangeAnswer) -> GrpcMessage {
     let header = header.at(answer.revision);
-    let mut writer = Writer::new(header.field_len() + range_len(&answer));
+    let mut writer = MessageWriter::new(header.field_len() + range_len(&answer));
     header.write(&mut writer);
     write_range(&mut writer, answer);
     writer.finish()
@@ -74,7 +74,7 @@ pub(super) fn kvs_len(answer: &RangeAnswer) -> usize {
 }
 
 /// The fields of a RangeResponse behind its header.
-pub(super) fn write_range(writer: &mut Writer, answer: RangeAnswer) {
+pub(super) fn write_range(writer: &mut MessageWriter, answer: RangeAnswer) {
     answer.encoded.fields.into_iter().for_each(|fields| writer.shared(fields));
     writer.records(2, answer.records);
     writer.flag(3, answer.more);
@@ -83,9 +83,10 @@ pub(super) fn write_range(writer: &mut Writer, answer: RangeAnswer) {
 
 /// A PutResponse.
 #[must_use]
-pub fn put_response(header: &Header, answer: PutAnswer) -> Message {
+pub fn put_response(header: &Header, answer: PutAnswer) -> GrpcMessage {
     let header = header.at(answer.revision);
-    let mut writer = Writer::new(header.field_len() + previous_len(answer.previous.as_ref()));
+    let mut writer =
+        MessageWriter::new(header.field_len() + previous_len(answer.previous.as_ref()));
     header.write(&mut writer);
     write_previous(&mut writer, answer.previous);
     writer.finish()
@@ -95,7 +96,7 @@ fn previous_len(previous: Option<&Arc<Record>>) -> usize {
     previous.map_or(0, |record| field_len(record.kv().len()))
 }
 
-fn write_previous(writer: &mut Writer, previous: Option<Arc<Record>>) {
+fn write_previous(writer: &mut MessageWriter, previous: Option<Arc<Record>>) {
     if let Some(record) = previous {
         writer.records(2, vec![record]);
     }
@@ -103,9 +104,9 @@ fn write_previous(writer: &mut Writer, previous: Option<Arc<Record>>) {
 
 /// A DeleteRangeResponse.
 #[must_use]
-pub fn delete_range_response(header: &Header, answer: DeleteRangeAnswer) -> Message {
+pub fn delete_range_response(header: &Header, answer: DeleteRangeAnswer) -> GrpcMessage {
     let header = header.at(answer.revision);
-    let mut writer = Writer::new(header.field_len() + delete_range_len(&answer));
+    let mut writer = MessageWriter::new(header.field_len() + delete_range_len(&answer));
     header.write(&mut writer);
     write_delete_range(&mut writer, answer);
     writer.finish()
@@ -115,20 +116,20 @@ fn delete_range_len(answer: &DeleteRangeAnswer) -> usize {
     int_len(answer.deleted) + records_len(&answer.previous)
 }
 
-fn write_delete_range(writer: &mut Writer, answer: DeleteRangeAnswer) {
+fn write_delete_range(writer: &mut MessageWriter, answer: DeleteRangeAnswer) {
     writer.int(2, answer.deleted as i64);
     writer.records(3, answer.previous);
 }
 
 /// A TxnResponse.
 #[must_use]
-pub fn txn_response(header: &Header, answer: TxnAnswer) -> Message {
+pub fn txn_response(header: &Header, answer: TxnAnswer) -> GrpcMessage {
     // Lengths stand before what they measure: one pass measures all, a second one writes.
     let mut lens = Vec::with_capacity(2 * answer.ops.len());
     let header = header.at(answer.revision);
     let len = header.field_len() + measure_txn(&answer, &mut lens);
     let mut lens = lens.into_iter();
-    let mut writer = Writer::new(len);
+    let mut writer = MessageWriter::new(len);
     header.write(&mut writer);
     write_txn(&mut writer, answer, &mut lens);
     writer.finish()
@@ -139,7 +140,7 @@ fn op_header_len(revision: Revision) -> usize {
     field_len(int_len(revision.0 as u64))
 }
 
-fn write_op_header(writer: &mut Writer, revision: Revision) {
+fn write_op_header(writer: &mut MessageWriter, revision: Revision) {
     writer.embedded(1, int_len(revision.0 as u64));
     writer.int(3, revision.0);
 }
@@ -165,7 +166,7 @@ fn measure_txn(answer: &TxnAnswer, lens: &mut Vec<usize>) -> usize {
     total
 }
 
-fn write_txn(writer: &mut Writer, answer: TxnAnswer, lens: &mut std::vec::IntoIter<usize>) {
+fn write_txn(writer: &mut MessageWriter, answer: TxnAnswer, lens: &mut std::vec::IntoIter<usize>) {
     writer.flag(2, answer.succeeded);
     for op in answer.ops {
         let len = lens.next().expect("every operation was measured");

@@ -5,9 +5,9 @@
 use bytes::Bytes;
 
 use super::kv::{kvs_len, range_response, write_range};
-use super::machine::{Actions, Machine, Sub};
-use super::message::{MESSAGE_BYTES_MAX, PREFIX_BYTES, Writer, int_len};
-use super::pages::Pages;
+use super::machine::{CallMachine, MachineActions, Sub};
+use super::message::{MESSAGE_BYTES_MAX, MessageWriter, PREFIX_BYTES, int_len};
+use super::pages::RangePager;
 use super::status::{Code, Status};
 use crate::base::Revision;
 use crate::base::limits::ANSWER_PIECE_BYTES;
@@ -25,7 +25,7 @@ const PAGE: Sub = Sub(0);
 #[derive(Debug)]
 pub(super) struct LargeRange {
     request: pb::RangeRequest,
-    pages: Pages,
+    pages: RangePager,
     /// The store's revision at the first page.
     revision: Option<Revision>,
     count: u64,
@@ -52,7 +52,7 @@ impl LargeRange {
     /// A call that begins with the first `on_drained`.
     pub(super) fn new(request: pb::RangeRequest) -> LargeRange {
         LargeRange {
-            pages: Pages::new(request.clone(), ANSWER_PIECE_FIRST_KEYS),
+            pages: RangePager::new(request.clone(), ANSWER_PIECE_FIRST_KEYS),
             request,
             revision: None,
             count: 0,
@@ -63,14 +63,14 @@ impl LargeRange {
         }
     }
 
-    fn ask(&mut self, out: &mut Actions<'_>) {
+    fn ask(&mut self, out: &mut MachineActions<'_>) {
         self.is_between_pages = false;
         out.submit(PAGE, Request::Range(self.pages.request()));
     }
 
     /// Notes what a page adds to the message. Its records are dropped, but for a range that fits
     /// one page.
-    fn measure(&mut self, page: RangeAnswer, out: &mut Actions<'_>) {
+    fn measure(&mut self, page: RangeAnswer, out: &mut MachineActions<'_>) {
         let bytes = kvs_len(&page);
         let is_last = self.pages.pass(&page);
         self.bytes += bytes;
@@ -89,14 +89,14 @@ impl LargeRange {
     }
 
     /// Everything is measured: writes what precedes the records.
-    fn begin(&mut self, out: &mut Actions<'_>) {
+    fn begin(&mut self, out: &mut MachineActions<'_>) {
         let revision = self.revision.unwrap_or_default();
         let header = out.header.at(revision);
         let bytes = header.field_len() + self.bytes + self.last_fields_len();
         if PREFIX_BYTES + bytes > MESSAGE_BYTES_MAX {
             return out.end(Status::answer_too_large(PREFIX_BYTES + bytes));
         }
-        let mut writer = Writer::part(PREFIX_BYTES + header.field_len());
+        let mut writer = MessageWriter::part(PREFIX_BYTES + header.field_len());
         writer.prefix(bytes);
         header.write(&mut writer);
         let revision = if self.request.revision > 0 { self.request.revision } else { revision.0 };
@@ -110,7 +110,7 @@ impl LargeRange {
         int_len(u64::from(self.more)) + int_len(self.count)
     }
 
-    fn send(&mut self, page: RangeAnswer, out: &mut Actions<'_>) {
+    fn send(&mut self, page: RangeAnswer, out: &mut MachineActions<'_>) {
         let bytes = kvs_len(&page);
         let is_last = self.pages.pass(&page);
         let left = self.bytes.checked_sub(bytes).filter(|left| is_last == (*left == 0));
@@ -121,23 +121,23 @@ impl LargeRange {
         self.bytes = left;
         self.pages.resize(bytes, ANSWER_PIECE_BYTES);
         if is_last {
-            let mut writer = Writer::part(bytes + self.last_fields_len());
+            let mut writer = MessageWriter::part(bytes + self.last_fields_len());
             write_range(&mut writer, RangeAnswer { more: self.more, count: self.count, ..page });
             return out.finish(writer.finish());
         }
-        let mut writer = Writer::part(bytes);
+        let mut writer = MessageWriter::part(bytes);
         write_range(&mut writer, RangeAnswer { more: false, count: 0, ..page });
         self.is_between_pages = true;
         out.respond_part(writer.finish());
     }
 }
 
-impl Machine for LargeRange {
-    fn on_message(&mut self, _: Bytes, _: &mut Actions<'_>) {
+impl CallMachine for LargeRange {
+    fn on_message(&mut self, _: Bytes, _: &mut MachineActions<'_>) {
         unreachable!("the request was read before the answer was found to be large")
     }
 
-    fn on_reply(&mut self, _: Sub, reply: Reply, out: &mut Actions<'_>) {
+    fn on_reply(&mut self, _: Sub, reply: Reply, out: &mut MachineActions<'_>) {
         match reply {
             Ok(Answer::Range(page)) if self.is_sending => self.send(page, out),
             Ok(Answer::Range(page)) => self.measure(page, out),
@@ -147,7 +147,7 @@ impl Machine for LargeRange {
         }
     }
 
-    fn on_drained(&mut self, out: &mut Actions<'_>) {
+    fn on_drained(&mut self, out: &mut MachineActions<'_>) {
         if self.is_between_pages {
             self.ask(out);
         }

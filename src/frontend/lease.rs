@@ -6,10 +6,10 @@ use bytes::Bytes;
 
 use super::check;
 use super::header::Header;
-use super::machine::{Actions, Machine, Sub};
-use super::message::{Message, Writer, generated, int_len};
+use super::machine::{CallMachine, MachineActions, Sub};
+use super::message::{GrpcMessage, MessageWriter, generated, int_len};
 use super::request::{check_size, decode};
-use super::settings::Settings;
+use super::settings::FrontendSettings;
 use super::status::Status;
 use crate::base::{LeaseId, Revision};
 use crate::wire::call::{Answer, Reply, Request};
@@ -18,7 +18,7 @@ use crate::wire::etcdserverpb as pb;
 /// Keepalives under way on one stream. Above it the stream is not read.
 const KEEPALIVES_IN_FLIGHT_MAX: usize = 1_024;
 
-pub(super) fn grant(message: Bytes, settings: &Settings) -> Result<Request, Status> {
+pub(super) fn grant(message: Bytes, settings: &FrontendSettings) -> Result<Request, Status> {
     let bytes = message.len();
     let request: pb::LeaseGrantRequest = decode(message)?;
     check::lease_grant(&request)?;
@@ -26,24 +26,24 @@ pub(super) fn grant(message: Bytes, settings: &Settings) -> Result<Request, Stat
     Ok(Request::LeaseGrant(request))
 }
 
-pub(super) fn revoke(message: Bytes, _: &Settings) -> Result<Request, Status> {
+pub(super) fn revoke(message: Bytes, _: &FrontendSettings) -> Result<Request, Status> {
     let request: pb::LeaseRevokeRequest = decode(message)?;
     Ok(Request::LeaseRevoke(LeaseId(request.id)))
 }
 
-pub(super) fn time_to_live(message: Bytes, _: &Settings) -> Result<Request, Status> {
+pub(super) fn time_to_live(message: Bytes, _: &FrontendSettings) -> Result<Request, Status> {
     let request: pb::LeaseTimeToLiveRequest = decode(message)?;
     Ok(Request::LeaseTimeToLive { id: LeaseId(request.id), keys: request.keys })
 }
 
-pub(super) fn leases(message: Bytes, _: &Settings) -> Result<Request, Status> {
+pub(super) fn leases(message: Bytes, _: &FrontendSettings) -> Result<Request, Status> {
     let _: pb::LeaseLeasesRequest = decode(message)?;
     Ok(Request::LeaseLeases)
 }
 
 /// A LeaseGrantResponse.
 #[must_use]
-pub fn grant_response(header: &Header, revision: Revision, id: LeaseId, ttl_s: i64) -> Message {
+pub fn grant_response(header: &Header, revision: Revision, id: LeaseId, ttl_s: i64) -> GrpcMessage {
     id_and_ttl(header, revision, id, ttl_s)
 }
 
@@ -54,13 +54,14 @@ pub fn keep_alive_response(
     revision: Revision,
     id: LeaseId,
     ttl_s: i64,
-) -> Message {
+) -> GrpcMessage {
     id_and_ttl(header, revision, id, ttl_s)
 }
 
-fn id_and_ttl(header: &Header, revision: Revision, id: LeaseId, ttl_s: i64) -> Message {
+fn id_and_ttl(header: &Header, revision: Revision, id: LeaseId, ttl_s: i64) -> GrpcMessage {
     let header = header.at(revision);
-    let mut writer = Writer::new(header.field_len() + int_len(id.0 as u64) + int_len(ttl_s as u64));
+    let mut writer =
+        MessageWriter::new(header.field_len() + int_len(id.0 as u64) + int_len(ttl_s as u64));
     header.write(&mut writer);
     writer.int(2, id.0);
     writer.int(3, ttl_s);
@@ -75,14 +76,14 @@ pub fn time_to_live_response(
     id: LeaseId,
     (ttl, granted_ttl): (i64, i64),
     keys: Vec<Bytes>,
-) -> Message {
+) -> GrpcMessage {
     let header = header.message(revision);
     generated(&pb::LeaseTimeToLiveResponse { header, id: id.0, ttl, granted_ttl, keys })
 }
 
 /// A LeaseLeasesResponse.
 #[must_use]
-pub fn leases_response(header: &Header, revision: Revision, ids: &[LeaseId]) -> Message {
+pub fn leases_response(header: &Header, revision: Revision, ids: &[LeaseId]) -> GrpcMessage {
     let leases = ids.iter().map(|id| pb::LeaseStatus { id: id.0 }).collect();
     generated(&pb::LeaseLeasesResponse { header: header.message(revision), leases })
 }
@@ -99,7 +100,7 @@ pub struct KeepAlive {
 }
 
 impl KeepAlive {
-    fn flush(&mut self, out: &mut Actions<'_>) {
+    fn flush(&mut self, out: &mut MachineActions<'_>) {
         while let Some(reply) = self.answers.front_mut().and_then(Option::take) {
             self.answers.pop_front();
             self.first = self.first.wrapping_add(1);
@@ -117,8 +118,8 @@ impl KeepAlive {
     }
 }
 
-impl Machine for KeepAlive {
-    fn on_message(&mut self, message: Bytes, out: &mut Actions<'_>) {
+impl CallMachine for KeepAlive {
+    fn on_message(&mut self, message: Bytes, out: &mut MachineActions<'_>) {
         let request: pb::LeaseKeepAliveRequest = match decode(message) {
             Ok(request) => request,
             Err(status) => return out.end(status),
@@ -129,12 +130,12 @@ impl Machine for KeepAlive {
         out.submit(sub, Request::LeaseKeepAlive(LeaseId(request.id)));
     }
 
-    fn on_end(&mut self, out: &mut Actions<'_>) {
+    fn on_end(&mut self, out: &mut MachineActions<'_>) {
         self.is_ended = true;
         self.flush(out);
     }
 
-    fn on_reply(&mut self, sub: Sub, reply: Reply, out: &mut Actions<'_>) {
+    fn on_reply(&mut self, sub: Sub, reply: Reply, out: &mut MachineActions<'_>) {
         let index = sub.0.wrapping_sub(self.first) as usize;
         if let Some(answer) = self.answers.get_mut(index) {
             *answer = Some(reply);
@@ -152,16 +153,17 @@ mod tests {
     use super::*;
     use crate::base::Term;
     use crate::base::reject::Reject;
-    use crate::frontend::machine::Action;
+    use crate::frontend::machine::MachineAction;
     use crate::frontend::status::Code;
     use prost::Message as _;
 
     fn header() -> Header {
-        let settings = Settings { cluster_id: 11, member_id: 22, ..Settings::default() };
+        let settings =
+            FrontendSettings { cluster_id: 11, member_id: 22, ..FrontendSettings::default() };
         Header::new(&settings, Term(3))
     }
 
-    fn check(mut message: Message, expect: &impl prost::Message) {
+    fn check(mut message: GrpcMessage, expect: &impl prost::Message) {
         assert_eq!(message.take(usize::MAX)[5..], expect.encode_to_vec());
     }
 
@@ -181,11 +183,11 @@ mod tests {
     /// Runs one input and returns what it led to.
     fn run(
         machine: &mut KeepAlive,
-        input: impl FnOnce(&mut KeepAlive, &mut Actions<'_>),
-    ) -> Vec<Action> {
-        let settings = Settings::default();
+        input: impl FnOnce(&mut KeepAlive, &mut MachineActions<'_>),
+    ) -> Vec<MachineAction> {
+        let settings = FrontendSettings::default();
         let mut list = Vec::new();
-        input(machine, &mut Actions::new(&settings, header(), &mut list));
+        input(machine, &mut MachineActions::new(&settings, header(), &mut list));
         list
     }
 
@@ -193,19 +195,19 @@ mod tests {
         let message = pb::LeaseKeepAliveRequest { id }.encode_to_vec().into();
         let actions = run(machine, |machine, out| machine.on_message(message, out));
         match &actions[..] {
-            [Action::Submit(sub, Request::LeaseKeepAlive(asked))] if asked.0 == id => *sub,
+            [MachineAction::Submit(sub, Request::LeaseKeepAlive(asked))] if asked.0 == id => *sub,
             other => panic!("{other:?}"),
         }
     }
 
-    fn answer(machine: &mut KeepAlive, sub: Sub, id: i64) -> Vec<Action> {
+    fn answer(machine: &mut KeepAlive, sub: Sub, id: i64) -> Vec<MachineAction> {
         let answer = Answer::LeaseKeepAlive { revision: Revision(5), id: LeaseId(id), ttl_s: 1 };
         run(machine, |machine, out| machine.on_reply(sub, Ok(answer), out))
     }
 
-    fn ids(actions: Vec<Action>) -> Vec<i64> {
+    fn ids(actions: Vec<MachineAction>) -> Vec<i64> {
         let id = |action| match action {
-            Action::Respond(mut message, None) => {
+            MachineAction::Respond(mut message, None) => {
                 let body = message.take(usize::MAX).slice(5..);
                 pb::LeaseKeepAliveResponse::decode(body).expect("a response").id
             }
@@ -224,7 +226,7 @@ mod tests {
         assert_eq!(ids(answer(&mut machine, subs[1], 2)), [2, 3]);
         assert!(run(&mut machine, |machine, out| machine.on_end(out)).is_empty());
         let last = answer(&mut machine, fourth, 4);
-        assert!(matches!(&last[..], [Action::Respond(..), Action::End(status)]
+        assert!(matches!(&last[..], [MachineAction::Respond(..), MachineAction::End(status)]
                 if *status == Status::OK));
     }
 
@@ -236,7 +238,7 @@ mod tests {
         let refused = Err(Reject::NoLeader);
         assert!(run(&mut machine, |m, out| m.on_reply(second, refused, out)).is_empty());
         let actions = answer(&mut machine, first, 1);
-        assert!(matches!(&actions[..], [Action::Respond(..), Action::End(status)]
+        assert!(matches!(&actions[..], [MachineAction::Respond(..), MachineAction::End(status)]
                 if status.code == Code::Unavailable));
     }
 

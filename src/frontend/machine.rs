@@ -14,8 +14,8 @@
 use bytes::Bytes;
 
 use super::header::Header;
-use super::message::Message;
-use super::settings::Settings;
+use super::message::GrpcMessage;
+use super::settings::FrontendSettings;
 use super::status::Status;
 use crate::base::Revision;
 use crate::wire::call::{Reply, Request, WatchMessage};
@@ -26,15 +26,15 @@ pub struct Sub(pub u32);
 
 /// What a machine wants done.
 #[derive(Debug)]
-pub enum Action {
+pub enum MachineAction {
     /// Ask the node.
     Submit(Sub, Request),
     /// The answer is not wanted any more; ends a watch.
     GiveUp(Sub),
     /// Write a message. Once it has left, so many bytes of events are drained for the watch.
-    Respond(Message, Option<(Sub, usize)>),
+    Respond(GrpcMessage, Option<(Sub, usize)>),
     /// Write a part of a message. More of it follows, and the last part is a `Respond`.
-    RespondPart(Message),
+    RespondPart(GrpcMessage),
     /// So many bytes of a watch's events were used up here.
     Drained(Sub, usize),
     /// End the call once everything is written. Running requests are given up.
@@ -43,58 +43,62 @@ pub enum Action {
 
 /// Where a machine puts what it wants done, with what it needs to know for it.
 #[derive(Debug)]
-pub struct Actions<'a> {
+pub struct MachineActions<'a> {
     /// The member's settings.
-    pub settings: &'a Settings,
+    pub settings: &'a FrontendSettings,
     /// For answers.
     pub header: Header,
-    list: &'a mut Vec<Action>,
+    list: &'a mut Vec<MachineAction>,
 }
 
-impl<'a> Actions<'a> {
+impl<'a> MachineActions<'a> {
     /// Collects into `list`.
     #[must_use]
-    pub fn new(settings: &'a Settings, header: Header, list: &'a mut Vec<Action>) -> Actions<'a> {
-        Actions { settings, header, list }
+    pub fn new(
+        settings: &'a FrontendSettings,
+        header: Header,
+        list: &'a mut Vec<MachineAction>,
+    ) -> MachineActions<'a> {
+        MachineActions { settings, header, list }
     }
 
     /// Asks the node.
     pub fn submit(&mut self, sub: Sub, request: Request) {
-        self.list.push(Action::Submit(sub, request));
+        self.list.push(MachineAction::Submit(sub, request));
     }
 
     /// The answer is not wanted any more.
     pub fn give_up(&mut self, sub: Sub) {
-        self.list.push(Action::GiveUp(sub));
+        self.list.push(MachineAction::GiveUp(sub));
     }
 
     /// Writes a message.
-    pub fn respond(&mut self, message: Message) {
-        self.list.push(Action::Respond(message, None));
+    pub fn respond(&mut self, message: GrpcMessage) {
+        self.list.push(MachineAction::Respond(message, None));
     }
 
     /// Writes a part of a message, but for its last.
-    pub fn respond_part(&mut self, part: Message) {
-        self.list.push(Action::RespondPart(part));
+    pub fn respond_part(&mut self, part: GrpcMessage) {
+        self.list.push(MachineAction::RespondPart(part));
     }
 
     /// Writes a message that passes a watch's events on.
-    pub fn respond_draining(&mut self, message: Message, sub: Sub, bytes: usize) {
-        self.list.push(Action::Respond(message, Some((sub, bytes))));
+    pub fn respond_draining(&mut self, message: GrpcMessage, sub: Sub, bytes: usize) {
+        self.list.push(MachineAction::Respond(message, Some((sub, bytes))));
     }
 
     /// A watch's events were used up here.
     pub fn drained(&mut self, sub: Sub, bytes: usize) {
-        self.list.push(Action::Drained(sub, bytes));
+        self.list.push(MachineAction::Drained(sub, bytes));
     }
 
     /// Ends the call.
     pub fn end(&mut self, status: Status) {
-        self.list.push(Action::End(status));
+        self.list.push(MachineAction::End(status));
     }
 
     /// Ends the call as soon as what was to be answered is written.
-    pub fn finish(&mut self, message: Message) {
+    pub fn finish(&mut self, message: GrpcMessage) {
         self.respond(message);
         self.end(Status::OK);
     }
@@ -110,25 +114,25 @@ impl<'a> Actions<'a> {
 }
 
 /// One call that is more than a question and an answer.
-pub trait Machine {
+pub trait CallMachine {
     /// A message of the client. A call that takes one message gets no second one.
-    fn on_message(&mut self, message: Bytes, out: &mut Actions<'_>);
+    fn on_message(&mut self, message: Bytes, out: &mut MachineActions<'_>);
 
     /// The client will send no more.
-    fn on_end(&mut self, _out: &mut Actions<'_>) {}
+    fn on_end(&mut self, _out: &mut MachineActions<'_>) {}
 
     /// The answer to a request.
-    fn on_reply(&mut self, sub: Sub, reply: Reply, out: &mut Actions<'_>);
+    fn on_reply(&mut self, sub: Sub, reply: Reply, out: &mut MachineActions<'_>);
 
     /// A message of a watch.
-    fn on_watch(&mut self, _sub: Sub, _message: WatchMessage, _out: &mut Actions<'_>) {}
+    fn on_watch(&mut self, _sub: Sub, _message: WatchMessage, _out: &mut MachineActions<'_>) {}
 
     /// Everything that was to be written has left.
-    fn on_drained(&mut self, _out: &mut Actions<'_>) {}
+    fn on_drained(&mut self, _out: &mut MachineActions<'_>) {}
 
     /// The client is gone, or the call took too long. Requests submitted now are carried out
     /// and their answers dropped; running ones are given up afterwards.
-    fn on_cancel(&mut self, _out: &mut Actions<'_>) {}
+    fn on_cancel(&mut self, _out: &mut MachineActions<'_>) {}
 
     /// Whether the machine takes another message now. Else the stream is not read.
     fn wants_message(&self) -> bool {

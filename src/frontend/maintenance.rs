@@ -5,16 +5,16 @@ use bytes::Bytes;
 use super::ETCD_STORAGE_VERSION;
 use super::ETCD_VERSION;
 use super::header::Header;
-use super::message::{Message, generated};
+use super::message::{GrpcMessage, generated};
 use super::request::decode;
-use super::settings::Settings;
+use super::settings::FrontendSettings;
 use super::status::{Code, Status};
 use crate::base::Revision;
 use crate::base::effect::AlarmKind;
 use crate::wire::call::{Request, StatusAnswer};
 use crate::wire::etcdserverpb as pb;
 
-pub(super) fn alarm(message: Bytes, _: &Settings) -> Result<Request, Status> {
+pub(super) fn alarm(message: Bytes, _: &FrontendSettings) -> Result<Request, Status> {
     let request: pb::AlarmRequest = decode(message)?;
     let action = pb::alarm_request::AlarmAction::try_from(request.action);
     if action.is_err() || pb::AlarmType::try_from(request.alarm).is_err() {
@@ -23,17 +23,17 @@ pub(super) fn alarm(message: Bytes, _: &Settings) -> Result<Request, Status> {
     Ok(Request::Alarm(request))
 }
 
-pub(super) fn status(message: Bytes, _: &Settings) -> Result<Request, Status> {
+pub(super) fn status(message: Bytes, _: &FrontendSettings) -> Result<Request, Status> {
     let _: pb::StatusRequest = decode(message)?;
     Ok(Request::Status)
 }
 
-pub(super) fn defragment(message: Bytes, _: &Settings) -> Result<Request, Status> {
+pub(super) fn defragment(message: Bytes, _: &FrontendSettings) -> Result<Request, Status> {
     let _: pb::DefragmentRequest = decode(message)?;
     Ok(Request::Defragment)
 }
 
-pub(super) fn downgrade(message: Bytes, _: &Settings) -> Result<Request, Status> {
+pub(super) fn downgrade(message: Bytes, _: &FrontendSettings) -> Result<Request, Status> {
     let request: pb::DowngradeRequest = decode(message)?;
     if pb::downgrade_request::DowngradeAction::try_from(request.action).is_err() {
         return Err(Status::fixed(Code::Unknown, "etcdserver: unknown method"));
@@ -41,17 +41,17 @@ pub(super) fn downgrade(message: Bytes, _: &Settings) -> Result<Request, Status>
     Ok(Request::Downgrade(request))
 }
 
-pub(super) fn move_leader(message: Bytes, _: &Settings) -> Result<Request, Status> {
+pub(super) fn move_leader(message: Bytes, _: &FrontendSettings) -> Result<Request, Status> {
     let request: pb::MoveLeaderRequest = decode(message)?;
     Ok(Request::MoveLeader(request.target_id))
 }
 
-pub(super) fn hash(message: Bytes, _: &Settings) -> Result<Request, Status> {
+pub(super) fn hash(message: Bytes, _: &FrontendSettings) -> Result<Request, Status> {
     let _: pb::HashRequest = decode(message)?;
     Ok(Request::Hash)
 }
 
-pub(super) fn hash_kv(message: Bytes, _: &Settings) -> Result<Request, Status> {
+pub(super) fn hash_kv(message: Bytes, _: &FrontendSettings) -> Result<Request, Status> {
     let request: pb::HashKvRequest = decode(message)?;
     Ok(Request::HashKv(Revision(request.revision)))
 }
@@ -65,7 +65,11 @@ fn alarm_type(kind: AlarmKind) -> pb::AlarmType {
 
 /// An AlarmResponse.
 #[must_use]
-pub fn alarm_response(header: &Header, revision: Revision, list: &[(u64, AlarmKind)]) -> Message {
+pub fn alarm_response(
+    header: &Header,
+    revision: Revision,
+    list: &[(u64, AlarmKind)],
+) -> GrpcMessage {
     let alarms = list
         .iter()
         .map(|(member_id, kind)| pb::AlarmMember {
@@ -78,7 +82,7 @@ pub fn alarm_response(header: &Header, revision: Revision, list: &[(u64, AlarmKi
 
 /// A StatusResponse.
 #[must_use]
-pub fn status_response(header: &Header, answer: &StatusAnswer) -> Message {
+pub fn status_response(header: &Header, answer: &StatusAnswer) -> GrpcMessage {
     let mut errors = Vec::new();
     if answer.leader == 0 {
         errors.push("etcdserver: no leader".to_owned());
@@ -110,19 +114,19 @@ fn signed(bytes: u64) -> i64 {
 
 /// A DefragmentResponse: nothing at all.
 #[must_use]
-pub fn defragment_response() -> Message {
+pub fn defragment_response() -> GrpcMessage {
     generated(&pb::DefragmentResponse::default())
 }
 
 /// A MoveLeaderResponse: nothing at all.
 #[must_use]
-pub fn move_leader_response() -> Message {
+pub fn move_leader_response() -> GrpcMessage {
     generated(&pb::MoveLeaderResponse::default())
 }
 
 /// A DowngradeResponse with the version that the group keeps.
 #[must_use]
-pub fn downgrade_response(header: &Header, revision: Revision) -> Message {
+pub fn downgrade_response(header: &Header, revision: Revision) -> GrpcMessage {
     let (version, _) = ETCD_STORAGE_VERSION.rsplit_once('.').expect("a version with a patch");
     let version = version.to_owned();
     generated(&pb::DowngradeResponse { header: header.message(revision), version })
@@ -130,7 +134,7 @@ pub fn downgrade_response(header: &Header, revision: Revision) -> Message {
 
 /// A HashResponse.
 #[must_use]
-pub fn hash_response(header: &Header, revision: Revision, hash: u32) -> Message {
+pub fn hash_response(header: &Header, revision: Revision, hash: u32) -> GrpcMessage {
     generated(&pb::HashResponse { header: header.message(revision), hash })
 }
 
@@ -142,7 +146,7 @@ pub fn hash_kv_response(
     hash: u32,
     compact: Revision,
     hashed: Revision,
-) -> Message {
+) -> GrpcMessage {
     generated(&pb::HashKvResponse {
         header: header.message(revision),
         hash,
@@ -159,7 +163,7 @@ mod tests {
 
     #[test]
     fn status_lists_what_is_wrong_in_the_words_of_etcd() {
-        let header = Header::new(&Settings::default(), Term(1));
+        let header = Header::new(&FrontendSettings::default(), Term(1));
         let answer = StatusAnswer {
             revision: Revision(4),
             db_bytes: u64::MAX,
@@ -179,7 +183,7 @@ mod tests {
     fn alarms_of_unknown_kind_are_refused() {
         for (action, kind, ok) in [(0, 0, true), (2, 2, true), (3, 0, false), (1, 3, false)] {
             let request = pb::AlarmRequest { action, member_id: 1, alarm: kind };
-            let result = alarm(request.encode_to_vec().into(), &Settings::default());
+            let result = alarm(request.encode_to_vec().into(), &FrontendSettings::default());
             assert_eq!(result.is_ok(), ok, "{action} {kind}");
         }
     }

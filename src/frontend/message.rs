@@ -21,7 +21,7 @@ pub const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// A gRPC message to be written.
 #[derive(Debug)]
-pub enum Message {
+pub enum GrpcMessage {
     /// All of it.
     Small(Bytes),
     /// Pieces in order.
@@ -48,36 +48,39 @@ struct Records {
     records: std::vec::IntoIter<Arc<Record>>,
 }
 
-impl Message {
+impl GrpcMessage {
     /// A text as it is, without a prefix.
     #[must_use]
-    pub fn text(text: Bytes) -> Message {
+    pub fn text(text: Bytes) -> GrpcMessage {
         if text.len() <= BULK_SLICE_BYTES {
-            return Message::Small(text);
+            return GrpcMessage::Small(text);
         }
-        Message::Bulk(Bulk { remaining: text.len(), pieces: VecDeque::from([Piece::Bytes(text)]) })
+        GrpcMessage::Bulk(Bulk {
+            remaining: text.len(),
+            pieces: VecDeque::from([Piece::Bytes(text)]),
+        })
     }
 
     /// Bytes left to write.
     #[must_use]
     pub fn remaining(&self) -> usize {
         match self {
-            Message::Small(bytes) => bytes.len(),
-            Message::Bulk(bulk) => bulk.remaining,
+            GrpcMessage::Small(bytes) => bytes.len(),
+            GrpcMessage::Bulk(bulk) => bulk.remaining,
         }
     }
 
     /// Whether it goes before bulk data.
     #[must_use]
     pub fn is_small(&self) -> bool {
-        matches!(self, Message::Small(_))
+        matches!(self, GrpcMessage::Small(_))
     }
 
     /// The next `bytes_max` bytes, or what is left.
     pub fn take(&mut self, bytes_max: usize) -> Bytes {
         match self {
-            Message::Small(bytes) => bytes.split_to(bytes_max.min(bytes.len())),
-            Message::Bulk(bulk) => bulk.take(bytes_max),
+            GrpcMessage::Small(bytes) => bytes.split_to(bytes_max.min(bytes.len())),
+            GrpcMessage::Bulk(bulk) => bulk.take(bytes_max),
         }
     }
 }
@@ -174,26 +177,26 @@ fn put_head(out: &mut BytesMut, field: u8, len: usize) {
 
 /// Writes one message whose length is known.
 #[derive(Debug)]
-pub struct Writer {
+pub struct MessageWriter {
     out: BytesMut,
     total: usize,
     pieces: VecDeque<Piece>,
 }
 
-impl Writer {
+impl MessageWriter {
     /// A writer for a message of `len` bytes.
     #[must_use]
-    pub fn new(len: usize) -> Writer {
-        let mut writer = Writer::part(PREFIX_BYTES + len);
+    pub fn new(len: usize) -> MessageWriter {
+        let mut writer = MessageWriter::part(PREFIX_BYTES + len);
         writer.prefix(len);
         writer
     }
 
     /// A writer for `len` bytes of a message that is written in several parts, its prefix included.
     #[must_use]
-    pub fn part(len: usize) -> Writer {
+    pub fn part(len: usize) -> MessageWriter {
         let out = BytesMut::with_capacity(len.min(BULK_SLICE_BYTES));
-        Writer { out, total: len, pieces: VecDeque::new() }
+        MessageWriter { out, total: len, pieces: VecDeque::new() }
     }
 
     /// What precedes a message of `len` bytes.
@@ -262,21 +265,21 @@ impl Writer {
 
     /// The message.
     #[must_use]
-    pub fn finish(mut self) -> Message {
+    pub fn finish(mut self) -> GrpcMessage {
         if !self.is_bulk() {
             assert_eq!(self.out.len(), self.total, "a message is as long as it said it was");
-            return Message::Small(self.out.freeze());
+            return GrpcMessage::Small(self.out.freeze());
         }
         self.cut();
-        Message::Bulk(Bulk { remaining: self.total, pieces: self.pieces })
+        GrpcMessage::Bulk(Bulk { remaining: self.total, pieces: self.pieces })
     }
 }
 
 /// A message of the generated kind. For answers that are rare or short.
 #[must_use]
-pub fn generated(message: &impl prost::Message) -> Message {
+pub fn generated(message: &impl prost::Message) -> GrpcMessage {
     let len = message.encoded_len();
-    let mut writer = Writer::new(len);
+    let mut writer = MessageWriter::new(len);
     if writer.is_bulk() {
         writer.cut();
         writer.pieces.push_back(Piece::Bytes(message.encode_to_vec().into()));
@@ -309,16 +312,16 @@ mod tests {
         sizes.iter().enumerate().map(record).collect()
     }
 
-    fn message(records: &[Arc<Record>]) -> Message {
+    fn message(records: &[Arc<Record>]) -> GrpcMessage {
         let len = records_len(records) + int_len(5);
-        let mut writer = Writer::new(len);
+        let mut writer = MessageWriter::new(len);
         writer.records(2, records.to_vec());
         writer.int(4, 5);
         writer.finish()
     }
 
     /// Writes it out in slices of at most `slice` bytes and reads it back.
-    fn read_back(mut message: Message, slice: usize) -> pb::RangeResponse {
+    fn read_back(mut message: GrpcMessage, slice: usize) -> pb::RangeResponse {
         let mut out = BytesMut::new();
         while message.remaining() > 0 {
             let bytes = message.take(slice);

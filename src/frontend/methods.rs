@@ -3,10 +3,10 @@
 
 use bytes::Bytes;
 
-use super::settings::Settings;
+use super::settings::FrontendSettings;
 use super::status::{Code, Status};
 use super::{
-    auth, cluster, concurrency, health, kv, lease, machine::Machine, maintenance, range_stream,
+    auth, cluster, concurrency, health, kv, lease, machine::CallMachine, maintenance, range_stream,
     snapshot, watch,
 };
 use crate::wire::call::Request;
@@ -38,9 +38,9 @@ impl Flow {
 #[derive(Clone, Copy, Debug)]
 pub enum Serve {
     /// One request to the node, one answer.
-    Unary(fn(Bytes, &Settings) -> Result<Request, Status>),
+    Unary(fn(Bytes, &FrontendSettings) -> Result<Request, Status>),
     /// A machine per call.
-    Machine(fn() -> Box<dyn Machine>),
+    Machine(fn() -> Box<dyn CallMachine>),
     /// Nobody: this build does not have it.
     Absent,
 }

@@ -62,7 +62,7 @@ pub use flood_guard::Pings;
 pub use header::Header;
 pub use port::{Delivery, FrontendContext, Inbox, Port};
 pub use request::decode;
-pub use settings::Settings;
+pub use settings::FrontendSettings;
 pub use wakes::Wakes;
 
 #[cfg(test)]

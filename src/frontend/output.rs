@@ -13,7 +13,7 @@ use super::connection::Connection;
 use super::intake::{grpc_response, trailers_only};
 use super::machine::Sub;
 use super::status::Status;
-use super::streams::{Ending, Kind, Listed, Queued, Sending, Slot, Stream};
+use super::streams::{Ending, Listed, QueuedMessage, SendHalf, Stream, StreamKind, StreamSlot};
 use crate::base::limits::{BULK_SLICE_BYTES, CONNECTION_UNSENT_BYTES_MAX};
 
 /// Small messages of one stream that wait together leave as one DATA frame up to this.
@@ -37,7 +37,7 @@ struct Left {
 }
 
 /// What became of one attempt to write.
-enum Step {
+enum WriteStep {
     /// So many messages have left whole, with what that drains.
     Messages(u64, Drains),
     /// A part of a message has left.
@@ -97,7 +97,7 @@ impl Connection {
         }
         loop {
             match self.step(index) {
-                Step::Messages(count, drains) => {
+                WriteStep::Messages(count, drains) => {
                     has_written = true;
                     self.messages_left(index, count, drains);
                     if self.is_bulk_next(index) {
@@ -105,27 +105,27 @@ impl Connection {
                         return Some(true);
                     }
                 }
-                Step::Slice => {
+                WriteStep::Slice => {
                     self.list(index);
                     return Some(true);
                 }
-                Step::Closed => {
+                WriteStep::Closed => {
                     let status = self.take_status(index);
                     self.remove(index, &status);
                     return Some(true);
                 }
-                Step::Empty => return Some(has_written),
-                Step::Window => {
+                WriteStep::Empty => return Some(has_written),
+                WriteStep::Window => {
                     if let Some(stream) = self.slots.stream(index) {
                         stream.listed = Listed::Window;
                     }
                     return Some(has_written);
                 }
-                Step::Unsent => {
+                WriteStep::Unsent => {
                     self.list_first(index);
                     return None;
                 }
-                Step::Reset => {
+                WriteStep::Reset => {
                     self.cancel(index);
                     return Some(has_written);
                 }
@@ -158,7 +158,7 @@ impl Connection {
         let Some(slot) = self.slots.slot(index) else {
             return;
         };
-        if let Some(Stream { kind: Kind::Grpc(method, _), .. }) = &slot.stream {
+        if let Some(Stream { kind: StreamKind::Grpc(method, _), .. }) = &slot.stream {
             self.ctx.meters.methods[*method].sent.add(count);
         }
         if slot.queue.is_empty() {
@@ -187,28 +187,28 @@ impl Connection {
     }
 
     /// Tries to write the next thing on a stream.
-    fn step(&mut self, index: usize) -> Step {
+    fn step(&mut self, index: usize) -> WriteStep {
         let allowance = self.allowance();
         let Some(slot) = self.slots.slot(index) else {
-            return Step::Empty;
+            return WriteStep::Empty;
         };
-        let Slot { stream: Some(stream), queue, waker, .. } = slot else {
-            return Step::Empty;
+        let StreamSlot { stream: Some(stream), queue, waker, .. } = slot else {
+            return WriteStep::Empty;
         };
         if queue.is_empty() {
             return close(stream);
         }
         if allowance == 0 {
-            return Step::Unsent;
+            return WriteStep::Unsent;
         }
         let Some(send) = open(stream) else {
-            return Step::Reset;
+            return WriteStep::Reset;
         };
         let wanted = wanted(queue).min(allowance);
         let granted = match grant(send, wanted, &mut Context::from_waker(waker)) {
             Poll::Ready(Some(granted)) => granted.min(wanted),
-            Poll::Ready(None) => return Step::Reset,
-            Poll::Pending => return Step::Window,
+            Poll::Ready(None) => return WriteStep::Reset,
+            Poll::Pending => return WriteStep::Window,
         };
         let mut left = Left::default();
         let bytes = take(queue, granted, &mut left);
@@ -216,10 +216,11 @@ impl Connection {
         stream.moved = self.now;
         self.slots.have_left(left.queued, left.held);
         if !is_sent {
-            return Step::Reset;
+            return WriteStep::Reset;
         }
         let Left { queued, messages, drains, .. } = left;
-        let step = if queued > 0 { Step::Messages(messages, drains) } else { Step::Slice };
+        let step =
+            if queued > 0 { WriteStep::Messages(messages, drains) } else { WriteStep::Slice };
         self.ctx.meters.sent_bytes.add(granted as u64);
         self.set_unsent(self.unsent + granted);
         step
@@ -227,9 +228,9 @@ impl Connection {
 }
 
 /// What the next DATA frame should hold: one message, or the small ones that wait together.
-fn wanted(queue: &VecDeque<Queued>) -> usize {
+fn wanted(queue: &VecDeque<QueuedMessage>) -> usize {
     let mut bytes = 0;
-    for Queued { message, .. } in queue {
+    for QueuedMessage { message, .. } in queue {
         let more = bytes + message.remaining();
         if bytes > 0 && (!message.is_small() || more > JOINED_BYTES_MAX) {
             break;
@@ -240,7 +241,7 @@ fn wanted(queue: &VecDeque<Queued>) -> usize {
 }
 
 /// The first `granted` bytes of what waits.
-fn take(queue: &mut VecDeque<Queued>, granted: usize, left: &mut Left) -> Bytes {
+fn take(queue: &mut VecDeque<QueuedMessage>, granted: usize, left: &mut Left) -> Bytes {
     let mut joined = BytesMut::new();
     let Left { drains, .. } = left;
     loop {
@@ -275,39 +276,39 @@ fn take(queue: &mut VecDeque<Queued>, granted: usize, left: &mut Left) -> Bytes 
 
 /// The stream with its headers sent.
 fn open(stream: &mut Stream) -> Option<&mut SendStream<Bytes>> {
-    if let Sending::Fresh(send) = &mut stream.send {
+    if let SendHalf::Fresh(send) = &mut stream.send {
         let response = match (&mut stream.json, &mut stream.ending) {
             (Some(json), _) => json.head(),
             (None, Some(Ending::Http(response))) => std::mem::take(&mut **response),
             (None, _) => grpc_response(stream.decoder.encoding()),
         };
-        stream.send = Sending::Open(send.send_response(response, false).ok()?);
+        stream.send = SendHalf::Open(send.send_response(response, false).ok()?);
     }
     match &mut stream.send {
-        Sending::Open(send) => Some(send),
-        Sending::Fresh(_) | Sending::Closed => None,
+        SendHalf::Open(send) => Some(send),
+        SendHalf::Fresh(_) | SendHalf::Closed => None,
     }
 }
 
 /// Sends what ends the stream, if it is to end.
-fn close(stream: &mut Stream) -> Step {
+fn close(stream: &mut Stream) -> WriteStep {
     let Some(ending) = &mut stream.ending else {
-        return Step::Empty;
+        return WriteStep::Empty;
     };
     if let (Some(json), Ending::Grpc(status)) = (&mut stream.json, &*ending) {
         close_json(&mut stream.send, json.end(status));
-        stream.send = Sending::Closed;
-        return Step::Closed;
+        stream.send = SendHalf::Closed;
+        return WriteStep::Closed;
     }
     // An error says that the client has gone: the same end for us.
     match (&mut stream.send, ending) {
-        (Sending::Fresh(send), Ending::Grpc(status)) => {
+        (SendHalf::Fresh(send), Ending::Grpc(status)) => {
             let _ = send.send_response(trailers_only(status), true);
         }
-        (Sending::Fresh(send), Ending::Http(response)) => {
+        (SendHalf::Fresh(send), Ending::Http(response)) => {
             let _ = send.send_response(std::mem::take(&mut **response), true);
         }
-        (Sending::Open(send), Ending::Grpc(status)) => {
+        (SendHalf::Open(send), Ending::Grpc(status)) => {
             let mut trailers = HeaderMap::with_capacity(2);
             trailers.insert("grpc-status", status.code_value());
             if !status.message.is_empty() {
@@ -315,29 +316,29 @@ fn close(stream: &mut Stream) -> Step {
             }
             let _ = send.send_trailers(trailers);
         }
-        (Sending::Open(send), Ending::Http(_)) => {
+        (SendHalf::Open(send), Ending::Http(_)) => {
             let _ = send.send_data(Bytes::new(), true);
         }
-        (Sending::Closed, _) => {}
+        (SendHalf::Closed, _) => {}
     }
-    stream.send = Sending::Closed;
-    Step::Closed
+    stream.send = SendHalf::Closed;
+    WriteStep::Closed
 }
 
 /// Sends what ends a call in JSON: it has no trailers. An error says that the client has gone.
-fn close_json(send: &mut Sending, (head, text): (Response<()>, Bytes)) {
+fn close_json(send: &mut SendHalf, (head, text): (Response<()>, Bytes)) {
     match send {
-        Sending::Fresh(send) if text.is_empty() => {
+        SendHalf::Fresh(send) if text.is_empty() => {
             let _ = send.send_response(head, true);
         }
-        Sending::Fresh(send) => {
+        SendHalf::Fresh(send) => {
             let sent = send.send_response(head, false);
             let _ = sent.and_then(|mut send| send.send_data(text, true));
         }
-        Sending::Open(send) => {
+        SendHalf::Open(send) => {
             let _ = send.send_data(text, true);
         }
-        Sending::Closed => {}
+        SendHalf::Closed => {}
     }
 }
 

@@ -9,17 +9,17 @@ use pb::range_request::SortTarget;
 
 /// How far a range is read, from its lowest key up.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Pages {
+pub(super) struct RangePager {
     /// What is still to be read; its limit is the client's, 0 for none.
     rest: pb::RangeRequest,
     /// Keys of the next page.
     keys: i64,
 }
 
-impl Pages {
+impl RangePager {
     /// The whole of `request`, whose first page has so many keys.
-    pub(super) fn new(request: pb::RangeRequest, keys: i64) -> Pages {
-        Pages { rest: request, keys }
+    pub(super) fn new(request: pb::RangeRequest, keys: i64) -> RangePager {
+        RangePager { rest: request, keys }
     }
 
     /// Begins anew with `request`, in pages of the length that was found.

@@ -29,7 +29,7 @@ const MISSING_BYTES_MAX: usize = 1 << 10;
 const IDLE_BUFFER_BYTES: usize = 8 << 10;
 
 #[derive(Debug)]
-struct State<P> {
+struct PipeState<P> {
     inner: P,
     meter: FloodGuard,
     authorities: AuthorityFilter,
@@ -47,7 +47,7 @@ struct State<P> {
 
 /// A pipe that the library and the connection's task hold together.
 #[derive(Debug)]
-pub struct Pipe<P>(Rc<RefCell<State<P>>>);
+pub struct Pipe<P>(Rc<RefCell<PipeState<P>>>);
 
 impl<P> Clone for Pipe<P> {
     fn clone(&self) -> Pipe<P> {
@@ -59,7 +59,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Pipe<P> {
     /// Wraps `inner`.
     #[must_use]
     pub fn new(inner: P, meter: FloodGuard) -> Pipe<P> {
-        Pipe(Rc::new(RefCell::new(State {
+        Pipe(Rc::new(RefCell::new(PipeState {
             inner,
             meter,
             authorities: AuthorityFilter::new(),
@@ -135,7 +135,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Pipe<P> {
     }
 }
 
-impl<P: AsyncRead + AsyncWrite + Unpin> State<P> {
+impl<P: AsyncRead + AsyncWrite + Unpin> PipeState<P> {
     fn drain(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.gathered.is_empty() {
             return Poll::Ready(Ok(()));
@@ -159,7 +159,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> State<P> {
     }
 }
 
-impl<P: AsyncRead + Unpin> State<P> {
+impl<P: AsyncRead + Unpin> PipeState<P> {
     /// Reads what may be read in this round.
     fn poll_inner(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.is_read_dry || self.meter.flood().is_some() {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::encoding::Compressor;
 use super::meters::Meters;
-use super::settings::Settings;
+use super::settings::FrontendSettings;
 use super::slow::SlowCall;
 use super::wakes::Wakes;
 use crate::base::Tick;
@@ -101,7 +101,7 @@ impl Inbox {
 /// A connection's slot: who is there, and the calls named so far. Numbers go on over the slot's
 /// connections, so that a late answer never finds a later connection's call.
 #[derive(Debug, Default)]
-struct Slot {
+struct ConnectionSlot {
     inbox: Option<Rc<Inbox>>,
     next_call: u32,
 }
@@ -111,10 +111,10 @@ pub struct FrontendContext {
     /// The node.
     pub port: Rc<dyn Port>,
     /// What the member is and allows.
-    pub settings: Settings,
+    pub settings: FrontendSettings,
     /// This core's counters.
     pub meters: Arc<Meters>,
-    slots: RefCell<Vec<Slot>>,
+    slots: RefCell<Vec<ConnectionSlot>>,
     rings: RefCell<Vec<Rc<Inbox>>>,
     stopping: Cell<bool>,
     unsent_bytes: Cell<usize>,
@@ -132,7 +132,11 @@ impl std::fmt::Debug for FrontendContext {
 impl FrontendContext {
     /// A context without connections.
     #[must_use]
-    pub fn new(port: Rc<dyn Port>, settings: Settings, meters: Arc<Meters>) -> FrontendContext {
+    pub fn new(
+        port: Rc<dyn Port>,
+        settings: FrontendSettings,
+        meters: Arc<Meters>,
+    ) -> FrontendContext {
         FrontendContext {
             port,
             settings,
@@ -197,7 +201,7 @@ impl FrontendContext {
         assert!(index < CONNECTIONS_MAX, "connection slots are numbered below CONNECTIONS_MAX");
         let mut slots = self.slots.borrow_mut();
         if slots.len() <= index {
-            slots.resize_with(index + 1, Slot::default);
+            slots.resize_with(index + 1, ConnectionSlot::default);
         }
         let slot = &mut slots[index];
         assert!(slot.inbox.is_none(), "connection slot {connection} is taken");

@@ -4,9 +4,9 @@
 use bytes::Bytes;
 
 use super::kv::{range_len, write_range};
-use super::machine::{Actions, Machine, Sub};
-use super::message::{Message, Writer, field_len};
-use super::pages::Pages;
+use super::machine::{CallMachine, MachineActions, Sub};
+use super::message::{GrpcMessage, MessageWriter, field_len};
+use super::pages::RangePager;
 use super::request::decode;
 use super::status::{Code, Status};
 use super::{check, header::Header};
@@ -24,7 +24,7 @@ const CHUNK: Sub = Sub(0);
 /// One RangeStream call.
 #[derive(Debug, Default)]
 pub struct RangeStream {
-    chunks: Pages,
+    chunks: RangePager,
     /// The store's revision at the first chunk.
     revision: Option<Revision>,
     streamed: u64,
@@ -50,16 +50,16 @@ impl RangeStream {
             let text = "RangeStream does not support revision filters";
             return Err(Status::fixed(Code::Unimplemented, text));
         }
-        self.chunks = Pages::new(request, RANGE_STREAM_FIRST_KEYS);
+        self.chunks = RangePager::new(request, RANGE_STREAM_FIRST_KEYS);
         Ok(())
     }
 
-    fn ask(&mut self, out: &mut Actions<'_>) {
+    fn ask(&mut self, out: &mut MachineActions<'_>) {
         self.is_between_chunks = false;
         out.submit(CHUNK, Request::Range(self.chunks.request()));
     }
 
-    fn take(&mut self, answer: RangeAnswer, out: &mut Actions<'_>) {
+    fn take(&mut self, answer: RangeAnswer, out: &mut MachineActions<'_>) {
         let revision = *self.revision.get_or_insert(answer.revision);
         let keys = answer.keys();
         if self.chunks.pass(&answer) {
@@ -78,15 +78,15 @@ impl RangeStream {
     }
 }
 
-impl Machine for RangeStream {
-    fn on_message(&mut self, message: Bytes, out: &mut Actions<'_>) {
+impl CallMachine for RangeStream {
+    fn on_message(&mut self, message: Bytes, out: &mut MachineActions<'_>) {
         match self.start(message) {
             Ok(()) => self.ask(out),
             Err(status) => out.end(status),
         }
     }
 
-    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut Actions<'_>) {
+    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut MachineActions<'_>) {
         match reply {
             Ok(Answer::Range(answer)) => self.take(answer, out),
             Ok(_) => unreachable!("a Range is answered by a Range"),
@@ -95,7 +95,7 @@ impl Machine for RangeStream {
         }
     }
 
-    fn on_drained(&mut self, out: &mut Actions<'_>) {
+    fn on_drained(&mut self, out: &mut MachineActions<'_>) {
         if self.is_between_chunks {
             self.ask(out);
         }
@@ -120,10 +120,10 @@ fn has_revision_filter(request: &pb::RangeRequest) -> bool {
 }
 
 /// A RangeStreamResponse: keys alone, or the last one with everything.
-fn chunk(header: Option<&Header>, answer: RangeAnswer) -> Message {
+fn chunk(header: Option<&Header>, answer: RangeAnswer) -> GrpcMessage {
     let header = header.map(|header| header.at(answer.revision));
     let len = header.map_or(0, |header| header.field_len()) + range_len(&answer);
-    let mut writer = Writer::new(field_len(len));
+    let mut writer = MessageWriter::new(field_len(len));
     writer.embedded(1, len);
     if let Some(header) = header {
         header.write(&mut writer);

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::settings::Settings;
+use super::settings::FrontendSettings;
 use super::status::Status;
 use crate::base::reject::Reject;
 
@@ -21,7 +21,7 @@ pub fn decode<M: prost::Message + Default>(message: Bytes) -> Result<M, Status> 
 ///
 /// # Errors
 /// [`Reject::RequestTooLarge`].
-pub fn check_size(bytes: usize, settings: &Settings) -> Result<(), Reject> {
+pub fn check_size(bytes: usize, settings: &FrontendSettings) -> Result<(), Reject> {
     if bytes + RAFT_REQUEST_BYTES > settings.request_bytes_max {
         return Err(Reject::RequestTooLarge);
     }

@@ -6,7 +6,7 @@ use h2::Reason;
 use super::connection::Connection;
 use super::large_range::{LargeRange, is_divisible};
 use super::machine::Sub;
-use super::streams::{Kind, Role, Sending};
+use super::streams::{CallRole, SendHalf, StreamKind};
 use crate::wire::auth::Credentials;
 use crate::wire::call::Request;
 
@@ -42,10 +42,10 @@ impl Connection {
         let Some(stream) = self.slots.stream(index) else {
             return false;
         };
-        let (Kind::Grpc(_, role), Some(list)) = (&mut stream.kind, stream.list.take()) else {
+        let (StreamKind::Grpc(_, role), Some(list)) = (&mut stream.kind, stream.list.take()) else {
             return false;
         };
-        *role = Role::Machine(Box::new(LargeRange::new(*list)));
+        *role = CallRole::Machine(Box::new(LargeRange::new(*list)));
         self.run(index, |machine, out| machine.on_drained(out));
         true
     }
@@ -104,7 +104,7 @@ impl Connection {
     pub(super) fn end_unread(&mut self) {
         for index in self.slots.unread(self.now) {
             if let Some(stream) = self.slots.stream(index)
-                && let Sending::Open(send) = &mut stream.send
+                && let SendHalf::Open(send) = &mut stream.send
             {
                 // Of all reasons the one after which etcd's clients open a watch anew.
                 send.send_reset(Reason::INTERNAL_ERROR);

@@ -15,7 +15,7 @@ const JSON_OVERHEAD_BYTES: usize = 64 << 10;
 
 /// What the member is and allows, frozen at start.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct FrontendSettings {
     /// For headers.
     pub cluster_id: u64,
     /// For headers.
@@ -44,9 +44,9 @@ pub struct Settings {
     pub warn_unary_ns: u64,
 }
 
-impl Default for Settings {
-    fn default() -> Settings {
-        Settings {
+impl Default for FrontendSettings {
+    fn default() -> FrontendSettings {
+        FrontendSettings {
             cluster_id: 0,
             member_id: 0,
             request_bytes_max: limits::REQUEST_BYTES_MAX,
@@ -64,7 +64,7 @@ impl Default for Settings {
     }
 }
 
-impl Settings {
+impl FrontendSettings {
     /// The largest gRPC message that is taken in.
     #[must_use]
     pub fn message_bytes_max(&self) -> usize {

@@ -7,7 +7,7 @@ use prost::Message as _;
 
 use super::message::PREFIX_BYTES;
 use super::methods::{METHODS, RANGE, Serve};
-use super::settings::Settings;
+use super::settings::FrontendSettings;
 use crate::wire::call::{Answer, Reply, Request};
 use crate::wire::etcdserverpb as pb;
 use pb::compare::TargetUnion;
@@ -44,7 +44,7 @@ pub struct SlowCall {
 
 /// The part of a request that is kept until the answer.
 #[derive(Debug, Default)]
-pub(super) enum Asked {
+pub(super) enum RequestSummary {
     /// Nothing, because the content is not logged.
     #[default]
     Nothing,
@@ -62,26 +62,28 @@ pub(super) struct Summary {
     sizes: [(i64, i64); 2],
 }
 
-impl Asked {
+impl RequestSummary {
     /// Keeps what the log may need of a request and its message.
-    pub(super) fn keep(message: Bytes, request: &Request) -> Asked {
+    pub(super) fn keep(message: Bytes, request: &Request) -> RequestSummary {
         match request {
             Request::Range(_) | Request::Put(_) | Request::DeleteRange(_) | Request::Txn(_) => {
                 if message.len() <= KEPT_BYTES_MAX {
-                    return Asked::Message(message);
+                    return RequestSummary::Message(message);
                 }
                 let summary = Summary::of(request);
-                summary.map_or(Asked::Nothing, |summary| Asked::Summary(Box::new(summary)))
+                summary.map_or(RequestSummary::Nothing, |summary| {
+                    RequestSummary::Summary(Box::new(summary))
+                })
             }
-            _ => Asked::Nothing,
+            _ => RequestSummary::Nothing,
         }
     }
 
-    fn summary(self, method: usize, settings: &Settings) -> Option<Summary> {
+    fn summary(self, method: usize, settings: &FrontendSettings) -> Option<Summary> {
         match self {
-            Asked::Nothing => None,
-            Asked::Summary(summary) => Some(*summary),
-            Asked::Message(message) => {
+            RequestSummary::Nothing => None,
+            RequestSummary::Summary(summary) => Some(*summary),
+            RequestSummary::Message(message) => {
                 let Serve::Unary(decode) = METHODS[method].serve else { return None };
                 Summary::of(&decode(message, settings).ok()?)
             }
@@ -91,13 +93,13 @@ impl Asked {
 
 impl SlowCall {
     /// Whether a call exceeds the limits for calls and for reads.
-    pub(super) fn judge(method: usize, took_ns: u64, settings: &Settings) -> (bool, bool) {
+    pub(super) fn judge(method: usize, took_ns: u64, settings: &FrontendSettings) -> (bool, bool) {
         let is_slow_read = method == RANGE && took_ns > settings.warn_apply_ns;
         (took_ns > settings.warn_unary_ns, is_slow_read)
     }
 
     /// A call without its content.
-    pub(super) fn plain(method: usize, took_ns: u64, settings: &Settings) -> SlowCall {
+    pub(super) fn plain(method: usize, took_ns: u64, settings: &FrontendSettings) -> SlowCall {
         let (is_slow_call, is_slow_read) = SlowCall::judge(method, took_ns, settings);
         SlowCall {
             path: METHODS[method].path,
@@ -116,9 +118,9 @@ impl SlowCall {
     pub(super) fn new(
         method: usize,
         took_ns: u64,
-        asked: Asked,
+        asked: RequestSummary,
         reply: &Reply,
-        settings: &Settings,
+        settings: &FrontendSettings,
     ) -> SlowCall {
         let mut call = SlowCall::plain(method, took_ns, settings);
         let Some(summary) = asked.summary(method, settings) else { return call };
@@ -145,7 +147,7 @@ impl SlowCall {
 
 impl Summary {
     fn of(request: &Request) -> Option<Summary> {
-        let mut out = Text { text: String::new() };
+        let mut out = ProtoText { text: String::new() };
         let (written, sizes) = match request {
             Request::Range(range) => {
                 (put_range(&mut out, range), [(0, size(range.encoded_len())); 2])
@@ -175,11 +177,11 @@ fn size(bytes: usize) -> i64 {
 }
 
 /// Protobuf's text format with a limited length. Empty fields are left out.
-struct Text {
+struct ProtoText {
     text: String,
 }
 
-impl fmt::Write for Text {
+impl fmt::Write for ProtoText {
     fn write_str(&mut self, part: &str) -> fmt::Result {
         if self.text.len() + part.len() > CONTENT_BYTES_MAX {
             return Err(fmt::Error);
@@ -189,7 +191,7 @@ impl fmt::Write for Text {
     }
 }
 
-impl Text {
+impl ProtoText {
     fn bytes(&mut self, name: &str, value: &[u8]) -> fmt::Result {
         if value.is_empty() {
             return Ok(());
@@ -219,7 +221,7 @@ impl Text {
     }
 }
 
-fn put_range(out: &mut Text, range: &pb::RangeRequest) -> fmt::Result {
+fn put_range(out: &mut ProtoText, range: &pb::RangeRequest) -> fmt::Result {
     out.bytes("key", &range.key)?;
     out.bytes("range_end", &range.range_end)?;
     out.int("limit", range.limit)?;
@@ -239,7 +241,7 @@ fn put_range(out: &mut Text, range: &pb::RangeRequest) -> fmt::Result {
     out.int("max_create_revision", range.max_create_revision)
 }
 
-fn put_put(out: &mut Text, put: &pb::PutRequest) -> fmt::Result {
+fn put_put(out: &mut ProtoText, put: &pb::PutRequest) -> fmt::Result {
     out.bytes("key", &put.key)?;
     out.int("value_size", size(put.value.len()))?;
     out.int("lease", put.lease)?;
@@ -248,13 +250,13 @@ fn put_put(out: &mut Text, put: &pb::PutRequest) -> fmt::Result {
     out.flag("ignore_lease", put.ignore_lease)
 }
 
-fn put_delete(out: &mut Text, delete: &pb::DeleteRangeRequest) -> fmt::Result {
+fn put_delete(out: &mut ProtoText, delete: &pb::DeleteRangeRequest) -> fmt::Result {
     out.bytes("key", &delete.key)?;
     out.bytes("range_end", &delete.range_end)?;
     out.flag("prev_kv", delete.prev_kv)
 }
 
-fn put_txn(out: &mut Text, txn: &pb::TxnRequest) -> fmt::Result {
+fn put_txn(out: &mut ProtoText, txn: &pb::TxnRequest) -> fmt::Result {
     out.write_str("compare:<")?;
     txn.compare.iter().try_for_each(|compare| put_compare(out, compare))?;
     for (name, ops) in [("success", &txn.success), ("failure", &txn.failure)] {
@@ -286,7 +288,7 @@ fn put_txn(out: &mut Text, txn: &pb::TxnRequest) -> fmt::Result {
     out.write_str(">")
 }
 
-fn put_compare(out: &mut Text, compare: &pb::Compare) -> fmt::Result {
+fn put_compare(out: &mut ProtoText, compare: &pb::Compare) -> fmt::Result {
     if compare.result != 0 {
         out.word("result", compare.result().as_str_name())?;
     }
@@ -317,9 +319,9 @@ mod tests {
     }
 
     fn slow(path: &str, request: &Request, message: Vec<u8>, reply: &Reply) -> SlowCall {
-        let asked = Asked::keep(message.into(), request);
+        let asked = RequestSummary::keep(message.into(), request);
         let method = find(path).expect(path);
-        let mut call = SlowCall::new(method, 5, asked, reply, &Settings::default());
+        let mut call = SlowCall::new(method, 5, asked, reply, &FrontendSettings::default());
         call.answered(PREFIX_BYTES + 9);
         call
     }

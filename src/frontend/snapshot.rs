@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::ETCD_STORAGE_VERSION;
-use super::machine::{Actions, Machine, Sub};
+use super::machine::{CallMachine, MachineActions, Sub};
 use super::message::generated;
 use super::request::decode;
 use crate::wire::call::{Answer, Reply, Request, SnapshotPart, SnapshotTicket};
@@ -27,26 +27,26 @@ struct Snapshot {
 }
 
 /// A call that has yet to be asked for something.
-pub(super) fn start() -> Box<dyn Machine> {
+pub(super) fn start() -> Box<dyn CallMachine> {
     Box::new(Snapshot { ticket: Arc::new(SnapshotTicket), is_between_parts: false })
 }
 
 impl Snapshot {
-    fn ask(&mut self, out: &mut Actions<'_>) {
+    fn ask(&mut self, out: &mut MachineActions<'_>) {
         self.is_between_parts = false;
         out.submit(PART, Request::Snapshot(Arc::clone(&self.ticket)));
     }
 }
 
-impl Machine for Snapshot {
-    fn on_message(&mut self, message: Bytes, out: &mut Actions<'_>) {
+impl CallMachine for Snapshot {
+    fn on_message(&mut self, message: Bytes, out: &mut MachineActions<'_>) {
         match decode::<pb::SnapshotRequest>(message) {
             Ok(_) => self.ask(out),
             Err(status) => out.end(status),
         }
     }
 
-    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut Actions<'_>) {
+    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut MachineActions<'_>) {
         let SnapshotPart { mut bytes, remaining, is_digest } = match reply {
             Ok(Answer::Snapshot(part)) => part,
             Ok(_) => unreachable!("a Snapshot is answered by a part of it"),
@@ -68,7 +68,7 @@ impl Machine for Snapshot {
         }
     }
 
-    fn on_drained(&mut self, out: &mut Actions<'_>) {
+    fn on_drained(&mut self, out: &mut MachineActions<'_>) {
         if self.is_between_parts {
             self.ask(out);
         }
@@ -81,8 +81,8 @@ mod tests {
 
     use super::*;
     use crate::base::Term;
-    use crate::frontend::machine::Action;
-    use crate::frontend::{Header, Settings};
+    use crate::frontend::machine::MachineAction;
+    use crate::frontend::{FrontendSettings, Header};
 
     fn part(bytes: usize, remaining: u64, is_digest: bool) -> Reply {
         let bytes = Bytes::from(vec![7; bytes]);
@@ -91,20 +91,23 @@ mod tests {
 
     #[test]
     fn a_part_leaves_in_small_messages_before_the_next_is_asked_for() {
-        let settings = Settings::default();
+        let settings = FrontendSettings::default();
         let mut list = Vec::new();
         let mut call = start();
-        let mut run = |tell: &mut dyn FnMut(&mut dyn Machine, &mut Actions<'_>)| {
+        let mut run = |tell: &mut dyn FnMut(&mut dyn CallMachine, &mut MachineActions<'_>)| {
             let header = Header::new(&settings, Term(1));
-            tell(call.as_mut(), &mut Actions::new(&settings, header, &mut list));
+            tell(call.as_mut(), &mut MachineActions::new(&settings, header, &mut list));
             std::mem::take(&mut list)
         };
         let asked = run(&mut |call, out| call.on_message(Bytes::new(), out));
-        assert!(matches!(asked[..], [Action::Submit(PART, Request::Snapshot(_))]), "{asked:?}");
+        assert!(
+            matches!(asked[..], [MachineAction::Submit(PART, Request::Snapshot(_))]),
+            "{asked:?}"
+        );
         let sent = run(&mut |call, out| call.on_reply(PART, part(70_000, 512, false), out));
         let mut seen = Vec::new();
         for action in sent {
-            let Action::Respond(mut message, None) = action else { panic!("{action:?}") };
+            let MachineAction::Respond(mut message, None) = action else { panic!("{action:?}") };
             let body = message.take(usize::MAX).slice(5..);
             let response = pb::SnapshotResponse::decode(body).expect("a response");
             assert_eq!(response.version, "3.7.0");
@@ -112,9 +115,15 @@ mod tests {
         }
         assert_eq!(seen, [(32_768, 37_744), (32_768, 4_976), (4_464, 512)]);
         let asked = run(&mut |call, out| call.on_drained(out));
-        assert!(matches!(asked[..], [Action::Submit(PART, Request::Snapshot(_))]), "{asked:?}");
+        assert!(
+            matches!(asked[..], [MachineAction::Submit(PART, Request::Snapshot(_))]),
+            "{asked:?}"
+        );
         assert!(run(&mut |call, out| call.on_drained(out)).is_empty(), "one part at a time");
         let ended = run(&mut |call, out| call.on_reply(PART, part(32, 0, true), out));
-        assert!(matches!(ended[..], [Action::Respond(..), Action::End(_)]), "{ended:?}");
+        assert!(
+            matches!(ended[..], [MachineAction::Respond(..), MachineAction::End(_)]),
+            "{ended:?}"
+        );
     }
 }

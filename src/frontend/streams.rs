@@ -13,14 +13,14 @@ use smallvec::SmallVec;
 use super::frame::Decoder;
 use super::gateway::JsonAnswers;
 use super::http_call::HttpContinuation;
-use super::machine::{Machine, Sub};
-use super::message::Message;
+use super::machine::{CallMachine, Sub};
+use super::message::GrpcMessage;
 use super::methods::{Flow, METHODS, SNAPSHOT};
-use super::slow::Asked;
+use super::slow::RequestSummary;
 use super::status::Status;
 use super::wakes::{SlotWake, Wakes};
 use crate::base::Tick;
-use crate::base::answers::{Answers, Held};
+use crate::base::answers::{AnswerBudget, Reservation};
 use crate::base::limits::{ANSWER_IDLE_MS, SNAPSHOT_IDLE_MS, STREAM_QUEUE_MESSAGES_MAX};
 use crate::wire::auth::Credentials;
 use crate::wire::call::Request;
@@ -28,7 +28,7 @@ use crate::wire::etcdserverpb::RangeRequest;
 
 /// One HTTP/2 stream.
 pub(super) struct Stream {
-    pub(super) kind: Kind,
+    pub(super) kind: StreamKind,
     /// The client's half, while it is read.
     pub(super) recv: Option<RecvStream>,
     pub(super) decoder: Decoder,
@@ -36,7 +36,7 @@ pub(super) struct Stream {
     pub(super) request_bytes: usize,
     /// When the first byte came of a request that is not whole yet.
     pub(super) unfinished_since: Option<Tick>,
-    pub(super) send: Sending,
+    pub(super) send: SendHalf,
     /// How answers are written for a client that speaks JSON.
     pub(super) json: Option<Box<JsonAnswers>>,
     /// How it ends, once its queue is empty.
@@ -52,7 +52,7 @@ pub(super) struct Stream {
     pub(super) subs: SmallVec<[(Sub, u32); 1]>,
     pub(super) started: Tick,
     /// The request of a unary call, for the log.
-    pub(super) asked: Asked,
+    pub(super) asked: RequestSummary,
     /// The client's own deadline.
     pub(super) deadline: Tick,
     pub(super) requires_leader: bool,
@@ -60,23 +60,23 @@ pub(super) struct Stream {
 }
 
 /// What a stream is.
-pub(super) enum Kind {
+pub(super) enum StreamKind {
     /// A gRPC call, by number of its method.
-    Grpc(usize, Role),
+    Grpc(usize, CallRole),
     /// A plain HTTP request.
-    Http(Plain),
+    Http(PlainRequest),
 }
 
 /// How a gRPC call is served.
-pub(super) enum Role {
+pub(super) enum CallRole {
     Unary,
-    Machine(Box<dyn Machine>),
+    Machine(Box<dyn CallMachine>),
     /// All that is left is to write.
     Ended,
 }
 
 /// A plain HTTP request.
-pub(super) enum Plain {
+pub(super) enum PlainRequest {
     /// Its body is still coming.
     Reading(Box<http::request::Parts>, BytesMut),
     /// The node is asked.
@@ -86,7 +86,7 @@ pub(super) enum Plain {
 }
 
 /// The server's half.
-pub(super) enum Sending {
+pub(super) enum SendHalf {
     /// Nothing was sent.
     Fresh(SendResponse<Bytes>),
     /// Headers were sent.
@@ -114,14 +114,14 @@ pub(super) enum Listed {
 
 /// A message to write, and what its leaving drains.
 #[derive(Debug)]
-pub(super) struct Queued {
-    pub(super) message: Message,
+pub(super) struct QueuedMessage {
+    pub(super) message: GrpcMessage,
     pub(super) drains: Option<(Sub, usize)>,
     /// More of the same gRPC message follows.
     pub(super) is_part: bool,
 }
 
-impl Queued {
+impl QueuedMessage {
     /// Bytes that count as held for the client. Events are shared by all watchers, and the hub
     /// bounds them.
     fn held(&self) -> usize {
@@ -130,14 +130,14 @@ impl Queued {
 }
 
 impl Stream {
-    pub(super) fn new(kind: Kind, recv: RecvStream, send: SendResponse<Bytes>) -> Stream {
+    pub(super) fn new(kind: StreamKind, recv: RecvStream, send: SendResponse<Bytes>) -> Stream {
         Stream {
             kind,
             recv: Some(recv),
             decoder: Decoder::default(),
             request_bytes: 0,
             unfinished_since: None,
-            send: Sending::Fresh(send),
+            send: SendHalf::Fresh(send),
             json: None,
             ending: None,
             listed: Listed::No,
@@ -146,7 +146,7 @@ impl Stream {
             is_paused: false,
             subs: SmallVec::new(),
             started: Tick(0),
-            asked: Asked::Nothing,
+            asked: RequestSummary::Nothing,
             deadline: Tick(u64::MAX),
             requires_leader: false,
             credentials: Credentials::None,
@@ -155,24 +155,26 @@ impl Stream {
 
     /// Whether the client may send several messages.
     pub(super) fn is_bidi(&self) -> bool {
-        matches!(self.kind, Kind::Grpc(method, _) if METHODS[method].flow == Flow::BidiStream)
+        matches!(self.kind, StreamKind::Grpc(method, _) if METHODS[method].flow == Flow::BidiStream)
     }
 }
 
 /// A place for a stream, reused.
-pub(super) struct Slot {
+pub(super) struct StreamSlot {
     pub(super) stream: Option<Stream>,
-    pub(super) queue: VecDeque<Queued>,
+    pub(super) queue: VecDeque<QueuedMessage>,
     pub(super) wake: Arc<SlotWake>,
     pub(super) waker: Waker,
 }
 
-impl Slot {
+impl StreamSlot {
     /// Whether the stream takes another message of the client.
     pub(super) fn may_read(&self) -> bool {
         let wants = match self.stream.as_ref().map(|stream| &stream.kind) {
-            Some(Kind::Grpc(_, Role::Machine(machine))) => machine.wants_message(),
-            Some(Kind::Grpc(_, Role::Unary) | Kind::Http(Plain::Reading(..))) => true,
+            Some(StreamKind::Grpc(_, CallRole::Machine(machine))) => machine.wants_message(),
+            Some(
+                StreamKind::Grpc(_, CallRole::Unary) | StreamKind::Http(PlainRequest::Reading(..)),
+            ) => true,
             _ => false,
         };
         wants && self.queue.len() < STREAM_QUEUE_MESSAGES_MAX
@@ -182,7 +184,7 @@ impl Slot {
 /// All streams of a connection.
 #[derive(Default)]
 pub(super) struct Slots {
-    slots: Vec<Slot>,
+    slots: Vec<StreamSlot>,
     free: Vec<usize>,
     open: usize,
     /// Messages that wait to be written, and the bytes held for them.
@@ -200,7 +202,7 @@ impl Slots {
         let index = self.slots.len();
         let wake = SlotWake::new(wakes, index);
         let waker = Waker::from(Arc::clone(&wake));
-        self.slots.push(Slot { stream: Some(stream), queue: VecDeque::new(), wake, waker });
+        self.slots.push(StreamSlot { stream: Some(stream), queue: VecDeque::new(), wake, waker });
         index
     }
 
@@ -214,7 +216,7 @@ impl Slots {
         Some(stream)
     }
 
-    pub(super) fn slot(&mut self, index: usize) -> Option<&mut Slot> {
+    pub(super) fn slot(&mut self, index: usize) -> Option<&mut StreamSlot> {
         self.slots.get_mut(index)
     }
 
@@ -233,7 +235,7 @@ impl Slots {
     }
 
     /// Lays a message before a stream's client.
-    pub(super) fn queue(&mut self, now: Tick, index: usize, queued: Queued) {
+    pub(super) fn queue(&mut self, now: Tick, index: usize, queued: QueuedMessage) {
         let Some(slot) = self.slots.get_mut(index) else {
             return;
         };
@@ -266,10 +268,10 @@ impl Slots {
         if self.waiting == 0 {
             return Vec::new();
         }
-        let is_unread = |(index, slot): (usize, &Slot)| {
+        let is_unread = |(index, slot): (usize, &StreamSlot)| {
             let stream = slot.stream.as_ref().filter(|_| !slot.queue.is_empty())?;
             let patience_ms = match stream.kind {
-                Kind::Grpc(SNAPSHOT, _) => SNAPSHOT_IDLE_MS,
+                StreamKind::Grpc(SNAPSHOT, _) => SNAPSHOT_IDLE_MS,
                 _ => ANSWER_IDLE_MS,
             };
             (stream.moved.plus_ms(patience_ms) <= now).then_some(index)
@@ -280,7 +282,7 @@ impl Slots {
 
 /// One request at the node.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Call {
+pub(super) struct NodeCall {
     /// The stream that waits for it; none if nobody does any more.
     pub(super) slot: Option<usize>,
     pub(super) sub: Sub,
@@ -312,7 +314,7 @@ impl Hasher for NumberHasher {
 /// All requests of a connection at the node.
 #[derive(Debug, Default)]
 pub(super) struct Calls {
-    calls: HashMap<u32, Call, BuildHasherDefault<NumberHasher>>,
+    calls: HashMap<u32, NodeCall, BuildHasherDefault<NumberHasher>>,
     next: u32,
 }
 
@@ -322,7 +324,7 @@ impl Calls {
     }
 
     /// A number that no call under way has.
-    pub(super) fn insert(&mut self, call: Call) -> u32 {
+    pub(super) fn insert(&mut self, call: NodeCall) -> u32 {
         while self.calls.contains_key(&self.next) {
             self.next = self.next.wrapping_add(1);
         }
@@ -336,11 +338,11 @@ impl Calls {
         self.next
     }
 
-    pub(super) fn find(&self, number: u32) -> Option<Call> {
+    pub(super) fn find(&self, number: u32) -> Option<NodeCall> {
         self.calls.get(&number).copied()
     }
 
-    pub(super) fn remove(&mut self, number: u32) -> Option<Call> {
+    pub(super) fn remove(&mut self, number: u32) -> Option<NodeCall> {
         self.calls.remove(&number)
     }
 
@@ -354,7 +356,7 @@ impl Calls {
         }
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (u32, Call)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (u32, NodeCall)> {
         self.calls.iter().map(|(number, call)| (*number, *call))
     }
 
@@ -367,13 +369,13 @@ impl Calls {
 #[derive(Debug)]
 pub(super) struct Room {
     /// What the account holds for this connection.
-    pub(super) held: Held,
+    pub(super) held: Reservation,
     /// Calls that wait for room, the oldest first.
     pub(super) waiting: VecDeque<(u32, Credentials, Request)>,
 }
 
 impl Room {
-    pub(super) fn new(answers: &Arc<Answers>) -> Room {
-        Room { held: Held::new(answers), waiting: VecDeque::new() }
+    pub(super) fn new(answers: &Arc<AnswerBudget>) -> Room {
+        Room { held: Reservation::new(answers), waiting: VecDeque::new() }
     }
 }

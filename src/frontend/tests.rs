@@ -23,7 +23,7 @@ use http::{HeaderMap, Request as HttpRequest};
 
 use super::meters::Meters;
 use super::port::{Delivery, FrontendContext, Port, Sleep};
-use super::settings::Settings;
+use super::settings::FrontendSettings;
 use super::slow::SlowCall;
 use super::{Pings, serve};
 use crate::base::record::{PutFields, Record};
@@ -101,15 +101,21 @@ struct Rig {
 
 impl Rig {
     fn new(policy: impl Fn(&Request) -> Option<Reply> + 'static) -> Rig {
-        Rig::with(Settings { cluster_id: 1, member_id: 2, ..Settings::default() }, policy)
+        Rig::with(
+            FrontendSettings { cluster_id: 1, member_id: 2, ..FrontendSettings::default() },
+            policy,
+        )
     }
 
-    fn with(settings: Settings, policy: impl Fn(&Request) -> Option<Reply> + 'static) -> Rig {
+    fn with(
+        settings: FrontendSettings,
+        policy: impl Fn(&Request) -> Option<Reply> + 'static,
+    ) -> Rig {
         Rig::with_http(settings, policy, None)
     }
 
     fn with_http(
-        settings: Settings,
+        settings: FrontendSettings,
         policy: impl Fn(&Request) -> Option<Reply> + 'static,
         http: Option<Rc<dyn super::http_call::HttpHandler>>,
     ) -> Rig {
@@ -153,7 +159,7 @@ impl Rig {
 
     fn connect_as(&self, pings: Pings) -> (tokio::io::DuplexStream, tokio::task::JoinHandle<()>) {
         let (near, far) = tokio::io::duplex(32 << 10);
-        let client = super::conn::Client { common_name: None, pings };
+        let client = super::conn::ClientInfo { common_name: None, pings };
         let slot = self.next_slot.replace(self.next_slot.get() + 1);
         let serving = serve(far, Rc::clone(&self.ctx), slot, client, self.http.clone());
         let task = tokio::task::spawn_local(serving);

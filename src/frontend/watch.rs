@@ -6,8 +6,8 @@ use std::borrow::Cow;
 use bytes::Bytes;
 
 use super::header::Header;
-use super::machine::{Actions, Machine, Sub};
-use super::message::{Message, Writer, bytes_len, int_len};
+use super::machine::{CallMachine, MachineActions, Sub};
+use super::message::{GrpcMessage, MessageWriter, bytes_len, int_len};
 use super::request::decode;
 use super::status::{CODE_NAMES, Status};
 use crate::base::Revision;
@@ -19,15 +19,15 @@ const STREAM: Sub = Sub(0);
 #[derive(Debug, Default)]
 pub struct Watch;
 
-impl Machine for Watch {
-    fn on_message(&mut self, message: Bytes, out: &mut Actions<'_>) {
+impl CallMachine for Watch {
+    fn on_message(&mut self, message: Bytes, out: &mut MachineActions<'_>) {
         match decode(message) {
             Ok(request) => out.submit(STREAM, Request::Watch(request)),
             Err(status) => out.end(status),
         }
     }
 
-    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut Actions<'_>) {
+    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut MachineActions<'_>) {
         // A watch stream is answered by messages; a reply is the end of it.
         match reply {
             Ok(_) => unreachable!("a watch stream has no answer"),
@@ -35,7 +35,7 @@ impl Machine for Watch {
         }
     }
 
-    fn on_watch(&mut self, _sub: Sub, message: WatchMessage, out: &mut Actions<'_>) {
+    fn on_watch(&mut self, _sub: Sub, message: WatchMessage, out: &mut MachineActions<'_>) {
         let bytes = message.bytes();
         let response = watch_response(&out.header, message);
         out.respond_draining(response, STREAM, bytes);
@@ -60,7 +60,7 @@ fn reason(refusal: WatchRefusal) -> Cow<'static, str> {
 
 /// A WatchResponse.
 #[must_use]
-pub fn watch_response(header: &Header, message: WatchMessage) -> Message {
+pub fn watch_response(header: &Header, message: WatchMessage) -> GrpcMessage {
     let WatchMessage { watch_id, revision, body } = message;
     let mut created = false;
     let mut canceled = false;
@@ -96,7 +96,7 @@ pub fn watch_response(header: &Header, message: WatchMessage) -> Message {
         + bytes_len(cancel_reason.as_bytes())
         + int_len(u64::from(is_fragment))
         + fields.iter().map(Bytes::len).sum::<usize>();
-    let mut writer = Writer::new(len);
+    let mut writer = MessageWriter::new(len);
     header.write(&mut writer);
     writer.int(2, watch_id);
     writer.flag(3, created);
@@ -117,14 +117,15 @@ mod tests {
     use crate::base::record::{Record, put_varint};
     use crate::base::reject::AuthReject;
     use crate::base::{Revision, Sub as Order};
-    use crate::frontend::settings::Settings;
+    use crate::frontend::settings::FrontendSettings;
     use crate::wire::etcdserverpb as pb;
     use crate::wire::mvccpb;
     use bytes::{BufMut, BytesMut};
     use prost::Message as _;
 
     fn header() -> Header {
-        let settings = Settings { cluster_id: 11, member_id: 22, ..Settings::default() };
+        let settings =
+            FrontendSettings { cluster_id: 11, member_id: 22, ..FrontendSettings::default() };
         Header::new(&settings, Term(3))
     }
 

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use super::confirmations::is_linearizable;
 use super::mail::{Origin, SharedToken, Submission, ToOrderer};
 use super::{Core, Outbox, StepContext};
-use crate::auth::{Pass, Policy};
+use crate::auth::{Permit, Policy};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::limits::PASSWORD_BYTES_MAX;
 use crate::base::reject::{AuthReject, Reject};
@@ -108,8 +108,8 @@ impl Core {
         origin.access = self.policy().directory().word();
         match (self.policy.admit(&caller, &request), request) {
             (Ok(_), Request::Auth(request)) => self.auth(origin, caller, request, out),
-            (Ok(Pass::Free), request) => self.route(origin, request, out),
-            (Ok(Pass::Leased(rights)), request) => {
+            (Ok(Permit::Free), request) => self.route(origin, request, out),
+            (Ok(Permit::Leased(rights)), request) => {
                 self.submit(Submission::Guarded(origin, rights, request), out);
             }
             (Err(Reject::Auth(reject)), Request::Watch(request)) => {
@@ -125,16 +125,16 @@ impl Core {
     fn auth(&mut self, origin: Origin, caller: Caller, request: AuthRequest, out: &mut Outbox) {
         let plain = match &request {
             AuthRequest::Authenticate { name, login } => match self.login(name, login) {
-                Ok(Step::Token(token, revision)) if self.ctx.config.shares_tokens => {
+                Ok(LoginStep::Token(token, revision)) if self.ctx.config.shares_tokens => {
                     let shared = SharedToken { token, user: name.as_str().into(), revision };
                     return self.ctx.send_orderer(ToOrderer::ShareToken(origin, shared), out);
                 }
-                Ok(Step::Token(token, _)) => {
+                Ok(LoginStep::Token(token, _)) => {
                     let (revision, answer) =
                         (self.ctx.shared.committed().0, AuthAnswer::Token(token));
                     return out.replies.push((origin.call, Ok(Answer::Auth { revision, answer })));
                 }
-                Ok(Step::Against(hash, revision)) => {
+                Ok(LoginStep::Against(hash, revision)) => {
                     let (call, against) = (origin.call, Some((hash, revision)));
                     return out.passwords.push(PasswordWork { call, caller, request, against });
                 }
@@ -154,7 +154,7 @@ impl Core {
         out.passwords.push(PasswordWork { call: origin.call, caller, request, against: None });
     }
 
-    fn login(&mut self, name: &str, login: &Login) -> Result<Step, AuthReject> {
+    fn login(&mut self, name: &str, login: &Login) -> Result<LoginStep, AuthReject> {
         // Others may have changed it while nobody had to be asked.
         let directory = self.ctx.shared.directory();
         if !directory.enabled {
@@ -164,11 +164,11 @@ impl Core {
         match login {
             Login::Unchecked(_) => {
                 let hash = account.user.password.clone().ok_or(AuthReject::NoPasswordUser)?;
-                Ok(Step::Against(hash, directory.revision))
+                Ok(LoginStep::Against(hash, directory.revision))
             }
             // It fitted a hash that may not be the user's any more.
             Login::Checked(at, Some(token)) if *at >= account.since => {
-                Ok(Step::Token(token.clone(), *at))
+                Ok(LoginStep::Token(token.clone(), *at))
             }
             Login::Checked(..) => Err(AuthReject::Failed),
         }
@@ -176,7 +176,7 @@ impl Core {
 }
 
 /// What comes next for a login.
-enum Step {
+enum LoginStep {
     Token(Secret, u64),
     Against(Secret, u64),
 }

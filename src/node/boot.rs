@@ -15,16 +15,16 @@ use crate::base::record::Malformed;
 use crate::base::{LeaseId, RaftIndex, ShardId};
 use crate::shard::disk::{DiskFault, NO_START, REMEDY};
 use crate::shard::pages::{
-    self, Codec, Extent, FileId, HEAD_BYTES, Identity, PageMedium, PageOwner, PageRef, Pages,
-    Refusal, Roots, SUPERBLOCK_UNITS, Superblock,
+    self, Codec, Extent, FileId, FileIdentity, HEAD_BYTES, PageFileRefusal, PageMedium, PageOwner,
+    PageRef, Pages, Roots, SUPERBLOCK_UNITS, Superblock,
 };
-use crate::shard::store::meta::{self, Entry};
-use crate::shard::tree::{self, Kind, Reader, Root, Stop};
-use crate::shard::wal::{self, Corrupt, Known, Layout, Medium, Recovered};
+use crate::shard::store::meta::{self, MetaEntry};
+use crate::shard::tree::{self, ReadStop, Root, TreeKind, TreeReader};
+use crate::shard::wal::{self, Corrupt, Layout, LogExpectation, Medium, Recovered};
 
 /// Whose files they have to be.
 #[derive(Clone, Copy, Debug)]
-pub struct Whose {
+pub struct Ownership {
     /// The data directory's id: its log has it.
     pub data_dir: u128,
     /// The store's id. Another one only if the store was copied from a member.
@@ -49,7 +49,7 @@ pub struct ShardStart {
     /// Bytes of its page file.
     pub file_bytes: u64,
     /// Leases, alarms, users and roles as of the first shard's checkpoint.
-    pub meta: Arc<[Entry]>,
+    pub meta: Arc<[MetaEntry]>,
     /// The last entry that these cover.
     pub meta_index: RaftIndex,
     /// The last entry of the log.
@@ -100,7 +100,7 @@ impl ShardStart {
     /// Leases that exist.
     pub fn leases(&self) -> impl Iterator<Item = LeaseId> {
         self.meta.iter().filter_map(|entry| match entry {
-            Entry::Lease { id, .. } => Some(*id),
+            MetaEntry::Lease { id, .. } => Some(*id),
             _ => None,
         })
     }
@@ -108,7 +108,7 @@ impl ShardStart {
     /// Alarms in force.
     pub fn alarms(&self) -> impl Iterator<Item = (u64, AlarmKind)> {
         self.meta.iter().filter_map(|entry| match entry {
-            Entry::Alarm { member, kind } => Some((*member, *kind)),
+            MetaEntry::Alarm { member, kind } => Some((*member, *kind)),
             _ => None,
         })
     }
@@ -117,7 +117,7 @@ impl ShardStart {
     #[must_use]
     pub fn directory(&self) -> Directory {
         Directory::of(self.meta.iter().filter_map(|entry| match entry {
-            Entry::Access(change) => Some(change),
+            MetaEntry::Access(change) => Some(change),
             _ => None,
         }))
     }
@@ -125,7 +125,7 @@ impl ShardStart {
     /// What the log has said of members.
     pub fn members(&self) -> impl Iterator<Item = &MemberChange> {
         self.meta.iter().filter_map(|entry| match entry {
-            Entry::Member(change) => Some(change),
+            MetaEntry::Member(change) => Some(change),
             _ => None,
         })
     }
@@ -154,7 +154,7 @@ pub enum Refused {
     /// The log is not what this member left.
     Log(Corrupt),
     /// A page file has no superblock to start from.
-    Pages(Refusal),
+    Pages(PageFileRefusal),
     /// A page file cannot be read.
     Unreadable {
         /// The file.
@@ -210,7 +210,7 @@ impl Refused {
         matches!(
             self,
             Refused::Log(Corrupt::Entry { .. } | Corrupt::Gap { .. } | Corrupt::Empty)
-                | Refused::Pages(Refusal::Damaged { .. } | Refusal::Cut { .. })
+                | Refused::Pages(PageFileRefusal::Damaged { .. } | PageFileRefusal::Cut { .. })
                 | Refused::Damaged { .. }
                 | Refused::Short { .. }
         )
@@ -225,12 +225,12 @@ impl Boot {
     pub fn recover(
         log: &dyn Medium,
         files: &dyn PageMedium,
-        whose: &Whose,
+        whose: &Ownership,
         layout: Layout,
     ) -> Result<Boot, Refused> {
         let mut starts = starts_of(files, whose)?;
         let first = starts.first().expect("a member has a shard").superblock;
-        let meta: Arc<[Entry]> = read_meta(files, &first)?.into();
+        let meta: Arc<[MetaEntry]> = read_meta(files, &first)?.into();
         for start in &mut starts {
             start.meta = Arc::clone(&meta);
             start.meta_index = first.state.applied.index;
@@ -253,7 +253,7 @@ impl Boot {
     pub fn recover_log(
         log: &dyn Medium,
         files: &dyn PageMedium,
-        whose: &Whose,
+        whose: &Ownership,
     ) -> Result<Recovered, Refused> {
         log_after(log, whose, &starts_of(files, whose)?)
     }
@@ -269,21 +269,25 @@ impl Boot {
     /// Leases and their TTLs in seconds.
     pub fn leases(&self) -> impl Iterator<Item = (LeaseId, i64)> {
         self.starts[0].meta.iter().filter_map(|entry| match entry {
-            Entry::Lease { id, ttl_s } => Some((*id, *ttl_s)),
+            MetaEntry::Lease { id, ttl_s } => Some((*id, *ttl_s)),
             _ => None,
         })
     }
 }
 
-fn starts_of(files: &dyn PageMedium, whose: &Whose) -> Result<Vec<ShardStart>, Refused> {
+fn starts_of(files: &dyn PageMedium, whose: &Ownership) -> Result<Vec<ShardStart>, Refused> {
     (0..whose.shards).map(|shard| start_of(files, whose, ShardId(shard))).collect()
 }
 
 /// The log after the oldest checkpoint. It has to reach the newest one.
-fn log_after(log: &dyn Medium, whose: &Whose, starts: &[ShardStart]) -> Result<Recovered, Refused> {
+fn log_after(
+    log: &dyn Medium,
+    whose: &Ownership,
+    starts: &[ShardStart],
+) -> Result<Recovered, Refused> {
     let points = starts.iter().map(|start| start.superblock.state.applied);
     let base = points.min_by_key(|point| point.index).expect("a member has a shard");
-    let known = Known { data_dir: whose.data_dir, base, is_used: whose.is_used };
+    let known = LogExpectation { data_dir: whose.data_dir, base, is_used: whose.is_used };
     let recovered = wal::recover(log, &known).map_err(Refused::Log)?;
     let last = recovered.last().index;
     for ShardStart { superblock, .. } in starts {
@@ -295,15 +299,19 @@ fn log_after(log: &dyn Medium, whose: &Whose, starts: &[ShardStart]) -> Result<R
     Ok(recovered)
 }
 
-fn start_of(files: &dyn PageMedium, whose: &Whose, shard: ShardId) -> Result<ShardStart, Refused> {
+fn start_of(
+    files: &dyn PageMedium,
+    whose: &Ownership,
+    shard: ShardId,
+) -> Result<ShardStart, Refused> {
     let file = FileId(shard);
     let unreadable = |cause| Refused::Unreadable { file, cause };
     let file_bytes = files.settle(file).map_err(unreadable)?;
     let front = Extent { unit: 0, units: SUPERBLOCK_UNITS };
     let mut head = files.read(file, front).map_err(unreadable)?;
     head.truncate(HEAD_BYTES);
-    let Whose { store, cluster, member, shards, hash_seed, .. } = *whose;
-    let identity = Identity { data_dir: store, cluster, member, shard, shards, hash_seed };
+    let Ownership { store, cluster, member, shards, hash_seed, .. } = *whose;
+    let identity = FileIdentity { data_dir: store, cluster, member, shard, shards, hash_seed };
     let opened = pages::open(&head, file_bytes, &identity).map_err(Refused::Pages)?;
     check_roots(file, &opened.superblock)?;
     let (superblock, meta) = (opened.superblock, Arc::default());
@@ -365,7 +373,7 @@ impl Pages for ReadPages<'_> {
 }
 
 /// What the first shard keeps for the member: few pages, read before anything runs.
-fn read_meta(files: &dyn PageMedium, superblock: &Superblock) -> Result<Vec<Entry>, Refused> {
+fn read_meta(files: &dyn PageMedium, superblock: &Superblock) -> Result<Vec<MetaEntry>, Refused> {
     let file = FileId(superblock.identity.shard);
     let Some(stored) = superblock.state.roots.meta else { return Ok(Vec::new()) };
     let damaged = |what: &str| Refused::Damaged { file, what: what.to_owned() };
@@ -381,7 +389,7 @@ fn read_meta(files: &dyn PageMedium, superblock: &Superblock) -> Result<Vec<Entr
     };
     let mut entries = Vec::new();
     let mut wrong = None;
-    let walked = Reader::new(Kind::Meta, Some(root), &pages).walk(
+    let walked = TreeReader::new(TreeKind::Meta, Some(root), &pages).walk(
         &crate::base::range::KeyRange::all(),
         None,
         &mut |entry| {
@@ -395,8 +403,8 @@ fn read_meta(files: &dyn PageMedium, superblock: &Superblock) -> Result<Vec<Entr
     match (walked, wrong) {
         (Ok(_), None) => Ok(entries),
         (Ok(_), Some(what)) => Err(damaged(what)),
-        (Err(Stop::Damaged(what)), _) => Err(damaged(&what.to_string())),
-        (Err(Stop::Wanted(_)), _) => {
+        (Err(ReadStop::Damaged(what)), _) => Err(damaged(&what.to_string())),
+        (Err(ReadStop::Wanted(_)), _) => {
             Err(pages.refused.into_inner().expect("a page is missing for a reason"))
         }
     }

@@ -17,20 +17,20 @@ const WAITING_MAX: usize = 50_000;
 const SLOW_ROUND_MS: u64 = 500;
 
 /// A client's call that was not looked at yet: who may read is decided after the round.
-pub(super) type Waiting = (CallId, Caller, Request);
+pub(super) type WaitingRead = (CallId, Caller, Request);
 
 /// The reads of one core.
 #[derive(Debug, Default)]
 pub(super) struct Confirmations {
     /// Oldest first, each with its time and the number of the round that confirms it.
-    waiting: VecDeque<(Tick, u64, Waiting)>,
+    waiting: VecDeque<(Tick, u64, WaitingRead)>,
     newest: u64,
     is_under_way: bool,
 }
 
 impl Confirmations {
     /// Holds a read until a round that begins from now on has ended.
-    pub(super) fn wait(&mut self, now: Tick, read: Waiting, out: &mut Outbox) {
+    pub(super) fn wait(&mut self, now: Tick, read: WaitingRead, out: &mut Outbox) {
         if self.waiting.len() >= WAITING_MAX {
             return out.replies.push((read.0, Err(Reject::TooManyRequests)));
         }
@@ -43,7 +43,7 @@ impl Confirmations {
     }
 
     /// A round has ended: the reads that it confirms.
-    pub(super) fn confirmed(&mut self, ctx: &StepContext, number: u64) -> Vec<Waiting> {
+    pub(super) fn confirmed(&mut self, ctx: &StepContext, number: u64) -> Vec<WaitingRead> {
         self.is_under_way = false;
         if self.waiting.front().is_some_and(|(since, ..)| since.plus_ms(SLOW_ROUND_MS) < ctx.now) {
             ctx.metrics.slow_rounds.one();

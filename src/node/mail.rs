@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::access::Guard;
 use super::snapshot::Saved;
 use crate::auth::Rights;
-use crate::base::answers::Held;
+use crate::base::answers::Reservation;
 use crate::base::change::HistoryWindow;
 use crate::base::effect::Effect;
 use crate::base::range::KeyRange;
@@ -18,8 +18,8 @@ use crate::base::{CoreId, LeaseId, RaftIndex, Revision, ShardId, Term};
 use crate::lease::SharedDeadline;
 use crate::orderer::{Prepared, Proposal};
 use crate::shard::eval::{ReadKey, ReadValue};
-use crate::shard::mvcc::hash::{HashOf, Hashed};
-use crate::shard::mvcc::run::{Run, ShardAsk};
+use crate::shard::mvcc::hash::{HashOf, HashedVersion};
+use crate::shard::mvcc::run::{ShardAsk, ShardRun};
 use crate::shard::pages::HeldPages;
 use crate::shard::wal::ChainPoint;
 use crate::wire::auth::Caller;
@@ -109,13 +109,13 @@ pub enum ReadWhat {
 #[derive(Clone, Debug)]
 pub enum ReadShare {
     /// To `Asks`, in their order, with what the account of answers holds for it if it is much.
-    Values(Vec<(ReadKey, ReadValue)>, Option<Arc<Held>>),
+    Values(Vec<(ReadKey, ReadValue)>, Option<Arc<Reservation>>),
     /// To `Range`, with the same.
-    Run(Run, Option<Arc<Held>>),
+    Run(ShardRun, Option<Arc<Reservation>>),
     /// To `Asks` and `Range`: there is no room for all that was asked.
     NoRoom,
     /// To `Hash`: what counts, in order.
-    Hash(Vec<Hashed>),
+    Hash(Vec<HashedVersion>),
     /// To `Live`: the next records, and whether there are no more.
     Live(Vec<Arc<Record>>, bool),
     /// To `History`: the next window of it.

@@ -14,7 +14,7 @@ use super::{Outbox, StepContext, Topology};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::kv_hashes::KvHash;
 use crate::base::limits::request_timeout_ms;
-use crate::base::members::{Member, Members, Role};
+use crate::base::members::{Member, MemberRole, Members};
 use crate::base::reject::Reject;
 use crate::base::secret::Secret;
 use crate::base::{RaftIndex, Revision, Term, Tick};
@@ -179,13 +179,13 @@ impl ForwardedCalls {
 /// Members whose calls may be evaluated here. Each start of a member numbers its calls anew, so
 /// each start counts as another connection.
 #[derive(Debug, Default)]
-pub(super) struct Callers {
+pub(super) struct PeerCallers {
     /// The present life of each member, and its connection.
     lives: BTreeMap<u64, (u64, u32)>,
     newest: u32,
 }
 
-impl Callers {
+impl PeerCallers {
     pub(super) fn greeted(&mut self, member: u64, life: u64) {
         if self.lives.get(&member).is_none_or(|(known, _)| *known != life) {
             self.newest = self.newest.wrapping_add(1);
@@ -230,7 +230,7 @@ pub fn described(members: &Members) -> Vec<pb::Member> {
         name: member.name.clone(),
         peer_ur_ls: member.peer_urls.clone(),
         client_ur_ls: member.client_urls.clone(),
-        is_learner: member.role == Role::Learner,
+        is_learner: member.role == MemberRole::Learner,
     };
     members.iter().map(describe).collect()
 }

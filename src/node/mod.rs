@@ -49,14 +49,14 @@ use crate::base::{CoreId, LeaseId, ShardId, Tick};
 use crate::config::Membership;
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::pages::HeldPages;
-use crate::shard::wal::DiskOp;
+use crate::shard::wal::LogOp;
 use crate::shard::{pages, store};
-use crate::watch::{AskId, Compacted, Hub, Interest, More, Output, Settings, WatchMetrics};
+use crate::watch::{AskId, Compacted, Hub, HubOutput, HubSettings, Interest, More, WatchMetrics};
 use crate::wire::auth::Caller;
 use crate::wire::call::{Answer, CallId, MemberRequest, Reply, Request, WatchMessage};
 
 pub use access::PasswordWork;
-pub use boot::{Boot, Covered, Refused, ShardStart, Whose};
+pub use boot::{Boot, Covered, Ownership, Refused, ShardStart};
 pub use mail::{Mail, Origin, SharedToken, Submission, ToCore, ToOrderer, ToShard};
 pub use member_log::{Applied, BootError, HashCheckSettings, MemberLog, MemberMetrics};
 pub use members::{Greeting, PeerMessage, described};
@@ -142,7 +142,7 @@ pub struct NodeConfig {
     /// Ticks without a leader until an election.
     pub election_ticks: usize,
     /// How large log entries get.
-    pub entry_sizes: crate::orderer::Sizes,
+    pub entry_sizes: crate::orderer::EntrySizes,
     /// Automatic compaction.
     pub compaction: crate::compactor::Mode,
     /// Milliseconds between automatic progress messages of a watcher.
@@ -172,7 +172,7 @@ pub struct NodeConfig {
     /// Passes over all pages.
     pub scrub: store::ScrubSettings,
     /// Sizes of pages.
-    pub page_sizes: crate::shard::Sizes,
+    pub page_sizes: crate::shard::PageSizes,
     /// Seed of everything that is chosen at random.
     pub seed: u64,
 }
@@ -222,9 +222,9 @@ pub struct Outbox {
     /// Messages to other members; only the orderer's core has any.
     pub peers: Vec<(u64, PeerMessage)>,
     /// Operations of the log; only the orderer's core has any.
-    pub disk: Vec<DiskOp>,
+    pub disk: Vec<LogOp>,
     /// Operations of page files, of shards that are at home on this core.
-    pub pages: Vec<(ShardId, pages::DiskOp)>,
+    pub pages: Vec<(ShardId, pages::PageOp)>,
     /// Work on scratch files of snapshots; only the orderer's core has any.
     pub saves: Vec<SaveOp>,
     /// Batches that became visible in this step; only the orderer's core has any.
@@ -373,7 +373,7 @@ pub struct Core {
     renewer: Renewer,
     snapshot: SnapshotBuilder,
     hub: Hub,
-    hub_out: Output,
+    hub_out: HubOutput,
     watch_metrics: Arc<WatchMetrics>,
     submissions: Submissions,
     confirmations: Confirmations,
@@ -395,7 +395,7 @@ impl Core {
         assert_eq!(member_log.is_some(), core == Topology::ORDERER, "the member's log on {core}");
         let shards = topology.shards_on(core).iter().map(|shard| {
             let shards = topology.router().shards();
-            let settings = store::Settings {
+            let settings = store::StoreSettings {
                 cache_bytes: config.page_cache_bytes / usize::from(shards),
                 cache_pages: config.page_cache_pages,
                 memtable_bytes: config.memtable_bytes / u64::from(shards),
@@ -410,9 +410,13 @@ impl Core {
         let oldest = starts.iter().min_by_key(|start| start.superblock.state.applied.index);
         let oldest = oldest.expect("a member has a shard").superblock.state;
         shared.begin_at(oldest.revision, oldest.compact_revision, oldest.applied.index);
-        let settings = Settings {
+        let settings = HubSettings {
             stream_bytes: config.watch_stream_bytes,
-            ..Settings::new(shards_count, config.progress_interval_ms, config.watch_fragment_bytes)
+            ..HubSettings::new(
+                shards_count,
+                config.progress_interval_ms,
+                config.watch_fragment_bytes,
+            )
         };
         let prng = crate::base::prng::Prng::new(config.seed ^ u64::from(core.0));
         let watch_metrics = Arc::new(WatchMetrics::default());
@@ -428,7 +432,7 @@ impl Core {
             renewer: Renewer::default(),
             snapshot: SnapshotBuilder::default(),
             hub,
-            hub_out: Output::default(),
+            hub_out: HubOutput::default(),
             watch_metrics,
             submissions: Submissions::default(),
             confirmations: Confirmations::default(),

@@ -10,12 +10,12 @@ use crate::base::effect::Effect;
 use crate::base::limits::CACHE_PAGES_MIN;
 use crate::base::{ShardId, Tick};
 use crate::node::Input;
-use crate::shard::Sizes;
+use crate::shard::PageSizes;
 use crate::shard::disk::{DiskFault, Token};
-use crate::shard::pages::{DiskOp, Fault, FileId, PageRef, Read};
-use crate::shard::reshard::{Failed, Op, Side};
-use crate::shard::store::{Ended, ScrubSettings, Settings, Store, WorkError};
-use crate::shard::tree::Stop;
+use crate::shard::pages::{FileId, PageFault, PageOp, PageRef, ReadOutcome};
+use crate::shard::reshard::{ReshardError, ReshardOp, Side};
+use crate::shard::store::{CheckpointEnd, ScrubSettings, Store, StoreSettings, WorkError};
+use crate::shard::tree::ReadStop;
 
 /// What each shard may take of memory.
 #[derive(Clone, Copy, Debug)]
@@ -28,18 +28,18 @@ pub struct Memory {
 
 impl Memory {
     /// Of a store at whose pages nobody looks but the command.
-    pub(super) fn settings(self, seed: u64) -> Settings {
+    pub(super) fn settings(self, seed: u64) -> StoreSettings {
         let Memory { cache_bytes, memtable_bytes } = self;
         let scrub = ScrubSettings { rest_ms: None, bytes_per_s: 1 };
         let cache_pages = CACHE_PAGES_MIN;
-        let sizes = Sizes::default();
-        Settings { cache_bytes, cache_pages, memtable_bytes, seed, scrub, sizes }
+        let sizes = PageSizes::default();
+        StoreSettings { cache_bytes, cache_pages, memtable_bytes, seed, scrub, sizes }
     }
 }
 
 /// How far work on a store has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct OfflineProgress {
     /// Bytes that were gone through.
     pub bytes: u64,
     /// What they come to; `None` while that is not known.
@@ -47,7 +47,7 @@ pub struct Progress {
 }
 
 /// Work on page files, for whoever carries out its operations.
-pub trait Work {
+pub trait OfflineWork {
     /// Why it came to nothing, in a sentence.
     type Failed: fmt::Display;
 
@@ -59,14 +59,14 @@ pub trait Work {
     fn step(
         &mut self,
         inputs: &mut VecDeque<(Side, Input)>,
-        out: &mut Vec<Op>,
+        out: &mut Vec<ReshardOp>,
     ) -> Result<bool, Self::Failed>;
 
     /// Whether all of it is durable.
     fn is_done(&self) -> bool;
 
     /// How far it has come.
-    fn progress(&self) -> Progress;
+    fn progress(&self) -> OfflineProgress;
 }
 
 /// One shard: what is applied to it goes into its pages.
@@ -103,7 +103,7 @@ impl OfflineShard {
     }
 
     /// A slice of its work on pages. True if there is more of it now.
-    pub(super) fn work(&mut self, out: &mut Vec<Op>) -> Result<bool, Failed> {
+    pub(super) fn work(&mut self, out: &mut Vec<ReshardOp>) -> Result<bool, ReshardError> {
         if self.awaits.is_some() {
             return Ok(false);
         }
@@ -111,13 +111,13 @@ impl OfflineShard {
         let worked = self.store.work(Tick(0), &mut ops);
         let more = match worked {
             Ok(more) => more,
-            Err(WorkError::Stop(Stop::Wanted(pages))) => {
+            Err(WorkError::Stop(ReadStop::Wanted(pages))) => {
                 let is_taken = self.store.request_pages(&pages, &mut ops);
                 self.awaits = Some(pages.first().copied().filter(|_| is_taken));
                 false
             }
-            Err(WorkError::Stop(Stop::Damaged(what))) => {
-                return Err(Failed::Tree { file: FileId(self.id), what });
+            Err(WorkError::Stop(ReadStop::Damaged(what))) => {
+                return Err(ReshardError::Tree { file: FileId(self.id), what });
             }
             Err(WorkError::Fault(fault)) => return Err(self.failed(fault)),
         };
@@ -129,11 +129,11 @@ impl OfflineShard {
         &mut self,
         token: Token,
         result: Result<Bytes, DiskFault>,
-        out: &mut Vec<Op>,
-    ) -> Result<(), Failed> {
+        out: &mut Vec<ReshardOp>,
+    ) -> Result<(), ReshardError> {
         let mut ops = Vec::new();
         let read = self.store.on_read(token, result, &mut ops);
-        let (Read::Page(at) | Read::Checked(at) | Read::Void(at)) =
+        let (ReadOutcome::Page(at) | ReadOutcome::Checked(at) | ReadOutcome::Void(at)) =
             read.map_err(|fault| self.failed(fault))?;
         self.awaits.take_if(|awaited| awaited.is_none_or(|awaited| awaited == at));
         self.in_flight -= 1;
@@ -145,25 +145,25 @@ impl OfflineShard {
         &mut self,
         token: Token,
         result: Result<(), DiskFault>,
-        out: &mut Vec<Op>,
-    ) -> Result<(), Failed> {
+        out: &mut Vec<ReshardOp>,
+    ) -> Result<(), ReshardError> {
         let mut ops = Vec::new();
         let ended = self.store.on_done(token, result, &mut ops);
-        if ended.map_err(|fault| self.failed(fault))? == Some(Ended::NoSpace) {
-            return Err(Failed::NoSpace { side: self.side, file: FileId(self.id) });
+        if ended.map_err(|fault| self.failed(fault))? == Some(CheckpointEnd::NoSpace) {
+            return Err(ReshardError::NoSpace { side: self.side, file: FileId(self.id) });
         }
         self.in_flight -= 1;
         self.send(ops, out);
         Ok(())
     }
 
-    fn failed(&self, fault: Fault) -> Failed {
-        Failed::Fault { side: self.side, fault }
+    fn failed(&self, fault: PageFault) -> ReshardError {
+        ReshardError::Fault { side: self.side, fault }
     }
 
-    fn send(&mut self, ops: Vec<DiskOp>, out: &mut Vec<Op>) {
+    fn send(&mut self, ops: Vec<PageOp>, out: &mut Vec<ReshardOp>) {
         self.in_flight += ops.len();
         let (side, shard) = (self.side, self.id);
-        out.extend(ops.into_iter().map(|op| Op { side, shard, op }));
+        out.extend(ops.into_iter().map(|op| ReshardOp { side, shard, op }));
     }
 }

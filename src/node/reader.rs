@@ -17,11 +17,11 @@ use crate::base::range::KeyRange;
 use crate::base::reject::{AuthReject, Reject};
 use crate::base::shared::RingIndex;
 use crate::base::{LeaseId, Revision, ShardId, Tick};
-use crate::shard::eval::{self, Conditions, ReadKey, ReadSet, Stop, Write};
-use crate::shard::mvcc::hash::{HashOf, HashSum, Hashed};
-use crate::shard::mvcc::range::{self, Gather};
+use crate::shard::eval::{self, Conditions, EvalStop, ReadKey, ReadSet, Write};
+use crate::shard::mvcc::hash::{HashOf, HashSum, HashedVersion};
+use crate::shard::mvcc::range::{self, RangeGather};
 use crate::shard::mvcc::remaining::Remaining;
-use crate::shard::mvcc::run::{Content, Run, ShardAsk};
+use crate::shard::mvcc::run::{Content, ShardAsk, ShardRun};
 use crate::shard::mvcc::source::AsOf;
 use crate::wire::call::{Answer, Reply, Request};
 use crate::wire::etcdserverpb::request_op::Request as Op;
@@ -32,13 +32,13 @@ const HASH_SLICE_RECORDS: usize = 200;
 
 /// What is read and what has come of it so far.
 #[derive(Debug)]
-enum Kind {
-    Range(Option<Box<Gather>>),
+enum ReadKind {
+    Range(Option<Box<RangeGather>>),
     Txn(TxnRequest, ReadSet),
     LeaseKeys(LeaseAsk, Guard, ReadSet),
     /// Counts first: whether anything is live decides what counts.
     HashKv(HashOf, u64),
-    HashList(HashOf, WhichHash, Vec<Vec<Hashed>>),
+    HashList(HashOf, WhichHash, Vec<Vec<HashedVersion>>),
     HashSum(HashOf, WhichHash, Box<HashSum>),
     /// A shard has no room for its share.
     NoRoom,
@@ -54,9 +54,9 @@ enum WhichHash {
 }
 
 #[derive(Debug)]
-struct Reading {
+struct OpenRead {
     origin: Origin,
-    kind: Kind,
+    kind: ReadKind,
     /// K when it began: the header, and what `newest` means for it.
     at: Revision,
     position: RingIndex,
@@ -71,7 +71,7 @@ struct Reading {
 /// This core's reads.
 #[derive(Debug, Default)]
 pub(super) struct Reader {
-    readings: BTreeMap<u64, Reading>,
+    readings: BTreeMap<u64, OpenRead>,
     next: u64,
     /// How many reads hold each revision.
     holds: BTreeMap<Revision, usize>,
@@ -112,15 +112,15 @@ impl Reader {
         let router = ctx.topology.router();
         let shards = router.shards_of(&eval::request_range(&request));
         let known = self.remaining.of(at, &request);
-        let gather = Gather::new(request, AsOf::At(at), usize::from(router.shards()));
+        let gather = RangeGather::new(request, AsOf::At(at), usize::from(router.shards()));
         let gather = gather.knowing(known).in_pieces_of(LIST_PIECE_KEYS);
         let ask = gather.first_ask();
         let what = ReadWhat::Range(ask, gather.is_by_key());
         let asks = shards.iter().map(|shard| (shard, what.clone())).collect();
-        let kind = Kind::Range(Some(Box::new(gather)));
+        let kind = ReadKind::Range(Some(Box::new(gather)));
         let begun = ctx.now;
         let reading =
-            Reading { origin, kind, at: newest, position, compact, held: at, awaited: 0, begun };
+            OpenRead { origin, kind, at: newest, position, compact, held: at, awaited: 0, begun };
         self.begin(ctx, reading, asks, out);
     }
 
@@ -135,9 +135,9 @@ impl Reader {
         let (at, position) = ctx.shared.committed();
         let compact = ctx.shared.compact_revision();
         let held = oldest_read(&txn, compact).unwrap_or(at).min(at);
-        let kind = Kind::Txn(txn, ReadSet::new());
+        let kind = ReadKind::Txn(txn, ReadSet::new());
         let begun = ctx.now;
-        let reading = Reading { origin, kind, at, position, compact, held, awaited: 0, begun };
+        let reading = OpenRead { origin, kind, at, position, compact, held, awaited: 0, begun };
         self.begin(ctx, reading, Vec::new(), out);
     }
 
@@ -154,9 +154,9 @@ impl Reader {
         let of: Vec<ReadKey> = leases_of(&ask).iter().copied().map(ReadKey::LeaseKeys).collect();
         let shards = ctx.topology.router().all().iter();
         let asks = shards.map(|shard| (shard, ReadWhat::Asks(of.clone()))).collect();
-        let kind = Kind::LeaseKeys(ask, guard, ReadSet::new());
+        let kind = ReadKind::LeaseKeys(ask, guard, ReadSet::new());
         let begun = ctx.now;
-        let reading = Reading { origin, kind, at, position, compact, held: at, awaited: 0, begun };
+        let reading = OpenRead { origin, kind, at, position, compact, held: at, awaited: 0, begun };
         self.begin(ctx, reading, asks, out);
     }
 
@@ -191,10 +191,10 @@ impl Reader {
         let ask = ShardAsk::all(KeyRange::all(), AsOf::At(revision), Content::Count);
         let shards = ctx.topology.router().all().iter();
         let asks = shards.map(|shard| (shard, ReadWhat::Range(ask.clone(), true))).collect();
-        let kind = Kind::HashKv(of, 0);
+        let kind = ReadKind::HashKv(of, 0);
         let begun = ctx.now;
         let reading =
-            Reading { origin, kind, at: newest, position, compact, held, awaited: 0, begun };
+            OpenRead { origin, kind, at: newest, position, compact, held, awaited: 0, begun };
         self.begin(ctx, reading, asks, out);
     }
 
@@ -204,10 +204,10 @@ impl Reader {
         let of = HashOf { revision: at, compact: Revision(-1), any_live: true };
         let shards = ctx.topology.router().all().iter();
         let asks = shards.map(|shard| (shard, ReadWhat::Hash(of))).collect();
-        let kind = Kind::HashList(of, WhichHash::Everything, Vec::new());
+        let kind = ReadKind::HashList(of, WhichHash::Everything, Vec::new());
         let (compact, held) = (of.compact, Revision(0));
         let begun = ctx.now;
-        let reading = Reading { origin, kind, at, position, compact, held, awaited: 0, begun };
+        let reading = OpenRead { origin, kind, at, position, compact, held, awaited: 0, begun };
         self.begin(ctx, reading, asks, out);
     }
 
@@ -222,21 +222,23 @@ impl Reader {
     ) {
         let mut reading = self.readings.remove(&id.number).expect("a share of a read under way");
         match (&mut reading.kind, share) {
-            (Kind::Range(Some(gather)), ReadShare::Run(run, held)) => {
+            (ReadKind::Range(Some(gather)), ReadShare::Run(run, held)) => {
                 gather.add(usize::from(shard.0), run);
                 held.into_iter().for_each(|held| gather.hold(held));
             }
-            (Kind::HashKv(_, count), ReadShare::Run(Run { count: more, .. }, _)) => *count += more,
-            (Kind::HashList(_, _, lists), ReadShare::Hash(list)) => lists.push(list),
+            (ReadKind::HashKv(_, count), ReadShare::Run(ShardRun { count: more, .. }, _)) => {
+                *count += more
+            }
+            (ReadKind::HashList(_, _, lists), ReadShare::Hash(list)) => lists.push(list),
             (
-                Kind::Txn(_, gathered) | Kind::LeaseKeys(_, _, gathered),
+                ReadKind::Txn(_, gathered) | ReadKind::LeaseKeys(_, _, gathered),
                 ReadShare::Values(given, held),
             ) => {
                 given.into_iter().for_each(|(ask, given)| gathered.give(ask, given));
                 held.into_iter().for_each(|held| gathered.hold(held));
             }
-            (kind, ReadShare::NoRoom) => *kind = Kind::NoRoom,
-            (Kind::NoRoom, _) => {}
+            (kind, ReadShare::NoRoom) => *kind = ReadKind::NoRoom,
+            (ReadKind::NoRoom, _) => {}
             (kind, share) => unreachable!("{kind:?} was answered with {share:?}"),
         }
         reading.awaited -= 1;
@@ -263,7 +265,7 @@ impl Reader {
     pub(super) fn background(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
         let Some(number) = self.summing.pop() else { return false };
         let mut reading = self.readings.remove(&number).expect("a sum belongs to a read");
-        let Kind::HashSum(of, hashed, sum) = &mut reading.kind else {
+        let ReadKind::HashSum(of, hashed, sum) = &mut reading.kind else {
             unreachable!("a sum belongs to a hash")
         };
         match sum.step(HASH_SLICE_RECORDS) {
@@ -296,7 +298,7 @@ impl Reader {
     fn begin(
         &mut self,
         ctx: &mut StepContext,
-        mut reading: Reading,
+        mut reading: OpenRead,
         asks: Vec<(ShardId, ReadWhat)>,
         out: &mut Outbox,
     ) {
@@ -310,7 +312,7 @@ impl Reader {
         &self,
         ctx: &mut StepContext,
         number: u64,
-        reading: &mut Reading,
+        reading: &mut OpenRead,
         asks: Vec<(ShardId, ReadWhat)>,
         out: &mut Outbox,
     ) {
@@ -327,15 +329,15 @@ impl Reader {
         &mut self,
         ctx: &mut StepContext,
         number: u64,
-        mut reading: Reading,
+        mut reading: OpenRead,
         out: &mut Outbox,
     ) {
         while reading.awaited == 0 {
             let asks = match self.next_asks(ctx, number, &mut reading) {
-                Next::Ask(asks) => asks,
-                Next::Sum => break,
-                Next::End(reply) => return self.end(ctx, reading, reply, out),
-                Next::Renew(id) => {
+                ReadStep::Ask(asks) => asks,
+                ReadStep::Sum => break,
+                ReadStep::End(reply) => return self.end(ctx, reading, reply, out),
+                ReadStep::Renew(id) => {
                     let request = Request::LeaseKeepAlive(id);
                     let submission = Submission::Coordinate(reading.origin, request);
                     ctx.send_orderer(ToOrderer::Submit(submission), out);
@@ -347,27 +349,29 @@ impl Reader {
         self.readings.insert(number, reading);
     }
 
-    fn next_asks(&mut self, ctx: &StepContext, number: u64, reading: &mut Reading) -> Next {
+    fn next_asks(&mut self, ctx: &StepContext, number: u64, reading: &mut OpenRead) -> ReadStep {
         let router = ctx.topology.router();
         let (at, compact) = (reading.at, reading.compact);
         match &mut reading.kind {
-            Kind::Range(held) => {
+            ReadKind::Range(held) => {
                 let mut gather = held.take().expect("a range is finished once");
                 let further = gather.further_asks();
                 if further.is_empty() {
-                    return Next::End(Ok(Answer::Range(gather.finish(at, &mut self.remaining))));
+                    return ReadStep::End(Ok(Answer::Range(
+                        gather.finish(at, &mut self.remaining),
+                    )));
                 }
                 let is_by_key = gather.is_by_key();
                 *held = Some(gather);
                 let shard = |shard: usize| ShardId(u16::try_from(shard).expect("few shards"));
                 let further = further.into_iter();
                 let what = |(s, ask)| (shard(s), ReadWhat::Range(ask, is_by_key));
-                Next::Ask(further.map(what).collect())
+                ReadStep::Ask(further.map(what).collect())
             }
-            Kind::Txn(txn, gathered) => match read_txn(txn, gathered, at, compact) {
-                Err(Stop::Refused(reject)) => Next::End(Err(reject)),
-                Ok(answer) => Next::End(Ok(answer)),
-                Err(Stop::Missing) => {
+            ReadKind::Txn(txn, gathered) => match read_txn(txn, gathered, at, compact) {
+                Err(EvalStop::Refused(reject)) => ReadStep::End(Err(reject)),
+                Ok(answer) => ReadStep::End(Ok(answer)),
+                Err(EvalStop::Missing) => {
                     let mut by_shard: BTreeMap<ShardId, Vec<ReadKey>> = BTreeMap::new();
                     for ask in gathered.take_missing() {
                         for shard in shards_of_ask(&ask, router).iter() {
@@ -375,33 +379,33 @@ impl Reader {
                         }
                     }
                     let asks = by_shard.into_iter();
-                    Next::Ask(asks.map(|(shard, asks)| (shard, ReadWhat::Asks(asks))).collect())
+                    ReadStep::Ask(asks.map(|(shard, asks)| (shard, ReadWhat::Asks(asks))).collect())
                 }
             },
-            Kind::LeaseKeys(ask, guard, gathered) => lease_reply(ask, guard, gathered, at),
-            Kind::HashKv(of, count) => {
+            ReadKind::LeaseKeys(ask, guard, gathered) => lease_reply(ask, guard, gathered, at),
+            ReadKind::HashKv(of, count) => {
                 let of = HashOf { any_live: *count > 0, ..*of };
-                reading.kind = Kind::HashList(of, WhichHash::Kv, Vec::new());
+                reading.kind = ReadKind::HashList(of, WhichHash::Kv, Vec::new());
                 let shards = router.all().iter();
-                Next::Ask(shards.map(|shard| (shard, ReadWhat::Hash(of))).collect())
+                ReadStep::Ask(shards.map(|shard| (shard, ReadWhat::Hash(of))).collect())
             }
-            Kind::HashList(of, hashed, lists) => {
+            ReadKind::HashList(of, hashed, lists) => {
                 let sum = HashSum::new(std::mem::take(lists));
-                reading.kind = Kind::HashSum(*of, *hashed, Box::new(sum));
+                reading.kind = ReadKind::HashSum(*of, *hashed, Box::new(sum));
                 self.summing.push(number);
-                Next::Sum
+                ReadStep::Sum
             }
-            Kind::HashSum(..) => Next::Sum,
-            Kind::NoRoom => Next::End(Err(Reject::NoRoom)),
+            ReadKind::HashSum(..) => ReadStep::Sum,
+            ReadKind::NoRoom => ReadStep::End(Err(Reject::NoRoom)),
         }
     }
 
-    fn end(&mut self, ctx: &mut StepContext, reading: Reading, reply: Reply, out: &mut Outbox) {
+    fn end(&mut self, ctx: &mut StepContext, reading: OpenRead, reply: Reply, out: &mut Outbox) {
         ctx.answer(reading.origin, reply, out);
         self.let_go(ctx, &reading, out);
     }
 
-    fn let_go(&mut self, ctx: &mut StepContext, reading: &Reading, out: &mut Outbox) {
+    fn let_go(&mut self, ctx: &mut StepContext, reading: &OpenRead, out: &mut Outbox) {
         self.release(ctx, reading.held, out);
     }
 
@@ -441,7 +445,7 @@ impl Reader {
     }
 }
 
-enum Next {
+enum ReadStep {
     Ask(Vec<(ShardId, ReadWhat)>),
     Sum,
     End(Reply),
@@ -459,7 +463,12 @@ fn leases_of(ask: &LeaseAsk) -> &[LeaseId] {
 }
 
 /// What is said of leases whose keys are read, if the caller has a right to all of them.
-fn lease_reply(ask: &mut LeaseAsk, guard: &Guard, gathered: &ReadSet, revision: Revision) -> Next {
+fn lease_reply(
+    ask: &mut LeaseAsk,
+    guard: &Guard,
+    gathered: &ReadSet,
+    revision: Revision,
+) -> ReadStep {
     let right = match ask {
         LeaseAsk::Renewal(_) => Right::Write,
         LeaseAsk::Left(_) | LeaseAsk::List(_) => Right::Read,
@@ -468,18 +477,18 @@ fn lease_reply(ask: &mut LeaseAsk, guard: &Guard, gathered: &ReadSet, revision: 
     let is_covered =
         |id: &LeaseId| guard.as_ref().is_none_or(|rights| cover_keys(rights, right, keys_of(*id)));
     if !leases_of(ask).iter().all(is_covered) {
-        return Next::End(Err(AuthReject::PermissionDenied.into()));
+        return ReadStep::End(Err(AuthReject::PermissionDenied.into()));
     }
     match ask {
         LeaseAsk::Left(LeaseLeft { id, ttl_s, granted_s }) => {
             let (id, ttl_s, granted_s) = (*id, *ttl_s, *granted_s);
             let keys = keys_of(id).to_vec();
-            Next::End(Ok(Answer::LeaseTimeToLive { revision, id, ttl_s, granted_s, keys }))
+            ReadStep::End(Ok(Answer::LeaseTimeToLive { revision, id, ttl_s, granted_s, keys }))
         }
-        LeaseAsk::Renewal(id) => Next::Renew(*id),
+        LeaseAsk::Renewal(id) => ReadStep::Renew(*id),
         LeaseAsk::List(ids) => {
             let ids = std::mem::take(ids);
-            Next::End(Ok(Answer::LeaseLeases { revision, ids }))
+            ReadStep::End(Ok(Answer::LeaseLeases { revision, ids }))
         }
     }
 }
@@ -489,7 +498,7 @@ fn read_txn(
     gathered: &ReadSet,
     at: Revision,
     compact: Revision,
-) -> Result<Answer, Stop> {
+) -> Result<Answer, EvalStop> {
     let conditions =
         Conditions { current: at, compact, no_space: false, corrupt: false, quota_left: None };
     let view = gathered.with_leases(|id| unreachable!("a range names lease {id}"));

@@ -12,8 +12,8 @@ use crate::base::record::Record;
 use crate::base::{LeaseId, Revision};
 use crate::shard::eval::{Missing, ReadKey, ReadValue, View};
 use crate::shard::memtable::size_of_version;
-use crate::shard::mvcc::run::{Run, ShardAsk, ShardRange};
-use crate::shard::mvcc::source::{AsOf, Source, Stop};
+use crate::shard::mvcc::run::{ShardAsk, ShardRange, ShardRun};
+use crate::shard::mvcc::source::{AsOf, ReadStop, VersionSource};
 use crate::shard::store::{LeasedBelow, Overlaid, Store};
 
 /// Times that a write may read a key and still wait for pages aside. One that reads more holds up
@@ -59,14 +59,14 @@ pub(super) enum Blocked {
     /// This revision is to be applied first.
     Applied(Revision),
     /// Pages are missing, or damaged.
-    Pages(Stop),
+    Pages(ReadStop),
 }
 
 /// What was read, kept while an operation waits for the rest: nothing else is evaluated meanwhile,
 /// so the newest state stays what it is. So it needs no more pages at once than one key does.
 #[derive(Debug, Default)]
 pub(super) struct ReadCache {
-    ranges: BTreeMap<ShardAsk, Reading>,
+    ranges: BTreeMap<ShardAsk, PartialRange>,
     /// Newest versions by key; `None` as long as nothing was lacking, as for most writes.
     keys: Option<BTreeMap<Bytes, Option<Arc<Record>>>>,
     leased: BTreeMap<LeaseId, LeasedBelow>,
@@ -74,9 +74,9 @@ pub(super) struct ReadCache {
 
 /// A range as far as it was read.
 #[derive(Debug)]
-enum Reading {
+enum PartialRange {
     UnderWay(Box<ShardRange>),
-    Done(Run),
+    Done(ShardRun),
 }
 
 /// The newest state of one shard, what is in flight included. Notes what an evaluation rests on
@@ -91,7 +91,7 @@ pub(super) struct EvalView<'a> {
     rests: Cell<DependsOn>,
     /// A revision in flight that was asked for as an old one.
     wants_applied: Cell<Option<Revision>>,
-    stop: RefCell<Option<Stop>>,
+    stop: RefCell<Option<ReadStop>>,
     /// Whether a range was read that is no single key.
     ranged: Cell<bool>,
     /// How often a single key was read.
@@ -152,12 +152,12 @@ impl<'a> EvalView<'a> {
     }
 
     /// Notes what is missing. Damage counts above all; pages are gathered.
-    fn noted<T>(&self, read: Result<T, Stop>) -> Result<T, Missing> {
+    fn noted<T>(&self, read: Result<T, ReadStop>) -> Result<T, Missing> {
         read.map_err(|stop| {
             let mut noted = self.stop.borrow_mut();
             match (&mut *noted, stop) {
-                (Some(Stop::Wanted(all)), Stop::Wanted(more)) => all.extend(more),
-                (Some(Stop::Damaged(_)), _) => {}
+                (Some(ReadStop::Wanted(all)), ReadStop::Wanted(more)) => all.extend(more),
+                (Some(ReadStop::Damaged(_)), _) => {}
                 (noted, stop) => *noted = Some(stop),
             }
             Missing
@@ -175,7 +175,7 @@ impl<'a> EvalView<'a> {
                 let found: Vec<_> = keys.iter().map(|key| self.newest(key)).collect();
                 let found = found.into_iter().collect::<Result<Vec<_>, Missing>>()?;
                 let records: Vec<_> = found.into_iter().flatten().collect();
-                Ok(ReadValue::Run(Run { count: records.len() as u64, records, more: false }))
+                Ok(ReadValue::Run(ShardRun { count: records.len() as u64, records, more: false }))
             }
         }
     }
@@ -215,13 +215,13 @@ impl<'a> EvalView<'a> {
 
 impl ReadCache {
     /// Reads a range, or goes on with it.
-    fn range(&mut self, source: &dyn Source, ask: &ShardAsk) -> Result<Run, Stop> {
-        let begin = || Reading::UnderWay(Box::new(ShardRange::new(ask.clone(), source)));
+    fn range(&mut self, source: &dyn VersionSource, ask: &ShardAsk) -> Result<ShardRun, ReadStop> {
+        let begin = || PartialRange::UnderWay(Box::new(ShardRange::new(ask.clone(), source)));
         let reading = self.ranges.entry(ask.clone()).or_insert_with(begin);
-        if let Reading::UnderWay(range) = reading {
-            *reading = Reading::Done(range.finish(source)?);
+        if let PartialRange::UnderWay(range) = reading {
+            *reading = PartialRange::Done(range.finish(source)?);
         }
-        let Reading::Done(run) = reading else { unreachable!("it was finished") };
+        let PartialRange::Done(run) = reading else { unreachable!("it was finished") };
         Ok(run.clone())
     }
 
@@ -251,14 +251,14 @@ impl View for EvalView<'_> {
         Ok(found)
     }
 
-    fn range(&self, ask: &ShardAsk) -> Result<Run, Missing> {
+    fn range(&self, ask: &ShardAsk) -> Result<ShardRun, Missing> {
         if let (AsOf::Newest, Some(key)) = (ask.as_of, ask.range.as_single()) {
             let records: Vec<_> = self.newest(key)?.into_iter().collect();
-            return Ok(Run { count: records.len() as u64, records, more: false });
+            return Ok(ShardRun { count: records.len() as u64, records, more: false });
         }
         self.ranged.set(true);
         let overlaid = self.overlaid();
-        let source: &dyn Source = match ask.as_of {
+        let source: &dyn VersionSource = match ask.as_of {
             AsOf::Newest => {
                 self.rest_on_range(&ask.range);
                 &overlaid

@@ -17,9 +17,9 @@ use raft::prelude::{
 use raft::{GetEntriesContext, RaftState, RawNode, StateRole, Storage, StorageError};
 
 use super::GroupConfig;
-use super::election::{Awaiting, ElectionTimer};
+use super::election::{ElectionTimer, ElectionWait};
 use super::message::{Message, MessageKind};
-use super::tail::{Logged, Tail};
+use super::tail::{Tail, TailEntry};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::log::{Entry, HardState};
 use crate::base::{RaftIndex, Term};
@@ -108,7 +108,7 @@ impl Storage for RaftLog {
     }
 }
 
-fn raft_entry(logged: &Logged) -> RaftEntry {
+fn raft_entry(logged: &TailEntry) -> RaftEntry {
     let Entry { index, term, .. } = logged.entry;
     let mut entry = RaftEntry { index: index.0, term: term.0, ..RaftEntry::default() };
     entry.data = logged.descriptor.clone();
@@ -129,7 +129,7 @@ struct Unfinished {
 pub(super) struct Fetched {
     pub(super) committed: Vec<(RaftIndex, Term)>,
     /// Entries that others have taken the place of.
-    pub(super) replaced: Vec<Logged>,
+    pub(super) replaced: Vec<TailEntry>,
     pub(super) messages: Vec<Message>,
     pub(super) confirmed: Vec<(u64, RaftIndex)>,
     pub(super) out_of_reach: Vec<u64>,
@@ -213,7 +213,7 @@ impl Driver {
     pub(super) fn campaign(&mut self) {
         self.raft.campaign().expect("a campaign is a local message");
         self.raft.raft.election_elapsed = 0;
-        self.election.set(Awaiting::PreVotes);
+        self.election.set(ElectionWait::PreVotes);
         self.set_election();
     }
 
@@ -439,7 +439,7 @@ impl Driver {
     /// Takes everything that is ready. `logged` gives an entry that raft appends its payload.
     pub(super) fn fetch(
         &mut self,
-        mut logged: impl FnMut(RaftIndex, Term) -> Logged,
+        mut logged: impl FnMut(RaftIndex, Term) -> TailEntry,
         out: &mut Fetched,
     ) {
         while self.raft.has_ready() {
@@ -505,9 +505,9 @@ impl Driver {
             self.election.reset_attempts();
         }
         match raft.state {
-            StateRole::Follower => self.election.set(Awaiting::Heartbeat),
-            StateRole::PreCandidate => self.election.set(Awaiting::PreVotes),
-            StateRole::Candidate => self.election.set(Awaiting::Votes),
+            StateRole::Follower => self.election.set(ElectionWait::Heartbeat),
+            StateRole::PreCandidate => self.election.set(ElectionWait::PreVotes),
+            StateRole::Candidate => self.election.set(ElectionWait::Votes),
             StateRole::Leader => self.sync_floor = raft.raft_log.last_index(),
         }
     }

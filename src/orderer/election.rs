@@ -7,7 +7,7 @@ use crate::base::prng::Prng;
 
 /// What a member waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Awaiting {
+pub(super) enum ElectionWait {
     /// The first word of a leader after a start.
     Start,
     /// The next heartbeat, or the result of another member's election.
@@ -33,19 +33,19 @@ impl ElectionTimer {
     pub(super) fn new(timeout: usize, seed: u64) -> ElectionTimer {
         let (prng, timeout) = (Prng::new(seed), timeout as u64);
         let mut timer = ElectionTimer { prng, timeout, attempts: 0, due: 0 };
-        timer.set(Awaiting::Start);
+        timer.set(ElectionWait::Start);
         timer
     }
 
     /// Draws how many ticks the member waits.
-    pub(super) fn set(&mut self, awaiting: Awaiting) {
+    pub(super) fn set(&mut self, awaiting: ElectionWait) {
         let fifth = self.timeout.div_ceil(5);
         let (least, spread) = match awaiting {
-            Awaiting::Start => (2, 2 * fifth),
-            Awaiting::Heartbeat => (self.timeout, fifth + 1),
-            Awaiting::PreVotes => (1, fifth + 1),
+            ElectionWait::Start => (2, 2 * fifth),
+            ElectionWait::Heartbeat => (self.timeout, fifth + 1),
+            ElectionWait::PreVotes => (1, fifth + 1),
             // A split vote is repeated soon. Slow disks and links get more time with each attempt.
-            Awaiting::Votes => {
+            ElectionWait::Votes => {
                 self.attempts = (self.attempts + 1).min(4);
                 let grown = fifth << self.attempts;
                 ((grown / 2).clamp(2, self.timeout.max(2)), grown.min(self.timeout))
@@ -72,11 +72,11 @@ mod tests {
     fn a_follower_waits_one_timeout_and_a_fifth_at_most() {
         for seed in 0..100 {
             let mut timer = ElectionTimer::new(10, seed);
-            timer.set(Awaiting::Heartbeat);
+            timer.set(ElectionWait::Heartbeat);
             assert!(!timer.is_due(9) && timer.is_due(12));
-            timer.set(Awaiting::Votes);
+            timer.set(ElectionWait::Votes);
             assert!(timer.is_due(5), "the first split vote is repeated soon");
-            (0..3).for_each(|_| timer.set(Awaiting::Votes));
+            (0..3).for_each(|_| timer.set(ElectionWait::Votes));
             assert!(!timer.is_due(9) && timer.is_due(20), "later ones get a whole timeout");
         }
     }

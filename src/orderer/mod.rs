@@ -39,12 +39,12 @@ use crate::wire::call::{CallId, Reply};
 
 pub use descriptor::Descriptor;
 pub use message::{Message, MessageKind};
-pub use proposals::{Draft, Proposals};
+pub use proposals::{EntryDraft, Proposals};
 pub use sequencer::{LogOrder, Proposal};
 
 use driver::{Driver, Fetched};
 use guard::Contradiction;
-use tail::{Answers, Body, Logged, Tail};
+use tail::{EntryAnswers, EntryBody, Tail, TailEntry};
 
 /// Messages that wait for the disk. Further ones are dropped, and raft sends them again.
 const INCOMING_MAX: usize = 256;
@@ -79,7 +79,7 @@ pub struct Committed {
 
 /// What the group has brought about. The owner takes it out.
 #[derive(Debug, Default)]
-pub struct Output {
+pub struct OrdererOutput {
     /// Committed batches, in order.
     pub committed: VecDeque<Committed>,
     /// Refusals of calls whose operations never take effect.
@@ -98,7 +98,7 @@ pub struct Output {
     pub out_of_reach: Vec<u64>,
 }
 
-impl Output {
+impl OrdererOutput {
     /// Refuses calls: the leader that evaluated them leads no more.
     pub fn refuse(&mut self, answers: impl IntoIterator<Item = Prepared>) {
         let refused = answers.into_iter().map(|prepared| Prepared {
@@ -112,16 +112,16 @@ impl Output {
 
 /// How large entries get.
 #[derive(Clone, Copy, Debug)]
-pub struct Sizes {
+pub struct EntrySizes {
     /// Bytes of effects.
     pub entry_bytes_max: usize,
     /// Their number.
     pub entry_effects_max: usize,
 }
 
-impl Default for Sizes {
-    fn default() -> Sizes {
-        Sizes { entry_bytes_max: ENTRY_BYTES_MAX, entry_effects_max: ENTRY_EFFECTS_MAX }
+impl Default for EntrySizes {
+    fn default() -> EntrySizes {
+        EntrySizes { entry_bytes_max: ENTRY_BYTES_MAX, entry_effects_max: ENTRY_EFFECTS_MAX }
     }
 }
 
@@ -214,7 +214,7 @@ impl Orderer {
     ) -> Result<Orderer, Malformed> {
         let place: ShardOf = Box::new(place);
         let logged = entries.into_iter().map(|entry| logged_of(entry, &place));
-        let logged = logged.collect::<Result<VecDeque<Logged>, Malformed>>()?;
+        let logged = logged.collect::<Result<VecDeque<TailEntry>, Malformed>>()?;
         let is_alone = config.voters.len() + config.learners.len() == 1;
         let kept_bytes_max = if is_alone { 0 } else { config.tail_bytes };
         let tail = Tail::new((base.index, base.term), logged, kept_bytes_max);
@@ -250,27 +250,27 @@ impl Orderer {
     }
 
     /// Hands out what recovery found to be committed. No term begins, and no entry is made.
-    pub fn replay(&mut self, out: &mut Output) {
+    pub fn replay(&mut self, out: &mut OrdererOutput) {
         self.fetch(None, out);
     }
 
     // --- raft -----------------------------------------------------------------------------
 
     /// Starts an election. A lone voter wins it at once.
-    pub fn campaign(&mut self, out: &mut Output) {
+    pub fn campaign(&mut self, out: &mut OrdererOutput) {
         self.driver.campaign();
         self.fetch(None, out);
     }
 
     /// One tick of raft's clock.
-    pub fn tick(&mut self, out: &mut Output) {
+    pub fn tick(&mut self, out: &mut OrdererOutput) {
         self.driver.tick();
         self.fetch(None, out);
     }
 
     /// Starts an election if its time has come, or if the leader has handed over to this member.
     /// `is_leader_gone`: no connection to the leader is left, so the timeout need not pass.
-    pub fn campaign_if_due(&mut self, is_leader_gone: bool, out: &mut Output) {
+    pub fn campaign_if_due(&mut self, is_leader_gone: bool, out: &mut OrdererOutput) {
         // Until it has applied what is committed, this member does not know who votes.
         let has_applied = out.committed.is_empty() && self.committed == self.indexes().1;
         if has_applied && self.driver.campaign_if_due(is_leader_gone) {
@@ -286,7 +286,7 @@ impl Orderer {
 
     /// Tells the leader how far this member is. The leader looks for the place where the logs agree
     /// in its own log, and finds none if this member has copied a newer store.
-    pub fn acknowledge_committed(&mut self, out: &mut Output) {
+    pub fn acknowledge_committed(&mut self, out: &mut OrdererOutput) {
         out.messages.push(self.driver.acknowledgement(self.committed));
     }
 
@@ -296,7 +296,7 @@ impl Orderer {
     }
 
     /// Takes a message of another member.
-    pub fn receive(&mut self, message: Message, out: &mut Output) {
+    pub fn receive(&mut self, message: Message, out: &mut OrdererOutput) {
         let is_behind = out.committed.len() > UNPUBLISHED_MAX
             || !self.driver.is_settled() && self.driver.tail().excess_bytes() > EXCESS_BYTES_MAX;
         if self.incoming.len() >= INCOMING_MAX || is_behind && message.kind == MessageKind::Append {
@@ -307,13 +307,13 @@ impl Orderer {
     }
 
     /// Asks whether the leader leads, and what it has committed. Raft may drop the question.
-    pub fn read_index(&mut self, context: u64, out: &mut Output) {
+    pub fn read_index(&mut self, context: u64, out: &mut OrdererOutput) {
         self.driver.read_index(context);
         self.fetch(None, out);
     }
 
     /// Lets the one of these members take over that has most of the log.
-    pub fn hand_over(&mut self, candidates: &[u64], out: &mut Output) {
+    pub fn hand_over(&mut self, candidates: &[u64], out: &mut OrdererOutput) {
         self.driver.hand_over(candidates);
         self.fetch(None, out);
     }
@@ -336,19 +336,19 @@ impl Orderer {
     }
 
     /// Takes part from a leader's term on, as if this member had voted for it.
-    pub fn join(&mut self, term: Term, leader: u64, out: &mut Output) {
+    pub fn join(&mut self, term: Term, leader: u64, out: &mut OrdererOutput) {
         self.driver.join(term, leader);
         self.fetch(None, out);
     }
 
     /// Gives up the lead, in the same term. Another election follows.
-    pub fn step_down(&mut self, out: &mut Output) {
+    pub fn step_down(&mut self, out: &mut OrdererOutput) {
         self.driver.step_down();
         self.fetch(None, out);
     }
 
     /// The log is durable here up to `index`, and this hard state is.
-    pub fn persisted(&mut self, index: RaftIndex, hard_state: &HardState, out: &mut Output) {
+    pub fn persisted(&mut self, index: RaftIndex, hard_state: &HardState, out: &mut OrdererOutput) {
         if !self.driver.is_settled() {
             self.driver.persisted(index, hard_state, &mut out.messages);
             self.fetch(None, out);
@@ -422,22 +422,26 @@ impl Orderer {
     ///
     /// # Errors
     /// Raft takes none now: the same entry is to be offered again.
-    pub fn propose(&mut self, draft: Draft, out: &mut Output) -> Result<(), Draft> {
-        let Draft { before, last, more, effects, answers, unchanged, credit } = draft;
+    pub fn propose(
+        &mut self,
+        draft: EntryDraft,
+        out: &mut OrdererOutput,
+    ) -> Result<(), EntryDraft> {
+        let EntryDraft { before, last, more, effects, answers, unchanged, credit } = draft;
         let term = self.driver.term();
         let count = u32::try_from(effects.len()).expect("bounded by the sizes of entries");
         let descriptor = Descriptor { term, before, last, more, count }.encode();
         if !self.driver.propose(&descriptor) {
-            return Err(Draft { before, last, more, effects, answers, unchanged, credit });
+            return Err(EntryDraft { before, last, more, effects, answers, unchanged, credit });
         }
         let mut chunks = Vec::with_capacity(effects.len() + 1);
         chunks.push((descriptor.clone(), crc32c::crc32c(&descriptor)));
         chunks.extend(effects.iter().map(|placed| placed.effect.log()));
-        let logged = Logged {
+        let logged = TailEntry {
             entry: Entry { index: self.driver.last_index(), term, chunks },
             descriptor,
-            body: Body::Effects { before, last, more, effects },
-            answers: Answers { written: answers, unchanged, credit },
+            body: EntryBody::Effects { before, last, more, effects },
+            answers: EntryAnswers { written: answers, unchanged, credit },
         };
         self.fetch(Some(logged), out);
         Ok(())
@@ -457,7 +461,7 @@ impl Orderer {
 
     /// The term has ended. Answers that changed nothing rest on a state that others may have moved
     /// on from.
-    pub fn abandon_unchanged(&mut self, out: &mut Output) {
+    pub fn abandon_unchanged(&mut self, out: &mut OrdererOutput) {
         for logged in self.driver.tail_mut().after(self.committed) {
             out.refuse(std::mem::take(&mut logged.answers.unchanged));
         }
@@ -468,7 +472,7 @@ impl Orderer {
     /// Gives raft the messages that came in. One that replaces entries waits until everything that
     /// raft handed out is durable, and so do those after it: an acknowledgement would speak of
     /// entries that are gone.
-    fn step(&mut self, out: &mut Output) {
+    fn step(&mut self, out: &mut OrdererOutput) {
         while let Some(message) = self.incoming.front() {
             if !self.driver.is_settled() && self.replaces(message) {
                 return;
@@ -492,20 +496,20 @@ impl Orderer {
         message.entries.iter().any(differs)
     }
 
-    fn fetch(&mut self, own: Option<Logged>, out: &mut Output) {
+    fn fetch(&mut self, own: Option<TailEntry>, out: &mut OrdererOutput) {
         let mut own = own;
         self.fetch_with(
             &mut |index, term| {
                 // Raft's own entry, the first of its term, has no payload.
                 let own = own.take_if(|own| own.entry.index == index);
-                own.unwrap_or_else(|| Logged::void(index, term))
+                own.unwrap_or_else(|| TailEntry::void(index, term))
             },
             out,
         );
         assert!(own.is_none(), "raft took a proposal and did not hand it out");
     }
 
-    fn fetch_from(&mut self, entries: Vec<Entry>, out: &mut Output) {
+    fn fetch_from(&mut self, entries: Vec<Entry>, out: &mut OrdererOutput) {
         let mut entries: BTreeMap<RaftIndex, Entry> =
             entries.into_iter().map(|entry| (entry.index, entry)).collect();
         let place = std::mem::replace(&mut self.place, Box::new(|_| ShardId(0)));
@@ -514,7 +518,7 @@ impl Orderer {
                 Some(entry) => {
                     logged_of(entry, &place).expect("a message was checked when it came")
                 }
-                None => Logged::void(index, term),
+                None => TailEntry::void(index, term),
             },
             out,
         );
@@ -522,13 +526,17 @@ impl Orderer {
     }
 
     /// Takes from raft what is ready.
-    fn fetch_with(&mut self, logged: &mut dyn FnMut(RaftIndex, Term) -> Logged, out: &mut Output) {
+    fn fetch_with(
+        &mut self,
+        logged: &mut dyn FnMut(RaftIndex, Term) -> TailEntry,
+        out: &mut OrdererOutput,
+    ) {
         let mut fetched = std::mem::take(&mut self.fetched);
         self.driver.fetch(logged, &mut fetched);
         out.messages.append(&mut fetched.messages);
         out.confirmed.append(&mut fetched.confirmed);
         out.out_of_reach.append(&mut fetched.out_of_reach);
-        for Logged { entry, answers, .. } in fetched.replaced.drain(..) {
+        for TailEntry { entry, answers, .. } in fetched.replaced.drain(..) {
             out.refuse(answers.unchanged);
             out.credit += answers.credit;
             if is_planted(Canary::ReplacedEntryRefusedEarly) {
@@ -548,13 +556,13 @@ impl Orderer {
         self.fetched = fetched;
     }
 
-    fn commit(&mut self, index: RaftIndex, term: Term, out: &mut Output) {
+    fn commit(&mut self, index: RaftIndex, term: Term, out: &mut OrdererOutput) {
         assert_eq!(index, self.committed.next(), "raft committed out of order");
         let logged = self.driver.tail_mut().get_mut(index);
         let logged = logged.expect("raft committed an entry that it was not given");
         assert_eq!(logged.entry.term, term, "raft committed another entry at {index}");
         let body = std::mem::take(&mut logged.body);
-        let Answers { written, unchanged, credit } = std::mem::take(&mut logged.answers);
+        let EntryAnswers { written, unchanged, credit } = std::mem::take(&mut logged.answers);
         let mut answers = written;
         for (of, waited) in self.replaced.remove(&index).unwrap_or_default() {
             // The very entry may have come back.
@@ -573,9 +581,9 @@ impl Orderer {
 
 impl Assembly {
     /// Takes a committed entry. A batch, if its operation is complete.
-    fn take(&mut self, (index, term): (RaftIndex, Term), body: Body) -> Option<Batch> {
+    fn take(&mut self, (index, term): (RaftIndex, Term), body: EntryBody) -> Option<Batch> {
         let (before, last, effects) = match body {
-            Body::Void => {
+            EntryBody::Void => {
                 // A new term voids the unfinished operation of the old one.
                 if !is_planted(Canary::VoidOperationKept) {
                     self.unfinished.clear();
@@ -583,12 +591,12 @@ impl Assembly {
                 }
                 (self.revision, self.revision, Vec::new())
             }
-            Body::Effects { before, more: true, effects, .. } => {
+            EntryBody::Effects { before, more: true, effects, .. } => {
                 self.unfinished_before.get_or_insert(before);
                 self.unfinished.extend(effects);
                 return None;
             }
-            Body::Effects { before, last, more: false, effects } => {
+            EntryBody::Effects { before, last, more: false, effects } => {
                 let before = self.unfinished_before.take().unwrap_or(before);
                 let mut all = std::mem::take(&mut self.unfinished);
                 all.extend(effects);
@@ -604,10 +612,10 @@ impl Assembly {
     }
 }
 
-impl Logged {
-    fn void(index: RaftIndex, term: Term) -> Logged {
+impl TailEntry {
+    fn void(index: RaftIndex, term: Term) -> TailEntry {
         let entry = Entry { index, term, chunks: Vec::new() };
-        Logged { entry, ..Logged::default() }
+        TailEntry { entry, ..TailEntry::default() }
     }
 }
 
@@ -616,17 +624,17 @@ fn descriptor_of(entry: &Entry) -> Bytes {
     entry.chunks.first().map(|(bytes, _)| bytes.clone()).unwrap_or_default()
 }
 
-fn logged_of(entry: Entry, place: &dyn Fn(&[u8]) -> ShardId) -> Result<Logged, Malformed> {
+fn logged_of(entry: Entry, place: &dyn Fn(&[u8]) -> ShardId) -> Result<TailEntry, Malformed> {
     let body = decode_body(&entry, place)?;
     let descriptor = descriptor_of(&entry);
-    Ok(Logged { entry, descriptor, body, answers: Answers::default() })
+    Ok(TailEntry { entry, descriptor, body, answers: EntryAnswers::default() })
 }
 
-fn decode_body(entry: &Entry, place: &dyn Fn(&[u8]) -> ShardId) -> Result<Body, Malformed> {
-    let Some(((head, _), rest)) = entry.chunks.split_first() else { return Ok(Body::Void) };
+fn decode_body(entry: &Entry, place: &dyn Fn(&[u8]) -> ShardId) -> Result<EntryBody, Malformed> {
+    let Some(((head, _), rest)) = entry.chunks.split_first() else { return Ok(EntryBody::Void) };
     let descriptor = Descriptor::decode(head)?;
     if descriptor.term != entry.term {
-        return Ok(Body::Void);
+        return Ok(EntryBody::Void);
     }
     if descriptor.count as usize != rest.len() {
         return Err(Malformed("an entry whose effects are not as many as it says"));
@@ -636,7 +644,7 @@ fn decode_body(entry: &Entry, place: &dyn Fn(&[u8]) -> ShardId) -> Result<Body, 
         effects.push(placed(Effect::decode(chunk.clone())?, place));
     }
     let Descriptor { before, last, more, .. } = descriptor;
-    Ok(Body::Effects { before, last, more, effects })
+    Ok(EntryBody::Effects { before, last, more, effects })
 }
 
 /// An effect with the shard it concerns.

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use super::sequencer::{Proposal, Sequencer};
-use super::{Prepared, Sizes};
+use super::{EntrySizes, Prepared};
 use crate::base::Revision;
 use crate::base::batch::Placed;
 use crate::base::canary::{Canary, is_planted};
@@ -21,7 +21,7 @@ struct Oversize {
 
 /// What the next entry is made of.
 #[derive(Debug)]
-pub struct Draft {
+pub struct EntryDraft {
     pub(super) before: Revision,
     pub(super) last: Revision,
     /// The operation continues in the next entry.
@@ -38,16 +38,16 @@ pub struct Proposals {
     sequencer: Sequencer,
     oversize: Option<Oversize>,
     /// Raft did not take it. It comes first when raft takes entries again.
-    refused: Option<Draft>,
+    refused: Option<EntryDraft>,
     /// An entry is wanted though nothing has to be written.
     wants_barrier: bool,
-    sizes: Sizes,
+    sizes: EntrySizes,
 }
 
 impl Proposals {
     /// Of a term that opens while the store stands at `revision`.
     #[must_use]
-    pub fn new(revision: Revision, sizes: Sizes) -> Proposals {
+    pub fn new(revision: Revision, sizes: EntrySizes) -> Proposals {
         let sequencer = Sequencer::new(revision);
         Proposals { sequencer, oversize: None, refused: None, wants_barrier: false, sizes }
     }
@@ -77,12 +77,12 @@ impl Proposals {
 
     /// Forms the next entry from all that waits, or none. Answers that need no entry of their own
     /// come out through `unchanged`.
-    pub fn next(&mut self, unchanged: &mut Vec<Prepared>) -> Option<Draft> {
+    pub fn next(&mut self, unchanged: &mut Vec<Prepared>) -> Option<EntryDraft> {
         if let Some(refused) = self.refused.take() {
             return Some(refused);
         }
         if is_planted(Canary::BarrierWithinOperation) && std::mem::take(&mut self.wants_barrier) {
-            return Some(Draft::new(self.sequencer.taken_to()));
+            return Some(EntryDraft::new(self.sequencer.taken_to()));
         }
         match self.oversize.take() {
             Some(oversize) => Some(self.next_piece(oversize)),
@@ -91,7 +91,7 @@ impl Proposals {
     }
 
     /// Raft did not take the entry that was formed last.
-    pub fn put_back(&mut self, draft: Draft) {
+    pub fn put_back(&mut self, draft: EntryDraft) {
         assert!(self.refused.is_none(), "an entry was formed while another waited");
         self.refused = Some(draft);
     }
@@ -117,9 +117,9 @@ impl Proposals {
     }
 
     /// Takes proposals until an entry is full.
-    fn form(&mut self, unchanged: &mut Vec<Prepared>) -> Option<Draft> {
+    fn form(&mut self, unchanged: &mut Vec<Prepared>) -> Option<EntryDraft> {
         let before = self.sequencer.taken_to();
-        let mut draft = Draft::new(before);
+        let mut draft = EntryDraft::new(before);
         let mut bytes = 0;
         while let Some(head) = self.sequencer.peek() {
             let fits = bytes + head.bytes <= self.sizes.entry_bytes_max
@@ -151,8 +151,8 @@ impl Proposals {
         Some(draft)
     }
 
-    fn next_piece(&mut self, mut oversize: Oversize) -> Draft {
-        let mut draft = Draft::new(oversize.before);
+    fn next_piece(&mut self, mut oversize: Oversize) -> EntryDraft {
+        let mut draft = EntryDraft::new(oversize.before);
         draft.last = oversize.last;
         let mut bytes = 0;
         while let Some(placed) = oversize.effects.front() {
@@ -175,9 +175,9 @@ impl Proposals {
     }
 }
 
-impl Draft {
-    fn new(before: Revision) -> Draft {
-        Draft {
+impl EntryDraft {
+    fn new(before: Revision) -> EntryDraft {
+        EntryDraft {
             before,
             last: before,
             more: false,

@@ -12,7 +12,7 @@ use crate::base::{RaftIndex, Revision, Term};
 
 /// What an entry means once it is committed.
 #[derive(Debug, Default)]
-pub(super) enum Body {
+pub(super) enum EntryBody {
     /// A new leader's first entry, or one whose term is not its batch's: no effect.
     #[default]
     Void,
@@ -22,7 +22,7 @@ pub(super) enum Body {
 
 /// Answers that wait for an entry, on the member that made it.
 #[derive(Debug, Default)]
-pub(super) struct Answers {
+pub(super) struct EntryAnswers {
     /// To the operations in the entry.
     pub(super) written: Vec<Prepared>,
     /// To calls that changed nothing and read what the entry or one before it writes.
@@ -33,13 +33,13 @@ pub(super) struct Answers {
 
 /// An entry of the tail.
 #[derive(Debug, Default)]
-pub(super) struct Logged {
+pub(super) struct TailEntry {
     /// Its payload is taken out when it goes to disk, unless other members may ask for it.
     pub(super) entry: Entry,
     /// What raft holds of it: the descriptor.
     pub(super) descriptor: Bytes,
-    pub(super) body: Body,
-    pub(super) answers: Answers,
+    pub(super) body: EntryBody,
+    pub(super) answers: EntryAnswers,
 }
 
 /// The tail.
@@ -47,7 +47,7 @@ pub(super) struct Logged {
 pub(super) struct Tail {
     /// Index and term of the entry before the first one.
     base: (RaftIndex, Term),
-    entries: VecDeque<Logged>,
+    entries: VecDeque<TailEntry>,
     /// The first entry that was not handed to the disk.
     unwritten: RaftIndex,
     /// Bytes of payload that are kept for other members; 0 for a lone one.
@@ -60,7 +60,7 @@ impl Tail {
     /// A tail of entries that are on disk.
     pub(super) fn new(
         base: (RaftIndex, Term),
-        entries: VecDeque<Logged>,
+        entries: VecDeque<TailEntry>,
         kept_bytes_max: usize,
     ) -> Tail {
         let first = entries.front().map_or(base.0.next(), |first| first.entry.index);
@@ -90,23 +90,23 @@ impl Tail {
         self.get(index).map(|logged| logged.entry.term)
     }
 
-    pub(super) fn get(&self, index: RaftIndex) -> Option<&Logged> {
+    pub(super) fn get(&self, index: RaftIndex) -> Option<&TailEntry> {
         self.entries.get(self.slot(index)?)
     }
 
-    pub(super) fn get_mut(&mut self, index: RaftIndex) -> Option<&mut Logged> {
+    pub(super) fn get_mut(&mut self, index: RaftIndex) -> Option<&mut TailEntry> {
         let slot = self.slot(index)?;
         self.entries.get_mut(slot)
     }
 
     /// Entries after an index, oldest first.
-    pub(super) fn after(&mut self, index: RaftIndex) -> impl Iterator<Item = &mut Logged> {
+    pub(super) fn after(&mut self, index: RaftIndex) -> impl Iterator<Item = &mut TailEntry> {
         let from = self.slot(index.next()).unwrap_or(0).min(self.entries.len());
         self.entries.range_mut(from..)
     }
 
     /// Adds an entry. Whatever stood at its index or after it comes back: it is replaced.
-    pub(super) fn append(&mut self, logged: Logged) -> Vec<Logged> {
+    pub(super) fn append(&mut self, logged: TailEntry) -> Vec<TailEntry> {
         let replaced = self.truncate_from(logged.entry.index);
         assert_eq!(logged.entry.index, self.last().0.next(), "raft handed out entries with a gap");
         self.kept_bytes += self.weigh(&logged);
@@ -114,12 +114,12 @@ impl Tail {
         replaced
     }
 
-    fn truncate_from(&mut self, index: RaftIndex) -> Vec<Logged> {
+    fn truncate_from(&mut self, index: RaftIndex) -> Vec<TailEntry> {
         if index > self.last().0 {
             return Vec::new();
         }
         let slot = self.slot(index).expect("raft replaces no entry that is applied");
-        let replaced: Vec<Logged> = self.entries.drain(slot..).collect();
+        let replaced: Vec<TailEntry> = self.entries.drain(slot..).collect();
         self.kept_bytes -= replaced.iter().map(|logged| self.weigh(logged)).sum::<usize>();
         self.unwritten = self.unwritten.min(index);
         replaced
@@ -165,7 +165,7 @@ impl Tail {
     }
 
     /// Bytes that an entry takes of what is kept for others.
-    fn weigh(&self, logged: &Logged) -> usize {
+    fn weigh(&self, logged: &TailEntry) -> usize {
         if self.kept_bytes_max == 0 {
             return 0;
         }
@@ -201,10 +201,10 @@ impl Unwritten for Tail {
 mod tests {
     use super::*;
 
-    fn logged(index: u64, term: u64) -> Logged {
+    fn logged(index: u64, term: u64) -> TailEntry {
         let chunks = vec![(Bytes::from_static(b"12345678"), 0)];
         let entry = Entry { index: RaftIndex(index), term: Term(term), chunks };
-        Logged { entry, ..Logged::default() }
+        TailEntry { entry, ..TailEntry::default() }
     }
 
     fn written(tail: &mut Tail) -> Vec<(u64, u64)> {

@@ -26,7 +26,7 @@ struct Rig {
     proposals: Proposals,
     /// Entries that were handed to the disk.
     disk: Vec<Entry>,
-    out: Output,
+    out: OrdererOutput,
     /// Answers that rest on nothing in the log.
     settled: Vec<Prepared>,
 }
@@ -37,9 +37,9 @@ impl Rig {
         let orderer = Orderer::recover(&config(), hard_state, Base::START, disk.clone(), place);
         let mut rig = Rig {
             orderer: orderer.expect("well-formed entries"),
-            proposals: Proposals::new(Revision::EMPTY, Sizes::default()),
+            proposals: Proposals::new(Revision::EMPTY, EntrySizes::default()),
             disk,
-            out: Output::default(),
+            out: OrdererOutput::default(),
             settled: Vec::new(),
         };
         rig.orderer.campaign(&mut rig.out);
@@ -206,7 +206,7 @@ fn a_term_that_ends_loses_what_is_not_in_the_log_and_nothing_else() {
     rig.orderer.abandon_unchanged(&mut rig.out);
     assert_eq!(calls(&rig.out.refused), [100], "it read what may never be committed");
     let proposals =
-        std::mem::replace(&mut rig.proposals, Proposals::new(Revision(2), Sizes::default()));
+        std::mem::replace(&mut rig.proposals, Proposals::new(Revision(2), EntrySizes::default()));
     let (lost, credit) = proposals.abandon();
     assert_eq!((calls(&lost), credit), (vec![3, 5], 20));
     // A lone voter campaigns once its log is durable, not before.

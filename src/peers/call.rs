@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::needed;
-use crate::auth::{Rights, Span};
+use crate::auth::{KeySpan, Rights};
 use crate::base::access::Permission;
 use crate::base::record::Malformed;
 use crate::base::secret::Secret;
@@ -93,7 +93,7 @@ pub(super) fn decode(call: pb::Call) -> Result<(u32, Submission), Malformed> {
 // --- rights -------------------------------------------------------------------------------------
 
 fn encode_rights(rights: &Rights) -> pb::Rights {
-    let encode = |spans: &[Span]| {
+    let encode = |spans: &[KeySpan]| {
         let end = |end: &Bound<Bytes>| match end {
             Bound::Excluded(end) | Bound::Included(end) => Some(end.clone()),
             Bound::Unbounded => None,

@@ -23,7 +23,7 @@ const PREFIX_BYTES: usize = 12;
 
 /// What one frame says.
 #[derive(Debug)]
-pub enum Said {
+pub enum PeerFrame {
     /// Something for the member.
     Message(PeerMessage),
     /// A question that is answered with its own number.
@@ -39,18 +39,18 @@ pub enum Said {
 }
 
 /// Appends a frame to `out`.
-pub fn encode(said: Said, out: &mut BytesMut) {
+pub fn encode(said: PeerFrame, out: &mut BytesMut) {
     let (mut entries, mut pages) = (Vec::new(), Vec::new());
     let message = match said {
-        Said::Message(message) => encode_message(message, &mut entries),
-        Said::Ping(number) => Message::Ping(number),
-        Said::Pong(number) => Message::Pong(number),
-        Said::Store(store) => Message::Store(store),
-        Said::Wanted(ShardId(shard), extents) => {
+        PeerFrame::Message(message) => encode_message(message, &mut entries),
+        PeerFrame::Ping(number) => Message::Ping(number),
+        PeerFrame::Pong(number) => Message::Pong(number),
+        PeerFrame::Store(store) => Message::Store(store),
+        PeerFrame::Wanted(ShardId(shard), extents) => {
             let (starts, lengths) = extents.iter().map(|one| (one.unit, one.units)).unzip();
             Message::Wanted(pb::Wanted { shard: shard.into(), starts, lengths })
         }
-        Said::Pages(bytes) => {
+        PeerFrame::Pages(bytes) => {
             pages.push(bytes);
             Message::Pages(pb::Pages {})
         }
@@ -113,17 +113,17 @@ pub(super) fn length(len: usize) -> u32 {
 
 /// Takes frames out of what a connection brings.
 #[derive(Debug)]
-pub struct Frames {
+pub struct FrameDecoder {
     /// The member that sends, and this one.
     members: (u64, u64),
     received: BytesMut,
 }
 
-impl Frames {
+impl FrameDecoder {
     /// The frames of one connection between two members: sender, receiver.
     #[must_use]
-    pub fn new(from: u64, to: u64) -> Frames {
-        Frames { members: (from, to), received: BytesMut::new() }
+    pub fn new(from: u64, to: u64) -> FrameDecoder {
+        FrameDecoder { members: (from, to), received: BytesMut::new() }
     }
 
     /// Where the next bytes are put, with room for some.
@@ -145,7 +145,7 @@ impl Frames {
     ///
     /// # Errors
     /// [`Malformed`]: nothing that follows can be read either.
-    pub fn take(&mut self) -> Result<Option<Said>, Malformed> {
+    pub fn take(&mut self) -> Result<Option<PeerFrame>, Malformed> {
         let Some((head_len, body_len)) = self.lengths() else { return Ok(None) };
         if head_len.max(body_len) > PEER_FRAME_BYTES_MAX {
             return Err(Malformed("a frame of a member that is larger than any can be"));
@@ -170,7 +170,7 @@ impl Frames {
         self.decode(message, body).map(Some)
     }
 
-    fn decode(&self, message: Message, body: BytesMut) -> Result<Said, Malformed> {
+    fn decode(&self, message: Message, body: BytesMut) -> Result<PeerFrame, Malformed> {
         let said = match message {
             Message::Raft(message) => {
                 // The log keeps the payload, and nothing of what came before and after it.
@@ -203,18 +203,18 @@ impl Frames {
                 PeerMessage::Token(SharedToken { token, user, revision: auth_revision })
             }
             Message::TokenKnown(token) => PeerMessage::TokenKnown(Secret::new(token)),
-            Message::Ping(number) => return Ok(Said::Ping(number)),
-            Message::Pong(number) => return Ok(Said::Pong(number)),
-            Message::Store(store) => return Ok(Said::Store(store)),
+            Message::Ping(number) => return Ok(PeerFrame::Ping(number)),
+            Message::Pong(number) => return Ok(PeerFrame::Pong(number)),
+            Message::Store(store) => return Ok(PeerFrame::Store(store)),
             Message::Wanted(pb::Wanted { shard, starts, lengths }) => {
                 let shard = u16::try_from(shard);
                 let shard = shard.map_err(|_| Malformed("pages of a shard that cannot be"))?;
                 let extents =
                     starts.into_iter().zip(lengths).map(|(unit, units)| Extent { unit, units });
-                return Ok(Said::Wanted(ShardId(shard), extents.collect()));
+                return Ok(PeerFrame::Wanted(ShardId(shard), extents.collect()));
             }
-            Message::Pages(_) => return Ok(Said::Pages(body.freeze())),
+            Message::Pages(_) => return Ok(PeerFrame::Pages(body.freeze())),
         };
-        Ok(Said::Message(said))
+        Ok(PeerFrame::Message(said))
     }
 }

@@ -26,7 +26,7 @@ mod numbers;
 #[cfg(test)]
 mod tests;
 
-pub use frame::{Frames, Said, encode};
+pub use frame::{FrameDecoder, PeerFrame, encode};
 pub use hello::{Hello, Preamble};
 
 pub use crate::wire::peer::Store;

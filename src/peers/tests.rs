@@ -166,7 +166,7 @@ fn answers() -> Vec<PeerMessage> {
     replies.into_iter().map(|reply| PeerMessage::Answer(1, reply, RaftIndex(77))).collect()
 }
 
-fn all() -> Vec<Said> {
+fn all() -> Vec<PeerFrame> {
     let mut all = vec![
         append(),
         PeerMessage::Unevaluated(4),
@@ -189,8 +189,11 @@ fn all() -> Vec<Said> {
     ];
     all.extend(calls());
     all.extend(answers());
-    let wanted = Said::Wanted(ShardId(1), vec![Extent { unit: 9, units: 2 }]);
-    all.into_iter().map(Said::Message).chain([Said::Ping(3), Said::Pong(4), wanted]).collect()
+    let wanted = PeerFrame::Wanted(ShardId(1), vec![Extent { unit: 9, units: 2 }]);
+    all.into_iter()
+        .map(PeerFrame::Message)
+        .chain([PeerFrame::Ping(3), PeerFrame::Pong(4), wanted])
+        .collect()
 }
 
 #[test]
@@ -201,7 +204,7 @@ fn what_is_said_is_heard_however_it_arrives() {
         encode(said, &mut bytes);
     }
     let mut prng = Prng::new(1);
-    let (mut frames, mut heard) = (Frames::new(FROM, TO), Vec::new());
+    let (mut frames, mut heard) = (FrameDecoder::new(FROM, TO), Vec::new());
     while !bytes.is_empty() {
         let some = bytes.len().min(1 + prng.below(200) as usize);
         frames.buffer().extend_from_slice(&bytes.split_to(some));
@@ -215,11 +218,11 @@ fn what_is_said_is_heard_however_it_arrives() {
 #[test]
 fn no_changed_byte_of_an_entry_passes() {
     let mut bytes = BytesMut::new();
-    encode(Said::Message(append()), &mut bytes);
+    encode(PeerFrame::Message(append()), &mut bytes);
     for at in 0..bytes.len() {
         let mut changed = bytes.to_vec();
         changed[at] ^= 0x10;
-        let mut frames = Frames::new(FROM, TO);
+        let mut frames = FrameDecoder::new(FROM, TO);
         frames.buffer().extend_from_slice(&changed);
         // A longer frame is waited for.
         assert!(!matches!(frames.take(), Ok(Some(_))), "byte {at}");

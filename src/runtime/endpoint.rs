@@ -10,7 +10,7 @@ use std::time::Duration;
 /// A server's address: `127.0.0.1:2379`, `https://etcd-0:2379`, `unix:///run/etcd.sock`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    place: Target,
+    place: EndpointTarget,
     /// What requests and certificates call the server, as `host:port`.
     authority: String,
     /// Whether the scheme asks for TLS; none if it leaves that to the flags.
@@ -18,7 +18,7 @@ pub struct Endpoint {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Target {
+enum EndpointTarget {
     /// `host:port`.
     Tcp(String),
     Unix(PathBuf),
@@ -26,7 +26,7 @@ enum Target {
 
 /// What an endpoint resolves to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::runtime) enum Address {
+pub(in crate::runtime) enum ResolvedAddress {
     Tcp(SocketAddr),
     Unix(PathBuf),
 }
@@ -63,7 +63,7 @@ impl Endpoint {
             Some(port) => format!("{bare}:{port}"),
             None => return Err(wrong()),
         };
-        Ok(Endpoint { place: Target::Tcp(authority.clone()), authority, is_secure })
+        Ok(Endpoint { place: EndpointTarget::Tcp(authority.clone()), authority, is_secure })
     }
 
     /// etcd compares a certificate with the file name of the socket, without its port.
@@ -71,7 +71,7 @@ impl Endpoint {
         let name = path.file_name()?.to_string_lossy();
         let is_host = name.chars().all(|c| c.is_ascii_alphanumeric() || "-._:".contains(c));
         let authority = if is_host { name.into_owned() } else { "localhost".to_owned() };
-        Some(Endpoint { place: Target::Unix(path.to_owned()), authority, is_secure })
+        Some(Endpoint { place: EndpointTarget::Unix(path.to_owned()), authority, is_secure })
     }
 
     /// What requests and certificates call the server.
@@ -89,20 +89,20 @@ impl Endpoint {
     /// The port, if the server is on this machine and listens on one.
     #[must_use]
     pub fn local_port(&self) -> Option<u16> {
-        let Target::Tcp(authority) = &self.place else { return None };
+        let EndpointTarget::Tcp(authority) = &self.place else { return None };
         let (host, port) = authority.rsplit_once(':')?;
         let is_local = host == "localhost" || host == "[::1]" || host.starts_with("127.");
         port.parse().ok().filter(|_| is_local)
     }
 
     /// Finds all addresses of the server.
-    pub(in crate::runtime) fn resolve(&self) -> Result<Vec<Address>, String> {
+    pub(in crate::runtime) fn resolve(&self) -> Result<Vec<ResolvedAddress>, String> {
         let name = match &self.place {
-            Target::Unix(path) => return Ok(vec![Address::Unix(path.clone())]),
-            Target::Tcp(name) => name,
+            EndpointTarget::Unix(path) => return Ok(vec![ResolvedAddress::Unix(path.clone())]),
+            EndpointTarget::Tcp(name) => name,
         };
         let found = name.to_socket_addrs().map_err(|error| format!("cannot find {name}: {error}"));
-        let found: Vec<Address> = found?.map(Address::Tcp).collect();
+        let found: Vec<ResolvedAddress> = found?.map(ResolvedAddress::Tcp).collect();
         if found.is_empty() { Err(format!("{name} has no address")) } else { Ok(found) }
     }
 
@@ -119,11 +119,11 @@ impl Endpoint {
     }
 }
 
-impl Address {
+impl ResolvedAddress {
     fn connect(&self, patience: Duration) -> std::io::Result<TcpStream> {
         match self {
-            Address::Tcp(address) => TcpStream::connect_timeout(address, patience),
-            Address::Unix(path) => unix(path),
+            ResolvedAddress::Tcp(address) => TcpStream::connect_timeout(address, patience),
+            ResolvedAddress::Unix(path) => unix(path),
         }
     }
 }
@@ -137,17 +137,17 @@ pub(in crate::runtime) fn unix(path: &Path) -> std::io::Result<TcpStream> {
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.place {
-            Target::Tcp(authority) => f.write_str(authority),
-            Target::Unix(path) => write!(f, "unix://{}", path.display()),
+            EndpointTarget::Tcp(authority) => f.write_str(authority),
+            EndpointTarget::Unix(path) => write!(f, "unix://{}", path.display()),
         }
     }
 }
 
-impl fmt::Display for Address {
+impl fmt::Display for ResolvedAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Address::Tcp(address) => write!(f, "{address}"),
-            Address::Unix(path) => write!(f, "{}", path.display()),
+            ResolvedAddress::Tcp(address) => write!(f, "{address}"),
+            ResolvedAddress::Unix(path) => write!(f, "{}", path.display()),
         }
     }
 }

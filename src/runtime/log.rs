@@ -17,7 +17,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::config::{LogConfig, LogFormat, LogLevel, LogOutput, Shown, go};
+use crate::config::{DescribedValue, LogConfig, LogFormat, LogLevel, LogOutput, go};
 
 /// Bytes of one value in a line of the log. A longer one is cut.
 const LOG_FIELD_BYTES_MAX: usize = 8 << 10;
@@ -31,7 +31,7 @@ macro_rules! log {
                 $crate::config::LogLevel::$level,
                 concat!(file!(), ":", line!()),
                 $message,
-                &[$(($name, $crate::runtime::log::Field::from(&$value))),*],
+                &[$(($name, $crate::runtime::log::LogField::from(&$value))),*],
             );
         }
     };
@@ -39,7 +39,7 @@ macro_rules! log {
 
 /// A field's value.
 #[derive(Clone, Copy)]
-pub enum Field<'a> {
+pub enum LogField<'a> {
     /// Text, quoted.
     Text(&'a str),
     /// Whatever displays itself, quoted.
@@ -54,7 +54,7 @@ pub enum Field<'a> {
     Bool(bool),
 }
 
-impl fmt::Debug for Field<'_> {
+impl fmt::Debug for LogField<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut out = String::new();
         put_value(&mut out, *self);
@@ -64,8 +64,8 @@ impl fmt::Debug for Field<'_> {
 
 macro_rules! field_from {
     ($($type:ty => |$value:ident| $field:expr),* $(,)?) => {
-        $(impl<'a> From<&'a $type> for Field<'a> {
-            fn from($value: &'a $type) -> Field<'a> {
+        $(impl<'a> From<&'a $type> for LogField<'a> {
+            fn from($value: &'a $type) -> LogField<'a> {
                 $field
             }
         })*
@@ -73,38 +73,38 @@ macro_rules! field_from {
 }
 
 field_from! {
-    &'a str => |value| Field::Text(value),
-    String => |value| Field::Text(value),
-    &'a String => |value| Field::Text(value),
-    Vec<String> => |value| Field::Texts(value),
-    bool => |value| Field::Bool(*value),
-    u16 => |value| Field::Uint(u64::from(*value)),
-    u32 => |value| Field::Uint(u64::from(*value)),
-    u64 => |value| Field::Uint(*value),
-    usize => |value| Field::Uint(*value as u64),
-    i32 => |value| Field::Int(i64::from(*value)),
-    i64 => |value| Field::Int(*value),
-    io::Error => |value| Field::Shown(value),
-    fmt::Arguments<'a> => |value| Field::Shown(value),
-    std::path::Display<'a> => |value| Field::Shown(value),
-    Shown => |value| match value {
-        Shown::Text(text) => Field::Text(text),
-        Shown::Texts(texts) => Field::Texts(texts),
-        Shown::Uint(number) => Field::Uint(*number),
-        Shown::Int(number) => Field::Int(*number),
-        Shown::Bool(truth) => Field::Bool(*truth),
+    &'a str => |value| LogField::Text(value),
+    String => |value| LogField::Text(value),
+    &'a String => |value| LogField::Text(value),
+    Vec<String> => |value| LogField::Texts(value),
+    bool => |value| LogField::Bool(*value),
+    u16 => |value| LogField::Uint(u64::from(*value)),
+    u32 => |value| LogField::Uint(u64::from(*value)),
+    u64 => |value| LogField::Uint(*value),
+    usize => |value| LogField::Uint(*value as u64),
+    i32 => |value| LogField::Int(i64::from(*value)),
+    i64 => |value| LogField::Int(*value),
+    io::Error => |value| LogField::Shown(value),
+    fmt::Arguments<'a> => |value| LogField::Shown(value),
+    std::path::Display<'a> => |value| LogField::Shown(value),
+    DescribedValue => |value| match value {
+        DescribedValue::Text(text) => LogField::Text(text),
+        DescribedValue::Texts(texts) => LogField::Texts(texts),
+        DescribedValue::Uint(number) => LogField::Uint(*number),
+        DescribedValue::Int(number) => LogField::Int(*number),
+        DescribedValue::Bool(truth) => LogField::Bool(*truth),
     },
 }
 
 /// Where lines go, once that is known.
 #[derive(Debug)]
-struct Sink {
+struct LogSink {
     format: LogFormat,
     outputs: Vec<File>,
 }
 
 static LEVEL: AtomicU8 = AtomicU8::new(LogLevel::Info as u8);
-static SINK: OnceLock<Sink> = OnceLock::new();
+static SINK: OnceLock<LogSink> = OnceLock::new();
 
 /// Opens the outputs. Until then lines of level info and above go to standard error as JSON.
 ///
@@ -114,7 +114,7 @@ pub fn init(config: &LogConfig) -> Result<(), String> {
     let outputs = config.outputs.iter().map(open).collect::<Result<Vec<_>, _>>()?;
     LEVEL.store(config.level as u8, Ordering::Relaxed);
     // A second call, as in tests, leaves the first one's outputs in place.
-    let _ = SINK.set(Sink { format: config.format, outputs });
+    let _ = SINK.set(LogSink { format: config.format, outputs });
     Ok(())
 }
 
@@ -144,7 +144,7 @@ thread_local! {
 }
 
 /// Writes a line. Use [`log!`](crate::log!), which asks [`is_on`] first.
-pub fn line(level: LogLevel, caller: &str, message: &str, fields: &[(&str, Field<'_>)]) {
+pub fn line(level: LogLevel, caller: &str, message: &str, fields: &[(&str, LogField<'_>)]) {
     let format = SINK.get().map_or(LogFormat::Json, |sink| sink.format);
     LINE.with(|buffer| {
         // A value that logs while it is displayed would find the buffer in use.
@@ -182,7 +182,7 @@ fn put_line(
     level: LogLevel,
     caller: &str,
     message: &str,
-    fields: &[(&str, Field<'_>)],
+    fields: &[(&str, LogField<'_>)],
 ) {
     let caller = caller.strip_prefix("src/").unwrap_or(caller);
     match format {
@@ -192,9 +192,9 @@ fn put_line(
             out.push_str("\",\"ts\":\"");
             put_time(out, at);
             out.push_str("\",\"caller\":");
-            put_value(out, Field::Text(caller));
+            put_value(out, LogField::Text(caller));
             out.push_str(",\"msg\":");
-            put_value(out, Field::Text(message));
+            put_value(out, LogField::Text(message));
             for (name, value) in fields {
                 out.push(',');
                 put_field(out, name, *value);
@@ -231,17 +231,17 @@ fn level_name(level: LogLevel) -> &'static str {
     }
 }
 
-fn put_field(out: &mut String, name: &str, value: Field<'_>) {
-    put_value(out, Field::Text(name));
+fn put_field(out: &mut String, name: &str, value: LogField<'_>) {
+    put_value(out, LogField::Text(name));
     out.push(':');
     put_value(out, value);
 }
 
-fn put_value(out: &mut String, value: Field<'_>) {
+fn put_value(out: &mut String, value: LogField<'_>) {
     match value {
-        Field::Text(text) => quoted(out, |quote| quote.write_str(text)),
-        Field::Shown(shown) => quoted(out, |quote| write!(quote, "{shown}")),
-        Field::Texts(texts) => {
+        LogField::Text(text) => quoted(out, |quote| quote.write_str(text)),
+        LogField::Shown(shown) => quoted(out, |quote| write!(quote, "{shown}")),
+        LogField::Texts(texts) => {
             out.push('[');
             for (index, text) in texts.iter().enumerate() {
                 out.push_str(if index == 0 { "" } else { "," });
@@ -250,9 +250,9 @@ fn put_value(out: &mut String, value: Field<'_>) {
             out.push(']');
         }
         // Writing into a string cannot fail.
-        Field::Uint(number) => drop(write!(out, "{number}")),
-        Field::Int(number) => drop(write!(out, "{number}")),
-        Field::Bool(truth) => drop(write!(out, "{truth}")),
+        LogField::Uint(number) => drop(write!(out, "{number}")),
+        LogField::Int(number) => drop(write!(out, "{number}")),
+        LogField::Bool(truth) => drop(write!(out, "{truth}")),
     }
 }
 
@@ -377,8 +377,11 @@ impl slog::Drain for RaftDrain {
         // A value that cannot be shown is left out.
         let _ = slog::KV::serialize(&record.kv(), record, &mut collected);
         let _ = slog::KV::serialize(values, record, &mut collected);
-        let fields: Vec<(&str, Field<'_>)> =
-            collected.0.iter().map(|(name, value)| (name.as_ref(), Field::Text(value))).collect();
+        let fields: Vec<(&str, LogField<'_>)> = collected
+            .0
+            .iter()
+            .map(|(name, value)| (name.as_ref(), LogField::Text(value)))
+            .collect();
         line(level, "raft", &record.msg().to_string(), &fields);
         Ok(())
     }
@@ -403,7 +406,7 @@ impl slog::Serializer for Collected {
 mod tests {
     use super::*;
 
-    fn text(format: LogFormat, message: &str, fields: &[(&str, Field<'_>)]) -> String {
+    fn text(format: LogFormat, message: &str, fields: &[(&str, LogField<'_>)]) -> String {
         let mut out = String::new();
         let at = Duration::new(1_767_323_045, 6_000);
         put_line(&mut out, format, at, LogLevel::Warn, "src/a.rs:7", message, fields);
@@ -414,11 +417,11 @@ mod tests {
     fn a_line_is_one_json_object_with_fields_behind_the_message() {
         let list = ["x".to_owned(), "y\n".to_owned()];
         let fields = [
-            ("s", Field::Text("q\"\\\u{1}")),
-            ("n", Field::Uint(7)),
-            ("i", Field::Int(-7)),
-            ("b", Field::Bool(true)),
-            ("l", Field::Texts(&list)),
+            ("s", LogField::Text("q\"\\\u{1}")),
+            ("n", LogField::Uint(7)),
+            ("i", LogField::Int(-7)),
+            ("b", LogField::Bool(true)),
+            ("l", LogField::Texts(&list)),
         ];
         assert_eq!(
             text(LogFormat::Json, "two\nlines", &fields),

@@ -3,11 +3,11 @@
 use std::ffi::{CString, c_char, c_int, c_void};
 use std::net::{IpAddr, ToSocketAddrs as _};
 
-use crate::config::discovery::dns::{self, CLASS_IN, Record, TYPE_SRV};
+use crate::config::discovery::dns::{self, CLASS_IN, SrvRecord, TYPE_SRV};
 
 /// `res_search` of the C library: name, class, type, a buffer and its length.
 /// SAFETY: callers pass a name that ends with a zero, and the true length of the buffer.
-type Search = unsafe extern "C" fn(*const c_char, c_int, c_int, *mut u8, c_int) -> c_int;
+type ResolverFunction = unsafe extern "C" fn(*const c_char, c_int, c_int, *mut u8, c_int) -> c_int;
 
 /// The first address of a host's name, if it has one. IPv4 comes before IPv6.
 #[must_use]
@@ -19,7 +19,7 @@ pub fn resolve(host: &str) -> Option<IpAddr> {
 ///
 /// # Errors
 /// Why there are none.
-pub fn services(name: &str) -> Result<Vec<Record>, String> {
+pub fn services(name: &str) -> Result<Vec<SrvRecord>, String> {
     let name = CString::new(name).map_err(|_| "the name has a zero byte")?;
     let search = search().ok_or("the C library has no res_search")?;
     // No message of DNS is longer.
@@ -35,13 +35,17 @@ pub fn services(name: &str) -> Result<Vec<Record>, String> {
 
 /// Finds the function at run time, because its name and its library changed with glibc 2.34.
 #[expect(unsafe_code, reason = "std loads no libraries")]
-fn search() -> Option<Search> {
+fn search() -> Option<ResolverFunction> {
     // SAFETY: the names end with a zero. The library is never closed. Without it the handle is
-    // null, which stands for the libraries that are loaded. Both symbols have the type `Search`.
+    // null, which stands for the libraries that are loaded. Both symbols have the type
+    // `ResolverFunction`.
     unsafe {
         let library = libc::dlopen(c"libresolv.so.2".as_ptr(), libc::RTLD_NOW);
         [c"res_search", c"__res_search"].into_iter().find_map(|name| {
-            std::mem::transmute::<*mut c_void, Option<Search>>(libc::dlsym(library, name.as_ptr()))
+            std::mem::transmute::<*mut c_void, Option<ResolverFunction>>(libc::dlsym(
+                library,
+                name.as_ptr(),
+            ))
         })
     }
 }

@@ -8,9 +8,9 @@ pub struct Token(pub u64);
 
 /// Gives every operation its token.
 #[derive(Debug, Default)]
-pub(super) struct Tokens(u64);
+pub(super) struct TokenCounter(u64);
 
-impl Tokens {
+impl TokenCounter {
     pub(super) fn take(&mut self) -> Token {
         self.0 += 1;
         Token(self.0)

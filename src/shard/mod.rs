@@ -19,4 +19,4 @@ pub mod store;
 pub mod tree;
 pub mod wal;
 
-pub use sizes::Sizes;
+pub use sizes::PageSizes;

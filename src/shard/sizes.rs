@@ -16,7 +16,7 @@ const PAGE_MOVE_UNITS: u32 = 4_096;
 
 /// Sizes of a shard's pages and of its file. Pages are measured before they are compressed.
 #[derive(Clone, Copy, Debug)]
-pub struct Sizes {
+pub struct PageSizes {
     /// Bytes of a leaf of `current`.
     pub current_leaf_bytes: usize,
     /// Bytes of a leaf of `undo`.
@@ -36,10 +36,10 @@ pub struct Sizes {
     pub loose_ms: u64,
 }
 
-impl Default for Sizes {
+impl Default for PageSizes {
     /// Those of the server.
-    fn default() -> Sizes {
-        Sizes {
+    fn default() -> PageSizes {
+        PageSizes {
             current_leaf_bytes: logical_bytes_in(CURRENT_LEAF_UNITS),
             undo_leaf_bytes: logical_bytes_in(UNDO_LEAF_UNITS),
             leaf_bytes: logical_bytes_in(LEAF_UNITS),

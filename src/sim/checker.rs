@@ -25,7 +25,7 @@ use crate::wire::call::{Answer, OpAnswer, Reply, Request, TxnAnswer};
 pub type OpId = u64;
 
 #[derive(Debug)]
-enum State {
+enum OpState {
     /// No answer yet.
     Waiting,
     /// The answer, and how much was committed when it came.
@@ -37,17 +37,17 @@ enum State {
 }
 
 #[derive(Debug)]
-struct Op {
+struct CheckedOp {
     request: Request,
     /// Effects that were visible when it was sent.
     from: usize,
     sent_at: Tick,
-    state: State,
+    state: OpState,
     /// The moment at which its answer was last compared.
     tried: Option<usize>,
 }
 
-impl Op {
+impl CheckedOp {
     /// Whether its effect may stand at `at`, ending before `end`.
     fn may_be_at(&self, at: usize, end: usize) -> bool {
         self.from <= at && end <= self.upto()
@@ -55,26 +55,26 @@ impl Op {
 
     /// Whether nobody knows what became of it.
     fn is_lost(&self) -> bool {
-        matches!(self.state, State::GivenUp | State::Lost(_))
+        matches!(self.state, OpState::GivenUp | OpState::Lost(_))
     }
 
     /// Whether the member has not answered it.
     fn is_under_way(&self) -> bool {
-        matches!(self.state, State::GivenUp | State::Waiting)
+        matches!(self.state, OpState::GivenUp | OpState::Waiting)
     }
 
     /// Where its window ends; one that waits has none yet.
     fn upto(&self) -> usize {
         match self.state {
-            State::Waiting => 0,
-            State::GivenUp => usize::MAX,
-            State::Answered(_, upto) | State::Lost(upto) => upto,
+            OpState::Waiting => 0,
+            OpState::GivenUp => usize::MAX,
+            OpState::Answered(_, upto) | OpState::Lost(upto) => upto,
         }
     }
 }
 
 #[derive(Debug)]
-struct Lease {
+struct CheckedLease {
     ttl_s: i64,
     granted_at: usize,
     /// It may not expire before this.
@@ -98,7 +98,7 @@ pub struct Checker {
     /// What was judged of it, and the store at that point.
     done: usize,
     model: Model,
-    ops: BTreeMap<OpId, Op>,
+    ops: BTreeMap<OpId, CheckedOp>,
     next: OpId,
     /// Answered writes by their revision.
     writers: BTreeMap<Revision, OpId>,
@@ -106,7 +106,7 @@ pub struct Checker {
     spent: Vec<(Request, usize, usize)>,
     /// Compactions by where they stand in the log.
     compactions: Vec<(usize, Revision)>,
-    leases: BTreeMap<LeaseId, Lease>,
+    leases: BTreeMap<LeaseId, CheckedLease>,
     /// When each life opened, by the log's length then.
     opened: Vec<(usize, Tick)>,
     /// Whether the member has a quota or a disk that fills, which the model has not.
@@ -214,7 +214,7 @@ impl Checker {
     pub fn sent(&mut self, request: Request, visible: RingIndex, now: Tick) -> OpId {
         self.next += 1;
         let from = self.effects_upto(visible);
-        let op = Op { request, from, sent_at: now, state: State::Waiting, tried: None };
+        let op = CheckedOp { request, from, sent_at: now, state: OpState::Waiting, tried: None };
         self.ops.insert(self.next, op);
         self.next
     }
@@ -230,7 +230,7 @@ impl Checker {
     pub fn answered(&mut self, id: OpId, reply: Reply, committed: RingIndex) {
         let upto = self.effects_upto(committed);
         let op = self.ops.get_mut(&id).expect("an operation is answered once");
-        assert!(matches!(op.state, State::Waiting), "operation {id} was answered twice");
+        assert!(matches!(op.state, OpState::Waiting), "operation {id} was answered twice");
         if matches!(reply, Err(Reject::LeaderChanged | Reject::NoLeaderInTime)) {
             // It never takes effect: should it stand in the log, nobody has asked for it.
             self.ops.remove(&id);
@@ -241,13 +241,13 @@ impl Checker {
             let other = self.writers.insert(revision, id);
             assert!(other.is_none(), "revision {revision} was given to two writes");
         }
-        op.state = State::Answered(Box::new(reply), upto);
+        op.state = OpState::Answered(Box::new(reply), upto);
         self.advance();
     }
 
     /// A client waits no longer: it is never told what became of its operation.
     pub fn gave_up(&mut self, id: OpId) {
-        self.ops.get_mut(&id).expect("an operation that waits").state = State::GivenUp;
+        self.ops.get_mut(&id).expect("an operation that waits").state = OpState::GivenUp;
         self.advance();
     }
 
@@ -258,7 +258,7 @@ impl Checker {
         if matches!(reply, Err(Reject::LeaderChanged | Reject::NoLeaderInTime)) {
             self.ops.remove(&id);
         } else if let Some(op) = self.ops.get_mut(&id) {
-            op.state = State::Lost(upto);
+            op.state = OpState::Lost(upto);
         }
     }
 
@@ -273,7 +273,7 @@ impl Checker {
         self.upto.clear();
         for op in self.ops.values_mut() {
             if op.is_under_way() {
-                op.state = State::Lost(usize::MAX);
+                op.state = OpState::Lost(usize::MAX);
             }
         }
     }
@@ -294,7 +294,7 @@ impl Checker {
             self.seen
         );
         for op in self.ops.values_mut() {
-            if let State::Lost(upto) = &mut op.state {
+            if let OpState::Lost(upto) = &mut op.state {
                 *upto = (*upto).min(self.log.len());
             }
         }
@@ -308,11 +308,11 @@ impl Checker {
         assert_eq!(self.done, self.log.len(), "the log's end was not judged");
         for op in self.ops.values() {
             match &op.state {
-                State::Lost(_) => {}
-                State::Waiting | State::GivenUp => {
+                OpState::Lost(_) => {}
+                OpState::Waiting | OpState::GivenUp => {
                     panic!("{:?} was never answered", op.request)
                 }
-                State::Answered(reply, _) => unfit(op, reply),
+                OpState::Answered(reply, _) => unfit(op, reply),
             }
         }
         self.ops.clear();
@@ -324,13 +324,14 @@ impl Checker {
     pub fn advance(&mut self) {
         loop {
             self.judge_answers();
-            let is_open = |op: &Op| matches!(op.state, State::Waiting) && op.from <= self.done;
+            let is_open =
+                |op: &CheckedOp| matches!(op.state, OpState::Waiting) && op.from <= self.done;
             if self.done >= self.visible || self.ops.values().any(is_open) {
                 return;
             }
             self.take_group();
             for op in self.ops.values() {
-                if let State::Answered(reply, upto) = &op.state
+                if let OpState::Answered(reply, upto) = &op.state
                     && *upto < self.done
                 {
                     unfit(op, reply);
@@ -343,7 +344,7 @@ impl Checker {
         let done = self.done;
         let mut fitting = Vec::new();
         for (id, op) in &mut self.ops {
-            let State::Answered(reply, _) = &op.state else { continue };
+            let OpState::Answered(reply, _) = &op.state else { continue };
             if op.from > done || op.tried == Some(done) {
                 continue;
             }
@@ -354,7 +355,7 @@ impl Checker {
         }
         for id in fitting {
             let op = self.ops.remove(&id).expect("found above");
-            let State::Answered(reply, upto) = &op.state else { continue };
+            let OpState::Answered(reply, upto) = &op.state else { continue };
             if self.fits(&op, reply) {
                 self.judged += 1;
                 if matches!(op.request, Request::Alarm(_)) {
@@ -367,7 +368,7 @@ impl Checker {
     }
 
     /// Whether an answer that changed nothing is right at this moment.
-    fn fits(&mut self, op: &Op, reply: &Reply) -> bool {
+    fn fits(&mut self, op: &CheckedOp, reply: &Reply) -> bool {
         let current = self.model.revision();
         match (&op.request, reply) {
             (Request::LeaseKeepAlive(id), Ok(Answer::LeaseKeepAlive { ttl_s, .. })) => {
@@ -415,7 +416,7 @@ impl Checker {
     }
 
     /// A compaction becomes visible a little later than it is committed.
-    fn fits_older(&mut self, op: &Op, said: &str) -> bool {
+    fn fits_older(&mut self, op: &CheckedOp, said: &str) -> bool {
         let younger = self.compactions.iter().filter(|(at, _)| *at > op.from).count();
         let older = self.compactions.len() - younger;
         (older..self.compactions.len()).any(|at| {
@@ -425,7 +426,7 @@ impl Checker {
         })
     }
 
-    fn fits_unchanged(&mut self, op: &Op, reply: &Reply) -> bool {
+    fn fits_unchanged(&mut self, op: &CheckedOp, reply: &Reply) -> bool {
         let mut request = op.request.clone();
         if let Request::LeaseGrant(grant) = &mut request
             && grant.id == 0
@@ -449,7 +450,7 @@ impl Checker {
     }
 }
 
-fn unfit(op: &Op, reply: &Reply) -> ! {
+fn unfit(op: &CheckedOp, reply: &Reply) -> ! {
     panic!(
         "no moment between request and answer explains it: {:?} sent behind effect {}: {}",
         op.request,

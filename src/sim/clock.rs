@@ -6,17 +6,17 @@ use crate::base::Tick;
 
 /// What is to happen, by time; what is set for the same moment happens in the order it was set.
 #[derive(Debug)]
-pub struct Clock<E> {
+pub struct SimClock<E> {
     now: Tick,
     set: u64,
     events: BTreeMap<(Tick, u64), E>,
 }
 
-impl<E> Clock<E> {
+impl<E> SimClock<E> {
     /// A clock at `now` with nothing to come.
     #[must_use]
-    pub fn new(now: Tick) -> Clock<E> {
-        Clock { now, set: 0, events: BTreeMap::new() }
+    pub fn new(now: Tick) -> SimClock<E> {
+        SimClock { now, set: 0, events: BTreeMap::new() }
     }
 
     /// The time.

@@ -13,14 +13,14 @@ use crate::base::block::Blocks;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::prng::Prng;
 use crate::shard::disk::{DiskFault, Token};
-use crate::shard::wal::{Action, DiskOp, Medium, SegmentId};
+use crate::shard::wal::{LogAction, LogOp, Medium, SegmentId};
 
 /// What a disk writes whole or not at all.
 pub(super) const SECTOR_BYTES: usize = 512;
 
 /// How the process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum CrashKind {
     /// It alone is gone: what it had written is still in the kernel's hands.
     Killed,
     /// The machine lost power: only what was synced is certain.
@@ -28,23 +28,23 @@ pub enum End {
 }
 
 #[derive(Clone, Debug, Default)]
-struct File {
+struct SimSegment {
     seen: Option<Vec<u8>>,
     durable: Option<Vec<u8>>,
 }
 
 /// The segment files of one member, and the operations under way.
 #[derive(Debug, Default)]
-pub struct Disk {
-    files: RefCell<BTreeMap<SegmentId, File>>,
+pub struct SimLogDisk {
+    files: RefCell<BTreeMap<SegmentId, SimSegment>>,
     /// Names that are not durable, each behind the one that it took the place of.
     renamed: RefCell<Vec<(SegmentId, SegmentId)>>,
-    pending: BTreeMap<Token, DiskOp>,
+    pending: BTreeMap<Token, LogOp>,
 }
 
-impl Disk {
+impl SimLogDisk {
     /// Takes an operation on.
-    pub fn begin(&mut self, op: DiskOp) {
+    pub fn begin(&mut self, op: LogOp) {
         let mut others = self.pending.values();
         assert!(!others.any(|other| overlap(other, &op)), "two writes in flight overlap: {op:?}");
         let twice = self.pending.insert(op.token, op);
@@ -66,7 +66,7 @@ impl Disk {
     /// Ends an operation with a fault: any part of it may have been done.
     pub fn fail(&mut self, token: Token, prng: &mut Prng) {
         let op = self.pending.remove(&token).expect("an operation under way");
-        if matches!(op.action, Action::Write { .. }) || prng.percent(50) {
+        if matches!(op.action, LogAction::Write { .. }) || prng.percent(50) {
             self.carry_out(&op, |_| prng.percent(50));
         }
     }
@@ -74,17 +74,17 @@ impl Disk {
     /// Whether the operation fills a new segment.
     #[must_use]
     pub fn takes_space(&self, token: Token) -> bool {
-        self.pending.get(&token).is_some_and(|op| matches!(op.action, Action::Zero { .. }))
+        self.pending.get(&token).is_some_and(|op| matches!(op.action, LogAction::Zero { .. }))
     }
 
     /// Whether the operation writes to the log, which no want of space excuses.
     #[must_use]
     pub fn is_write(&self, token: Token) -> bool {
-        self.pending.get(&token).is_some_and(|op| matches!(op.action, Action::Write { .. }))
+        self.pending.get(&token).is_some_and(|op| matches!(op.action, LogAction::Write { .. }))
     }
 
     /// The process ends. What was under way happens, or not, or in part.
-    pub fn crash(&mut self, end: End, prng: &mut Prng) {
+    pub fn crash(&mut self, end: CrashKind, prng: &mut Prng) {
         for (_, op) in std::mem::take(&mut self.pending) {
             match prng.below(4) {
                 0 => {}
@@ -99,7 +99,7 @@ impl Disk {
                 }
             }
         }
-        if end == End::PowerCut {
+        if end == CrashKind::PowerCut {
             self.lose_names();
             for file in self.files.borrow_mut().values_mut() {
                 file.lose(prng);
@@ -139,7 +139,7 @@ impl Disk {
     /// Spoils one bit of what was written. True if there was anything to spoil.
     pub fn rot(&mut self, prng: &mut Prng) -> bool {
         let mut files = self.files.borrow_mut();
-        let mut written: Vec<(&mut File, usize)> = Vec::new();
+        let mut written: Vec<(&mut SimSegment, usize)> = Vec::new();
         for file in files.values_mut() {
             let bytes = file.seen.as_deref().unwrap_or_default();
             if let Some(last) = bytes.iter().rposition(|byte| *byte != 0) {
@@ -162,29 +162,29 @@ impl Disk {
     }
 
     /// Carries an operation out; of a write only the sectors that `lands` names.
-    fn carry_out(&mut self, op: &DiskOp, mut lands: impl FnMut(usize) -> bool) {
+    fn carry_out(&mut self, op: &LogOp, mut lands: impl FnMut(usize) -> bool) {
         let mut files = self.files.borrow_mut();
         let file = files.entry(op.segment).or_default();
         match &op.action {
-            Action::Create { .. } => {
+            LogAction::Create { .. } => {
                 if lands(0) {
                     file.seen = Some(Vec::new());
                 }
             }
-            Action::Zero { offset, len, .. } => {
+            LogAction::Zero { offset, len, .. } => {
                 let Some(seen) = &mut file.seen else { return };
                 assert_eq!(seen.len() as u64, *offset, "zeros go to a file's end");
                 let sectors = *len as usize / SECTOR_BYTES;
                 let grown = (0..sectors).take_while(|sector| lands(*sector)).count();
                 seen.extend_from_slice(&vec![0; grown * SECTOR_BYTES]);
             }
-            Action::Sync => {
+            LogAction::Sync => {
                 if lands(0) {
                     file.durable = file.seen.clone();
                     self.renamed.get_mut().clear();
                 }
             }
-            Action::Write { offset, blocks } => {
+            LogAction::Write { offset, blocks } => {
                 let bytes = joined(blocks);
                 for (at, sector) in bytes.chunks(SECTOR_BYTES).enumerate() {
                     let start = *offset as usize + at * SECTOR_BYTES;
@@ -198,7 +198,7 @@ impl Disk {
                     }
                 }
             }
-            Action::Rename { to } => {
+            LogAction::Rename { to } => {
                 if lands(0) {
                     let file = std::mem::take(file);
                     files.insert(*to, file);
@@ -207,9 +207,9 @@ impl Disk {
                     }
                 }
             }
-            Action::Delete => {
+            LogAction::Delete => {
                 if lands(0) {
-                    *file = File::default();
+                    *file = SimSegment::default();
                 }
             }
         }
@@ -223,16 +223,18 @@ pub(super) fn joined(blocks: &Blocks) -> Vec<u8> {
 }
 
 /// Whether two operations write to one place: then nobody knows what is there afterwards.
-fn overlap(a: &DiskOp, b: &DiskOp) -> bool {
-    let place = |op: &DiskOp| match &op.action {
-        Action::Write { offset, blocks } => Some((*offset, *offset + blocks.padded_len() as u64)),
+fn overlap(a: &LogOp, b: &LogOp) -> bool {
+    let place = |op: &LogOp| match &op.action {
+        LogAction::Write { offset, blocks } => {
+            Some((*offset, *offset + blocks.padded_len() as u64))
+        }
         _ => None,
     };
     let (Some(first), Some(second)) = (place(a), place(b)) else { return false };
     a.segment == b.segment && first.0 < second.1 && second.0 < first.1
 }
 
-impl File {
+impl SimSegment {
     /// Goes back to what was synced, or to anything between that and what was seen.
     fn lose(&mut self, prng: &mut Prng) {
         if self.seen == self.durable {
@@ -253,7 +255,7 @@ impl File {
     }
 }
 
-impl Medium for Disk {
+impl Medium for SimLogDisk {
     fn settle(&self) -> Result<(), DiskFault> {
         self.renamed.borrow_mut().clear();
         for file in self.files.borrow_mut().values_mut() {

@@ -15,8 +15,8 @@ mod script;
 
 use std::collections::BTreeSet;
 
-use super::clock::Clock;
-use super::machine::Plan;
+use super::clock::SimClock;
+use super::machine::MachinePlan;
 use crate::base::members::{self, Members};
 use crate::base::prng::Prng;
 use crate::base::{CoreId, Revision, ShardId, Tick};
@@ -25,10 +25,10 @@ use crate::peers::Channel;
 use crate::shard::disk::Token;
 use crate::wire::auth::Caller;
 use crate::wire::call::{Answer, CallId, Request};
-use clients::Client;
+use clients::GroupClient;
 use faults::Relief;
 use ledger::Ledger;
-use member::Member;
+use member::SimMember;
 use network::{Network, Route};
 pub use script::Script;
 
@@ -39,7 +39,7 @@ const EVENTS_MAX: u64 = 3_000_000;
 
 /// What happens next.
 #[derive(Clone, Copy, Debug)]
-enum Event {
+enum GroupEvent {
     /// Within a member, if it is still in this life.
     Within(usize, u32, Internal),
     /// Messages arrive.
@@ -65,7 +65,7 @@ enum Internal {
 
 /// What became of a seed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Report {
+pub struct GroupReport {
     /// Equal for equal runs.
     pub trace: u64,
     /// Writes that were answered.
@@ -101,10 +101,10 @@ pub struct Report {
 /// The world of one seed.
 struct Group {
     prng: Prng,
-    clock: Clock<Event>,
-    members: Vec<Member>,
+    clock: SimClock<GroupEvent>,
+    members: Vec<SimMember>,
     network: Network,
-    clients: Vec<Client>,
+    clients: Vec<GroupClient>,
     calls: u32,
     is_busy: bool,
     has_faults: bool,
@@ -113,7 +113,7 @@ struct Group {
     /// Members that a client has asked to remove.
     dismissed: BTreeSet<u64>,
     ledger: Ledger,
-    report: Report,
+    report: GroupReport,
     sink: Option<fn(&str)>,
 }
 
@@ -122,7 +122,7 @@ struct Group {
 /// # Panics
 /// If anything is not as it has to be; the message says what.
 #[must_use]
-pub fn run(seed: u64, sink: Option<fn(&str)>) -> Report {
+pub fn run(seed: u64, sink: Option<fn(&str)>) -> GroupReport {
     let mut prng = Prng::new(seed);
     let count = if prng.percent(75) { 3 } else { 5 };
     let mut plans = founders(count, &mut prng);
@@ -135,9 +135,9 @@ pub fn run(seed: u64, sink: Option<fn(&str)>) -> Report {
     group.report
 }
 
-fn founders(count: u64, prng: &mut Prng) -> Vec<Plan> {
+fn founders(count: u64, prng: &mut Prng) -> Vec<MachinePlan> {
     let plan = |id| {
-        let mut plan = Plan::new(1, 1, prng.next_u64());
+        let mut plan = MachinePlan::new(1, 1, prng.next_u64());
         plan.ring = 1_024;
         plan.node.member = id;
         plan.node.founders =
@@ -149,7 +149,7 @@ fn founders(count: u64, prng: &mut Prng) -> Vec<Plan> {
     (1..=count).map(plan).collect()
 }
 
-fn vary(plan: &mut Plan, prng: &mut Prng) {
+fn vary(plan: &mut MachinePlan, prng: &mut Prng) {
     plan.cores = 1 + prng.below(2) as u16;
     plan.reshard(1 + prng.below(2) as u16);
     plan.layout.depth = 1 + prng.below(3) as usize;
@@ -167,20 +167,20 @@ fn vary(plan: &mut Plan, prng: &mut Prng) {
 }
 
 impl Group {
-    fn new(plans: Vec<Plan>, prng: Prng) -> Group {
+    fn new(plans: Vec<MachinePlan>, prng: Prng) -> Group {
         Group {
             ledger: Ledger::new(plans[0].node.founders.clone()),
-            members: plans.into_iter().map(Member::new).collect(),
+            members: plans.into_iter().map(SimMember::new).collect(),
             network: Network::default(),
             clients: Vec::new(),
             calls: 0,
             prng,
-            clock: Clock::new(Tick(MS)),
+            clock: SimClock::new(Tick(MS)),
             is_busy: true,
             has_faults: false,
             voters_min: None,
             dismissed: BTreeSet::new(),
-            report: Report::default(),
+            report: GroupReport::default(),
             sink: None,
         }
     }
@@ -190,13 +190,13 @@ impl Group {
         for at in 0..self.members.len() {
             // One founder may come late, when the others have a log.
             let longest_ms = if at == 0 && self.prng.percent(30) { 6_000 } else { 100 };
-            self.within_ms(longest_ms, Event::Start(at));
+            self.within_ms(longest_ms, GroupEvent::Start(at));
         }
         for at in 0..2 + self.prng.below(3) as usize {
-            self.clients.push(Client::default());
-            self.within_ms(1_000, Event::Act(at));
+            self.clients.push(GroupClient::default());
+            self.within_ms(1_000, GroupEvent::Act(at));
         }
-        self.within_ms(2_000, Event::Fault);
+        self.within_ms(2_000, GroupEvent::Fault);
         let lasts_ms = 4_000 + self.prng.below(8_000);
         self.turn_until(lasts_ms, |_| false);
     }
@@ -205,7 +205,7 @@ impl Group {
     fn recover(&mut self) {
         self.has_faults = false;
         self.relieve_all();
-        let is_whole = self.members.iter().all(Member::is_whole);
+        let is_whole = self.members.iter().all(SimMember::is_whole);
         let has_leader = self.turn_until(3_000, |group| group.leader().is_some());
         assert!(has_leader || !is_whole, "no leader three election timeouts after the last fault");
         let written = self.report.written;
@@ -221,7 +221,7 @@ impl Group {
     fn compare(&mut self) {
         let is_settled = |group: &Group| {
             let rests = |at: usize| group.members[at].rests_at(group.ledger.newest());
-            group.clients.iter().all(Client::is_idle) && group.present().all(rests)
+            group.clients.iter().all(GroupClient::is_idle) && group.present().all(rests)
         };
         if !self.turn_until(30_000, is_settled) {
             let all: Vec<String> = self.present().map(|at| self.members[at].describe()).collect();
@@ -273,7 +273,7 @@ impl Group {
     }
 
     /// Sets an event for any moment within a time.
-    fn within_ms(&mut self, ms: u64, event: Event) {
+    fn within_ms(&mut self, ms: u64, event: GroupEvent) {
         self.clock.after_ns(self.prng.below(ms * MS), event);
     }
 
@@ -293,12 +293,12 @@ impl Group {
         panic!("the world spins")
     }
 
-    fn turn(&mut self, event: Event) {
+    fn turn(&mut self, event: GroupEvent) {
         match event {
-            Event::Within(at, life, internal) if self.members[at].is_in_life(life) => {
+            GroupEvent::Within(at, life, internal) if self.members[at].is_in_life(life) => {
                 self.turn_within(at, internal)
             }
-            Event::Message(route) => {
+            GroupEvent::Message(route) => {
                 let (from, to, _) = route;
                 let ids = (self.members[from].id(), self.members[to].id());
                 while let Some(message) = self.network.take(route, ids, self.clock.now()) {
@@ -306,15 +306,18 @@ impl Group {
                     self.tell(to, Input::Peer(ids.0, message));
                 }
             }
-            Event::Act(client) => self.act(client),
-            Event::Fault if self.has_faults => self.fault(),
-            Event::Relief(relief) => self.relieve(relief),
-            Event::Crash(at, life) if self.has_faults && self.members[at].is_in_life(life) => {
+            GroupEvent::Act(client) => self.act(client),
+            GroupEvent::Fault if self.has_faults => self.fault(),
+            GroupEvent::Relief(relief) => self.relieve(relief),
+            GroupEvent::Crash(at, life) if self.has_faults && self.members[at].is_in_life(life) => {
                 self.crash_for(at, 100)
             }
-            Event::Missed(at, life) if self.members[at].life == life => self.disconnect(at),
-            Event::Start(at) => self.start(at),
-            Event::Within(..) | Event::Fault | Event::Crash(..) | Event::Missed(..) => {}
+            GroupEvent::Missed(at, life) if self.members[at].life == life => self.disconnect(at),
+            GroupEvent::Start(at) => self.start(at),
+            GroupEvent::Within(..)
+            | GroupEvent::Fault
+            | GroupEvent::Crash(..)
+            | GroupEvent::Missed(..) => {}
         }
     }
 
@@ -339,7 +342,7 @@ impl Group {
     }
 
     fn after_ns(&mut self, ns: u64, at: usize, internal: Internal) {
-        self.clock.after_ns(ns, Event::Within(at, self.members[at].life, internal));
+        self.clock.after_ns(ns, GroupEvent::Within(at, self.members[at].life, internal));
     }
 
     fn wake(&mut self, at: usize, core: CoreId, pause_ns: u64) {
@@ -399,7 +402,7 @@ impl Group {
         let route = (from, to, Channel::of(&message));
         let due = self.clock.now().plus_ns(50 * US + self.delay_ns(3, 50 * MS));
         if let Some(tick) = self.network.send(route, message, due) {
-            self.clock.at(tick, Event::Message(route));
+            self.clock.at(tick, GroupEvent::Message(route));
         }
     }
 }

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::disk::Disk;
-use super::page_disk::PageDisk;
+use super::disk::SimLogDisk;
+use super::page_disk::SimPageDisk;
 use crate::base::limits;
 use crate::base::members::{Member, Members};
 use crate::base::prng::Prng;
@@ -12,14 +12,14 @@ use crate::base::shared::Shared;
 use crate::base::{CoreId, RaftIndex, ShardId, Tick};
 use crate::compactor::Mode;
 use crate::node::{
-    Boot, Core, Input, Mail, MemberLog, NodeConfig, Outbox, PeerMessage, Refused, SaveOp,
-    ShardStart, Topology, Whose,
+    Boot, Core, Input, Mail, MemberLog, NodeConfig, Outbox, Ownership, PeerMessage, Refused,
+    SaveOp, ShardStart, Topology,
 };
 use crate::router::Router;
-use crate::shard::Sizes;
+use crate::shard::PageSizes;
 use crate::shard::pages;
 use crate::shard::store::ScrubSettings;
-use crate::shard::wal::{DiskOp, Layout, Verdict};
+use crate::shard::wal::{Layout, LogOp, LogVerdict};
 use crate::wire::call::{CallId, Reply, WatchMessage};
 
 /// The id of every simulated data directory.
@@ -32,7 +32,7 @@ const CHILD_BYTES: usize = 85;
 
 /// How a member is built.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct MachinePlan {
     /// Executors.
     pub cores: u16,
     /// Keyspace shards.
@@ -49,11 +49,11 @@ pub struct Plan {
     pub node: NodeConfig,
 }
 
-impl Plan {
+impl MachinePlan {
     /// A small member of so many cores and shards.
     #[must_use]
-    pub fn new(cores: u16, shards: u16, seed: u64) -> Plan {
-        Plan {
+    pub fn new(cores: u16, shards: u16, seed: u64) -> MachinePlan {
+        MachinePlan {
             cores,
             shards,
             ring: 64,
@@ -69,7 +69,7 @@ impl Plan {
                 quota_bytes: None,
                 tick_ms: 100,
                 election_ticks: 10,
-                entry_sizes: crate::orderer::Sizes::default(),
+                entry_sizes: crate::orderer::EntrySizes::default(),
                 compaction: Mode::Off,
                 progress_interval_ms: 200,
                 watch_stream_bytes: 4 << 20,
@@ -81,20 +81,20 @@ impl Plan {
                 checkpoint_behind: (u64::MAX, u64::MAX),
                 checkpoint_pause_ns: 0,
                 scrub: ScrubSettings { rest_ms: None, bytes_per_s: 1 << 20 },
-                page_sizes: Sizes::default(),
+                page_sizes: PageSizes::default(),
                 seed,
             },
         }
     }
 }
 
-impl Plan {
+impl MachinePlan {
     /// A member of any shape.
     #[must_use]
-    pub fn draw(prng: &mut Prng) -> Plan {
+    pub fn draw(prng: &mut Prng) -> MachinePlan {
         let cores = 1 + prng.below(2) as u16;
         let shards = [1, 2, 5][prng.below(3) as usize];
-        let mut plan = Plan::new(cores, shards, prng.next_u64());
+        let mut plan = MachinePlan::new(cores, shards, prng.next_u64());
         plan.layout.depth = 1 + prng.below(3) as usize;
         plan.layout.segment_bytes = 4096 * (24 + prng.below(40));
         // One core may publish more in a step than a small ring shows to an observer.
@@ -130,8 +130,8 @@ impl Plan {
 
     /// Whose its files are.
     #[must_use]
-    pub fn whose(&self, is_used: bool) -> Whose {
-        Whose {
+    pub fn whose(&self, is_used: bool) -> Ownership {
+        Ownership {
             data_dir: DATA_DIR,
             store: DATA_DIR,
             cluster: 1,
@@ -156,7 +156,7 @@ impl Plan {
     /// store: leaves of one unit, branches of four children, operations that span many entries.
     pub fn enlarge(&mut self, prng: &mut Prng) {
         let leaf_bytes = pages::logical_bytes_in(1);
-        self.node.page_sizes = Sizes {
+        self.node.page_sizes = PageSizes {
             current_leaf_bytes: leaf_bytes,
             undo_leaf_bytes: leaf_bytes,
             leaf_bytes,
@@ -193,7 +193,7 @@ impl Plan {
     }
 }
 
-struct EventLoop {
+struct SimCore {
     core: Core,
     inputs: VecDeque<Input>,
     out: Outbox,
@@ -206,20 +206,20 @@ pub struct Machine {
     /// The words that the cores share.
     pub shared: Arc<Shared>,
     /// How the log ended that this life began with.
-    pub verdict: Verdict,
+    pub verdict: LogVerdict,
     /// The last entry that every shard's checkpoint held.
     pub base: RaftIndex,
     /// Bytes of log that this life began with behind that entry.
     pub log_bytes: u64,
     /// Whether these were not of one entry.
     pub is_apart: bool,
-    stations: Vec<EventLoop>,
+    stations: Vec<SimCore>,
     /// Mail that was sent and not collected: sender, receiver.
     pub sent: Vec<(CoreId, CoreId, Mail)>,
     /// Disk operations that were begun and not collected.
-    pub disk: Vec<DiskOp>,
+    pub disk: Vec<LogOp>,
     /// The same of page files.
-    pub pages: Vec<(ShardId, pages::DiskOp)>,
+    pub pages: Vec<(ShardId, pages::PageOp)>,
     /// Work for the keeper of snapshots.
     pub saves: Vec<SaveOp>,
     /// Messages to other members.
@@ -253,9 +253,9 @@ impl Machine {
     /// # Errors
     /// The log or a page file is refused.
     pub fn boot(
-        plan: &Plan,
-        disk: &Disk,
-        pages: &PageDisk,
+        plan: &MachinePlan,
+        disk: &SimLogDisk,
+        pages: &SimPageDisk,
         is_used: bool,
         now: Tick,
     ) -> Result<Machine, Refused> {
@@ -280,7 +280,7 @@ impl Machine {
             let node = Arc::clone(&node);
             let core = Core::new(core, topology, shared, node, &starts, leader.take());
             let out = std::mem::take(&mut first);
-            stations.push(EventLoop { core, inputs: VecDeque::new(), out });
+            stations.push(SimCore { core, inputs: VecDeque::new(), out });
         }
         Ok(Machine {
             topology,
@@ -320,7 +320,7 @@ impl Machine {
 
     /// The member gives up its lead. The core's next step says what follows.
     pub fn step_down(&mut self, now: Tick) {
-        let EventLoop { core, out, .. } = &mut self.stations[0];
+        let SimCore { core, out, .. } = &mut self.stations[0];
         core.step_down(now, out);
     }
 
@@ -367,7 +367,7 @@ impl Machine {
 
     /// Steps one core and collects what comes out of it. A member that halts says nothing more.
     pub fn step(&mut self, id: CoreId, now: Tick) -> Again {
-        let EventLoop { core, inputs, out } = &mut self.stations[usize::from(id.0)];
+        let SimCore { core, inputs, out } = &mut self.stations[usize::from(id.0)];
         core.step(now, inputs, out);
         assert!(inputs.is_empty(), "a step takes all input");
         self.disk.append(&mut out.disk);

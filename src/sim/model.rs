@@ -40,7 +40,7 @@ pub const LEASE_TTL_MIN_S: i64 = 2;
 
 /// One change of a key: the new version, or nothing for a deletion.
 #[derive(Clone, Debug)]
-struct Event {
+struct ModelEvent {
     revision: i64,
     sub: u32,
     key: Bytes,
@@ -52,13 +52,13 @@ struct Event {
 }
 
 /// The live keys, each with the place in history of the change that made its version.
-type State = BTreeMap<Bytes, usize>;
+type ModelState = BTreeMap<Bytes, usize>;
 
 /// A whole store.
 #[derive(Clone, Debug)]
 pub struct Model {
-    history: Vec<Event>,
-    state: State,
+    history: Vec<ModelEvent>,
+    state: ModelState,
     revision: i64,
     compact: i64,
     /// Lease to TTL in seconds.
@@ -96,7 +96,7 @@ impl Model {
     pub fn new() -> Model {
         Model {
             history: Vec::new(),
-            state: State::new(),
+            state: ModelState::new(),
             revision: 1,
             compact: -1,
             leases: BTreeMap::new(),
@@ -269,11 +269,11 @@ impl Model {
     }
 
     /// The live keys of a range at a revision: those of now, less what was changed since.
-    fn state_at(&self, range: &KeyRange, revision: i64) -> State {
+    fn state_at(&self, range: &KeyRange, revision: i64) -> ModelState {
         let from = self.state.range::<[u8], _>((Bound::Included(&range.start[..]), Unbounded));
         let now = from.take_while(|(key, _)| !range.ends_before(key));
         let now = now.filter(|(key, _)| range.contains(key));
-        let mut state: State = now.map(|(key, at)| (key.clone(), *at)).collect();
+        let mut state: ModelState = now.map(|(key, at)| (key.clone(), *at)).collect();
         let since = self.history.iter().rev().take_while(|event| event.revision > revision);
         for event in since.filter(|event| range.contains(&event.key)) {
             put_back(&mut state, event);
@@ -296,13 +296,13 @@ impl Model {
         }
         let range = KeyRange::from_request(request.key.clone(), request.range_end.clone());
         let state = self.state_at(&range, at);
-        let mut found: Vec<&Event> = state.into_values().map(|at| &self.history[at]).collect();
+        let mut found: Vec<&ModelEvent> = state.into_values().map(|at| &self.history[at]).collect();
         let count = found.len() as u64;
         if request.count_only {
             found.clear();
         }
         let more = order_and_cut(&mut found, request);
-        let show = |event: &Event| match request.keys_only {
+        let show = |event: &ModelEvent| match request.keys_only {
             true => event_record(event).without_value(),
             false => event_record(event),
         };
@@ -389,7 +389,7 @@ impl Model {
             None => self.state.remove(&key),
         };
         let hashed = hashed((revision, sub), &key, kv.as_ref());
-        self.history.push(Event { revision, sub, key, kv, before, hashed });
+        self.history.push(ModelEvent { revision, sub, key, kv, before, hashed });
         self.changes += 1;
     }
 
@@ -444,7 +444,7 @@ impl Model {
         Ok(answer)
     }
 
-    fn branches_taken(&self, request: &pb::TxnRequest) -> Taken {
+    fn branches_taken(&self, request: &pb::TxnRequest) -> ModelTxn {
         let succeeded = request.compare.iter().all(|compare| self.holds(compare));
         let branch = if succeeded { &request.success } else { &request.failure };
         let ops = branch.iter().map(|op| match &op.request {
@@ -452,7 +452,7 @@ impl Model {
             Some(other) => TakenOp::Other(other.clone()),
             None => panic!("an operation without a request was let through"),
         });
-        Taken { succeeded, ops: ops.collect() }
+        ModelTxn { succeeded, ops: ops.collect() }
     }
 
     fn holds(&self, compare: &pb::Compare) -> bool {
@@ -467,7 +467,7 @@ impl Model {
     }
 
     /// What the branches taken ask is looked at as a whole before anything is written.
-    fn check_taken(&self, taken: &Taken, deleted: &mut Vec<KeyRange>) -> Result<(), Reject> {
+    fn check_taken(&self, taken: &ModelTxn, deleted: &mut Vec<KeyRange>) -> Result<(), Reject> {
         for op in &taken.ops {
             match op {
                 TakenOp::Txn(nested) => self.check_taken(nested, deleted)?,
@@ -502,7 +502,7 @@ impl Model {
         Ok(())
     }
 
-    fn run(&mut self, taken: Taken) -> Result<TxnAnswer, Reject> {
+    fn run(&mut self, taken: ModelTxn) -> Result<TxnAnswer, Reject> {
         let mut ops = Vec::new();
         for op in taken.ops {
             ops.push(match op {
@@ -599,7 +599,7 @@ impl Model {
 }
 
 /// Undoes a change.
-fn put_back(state: &mut State, event: &Event) {
+fn put_back(state: &mut ModelState, event: &ModelEvent) {
     match event.before {
         Some(at) => state.insert(event.key.clone(), at),
         None => state.remove(&event.key),
@@ -620,17 +620,17 @@ fn hashed((revision, sub): (i64, u32), key: &Bytes, kv: Option<&KeyValue>) -> Ve
 }
 
 /// A transaction with its branches chosen.
-struct Taken {
+struct ModelTxn {
     succeeded: bool,
     ops: Vec<TakenOp>,
 }
 
 enum TakenOp {
-    Txn(Taken),
+    Txn(ModelTxn),
     Other(Op),
 }
 
-fn event_record(event: &Event) -> Record {
+fn event_record(event: &ModelEvent) -> Record {
     let (revision, sub) = (Revision(event.revision), Sub(event.sub));
     match &event.kv {
         None => Record::tombstone(&event.key, revision, sub),

@@ -10,13 +10,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::disk::{End, SECTOR_BYTES, joined};
+use super::disk::{CrashKind, SECTOR_BYTES, joined};
 use crate::base::ShardId;
 use crate::base::prng::Prng;
 use crate::node::Input;
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::pages::{
-    Action, DiskOp, Extent, FileId, HEAD_BYTES, PageMedium, SUPERBLOCK_UNITS, UNIT_BYTES,
+    Extent, FileId, HEAD_BYTES, PageAction, PageMedium, PageOp, SUPERBLOCK_UNITS, UNIT_BYTES,
 };
 
 /// A sector that was never written.
@@ -31,7 +31,7 @@ const NOISE: [u8; SECTOR_BYTES] = {
 
 /// What was done to a file.
 #[derive(Clone, Debug)]
-enum Change {
+enum FileChange {
     /// Sectors of one write, each with its place.
     Write(Vec<(usize, Vec<u8>)>),
     /// The file ends behind so many bytes, if it was shorter.
@@ -41,52 +41,54 @@ enum Change {
     Punch(std::ops::Range<usize>),
 }
 
-impl Change {
+impl FileChange {
     /// What an action changes; nothing, for a read or a sync.
-    fn of(action: &Action) -> Option<Change> {
+    fn of(action: &PageAction) -> Option<FileChange> {
         let offset = |unit: u32| usize::try_from(u64::from(unit) * UNIT_BYTES).expect("small");
         Some(match action {
-            Action::Read { .. } | Action::Sync => return None,
-            Action::Write { unit, blocks } => {
+            PageAction::Read { .. } | PageAction::Sync => return None,
+            PageAction::Write { unit, blocks } => {
                 let bytes = joined(blocks);
                 let starts = (offset(*unit)..).step_by(SECTOR_BYTES);
                 let sectors = bytes.chunks(SECTOR_BYTES).map(<[u8]>::to_vec);
-                Change::Write(starts.zip(sectors).collect())
+                FileChange::Write(starts.zip(sectors).collect())
             }
-            Action::Cut { units } => Change::Cut(offset(*units)),
-            Action::Punch { extent } => Change::Punch(offset(extent.unit)..offset(extent.end())),
+            PageAction::Cut { units } => FileChange::Cut(offset(*units)),
+            PageAction::Punch { extent } => {
+                FileChange::Punch(offset(extent.unit)..offset(extent.end()))
+            }
         })
     }
 
     /// What of it happens where anything may: any of a write's sectors, or the length alone.
-    fn part(self, prng: &mut Prng) -> Option<Change> {
-        let Change::Write(mut sectors) = self else { return prng.percent(50).then_some(self) };
+    fn part(self, prng: &mut Prng) -> Option<FileChange> {
+        let FileChange::Write(mut sectors) = self else { return prng.percent(50).then_some(self) };
         let end = sectors.last().map_or(0, |(at, sector)| at + sector.len());
         match prng.below(5) {
             0 => return None,
             1 => {}
-            2 => return Some(Change::Grow(end)),
+            2 => return Some(FileChange::Grow(end)),
             3 => {
                 let percent = prng.below(100);
                 sectors.retain(|_| prng.percent(percent));
             }
             _ => sectors.truncate(prng.below(20) as usize),
         }
-        Some(Change::Write(sectors))
+        Some(FileChange::Write(sectors))
     }
 
     fn apply(&self, file: &mut Vec<u8>) {
         match self {
-            Change::Write(sectors) => {
+            FileChange::Write(sectors) => {
                 for (at, sector) in sectors {
                     let end = at + sector.len();
                     grow(file, end);
                     file[*at..end].copy_from_slice(sector);
                 }
             }
-            Change::Grow(end) => grow(file, *end),
-            Change::Cut(end) => file.truncate(*end),
-            Change::Punch(hole) => {
+            FileChange::Grow(end) => grow(file, *end),
+            FileChange::Cut(end) => file.truncate(*end),
+            FileChange::Punch(hole) => {
                 let end = hole.end.min(file.len());
                 if let Some(hole) = file.get_mut(hole.start..end) {
                     hole.fill(0);
@@ -104,20 +106,24 @@ fn grow(file: &mut Vec<u8>, end: usize) {
 }
 
 #[derive(Debug)]
-struct File {
+struct SimPageFile {
     seen: Vec<u8>,
     durable: Vec<u8>,
     /// What `seen` has beyond `durable`, in order.
-    unsynced: Vec<Change>,
+    unsynced: Vec<FileChange>,
 }
 
-impl File {
+impl SimPageFile {
     /// A file as it is made with its data directory.
-    fn new() -> File {
-        File { seen: vec![0; HEAD_BYTES], durable: vec![0; HEAD_BYTES], unsynced: Vec::new() }
+    fn new() -> SimPageFile {
+        SimPageFile {
+            seen: vec![0; HEAD_BYTES],
+            durable: vec![0; HEAD_BYTES],
+            unsynced: Vec::new(),
+        }
     }
 
-    fn change(&mut self, change: Change) {
+    fn change(&mut self, change: FileChange) {
         change.apply(&mut self.seen);
         self.unsynced.push(change);
     }
@@ -142,41 +148,42 @@ impl File {
 
 /// An operation under way.
 #[derive(Debug)]
-struct Pending {
-    action: Action,
+struct PendingPageOp {
+    action: PageAction,
     /// Of a sync: the changes that were done when it began.
     covers: usize,
 }
 
 /// The page files of one member, and the operations under way.
 #[derive(Debug)]
-pub struct PageDisk {
-    files: RefCell<Vec<File>>,
-    pending: BTreeMap<(ShardId, Token), Pending>,
+pub struct SimPageDisk {
+    files: RefCell<Vec<SimPageFile>>,
+    pending: BTreeMap<(ShardId, Token), PendingPageOp>,
 }
 
-impl PageDisk {
+impl SimPageDisk {
     /// The files of a new data directory.
     #[must_use]
-    pub fn new(shards: u16) -> PageDisk {
-        let files = (0..shards).map(|_| File::new()).collect();
-        PageDisk { files: RefCell::new(files), pending: BTreeMap::new() }
+    pub fn new(shards: u16) -> SimPageDisk {
+        let files = (0..shards).map(|_| SimPageFile::new()).collect();
+        SimPageDisk { files: RefCell::new(files), pending: BTreeMap::new() }
     }
 
     /// Files with these bytes, all of them durable.
-    pub fn holding(files: impl Iterator<Item = Vec<u8>>) -> PageDisk {
-        let files = files.map(|seen| File { durable: seen.clone(), seen, unsynced: Vec::new() });
-        PageDisk { files: RefCell::new(files.collect()), pending: BTreeMap::new() }
+    pub fn holding(files: impl Iterator<Item = Vec<u8>>) -> SimPageDisk {
+        let files =
+            files.map(|seen| SimPageFile { durable: seen.clone(), seen, unsynced: Vec::new() });
+        SimPageDisk { files: RefCell::new(files.collect()), pending: BTreeMap::new() }
     }
 
     /// Takes an operation on.
-    pub fn begin(&mut self, shard: ShardId, op: DiskOp) {
-        let DiskOp { token, action } = op;
+    pub fn begin(&mut self, shard: ShardId, op: PageOp) {
+        let PageOp { token, action } = op;
         let mut others = self.pending.range((shard, Token(0))..=(shard, Token(u64::MAX)));
         let is_free = !others.any(|(_, other)| overlap(&other.action, &action));
         assert!(is_free, "two writes in flight overlap: {action:?}");
         let covers = self.file(shard).unsynced.len();
-        let twice = self.pending.insert((shard, token), Pending { action, covers });
+        let twice = self.pending.insert((shard, token), PendingPageOp { action, covers });
         assert!(twice.is_none(), "an operation was begun twice");
     }
 
@@ -189,7 +196,7 @@ impl PageDisk {
     /// Ends an operation well: the answer for the shard.
     pub fn finish(&mut self, shard: ShardId, token: Token) -> Input {
         let op = self.take(shard, token);
-        if let Action::Read { extent } = op.action {
+        if let PageAction::Read { extent } = op.action {
             let bytes = self.read(FileId(shard), extent);
             return Input::PageRead(shard, token, bytes.map(Bytes::from));
         }
@@ -206,7 +213,7 @@ impl PageDisk {
         prng: &mut Prng,
     ) -> Input {
         let op = self.take(shard, token);
-        if matches!(op.action, Action::Read { .. }) {
+        if matches!(op.action, PageAction::Read { .. }) {
             return Input::PageRead(shard, token, Err(fault));
         }
         self.carry_out_in_part(shard, &op, prng);
@@ -218,23 +225,23 @@ impl PageDisk {
     #[must_use]
     pub fn is_page_write(&self, shard: ShardId, token: Token) -> bool {
         let op = self.pending.get(&(shard, token)).map(|op| &op.action);
-        matches!(op, Some(Action::Write { unit, .. }) if *unit >= SUPERBLOCK_UNITS)
+        matches!(op, Some(PageAction::Write { unit, .. }) if *unit >= SUPERBLOCK_UNITS)
     }
 
     /// Whether the operation reads.
     #[must_use]
     pub fn is_read(&self, shard: ShardId, token: Token) -> bool {
         let op = self.pending.get(&(shard, token)).map(|op| &op.action);
-        matches!(op, Some(Action::Read { .. }))
+        matches!(op, Some(PageAction::Read { .. }))
     }
 
     /// The process ends. What was under way happens, or not, or in part.
-    pub fn crash(&mut self, end: End, prng: &mut Prng) {
+    pub fn crash(&mut self, end: CrashKind, prng: &mut Prng) {
         for (shard, token) in self.pending() {
             let op = self.take(shard, token);
             self.carry_out_in_part(shard, &op, prng);
         }
-        if end == End::PowerCut {
+        if end == CrashKind::PowerCut {
             self.files.get_mut().iter_mut().for_each(|file| file.lose(prng));
         }
     }
@@ -247,7 +254,7 @@ impl PageDisk {
 
     /// Spoils one bit of what was written. True if there was anything to spoil.
     pub fn rot(&mut self, prng: &mut Prng) -> bool {
-        let mut written: Vec<(&mut File, usize)> = Vec::new();
+        let mut written: Vec<(&mut SimPageFile, usize)> = Vec::new();
         for file in self.files.get_mut() {
             if let Some(last) = file.seen.iter().rposition(|byte| *byte != 0) {
                 written.push((file, last + 1));
@@ -268,18 +275,18 @@ impl PageDisk {
         true
     }
 
-    fn file(&mut self, shard: ShardId) -> &mut File {
+    fn file(&mut self, shard: ShardId) -> &mut SimPageFile {
         &mut self.files.get_mut()[usize::from(shard.0)]
     }
 
-    fn take(&mut self, shard: ShardId, token: Token) -> Pending {
+    fn take(&mut self, shard: ShardId, token: Token) -> PendingPageOp {
         self.pending.remove(&(shard, token)).expect("an operation under way")
     }
 
-    fn carry_out(&mut self, shard: ShardId, op: &Pending) {
-        if let Some(change) = Change::of(&op.action) {
+    fn carry_out(&mut self, shard: ShardId, op: &PendingPageOp) {
+        if let Some(change) = FileChange::of(&op.action) {
             self.file(shard).change(change);
-        } else if matches!(op.action, Action::Sync) {
+        } else if matches!(op.action, PageAction::Sync) {
             self.file(shard).sync(op.covers);
             // Those that began later or earlier cover what is left of theirs.
             let others = self.pending.range_mut((shard, Token(0))..=(shard, Token(u64::MAX)));
@@ -287,8 +294,8 @@ impl PageDisk {
         }
     }
 
-    fn carry_out_in_part(&mut self, shard: ShardId, op: &Pending, prng: &mut Prng) {
-        match Change::of(&op.action) {
+    fn carry_out_in_part(&mut self, shard: ShardId, op: &PendingPageOp, prng: &mut Prng) {
+        match FileChange::of(&op.action) {
             Some(change) => {
                 if let Some(change) = change.part(prng) {
                     self.file(shard).change(change);
@@ -301,20 +308,20 @@ impl PageDisk {
 }
 
 /// Whether two operations change one place: then nobody knows what is there afterwards.
-fn overlap(a: &Action, b: &Action) -> bool {
-    let place = |action: &Action| match action {
-        Action::Write { unit, blocks } => {
+fn overlap(a: &PageAction, b: &PageAction) -> bool {
+    let place = |action: &PageAction| match action {
+        PageAction::Write { unit, blocks } => {
             Some((*unit, *unit + (blocks.padded_len() as u64 / UNIT_BYTES) as u32))
         }
-        Action::Cut { units } => Some((*units, u32::MAX)),
-        Action::Punch { extent } => Some((extent.unit, extent.end())),
-        Action::Read { .. } | Action::Sync => None,
+        PageAction::Cut { units } => Some((*units, u32::MAX)),
+        PageAction::Punch { extent } => Some((extent.unit, extent.end())),
+        PageAction::Read { .. } | PageAction::Sync => None,
     };
     let (Some(first), Some(second)) = (place(a), place(b)) else { return false };
     first.0 < second.1 && second.0 < first.1
 }
 
-impl PageMedium for PageDisk {
+impl PageMedium for SimPageDisk {
     fn settle(&self, file: FileId) -> Result<u64, DiskFault> {
         let mut files = self.files.borrow_mut();
         let file = files.get_mut(usize::from(file.0.0)).ok_or(DiskFault::Os(2))?;

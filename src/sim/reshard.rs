@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 
-use super::disk::{Disk, End};
-use super::machine::Plan;
-use super::page_disk::PageDisk;
+use super::disk::{CrashKind, SimLogDisk};
+use super::machine::MachinePlan;
+use super::page_disk::SimPageDisk;
 use crate::base::prng::Prng;
 use crate::node::Boot;
-use crate::node::offline::{Memory, Work};
-use crate::node::reshard::{Failed, Op, Reshard, Side};
+use crate::node::offline::{Memory, OfflineWork};
+use crate::node::reshard::{Reshard, ReshardError, ReshardOp, Side};
 use crate::shard::disk::DiskFault;
 
 /// What goes wrong on the way.
@@ -24,27 +24,27 @@ pub struct Trouble {
 
 /// Why there is no new store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ended {
+pub enum ReshardEnd {
     /// The process ended.
     Cut,
     /// It gave up.
-    Failed(Failed),
+    Failed(ReshardError),
 }
 
 /// Writes what the disks hold for `shards` shards: the new page files as a power cut leaves them.
 ///
 /// # Errors
-/// [`Ended`]: there are none, and the old ones are as they have to be.
+/// [`ReshardEnd`]: there are none, and the old ones are as they have to be.
 ///
 /// # Panics
 /// If the old store is refused.
 pub fn reshard(
-    plan: &Plan,
-    (disk, pages): (&Disk, &mut PageDisk),
+    plan: &MachinePlan,
+    (disk, pages): (&SimLogDisk, &mut SimPageDisk),
     shards: u16,
     trouble: Trouble,
     prng: &mut Prng,
-) -> Result<PageDisk, Ended> {
+) -> Result<SimPageDisk, ReshardEnd> {
     let whose = plan.whose(true);
     let boot = Boot::recover(disk, pages, &whose, plan.layout);
     let boot = boot.unwrap_or_else(|refused| panic!("a store was refused: {refused}"));
@@ -52,13 +52,13 @@ pub fn reshard(
         cache_bytes: plan.node.page_cache_bytes / usize::from(plan.shards),
         memtable_bytes: plan.node.memtable_bytes / u64::from(plan.shards),
     };
-    let mut new = PageDisk::new(shards);
-    let mut work = Reshard::new(boot, whose, shards, memory).map_err(Ended::Failed)?;
+    let mut new = SimPageDisk::new(shards);
+    let mut work = Reshard::new(boot, whose, shards, memory).map_err(ReshardEnd::Failed)?;
     let (mut inputs, mut out) = (VecDeque::new(), Vec::new());
     let mut ended: u64 = 0;
     loop {
         let more = work.step(&mut inputs, &mut out);
-        for Op { side, shard, op } in out.drain(..) {
+        for ReshardOp { side, shard, op } in out.drain(..) {
             match side {
                 Side::Old => pages.begin(shard, op),
                 Side::New => new.begin(shard, op),
@@ -67,19 +67,22 @@ pub fn reshard(
         let more = match more {
             Ok(more) => more,
             Err(failed) => {
-                pages.crash(End::Killed, prng);
-                return Err(Ended::Failed(failed));
+                pages.crash(CrashKind::Killed, prng);
+                return Err(ReshardEnd::Failed(failed));
             }
         };
         if work.is_done() {
             // What is not durable is lost.
-            new.crash(End::PowerCut, prng);
-            pages.crash(End::PowerCut, prng);
+            new.crash(CrashKind::PowerCut, prng);
+            pages.crash(CrashKind::PowerCut, prng);
             return Ok(new);
         }
         if trouble.cut_behind.is_some_and(|behind| ended >= behind) {
-            pages.crash(if prng.percent(50) { End::PowerCut } else { End::Killed }, prng);
-            return Err(Ended::Cut);
+            pages.crash(
+                if prng.percent(50) { CrashKind::PowerCut } else { CrashKind::Killed },
+                prng,
+            );
+            return Err(ReshardEnd::Cut);
         }
         if !more || prng.percent(40) {
             inputs.extend(end_one(pages, &mut new, (ended, trouble), prng));
@@ -90,15 +93,15 @@ pub fn reshard(
 
 /// Ends an operation of either store.
 fn end_one(
-    old: &mut PageDisk,
-    new: &mut PageDisk,
+    old: &mut SimPageDisk,
+    new: &mut SimPageDisk,
     (ended, trouble): (u64, Trouble),
     prng: &mut Prng,
 ) -> Option<(Side, crate::node::Input)> {
     let all = old.pending().into_iter().map(|at| (Side::Old, at));
     let all: Vec<_> = all.chain(new.pending().into_iter().map(|at| (Side::New, at))).collect();
     let (side, (shard, token)) = *all.get(prng.below(all.len().max(1) as u64) as usize)?;
-    let mut end = |disk: &mut PageDisk| {
+    let mut end = |disk: &mut SimPageDisk| {
         if trouble.fault_behind == Some(ended) {
             disk.fail(shard, token, DiskFault::Os(5), prng)
         } else if disk.is_page_write(shard, token) && prng.percent(trouble.no_space_percent) {

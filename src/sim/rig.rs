@@ -1,10 +1,10 @@
 //! A member whose every step, letter and disk operation is moved by hand: for interleavings that
 //! a test chooses.
 
-use super::disk::Disk;
-use super::machine::{Machine, Plan};
+use super::disk::SimLogDisk;
+use super::machine::{Machine, MachinePlan};
 use super::mail::CoreMail;
-use super::page_disk::PageDisk;
+use super::page_disk::SimPageDisk;
 use crate::base::prng::Prng;
 use crate::base::{CoreId, Tick};
 use crate::node::{Input, Mail};
@@ -20,16 +20,16 @@ pub struct Rig {
     /// Letters on their way.
     pub post: CoreMail,
     /// The log's disk.
-    pub disk: Disk,
+    pub disk: SimLogDisk,
     /// The disk of the page files.
-    pub pages: PageDisk,
+    pub pages: SimPageDisk,
     /// The time.
     pub now: Tick,
     /// The log's disk has no space for another segment.
     pub is_full: bool,
     /// Operations on the page files stay under way.
     pub pages_wait: bool,
-    plan: Plan,
+    plan: MachinePlan,
     calls: u32,
     replies: Vec<(CallId, Reply)>,
     /// Messages of watch streams, in order.
@@ -42,9 +42,9 @@ impl Rig {
     /// # Panics
     /// If it does not open.
     #[must_use]
-    pub fn new(plan: Plan) -> Rig {
-        let pages = PageDisk::new(plan.shards);
-        Rig::open(plan, Disk::default(), pages, false)
+    pub fn new(plan: MachinePlan) -> Rig {
+        let pages = SimPageDisk::new(plan.shards);
+        Rig::open(plan, SimLogDisk::default(), pages, false)
     }
 
     /// A member that serves what its disks hold.
@@ -52,7 +52,7 @@ impl Rig {
     /// # Panics
     /// If it does not open.
     #[must_use]
-    pub fn open(plan: Plan, disk: Disk, pages: PageDisk, is_used: bool) -> Rig {
+    pub fn open(plan: MachinePlan, disk: SimLogDisk, pages: SimPageDisk, is_used: bool) -> Rig {
         let now = Tick(1);
         let machine = Machine::boot(&plan, &disk, &pages, is_used, now);
         let machine = machine.unwrap_or_else(|refused| panic!("a start was refused: {refused}"));

@@ -18,7 +18,7 @@ use crate::wire::mvccpb;
 
 /// What a message is compared with: how the member stands when it arrives.
 #[derive(Debug)]
-pub struct Standing<'a> {
+pub struct WatchBounds<'a> {
     /// Every change that is committed.
     pub history: &'a [Change],
     /// The visible revision.
@@ -30,7 +30,7 @@ pub struct Standing<'a> {
 }
 
 #[derive(Debug)]
-struct Watcher {
+struct SimWatcher {
     request: pb::WatchCreateRequest,
     range: KeyRange,
     /// The first revision it is to see.
@@ -43,7 +43,7 @@ struct Watcher {
     fragmented_bytes: usize,
 }
 
-impl Watcher {
+impl SimWatcher {
     fn next<'a>(&mut self, history: &'a [Change]) -> Option<&'a Change> {
         while let Some(change) = history.get(self.cursor) {
             let record = &change.record;
@@ -62,7 +62,7 @@ impl Watcher {
 
 /// A watch stream as its client sees it.
 #[derive(Debug)]
-pub struct Stream {
+pub struct WatchedStream {
     /// Its core.
     pub core: CoreId,
     /// Its call.
@@ -70,7 +70,7 @@ pub struct Stream {
     /// Creates and progress requests that were sent, each with K at that moment.
     creates: VecDeque<(pb::WatchCreateRequest, Revision)>,
     progress: VecDeque<Revision>,
-    watchers: BTreeMap<i64, Watcher>,
+    watchers: BTreeMap<i64, SimWatcher>,
     /// Bytes of messages that have not left.
     pub queued: VecDeque<usize>,
     /// Nanoseconds until the next message leaves.
@@ -81,11 +81,11 @@ pub struct Stream {
     pub events: usize,
 }
 
-impl Stream {
+impl WatchedStream {
     /// A stream without watchers.
     #[must_use]
-    pub fn new(core: CoreId, call: CallId, pace_ns: u64) -> Stream {
-        Stream {
+    pub fn new(core: CoreId, call: CallId, pace_ns: u64) -> WatchedStream {
+        WatchedStream {
             core,
             call,
             creates: VecDeque::new(),
@@ -118,7 +118,7 @@ impl Stream {
     #[must_use]
     pub fn may_progress(&self, at: Revision) -> bool {
         let starts =
-            |watcher: &Watcher| watcher.request.start_revision <= at.0 && !watcher.compacted;
+            |watcher: &SimWatcher| watcher.request.start_revision <= at.0 && !watcher.compacted;
         !self.watchers.is_empty() && self.watchers.values().all(starts)
     }
 
@@ -126,7 +126,7 @@ impl Stream {
     ///
     /// # Panics
     /// If it breaks the contract.
-    pub fn takes(&mut self, message: &WatchMessage, standing: &Standing<'_>) {
+    pub fn takes(&mut self, message: &WatchMessage, standing: &WatchBounds<'_>) {
         self.queued.push_back(message.bytes());
         let id = message.watch_id;
         assert!(
@@ -171,7 +171,7 @@ impl Stream {
         let start = Revision(request.start_revision);
         let from = if start.0 == 0 { message.revision.next() } else { start };
         let range = range_of(&request);
-        let watcher = Watcher {
+        let watcher = SimWatcher {
             request,
             range,
             from,
@@ -184,7 +184,7 @@ impl Stream {
         assert!(before.is_none(), "watch ID {} was given twice", message.watch_id);
     }
 
-    fn progressed(&mut self, message: &WatchMessage, standing: &Standing<'_>) {
+    fn progressed(&mut self, message: &WatchMessage, standing: &WatchBounds<'_>) {
         let to_all = message.watch_id == -1;
         if to_all {
             let asked = self.progress.pop_front().expect("an answer to a progress request");
@@ -211,7 +211,8 @@ impl Stream {
     /// Whether any watcher lacks an event, or is not there yet.
     #[must_use]
     pub fn is_behind(&mut self, history: &[Change]) -> bool {
-        let lacks = |watcher: &mut Watcher| !watcher.compacted && watcher.next(history).is_some();
+        let lacks =
+            |watcher: &mut SimWatcher| !watcher.compacted && watcher.next(history).is_some();
         !self.creates.is_empty() || self.watchers.values_mut().any(lacks)
     }
 
@@ -236,7 +237,7 @@ fn range_of(request: &pb::WatchCreateRequest) -> KeyRange {
 /// Who asked for fragments gets none of the limit or above but single events, and none where all
 /// of it would have fit.
 fn fits_fragments(
-    watcher: &mut Watcher,
+    watcher: &mut SimWatcher,
     message: &WatchMessage,
     events: usize,
     fragment: bool,
@@ -259,11 +260,11 @@ fn fits_fragments(
 }
 
 fn saw(
-    watcher: &mut Watcher,
+    watcher: &mut SimWatcher,
     message: &WatchMessage,
     events: &[Bytes],
     fragment: bool,
-    standing: &Standing<'_>,
+    standing: &WatchBounds<'_>,
 ) {
     assert!(!watcher.compacted, "events of a watcher that has ended");
     assert!(!events.is_empty(), "a message of no events");

@@ -12,13 +12,13 @@ mod watches;
 use std::collections::BTreeMap;
 
 use super::checker::{Checker, OpId};
-use super::clock::Clock;
-use super::disk::Disk;
-use super::machine::{Machine, Plan};
+use super::clock::SimClock;
+use super::disk::SimLogDisk;
+use super::machine::{Machine, MachinePlan};
 use super::mail::CoreMail;
 use super::model::shown;
-use super::page_disk::PageDisk;
-use super::watched::Stream;
+use super::page_disk::SimPageDisk;
+use super::watched::WatchedStream;
 use super::workload::{Topic, Workload};
 use crate::base::prng::Prng;
 use crate::base::shared::RingIndex;
@@ -41,7 +41,7 @@ const VARIED_SALT: u64 = 0xa_0000_0000;
 const DEPOSE_SALT: u64 = 0xb_0000_0000;
 
 #[derive(Clone, Copy, Debug)]
-enum Event {
+enum WorldEvent {
     Step(CoreId),
     Wake(CoreId, Tick),
     Mail(CoreId, CoreId),
@@ -57,7 +57,7 @@ enum Event {
 }
 
 #[derive(Debug)]
-struct Client {
+struct WorldClient {
     core: CoreId,
     calls: u32,
     /// The operation under way, and a request that is to follow.
@@ -67,7 +67,7 @@ struct Client {
 
 /// What became of a seed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Report {
+pub struct WorldReport {
     /// Equal for equal runs.
     pub trace: u64,
     /// Answers that were found right.
@@ -106,17 +106,17 @@ pub struct Report {
 
 /// The world of one seed.
 pub struct World {
-    plan: Plan,
+    plan: MachinePlan,
     prng: Prng,
-    clock: Clock<Event>,
-    disk: Disk,
-    pages: PageDisk,
+    clock: SimClock<WorldEvent>,
+    disk: SimLogDisk,
+    pages: SimPageDisk,
     machine: Machine,
     post: CoreMail,
     checker: Checker,
     workload: Workload,
-    clients: Vec<Client>,
-    streams: BTreeMap<CallId, Stream>,
+    clients: Vec<WorldClient>,
+    streams: BTreeMap<CallId, WatchedStream>,
     calls: u32,
     /// Calls whose clients have given up.
     given_up: BTreeMap<CallId, OpId>,
@@ -142,7 +142,7 @@ pub struct World {
     fault_in: Option<u64>,
     answered: usize,
     handled: u64,
-    report: Report,
+    report: WorldReport,
     /// Where lines of the trace go, if anywhere.
     sink: Option<fn(&str)>,
 }
@@ -171,9 +171,9 @@ fn deposes(seed: u64) -> Option<Prng> {
 /// # Panics
 /// If anything is not as it has to be; the message says what.
 #[must_use]
-pub fn run(seed: u64, sink: Option<fn(&str)>) -> Report {
+pub fn run(seed: u64, sink: Option<fn(&str)>) -> WorldReport {
     let mut prng = Prng::new(seed);
-    let mut plan = Plan::draw(&mut prng);
+    let mut plan = MachinePlan::draw(&mut prng);
     let mut varied = varied(seed);
     if let Some(prng) = &mut varied {
         plan.vary(prng);
@@ -182,8 +182,8 @@ pub fn run(seed: u64, sink: Option<fn(&str)>) -> Report {
     if let Some(hazards) = &mut hazards {
         plan.enlarge(&mut hazards.prng);
     }
-    let (disk, pages) = (Disk::default(), PageDisk::new(plan.shards));
-    let clock = Clock::new(Tick(MS));
+    let (disk, pages) = (SimLogDisk::default(), SimPageDisk::new(plan.shards));
+    let clock = SimClock::new(Tick(MS));
     let machine = Machine::boot(&plan, &disk, &pages, false, clock.now());
     let machine = machine.expect("empty disks are a new member's");
     let mut workload = Workload::new(prng.next_u64());
@@ -229,7 +229,7 @@ pub fn run(seed: u64, sink: Option<fn(&str)>) -> Report {
         fault_in: None,
         answered: 0,
         handled: 0,
-        report: Report::default(),
+        report: WorldReport::default(),
         sink,
         plan,
     };
@@ -268,26 +268,26 @@ impl World {
         }
         let event = self.clock.advance().expect("a member always waits for its next tick");
         match event {
-            Event::Step(core) => self.step(core),
-            Event::Wake(core, at) => {
+            WorldEvent::Step(core) => self.step(core),
+            WorldEvent::Wake(core, at) => {
                 if self.waking[usize::from(core.0)] == Some(at) {
                     self.wake(core, 0);
                 }
             }
-            Event::Mail(from, to) => {
+            WorldEvent::Mail(from, to) => {
                 let mail = self.post.take(from, to).expect("mail arrives once");
                 self.machine.give(to, Input::Mail(from, mail));
                 self.wake_soon(to);
             }
-            Event::Disk(token) => self.disk_done(token),
-            Event::Page(shard, token) => self.page_done(shard, token),
-            Event::Act(client) => self.act(client),
-            Event::Watch => self.watch(),
-            Event::Renew => self.renew(),
-            Event::Depose => self.depose(),
-            Event::Drain(call) => self.drain(call),
-            Event::GiveUp(client, id) => self.give_up(client, id),
-            Event::Snapshot => self.snapshot(),
+            WorldEvent::Disk(token) => self.disk_done(token),
+            WorldEvent::Page(shard, token) => self.page_done(shard, token),
+            WorldEvent::Act(client) => self.act(client),
+            WorldEvent::Watch => self.watch(),
+            WorldEvent::Renew => self.renew(),
+            WorldEvent::Depose => self.depose(),
+            WorldEvent::Drain(call) => self.drain(call),
+            WorldEvent::GiveUp(client, id) => self.give_up(client, id),
+            WorldEvent::Snapshot => self.snapshot(),
         }
     }
 
@@ -299,7 +299,7 @@ impl World {
 
     fn wake(&mut self, core: CoreId, pause_ns: u64) {
         if !std::mem::replace(&mut self.stepping[usize::from(core.0)], true) {
-            self.clock.after_ns(pause_ns, Event::Step(core));
+            self.clock.after_ns(pause_ns, WorldEvent::Step(core));
         }
     }
 
@@ -321,7 +321,7 @@ impl World {
         }
         self.waking[usize::from(core.0)] = again.wake_at;
         if let Some(at) = again.wake_at {
-            self.clock.at(Tick(at.0.max(now.0 + US)), Event::Wake(core, at));
+            self.clock.at(Tick(at.0.max(now.0 + US)), WorldEvent::Wake(core, at));
         }
         for (from, to, mail) in std::mem::take(&mut self.machine.sent) {
             // A read of the past is to be overtaken by what makes it past.
@@ -329,7 +329,7 @@ impl World {
             let slowest = if self.prng.percent(slow) { 5 * MS } else { 50 * US };
             let delay = self.prng.below(slowest);
             let at = self.post.send(now, (from, to), mail, delay);
-            self.clock.at(at, Event::Mail(from, to));
+            self.clock.at(at, WorldEvent::Mail(from, to));
         }
         self.begin_disk();
         self.begin_pages();
@@ -345,7 +345,7 @@ impl World {
     fn begin_disk(&mut self) {
         for op in std::mem::take(&mut self.machine.disk) {
             let delay = self.disk_delay_ns();
-            self.clock.after_ns(delay, Event::Disk(op.token));
+            self.clock.after_ns(delay, WorldEvent::Disk(op.token));
             self.disk.begin(op);
         }
     }
@@ -394,16 +394,16 @@ impl World {
         let cores = u64::from(self.plan.cores);
         for at in 0..2 + self.prng.below(10) as usize {
             let core = CoreId(self.prng.below(cores) as u16);
-            self.clients.push(Client { core, calls: 0, op: None, follow_up: None });
-            self.clock.after_ns(self.prng.below(MS), Event::Act(at));
+            self.clients.push(WorldClient { core, calls: 0, op: None, follow_up: None });
+            self.clock.after_ns(self.prng.below(MS), WorldEvent::Act(at));
         }
-        self.clock.after_ns(self.prng.below(MS), Event::Watch);
-        self.clock.after_ns(MS, Event::Depose);
+        self.clock.after_ns(self.prng.below(MS), WorldEvent::Watch);
+        self.clock.after_ns(MS, WorldEvent::Depose);
         if self.hazards.is_some() {
-            self.clock.after_ns(MS, Event::Snapshot);
+            self.clock.after_ns(MS, WorldEvent::Snapshot);
         }
         if self.topic == Some(Topic::Leases) {
-            self.clock.after_ns(MS, Event::Renew);
+            self.clock.after_ns(MS, WorldEvent::Renew);
         }
     }
 
@@ -412,7 +412,7 @@ impl World {
         let Some(prng) = self.deposes.as_mut().filter(|_| self.is_busy) else { return };
         let longest = [MS, 20 * MS, 3_000 * MS][prng.below(3) as usize];
         let pause_ns = prng.below(longest);
-        self.clock.after_ns(pause_ns, Event::Depose);
+        self.clock.after_ns(pause_ns, WorldEvent::Depose);
         if self.machine.is_open() {
             self.report.deposed += 1;
             self.note(|_| "leads no more".to_owned());
@@ -438,7 +438,7 @@ impl World {
         }
         let next = self.checker.deadlines().map(|(_, at)| at).filter(|at| *at > now).min();
         let next = next.unwrap_or(now.plus_ms(500));
-        self.clock.at(Tick(next.0 + self.prng.below(100 * US)), Event::Renew);
+        self.clock.at(Tick(next.0 + self.prng.below(100 * US)), WorldEvent::Renew);
     }
 
     fn act(&mut self, at: usize) {
@@ -456,7 +456,7 @@ impl World {
 
     /// An operation of a client of its own.
     fn ask(&mut self, core: CoreId, request: Request) {
-        self.clients.push(Client { core, calls: 0, op: None, follow_up: None });
+        self.clients.push(WorldClient { core, calls: 0, op: None, follow_up: None });
         self.send(self.clients.len() - 1, request.clone(), request);
     }
 
@@ -471,7 +471,7 @@ impl World {
         self.machine.give(core, Input::Call(call, Caller::Nobody, checked.clone()));
         self.note(|_| format!("#{id} {core} {checked:?}"));
         if let Some(patience_ns) = self.patience_ns() {
-            self.clock.after_ns(patience_ns, Event::GiveUp(at, id));
+            self.clock.after_ns(patience_ns, WorldEvent::GiveUp(at, id));
         }
         self.wake_soon(core);
     }
@@ -483,7 +483,7 @@ impl World {
         self.note(|_| format!("#{id} is given up"));
         self.checker.gave_up(id);
         self.given_up.insert(call, id);
-        self.clock.after_ns(MS, Event::Act(at));
+        self.clock.after_ns(MS, WorldEvent::Act(at));
     }
 
     fn answer(&mut self, core: CoreId, call: CallId, reply: Reply) {
@@ -511,6 +511,6 @@ impl World {
             _ => 3_000 * MS,
         };
         let pause = self.prng.below(pause);
-        self.clock.after_ns(pause, Event::Act(at));
+        self.clock.after_ns(pause, WorldEvent::Act(at));
     }
 }

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::hub::Hub;
-use super::watcher::{Bundle, Cut, Handle, Standing};
-use super::{AskId, CatchUpAsk, Compacted, Output, event};
+use super::watcher::{Bundle, Cut, Handle, WatcherState};
+use super::{AskId, CatchUpAsk, Compacted, HubOutput, event};
 use crate::base::batch::{Placed, ShardSet};
 use crate::base::change::{Change, HistoryWindow};
 use crate::base::effect::Effect;
@@ -22,16 +22,16 @@ const WATCH_TURN: usize = 1_024;
 /// Catch-up windows: those that shards are being asked for, those that wait for credit, and who
 /// waits to open one.
 #[derive(Debug, Default)]
-pub(super) struct Windows {
-    open: BTreeMap<AskId, Window>,
+pub(super) struct CatchUpWindows {
+    open: BTreeMap<AskId, CatchUpWindow>,
     /// The one that has waited longest first.
-    kept: VecDeque<Kept>,
+    kept: VecDeque<WindowRest>,
     queue: VecDeque<Handle>,
     asked: u64,
 }
 
 #[derive(Debug)]
-struct Window {
+struct CatchUpWindow {
     watcher: Handle,
     /// Slot and serial of its stream, and what is reserved there.
     stream: (usize, u64),
@@ -47,14 +47,14 @@ struct Window {
 
 /// What is left of a window that all shards have answered.
 #[derive(Debug)]
-struct Kept {
+struct WindowRest {
     watcher: Handle,
     reached: Revision,
     /// In order; those below the watcher's next revision were sent.
     changes: Vec<Change>,
 }
 
-impl Windows {
+impl CatchUpWindows {
     /// Whether there is room for one more. What is kept makes way: it can be asked for again.
     fn make_way(&mut self) -> bool {
         while self.open.len() + self.kept.len() >= CATCH_UP_WINDOWS_MAX {
@@ -65,7 +65,7 @@ impl Windows {
         true
     }
 
-    fn take_kept(&mut self, watcher: Handle) -> Option<Kept> {
+    fn take_kept(&mut self, watcher: Handle) -> Option<WindowRest> {
         let at = self.kept.iter().position(|kept| kept.watcher == watcher)?;
         self.kept.remove(at)
     }
@@ -79,7 +79,7 @@ impl Windows {
 impl Hub {
     /// Lets watchers that are behind go on, one after the other, a slice of work at most. True
     /// if some are left that may.
-    pub(super) fn take_turns(&mut self, shared: &Shared, out: &mut Output) -> bool {
+    pub(super) fn take_turns(&mut self, shared: &Shared, out: &mut HubOutput) -> bool {
         let mut budget = self.settings.slice;
         loop {
             // Who was let go on for a free window may be gone, or was compacted away.
@@ -98,12 +98,12 @@ impl Hub {
     }
 
     /// One watcher's turn. How many effects it was shown comes back.
-    fn take_turn(&mut self, handle: Handle, shared: &Shared, out: &mut Output) -> usize {
+    fn take_turn(&mut self, handle: Handle, shared: &Shared, out: &mut HubOutput) -> usize {
         let Some(watcher) = self.watcher(handle) else {
             return 0;
         };
         let (stream, next) = (watcher.stream, watcher.next);
-        assert!(watcher.standing == Standing::Behind, "a turn is for who is behind");
+        assert!(watcher.standing == WatcherState::Behind, "a turn is for who is behind");
         if next > self.revision {
             self.go_live(handle.slot);
             return 0;
@@ -153,7 +153,7 @@ impl Hub {
         handle: Handle,
         from: RingIndex,
         shared: &Shared,
-        out: &mut Output,
+        out: &mut HubOutput,
     ) -> usize {
         let watcher = &mut self.watchers[handle.slot];
         let mut bundle = Bundle::default();
@@ -220,7 +220,7 @@ impl Hub {
     }
 
     /// Asks the shards for a watcher's next window, now or when there is room for one.
-    fn want_window(&mut self, handle: Handle, shared: &Shared, out: &mut Output) {
+    fn want_window(&mut self, handle: Handle, shared: &Shared, out: &mut HubOutput) {
         let watcher = &self.watchers[handle.slot];
         let (next, slot) = (watcher.next, watcher.stream);
         let compact = shared.compact_revision();
@@ -242,7 +242,7 @@ impl Hub {
         let reserved_bytes = credit.clamp(CATCH_UP_MESSAGE_BYTES, CATCH_UP_WINDOW_BYTES);
         self.windows.asked += 1;
         let id = AskId(self.windows.asked);
-        let window = Window {
+        let window = CatchUpWindow {
             watcher: handle,
             stream: (slot, stream.serial),
             reserved_bytes,
@@ -288,7 +288,7 @@ impl Hub {
         ask: AskId,
         shard: ShardId,
         answer: Result<HistoryWindow, Compacted>,
-        out: &mut Output,
+        out: &mut HubOutput,
     ) {
         let window = self.windows.open.get_mut(&ask);
         let window = window.expect("a window answers an open ask");
@@ -310,7 +310,7 @@ impl Hub {
     }
 
     /// All shards have answered: the watcher gets what all of them cover.
-    fn close_window(&mut self, mut window: Window, out: &mut Output) {
+    fn close_window(&mut self, mut window: CatchUpWindow, out: &mut HubOutput) {
         let (slot, serial) = window.stream;
         if self.streams.all.get(slot).is_some_and(|stream| stream.serial == serial) {
             self.streams.all[slot].reserved_bytes -= window.reserved_bytes;
@@ -327,14 +327,14 @@ impl Hub {
         // Each shard's run is in order; what lies beyond the shortest is asked for again.
         window.changes.retain(|change| change.record.revision <= window.reached);
         window.changes.sort_by_key(|change| change.record.at());
-        let Window { watcher, reached, changes, .. } = window;
-        self.hand_out(Kept { watcher, reached, changes }, out);
+        let CatchUpWindow { watcher, reached, changes, .. } = window;
+        self.hand_out(WindowRest { watcher, reached, changes }, out);
     }
 
     /// Sends a watcher what its stream has credit for, and keeps the rest. How many changes were
     /// looked at comes back.
-    fn hand_out(&mut self, kept: Kept, out: &mut Output) -> usize {
-        let Kept { watcher, reached, changes } = &kept;
+    fn hand_out(&mut self, kept: WindowRest, out: &mut HubOutput) -> usize {
+        let WindowRest { watcher, reached, changes } = &kept;
         let below = |next| changes.partition_point(|change| change.record.revision < next);
         let from = below(self.watchers[watcher.slot].next);
         let unsent = self.show(*watcher, &changes[from..], out);
@@ -348,7 +348,7 @@ impl Hub {
 
     /// Sends a watcher the changes that it wants. The first revision for which there was no
     /// credit comes back.
-    fn show(&mut self, to: Handle, changes: &[Change], out: &mut Output) -> Option<Revision> {
+    fn show(&mut self, to: Handle, changes: &[Change], out: &mut HubOutput) -> Option<Revision> {
         let watcher = &mut self.watchers[to.slot];
         let mut bundle = Bundle::default();
         for Change { record, previous } in changes {

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use slab::Slab;
 
-use super::catch_up::Windows;
-use super::index::Index;
-use super::request::Waiting;
-use super::watcher::{Handle, Standing, Stream, Streams, Watcher};
-use super::{Interest, More, Output, Settings, WatchMetrics};
+use super::catch_up::CatchUpWindows;
+use super::index::WatcherIndex;
+use super::request::WaitingRequest;
+use super::watcher::{Handle, WatchStream, WatchStreams, Watcher, WatcherState};
+use super::{HubOutput, HubSettings, Interest, More, WatchMetrics};
 use crate::base::prng::Prng;
 use crate::base::shared::{RingIndex, Shared};
 use crate::base::{Revision, Tick};
@@ -23,7 +23,7 @@ use crate::wire::call::{CallId, WatchBody, WatchMessage};
 /// [`More::No`]. Time must not go backwards.
 #[derive(Debug)]
 pub struct Hub {
-    pub(super) settings: Settings,
+    pub(super) settings: HubSettings,
     pub(super) metrics: Arc<WatchMetrics>,
     pub(super) prng: Prng,
     /// The last batch that was matched whole.
@@ -32,16 +32,16 @@ pub struct Hub {
     pub(super) offset: usize,
     /// Everything up to here was matched and nothing above.
     pub(super) revision: Revision,
-    pub(super) streams: Streams,
+    pub(super) streams: WatchStreams,
     pub(super) watchers: Slab<Watcher>,
     pub(super) watchers_made: u64,
-    pub(super) index: Index,
+    pub(super) index: WatcherIndex,
     /// Requests that wait until the hub is where K was, in the order of their positions.
-    pub(super) waiting: VecDeque<Waiting>,
+    pub(super) waiting: VecDeque<WaitingRequest>,
     pub(super) ticks: BTreeSet<(Tick, CallId)>,
     /// Watchers that are behind and may go on.
     pub(super) ready: VecDeque<Handle>,
-    pub(super) windows: Windows,
+    pub(super) windows: CatchUpWindows,
     /// Watchers with events in their bundles.
     pub(super) touched: Vec<usize>,
     /// Watchers that the record at hand concerns.
@@ -53,15 +53,15 @@ impl Hub {
     /// stands at `revision`.
     #[must_use]
     pub fn new(
-        settings: Settings,
+        settings: HubSettings,
         mut prng: Prng,
         (position, revision): (RingIndex, Revision),
         metrics: Arc<WatchMetrics>,
     ) -> Hub {
         assert!(settings.slice > 0 && settings.shards > 0, "a hub without work or shards");
         Hub {
-            index: Index::new(Prng::new(prng.next_u64())),
-            streams: Streams::new(settings.stream_bytes, settings.fragment_bytes),
+            index: WatcherIndex::new(Prng::new(prng.next_u64())),
+            streams: WatchStreams::new(settings.stream_bytes, settings.fragment_bytes),
             settings,
             metrics,
             prng,
@@ -73,7 +73,7 @@ impl Hub {
             waiting: VecDeque::new(),
             ticks: BTreeSet::new(),
             ready: VecDeque::new(),
-            windows: Windows::default(),
+            windows: CatchUpWindows::default(),
             touched: Vec::new(),
             hits: Vec::new(),
         }
@@ -159,7 +159,7 @@ impl Hub {
 
     /// Matches what became visible, answers requests whose turn has come, sends progress, lets
     /// watchers that are behind go on. Work per call is bounded.
-    pub fn advance(&mut self, now: Tick, shared: &Shared, out: &mut Output) -> More {
+    pub fn advance(&mut self, now: Tick, shared: &Shared, out: &mut HubOutput) -> More {
         let unmatched = self.match_visible(now, shared, out);
         self.send_progress(now, out);
         let behind = self.take_turns(shared, out);
@@ -167,7 +167,7 @@ impl Hub {
     }
 
     /// Progress of the streams whose tick has come.
-    fn send_progress(&mut self, now: Tick, out: &mut Output) {
+    fn send_progress(&mut self, now: Tick, out: &mut HubOutput) {
         while let Some(&(tick, call)) = self.ticks.first() {
             if tick > now {
                 return;
@@ -184,7 +184,7 @@ impl Hub {
                 asked = true;
                 let quiet = std::mem::replace(&mut watcher.quiet, true);
                 let is_synced =
-                    watcher.standing == Standing::Live && watcher.start <= self.revision;
+                    watcher.standing == WatcherState::Live && watcher.start <= self.revision;
                 if quiet && is_synced && self.streams.has_credit(slot) {
                     let watch_id = watcher.id;
                     let message = self.message(watch_id, WatchBody::Progress);
@@ -224,12 +224,12 @@ impl Hub {
         let watcher = self.watchers.remove(slot);
         let stream = &mut self.streams.all[watcher.stream];
         match watcher.standing {
-            Standing::Live => self.index.remove(&watcher.range, slot),
-            Standing::Behind => {
+            WatcherState::Live => self.index.remove(&watcher.range, slot),
+            WatcherState::Behind => {
                 stream.unsynced -= 1;
                 self.metrics.slow.add(-1);
             }
-            Standing::Compacted => stream.unsynced -= 1,
+            WatcherState::Compacted => stream.unsynced -= 1,
         }
         stream.unpark(watcher.start);
         self.windows.forget(slot);
@@ -240,8 +240,8 @@ impl Hub {
     /// its own pace, `next` first.
     pub(super) fn fall_behind(&mut self, slot: usize, next: Revision) {
         let watcher = &mut self.watchers[slot];
-        assert!(watcher.standing == Standing::Live, "only a live watcher falls behind");
-        watcher.standing = Standing::Behind;
+        assert!(watcher.standing == WatcherState::Live, "only a live watcher falls behind");
+        watcher.standing = WatcherState::Behind;
         watcher.next = watcher.next.max(next);
         watcher.bundle.clear();
         self.index.remove(&watcher.range, slot);
@@ -259,10 +259,10 @@ impl Hub {
     pub(super) fn go_live(&mut self, slot: usize) {
         let watcher = &mut self.watchers[slot];
         assert!(
-            watcher.standing == Standing::Behind && watcher.next > self.revision,
+            watcher.standing == WatcherState::Behind && watcher.next > self.revision,
             "a watcher joins the hub where the hub stands"
         );
-        watcher.standing = Standing::Live;
+        watcher.standing = WatcherState::Live;
         self.index.insert(&watcher.range, slot);
         self.streams.all[watcher.stream].unsynced -= 1;
         self.metrics.slow.add(-1);
@@ -285,7 +285,7 @@ impl Hub {
 
     /// Lets a stream's stalled watchers go on once half of its credit is there.
     pub(super) fn wake_stalled(&mut self, stream: usize) {
-        let Stream { queued_bytes, stalled, .. } = &mut self.streams.all[stream];
+        let WatchStream { queued_bytes, stalled, .. } = &mut self.streams.all[stream];
         if *queued_bytes <= self.settings.stream_bytes / 2 {
             self.ready.extend(stalled.drain(..));
         }

@@ -17,13 +17,13 @@ use crate::base::range::{KeyRange, RangeEnd};
 const NIL: u32 = u32::MAX;
 
 /// Where a range ends, `None` for nowhere.
-type End = Option<Bytes>;
+type IntervalEnd = Option<Bytes>;
 
 /// The live watchers of a hub by the keys that concern them.
 #[derive(Debug)]
-pub(super) struct Index {
+pub(super) struct WatcherIndex {
     singles: HashMap<Bytes, BTreeSet<usize>, Xxh3Builder>,
-    nodes: Vec<Node>,
+    nodes: Vec<IntervalNode>,
     free: Vec<u32>,
     root: u32,
     /// Priorities, so that nobody can choose keys that make the tree a list.
@@ -32,20 +32,20 @@ pub(super) struct Index {
 }
 
 #[derive(Debug)]
-struct Node {
+struct IntervalNode {
     start: Bytes,
-    end: End,
+    end: IntervalEnd,
     /// The furthest end in this subtree.
-    reach: End,
+    reach: IntervalEnd,
     priority: u64,
     left: u32,
     right: u32,
     watchers: BTreeSet<usize>,
 }
 
-impl Index {
-    pub(super) fn new(mut prng: Prng) -> Index {
-        Index {
+impl WatcherIndex {
+    pub(super) fn new(mut prng: Prng) -> WatcherIndex {
+        WatcherIndex {
             singles: HashMap::with_hasher(Xxh3Builder::new().with_seed(prng.next_u64())),
             nodes: Vec::new(),
             free: Vec::new(),
@@ -128,11 +128,11 @@ impl Index {
         }
     }
 
-    fn node(&mut self, at: u32) -> &mut Node {
+    fn node(&mut self, at: u32) -> &mut IntervalNode {
         &mut self.nodes[at as usize]
     }
 
-    fn find(&self, start: &Bytes, end: &End) -> Option<u32> {
+    fn find(&self, start: &Bytes, end: &IntervalEnd) -> Option<u32> {
         let mut at = self.root;
         while at != NIL {
             let node = &self.nodes[at as usize];
@@ -145,8 +145,8 @@ impl Index {
         None
     }
 
-    fn grow(&mut self, start: Bytes, end: End, watcher: usize) {
-        let node = Node {
+    fn grow(&mut self, start: Bytes, end: IntervalEnd, watcher: usize) {
+        let node = IntervalNode {
             reach: end.clone(),
             start,
             end,
@@ -244,7 +244,7 @@ impl Index {
 }
 
 /// `None` for a single key, else where the range ends.
-fn end_of(range: &KeyRange) -> Option<End> {
+fn end_of(range: &KeyRange) -> Option<IntervalEnd> {
     match &range.end {
         RangeEnd::Single => None,
         RangeEnd::Open => Some(None),
@@ -252,15 +252,15 @@ fn end_of(range: &KeyRange) -> Option<End> {
     }
 }
 
-fn is_before(key: &[u8], end: &End) -> bool {
+fn is_before(key: &[u8], end: &IntervalEnd) -> bool {
     end.as_ref().is_none_or(|end| key < &end[..])
 }
 
-fn order(a: (&Bytes, &End), b: (&Bytes, &End)) -> Ordering {
+fn order(a: (&Bytes, &IntervalEnd), b: (&Bytes, &IntervalEnd)) -> Ordering {
     a.0.cmp(b.0).then_with(|| order_end(a.1, b.1))
 }
 
-fn order_end(a: &End, b: &End) -> Ordering {
+fn order_end(a: &IntervalEnd, b: &IntervalEnd) -> Ordering {
     match (a, b) {
         (None, None) => Ordering::Equal,
         (None, Some(_)) => Ordering::Greater,
@@ -288,7 +288,7 @@ mod tests {
         KeyRange::from_request(start, end)
     }
 
-    fn depth(index: &Index, at: u32) -> usize {
+    fn depth(index: &WatcherIndex, at: u32) -> usize {
         match at {
             NIL => 0,
             at => {
@@ -302,7 +302,7 @@ mod tests {
     fn finds_what_a_scan_finds() {
         for seed in 0..20 {
             let mut prng = Prng::new(seed);
-            let mut index = Index::new(Prng::new(seed + 1000));
+            let mut index = WatcherIndex::new(Prng::new(seed + 1000));
             let mut all: Vec<(usize, KeyRange)> = Vec::new();
             for step in 0..600 {
                 if prng.percent(60) || all.is_empty() {
@@ -338,7 +338,7 @@ mod tests {
 
     #[test]
     fn ascending_and_nested_ranges_do_not_make_it_deep() {
-        let mut index = Index::new(Prng::new(3));
+        let mut index = WatcherIndex::new(Prng::new(3));
         for i in 0..4096u32 {
             let start = Bytes::from(format!("{i:08}"));
             let end = Bytes::from(format!("{:08}", 99_999 - i));

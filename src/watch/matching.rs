@@ -1,7 +1,7 @@
 //! Matching batches against the live watchers.
 
 use super::hub::Hub;
-use super::{Output, event};
+use super::{HubOutput, event};
 use crate::base::Revision;
 use crate::base::Tick;
 use crate::base::batch::Batch;
@@ -10,7 +10,12 @@ use crate::base::shared::Shared;
 
 impl Hub {
     /// Matches batches up to V, a slice of work at most. True if some are left.
-    pub(super) fn match_visible(&mut self, now: Tick, shared: &Shared, out: &mut Output) -> bool {
+    pub(super) fn match_visible(
+        &mut self,
+        now: Tick,
+        shared: &Shared,
+        out: &mut HubOutput,
+    ) -> bool {
         let mut budget = self.settings.slice;
         while self.position < shared.visible() {
             if self.index.is_empty() {
@@ -51,7 +56,7 @@ impl Hub {
         batch: &Batch,
         compact: Revision,
         budget: &mut usize,
-        out: &mut Output,
+        out: &mut HubOutput,
     ) {
         let mut hits = std::mem::take(&mut self.hits);
         let mut matching = self.revision;
@@ -103,7 +108,7 @@ impl Hub {
     }
 
     /// Sends what gathered in bundles. From here on the hub's revision may be told.
-    fn flush(&mut self, out: &mut Output) {
+    fn flush(&mut self, out: &mut HubOutput) {
         let mut touched = std::mem::take(&mut self.touched);
         for slot in touched.drain(..) {
             let watcher = &mut self.watchers[slot];
@@ -125,7 +130,7 @@ impl Hub {
         let live: Vec<usize> = self
             .watchers
             .iter()
-            .filter(|(_, watcher)| watcher.standing == super::watcher::Standing::Live)
+            .filter(|(_, watcher)| watcher.standing == super::watcher::WatcherState::Live)
             .map(|(slot, _)| slot)
             .collect();
         for slot in live {

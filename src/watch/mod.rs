@@ -34,7 +34,7 @@ const WATCH_SLICE: usize = 4_096;
 
 /// What a hub is told when it is made.
 #[derive(Clone, Copy, Debug)]
-pub struct Settings {
+pub struct HubSettings {
     /// Shards that answer a catch-up ask.
     pub shards: u16,
     /// Time between automatic progress messages.
@@ -48,11 +48,11 @@ pub struct Settings {
     pub slice: usize,
 }
 
-impl Settings {
+impl HubSettings {
     /// The limits of the process, for `shards` shards and the flags' values.
     #[must_use]
-    pub fn new(shards: u16, progress_interval_ms: u64, fragment_bytes: usize) -> Settings {
-        Settings {
+    pub fn new(shards: u16, progress_interval_ms: u64, fragment_bytes: usize) -> HubSettings {
+        HubSettings {
             shards,
             progress_interval_ms,
             fragment_bytes,
@@ -64,7 +64,7 @@ impl Settings {
 
 /// What a hub has to say; the caller owns it and empties it.
 #[derive(Debug, Default)]
-pub struct Output {
+pub struct HubOutput {
     /// Messages, in the order in which each stream is to see them.
     pub messages: Vec<(CallId, WatchMessage)>,
     /// Questions, each for every shard.

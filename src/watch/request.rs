@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
-use super::Output;
+use super::HubOutput;
 use super::hub::Hub;
-use super::watcher::{Bundle, Handle, Standing, Watcher};
+use super::watcher::{Bundle, Handle, Watcher, WatcherState};
 use crate::base::limits::WATCH_REQUESTS_WAITING_MAX;
 use crate::base::range::KeyRange;
 use crate::base::reject::AuthReject;
@@ -23,16 +23,16 @@ const NO_WATCHER: i64 = -1;
 
 /// A request that waits until the hub has matched what was committed when it was read.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct WaitingRequest {
     target: RingIndex,
     /// Slot and serial of the stream.
     stream: (usize, u64),
-    asked: Asked,
+    asked: ScreenedRequest,
 }
 
 /// A request, and why it is refused if whoever sent it may not make it.
 #[derive(Debug)]
-struct Asked {
+struct ScreenedRequest {
     request: RequestUnion,
     denied: Option<AuthReject>,
 }
@@ -46,14 +46,21 @@ impl Hub {
         call: CallId,
         request: pb::WatchRequest,
         shared: &Shared,
-        out: &mut Output,
+        out: &mut HubOutput,
     ) {
         if let Some(request) = request.request_union {
-            self.take(now, call, Asked { request, denied: None }, shared, out);
+            self.take(now, call, ScreenedRequest { request, denied: None }, shared, out);
         }
     }
 
-    fn take(&mut self, now: Tick, call: CallId, asked: Asked, shared: &Shared, out: &mut Output) {
+    fn take(
+        &mut self,
+        now: Tick,
+        call: CallId,
+        asked: ScreenedRequest,
+        shared: &Shared,
+        out: &mut HubOutput,
+    ) {
         if !self.streams.by_call.contains_key(&call) {
             self.metrics.streams.add(1);
         }
@@ -65,7 +72,7 @@ impl Hub {
         } else if stream.waiting < WATCH_REQUESTS_WAITING_MAX {
             stream.waiting += 1;
             let stream = (slot, stream.serial);
-            self.waiting.push_back(Waiting { target, stream, asked });
+            self.waiting.push_back(WaitingRequest { target, stream, asked });
         } else {
             match asked.request {
                 RequestUnion::CreateRequest(_) => self.refuse(slot, WatchRefusal::TooMany, out),
@@ -83,20 +90,21 @@ impl Hub {
         call: CallId,
         (request, reject): (pb::WatchRequest, AuthReject),
         shared: &Shared,
-        out: &mut Output,
+        out: &mut HubOutput,
     ) {
         if let Some(request) = request.request_union {
-            self.take(now, call, Asked { request, denied: Some(reject) }, shared, out);
+            self.take(now, call, ScreenedRequest { request, denied: Some(reject) }, shared, out);
         }
     }
 
     /// Serves the requests that waited for what is matched now.
-    pub(super) fn serve_waiting(&mut self, now: Tick, shared: &Shared, out: &mut Output) {
+    pub(super) fn serve_waiting(&mut self, now: Tick, shared: &Shared, out: &mut HubOutput) {
         while let Some(first) = self.waiting.front() {
             if first.target > self.position {
                 return;
             }
-            let Some(Waiting { stream: (slot, serial), asked, .. }) = self.waiting.pop_front()
+            let Some(WaitingRequest { stream: (slot, serial), asked, .. }) =
+                self.waiting.pop_front()
             else {
                 return;
             };
@@ -113,9 +121,9 @@ impl Hub {
         &mut self,
         now: Tick,
         stream: usize,
-        Asked { request, denied }: Asked,
+        ScreenedRequest { request, denied }: ScreenedRequest,
         shared: &Shared,
-        out: &mut Output,
+        out: &mut HubOutput,
     ) {
         match request {
             RequestUnion::CreateRequest(create) => {
@@ -130,7 +138,7 @@ impl Hub {
         }
     }
 
-    fn refuse(&mut self, stream: usize, refusal: WatchRefusal, out: &mut Output) {
+    fn refuse(&mut self, stream: usize, refusal: WatchRefusal, out: &mut HubOutput) {
         let message = self.message(NO_WATCHER, WatchBody::Refused(refusal));
         self.streams.send(stream, message, &self.metrics, out);
     }
@@ -140,7 +148,7 @@ impl Hub {
         stream: usize,
         (create, denied): (&pb::WatchCreateRequest, Option<AuthReject>),
         shared: &Shared,
-        out: &mut Output,
+        out: &mut HubOutput,
     ) -> Result<(), WatchRefusal> {
         let start = Revision(create.start_revision);
         if start.0 < 0 {
@@ -173,7 +181,7 @@ impl Hub {
             fragment: create.fragment,
             start,
             next: start.max(self.revision.next()),
-            standing: Standing::Behind,
+            standing: WatcherState::Behind,
             quiet: true,
             bundle: Bundle::default(),
         });
@@ -189,7 +197,7 @@ impl Hub {
     }
 
     /// Puts a new watcher where it starts.
-    fn place(&mut self, slot: usize, shared: &Shared, out: &mut Output) {
+    fn place(&mut self, slot: usize, shared: &Shared, out: &mut HubOutput) {
         let watcher = &mut self.watchers[slot];
         let (start, stream) = (watcher.start, watcher.stream);
         if start.0 == 0 || start > self.revision {
@@ -207,17 +215,17 @@ impl Hub {
     }
 
     /// What the watcher is to see next was compacted away: it ends, but keeps its ID.
-    pub(super) fn compact_away(&mut self, slot: usize, compact: Revision, out: &mut Output) {
+    pub(super) fn compact_away(&mut self, slot: usize, compact: Revision, out: &mut HubOutput) {
         let watcher = &mut self.watchers[slot];
-        assert!(watcher.standing == Standing::Behind, "only who is behind can be overtaken");
-        watcher.standing = Standing::Compacted;
+        assert!(watcher.standing == WatcherState::Behind, "only who is behind can be overtaken");
+        watcher.standing = WatcherState::Compacted;
         self.metrics.slow.add(-1);
         let body = WatchBody::Compacted(compact);
         let message = WatchMessage { watch_id: watcher.id, revision: Revision(0), body };
         self.streams.send(watcher.stream, message, &self.metrics, out);
     }
 
-    fn cancel(&mut self, stream: usize, id: i64, out: &mut Output) {
+    fn cancel(&mut self, stream: usize, id: i64, out: &mut HubOutput) {
         if let Some(slot) = self.streams.all[stream].watchers.remove(&id) {
             self.remove(slot);
             let message = self.message(id, WatchBody::Canceled);
@@ -227,7 +235,7 @@ impl Hub {
 
     /// Answers a progress request if every watcher of the stream has seen everything; else
     /// nothing is sent, and the client asks again.
-    fn tell_progress(&mut self, slot: usize, out: &mut Output) {
+    fn tell_progress(&mut self, slot: usize, out: &mut HubOutput) {
         let stream = &self.streams.all[slot];
         let is_synced = stream.is_synced_at(self.revision);
         if is_synced && !stream.watchers.is_empty() && self.streams.has_credit(slot) {

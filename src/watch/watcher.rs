@@ -6,7 +6,7 @@ use std::mem;
 use bytes::Bytes;
 use slab::Slab;
 
-use super::{Output, WatchMetrics};
+use super::{HubOutput, WatchMetrics};
 use crate::base::limits::CATCH_UP_MESSAGE_BYTES;
 use crate::base::range::KeyRange;
 use crate::base::record::Record;
@@ -22,7 +22,7 @@ pub(super) struct Handle {
 
 /// How a watcher stands to the hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum WatcherState {
     /// In the index: it has seen what the hub has matched.
     Live,
     /// It has yet to see `next`, which the hub has matched already.
@@ -47,7 +47,7 @@ pub(super) struct Watcher {
     pub(super) start: Revision,
     /// Nothing below this revision is to be sent (any more).
     pub(super) next: Revision,
-    pub(super) standing: Standing,
+    pub(super) standing: WatcherState,
     /// Whether no event went out since the last progress tick.
     pub(super) quiet: bool,
     /// Events of the batch that is being matched.
@@ -143,7 +143,7 @@ impl Bundle {
 }
 
 #[derive(Debug)]
-pub(super) struct Stream {
+pub(super) struct WatchStream {
     pub(super) call: CallId,
     pub(super) serial: u64,
     pub(super) watchers: BTreeMap<i64, usize>,
@@ -165,9 +165,9 @@ pub(super) struct Stream {
     pub(super) tick: Option<Tick>,
 }
 
-impl Stream {
-    fn new(call: CallId, serial: u64) -> Stream {
-        Stream {
+impl WatchStream {
+    fn new(call: CallId, serial: u64) -> WatchStream {
+        WatchStream {
             call,
             serial,
             watchers: BTreeMap::new(),
@@ -217,8 +217,8 @@ impl Stream {
 
 /// The streams of a hub, and the one way to them.
 #[derive(Debug)]
-pub(super) struct Streams {
-    pub(super) all: Slab<Stream>,
+pub(super) struct WatchStreams {
+    pub(super) all: Slab<WatchStream>,
     pub(super) by_call: BTreeMap<CallId, usize>,
     pub(super) stream_bytes: usize,
     fragment_bytes: usize,
@@ -227,10 +227,10 @@ pub(super) struct Streams {
     opened: u64,
 }
 
-impl Streams {
-    pub(super) fn new(stream_bytes: usize, fragment_bytes: usize) -> Streams {
+impl WatchStreams {
+    pub(super) fn new(stream_bytes: usize, fragment_bytes: usize) -> WatchStreams {
         let unfragmented = fragment_bytes.saturating_sub(WatchMessage::OVERHEAD_BYTES + 1);
-        Streams {
+        WatchStreams {
             all: Slab::new(),
             by_call: BTreeMap::new(),
             stream_bytes,
@@ -244,7 +244,7 @@ impl Streams {
     pub(super) fn open(&mut self, call: CallId) -> usize {
         *self.by_call.entry(call).or_insert_with(|| {
             self.opened += 1;
-            self.all.insert(Stream::new(call, self.opened))
+            self.all.insert(WatchStream::new(call, self.opened))
         })
     }
 
@@ -257,7 +257,7 @@ impl Streams {
         stream: usize,
         message: WatchMessage,
         metrics: &WatchMetrics,
-        out: &mut Output,
+        out: &mut HubOutput,
     ) {
         let stream = &mut self.all[stream];
         let events = message.events();
@@ -275,7 +275,7 @@ impl Streams {
         watcher: &mut Watcher,
         (revision, cut): (Revision, Cut),
         metrics: &WatchMetrics,
-        out: &mut Output,
+        out: &mut HubOutput,
     ) -> Result<(), Revision> {
         if !self.has_credit(watcher.stream) {
             return Err(cut.first);
@@ -366,7 +366,7 @@ mod tests {
 
     #[test]
     fn automatic_ids_skip_what_is_taken() {
-        let mut stream = Stream::new(CallId { connection: 1, call: 1 }, 1);
+        let mut stream = WatchStream::new(CallId { connection: 1, call: 1 }, 1);
         let mut chosen = Vec::new();
         for asked in [0, 1, 0, 1, 7, 0, -5] {
             let id = stream.choose_id(asked);

@@ -3,14 +3,14 @@
 use prost::Message;
 
 use ringbolt::base::prng::Prng;
-use ringbolt::sim::disk::End;
+use ringbolt::sim::disk::CrashKind;
 use ringbolt::wire::mvccpb;
 
 use super::*;
 
 /// A member that makes a checkpoint behind every write and keeps few pages in memory.
 fn paged() -> Rig {
-    let mut plan = Plan::new(2, 2, 1);
+    let mut plan = MachinePlan::new(2, 2, 1);
     plan.node.checkpoint_behind = (1, u64::MAX);
     plan.node.page_cache_bytes = 4 << 10;
     Rig::new(plan)
@@ -147,7 +147,7 @@ fn ask_beside_a_stuck_shard(rig: &mut Rig, request: Request) -> Reply {
 
 #[test]
 fn a_start_from_shards_apart_makes_no_checkpoint_that_is_older_than_one_of_them() {
-    let mut plan = Plan::new(1, 2, 1);
+    let mut plan = MachinePlan::new(1, 2, 1);
     plan.layout.segment_bytes = 4 << 20;
     plan.node.checkpoint_behind = (100, u64::MAX);
     let mut rig = Rig::new(plan.clone());
@@ -161,8 +161,8 @@ fn a_start_from_shards_apart_makes_no_checkpoint_that_is_older_than_one_of_them(
     plan.ring = 32;
     let mut prng = Prng::new(1);
     for life in 0..3 {
-        rig.pages.crash(End::Killed, &mut prng);
-        rig.disk.crash(End::Killed, &mut prng);
+        rig.pages.crash(CrashKind::Killed, &mut prng);
+        rig.disk.crash(CrashKind::Killed, &mut prng);
         rig = Rig::open(plan.clone(), rig.disk, rig.pages, true);
         assert!(life > 0 || rig.machine.is_apart, "one shard has a checkpoint and one has none");
         for number in 0..150 {
@@ -176,7 +176,7 @@ fn a_start_from_shards_apart_makes_no_checkpoint_that_is_older_than_one_of_them(
 
 #[test]
 fn what_a_checkpoint_covers_too_late_counts_as_log_ahead_of_it() {
-    let mut plan = Plan::new(1, 2, 1);
+    let mut plan = MachinePlan::new(1, 2, 1);
     plan.node.checkpoint_behind = (100, u64::MAX);
     let mut rig = Rig::new(plan);
     let key = rig.key(0, 0);
@@ -190,7 +190,7 @@ fn what_a_checkpoint_covers_too_late_counts_as_log_ahead_of_it() {
 
 #[test]
 fn a_defragmentation_begins_a_checkpoint_and_is_answered_at_once() {
-    let mut plan = Plan::new(1, 2, 1);
+    let mut plan = MachinePlan::new(1, 2, 1);
     plan.node.checkpoint_behind = (100, u64::MAX);
     let mut rig = Rig::new(plan);
     let key = rig.key(0, 0);
@@ -223,7 +223,7 @@ fn a_checkpoint_knows_who_has_waited_for_a_compaction_for_long() {
 
 #[test]
 fn the_size_falls_behind_a_compaction_though_nothing_else_is_written() {
-    let mut plan = Plan::new(2, 2, 1);
+    let mut plan = MachinePlan::new(2, 2, 1);
     plan.node.checkpoint_behind = (1, u64::MAX);
     let mut rig = Rig::new(plan);
     let keys: Vec<Bytes> = (0..20).map(|nth| rig.key(1, nth)).collect();
@@ -243,7 +243,7 @@ fn the_size_falls_behind_a_compaction_though_nothing_else_is_written() {
 
 #[test]
 fn pages_larger_than_the_cache_are_read_and_merged_all_the_same() {
-    let mut plan = Plan::new(2, 2, 1);
+    let mut plan = MachinePlan::new(2, 2, 1);
     plan.node.checkpoint_behind = (1, u64::MAX);
     plan.node.page_cache_bytes = 4 << 10;
     plan.node.page_cache_pages = limits::CACHE_PAGES_MIN;
@@ -268,7 +268,7 @@ fn pages_larger_than_the_cache_are_read_and_merged_all_the_same() {
 
 #[test]
 fn what_needs_more_pages_than_the_cache_holds_comes_to_an_end() {
-    let mut plan = Plan::new(1, 1, 1);
+    let mut plan = MachinePlan::new(1, 1, 1);
     plan.node.checkpoint_behind = (1, u64::MAX);
     plan.node.page_cache_bytes = 4 << 10;
     plan.node.page_cache_pages = 6;
@@ -290,7 +290,7 @@ fn what_needs_more_pages_than_the_cache_holds_comes_to_an_end() {
 
 /// Deletes everything in one operation of several entries, and kills the process once the first of
 /// them are on disk.
-fn die_within_a_delete(mut rig: Rig, plan: &Plan) -> Rig {
+fn die_within_a_delete(mut rig: Rig, plan: &MachinePlan) -> Rig {
     let _ = rig.call(0, Request::DeleteRange(delete_all()));
     let mut writes = 0;
     while writes < 2 {
@@ -298,14 +298,14 @@ fn die_within_a_delete(mut rig: Rig, plan: &Plan) -> Rig {
         writes += rig.disk.pending().iter().filter(|token| rig.disk.is_write(**token)).count();
         rig.sync();
     }
-    rig.disk.crash(End::Killed, &mut Prng::new(1));
-    rig.pages.crash(End::Killed, &mut Prng::new(1));
+    rig.disk.crash(CrashKind::Killed, &mut Prng::new(1));
+    rig.pages.crash(CrashKind::Killed, &mut Prng::new(1));
     Rig::open(plan.clone(), rig.disk, rig.pages, true)
 }
 
 #[test]
 fn what_crashes_void_is_released_by_a_checkpoint() {
-    let mut plan = Plan::new(1, 1, 1);
+    let mut plan = MachinePlan::new(1, 1, 1);
     plan.layout.segment_bytes = 4 << 20;
     plan.node.checkpoint_behind = (u64::MAX, 16 << 20);
     let mut rig = Rig::new(plan.clone());

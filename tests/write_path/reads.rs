@@ -57,7 +57,7 @@ fn an_old_version_in_flight_is_not_taken_for_absent() {
 
 /// A third core without a shard: its mail to the shards can wait while the others go on.
 fn apart() -> Rig {
-    Rig::new(Plan::new(3, 2, 1))
+    Rig::new(MachinePlan::new(3, 2, 1))
 }
 
 fn compact(revision: i64, physical: bool) -> Request {

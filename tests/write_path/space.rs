@@ -15,7 +15,7 @@ fn alarm(rig: &mut Rig, action: pb::alarm_request::AlarmAction) -> usize {
 #[test]
 fn an_alarm_that_is_disarmed_while_the_log_waits_for_its_checkpoint_stays_so() {
     use pb::alarm_request::AlarmAction::{Deactivate, Get};
-    let mut plan = Plan::new(1, 1, 1);
+    let mut plan = MachinePlan::new(1, 1, 1);
     // With room for the alarm behind what fills it.
     plan.layout.segment_bytes = 8 << 20;
     let mut rig = Rig::new(plan);
@@ -50,7 +50,7 @@ fn an_alarm_that_is_disarmed_while_the_log_waits_for_its_checkpoint_stays_so() {
 
 #[test]
 fn an_operation_that_fills_the_log_goes_on_when_there_is_space_again() {
-    let mut plan = Plan::new(1, 1, 1);
+    let mut plan = MachinePlan::new(1, 1, 1);
     plan.layout.segment_bytes = 8 * 4096;
     plan.node.entry_sizes.entry_effects_max = 1;
     let mut rig = Rig::new(plan);

@@ -154,7 +154,7 @@ fn a_watch_of_the_past_shows_what_was_acknowledged() {
 
 #[test]
 fn a_watch_of_history_needs_no_other_event_to_go_on() {
-    let plan = Plan::new(1, 1, 1);
+    let plan = MachinePlan::new(1, 1, 1);
     let mut rig = Rig::new(plan.clone());
     let key = acknowledged(&mut rig);
     // What the log held at the start came without what it replaced, so the shard is asked.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::*;
-use crate::auth::{Pass, Policy};
+use crate::auth::{Permit, Policy};
 use crate::wire::auth::{Caller, Proof};
 use crate::wire::call::Request;
 use crate::wire::etcdserverpb as pb;
@@ -237,8 +237,8 @@ fn who_puts_a_key_on_a_lease_answers_for_all_keys_on_it() {
     let mut requests = nested(Op::RequestPut(leased.clone()));
     requests.push(Request::Put(leased));
     for request in requests {
-        assert!(matches!(policy.admit(&user("ada"), &request), Ok(Pass::Leased(_))));
-        assert!(matches!(policy.admit(&user("root"), &request), Ok(Pass::Free)));
+        assert!(matches!(policy.admit(&user("ada"), &request), Ok(Permit::Leased(_))));
+        assert!(matches!(policy.admit(&user("root"), &request), Ok(Permit::Free)));
         assert_eq!(crate::auth::leases_of(&request), [crate::base::LeaseId(7)]);
     }
 }

@@ -12,7 +12,7 @@ pub(crate) struct Memory {
     bytes_read: Cell<usize>,
 }
 
-impl Source for &Memory {
+impl BoltSource for &Memory {
     fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, String> {
         self.reads.set(self.reads.get() + 1);
         self.bytes_read.set(self.bytes_read.get() + len);
@@ -60,7 +60,7 @@ fn file(root: u64, pages: u64, parts: &[(u64, Vec<u8>)]) -> Memory {
         let (root, sequence) = (if transaction == 8 { root } else { 99 }, 0);
         let header =
             PageHeader { id: transaction % 2, kind: PageKind::Meta, count: 0, overflow: 0 };
-        let root = Bucket { root, sequence };
+        let root = BucketHeader { root, sequence };
         let meta = Meta { page_bytes: 4096, root, freelist: NO_FREELIST, pages, transaction };
         bytes[at..at + 16].copy_from_slice(&header.encode());
         bytes[at + 16..at + 80].copy_from_slice(&meta.encode());
@@ -81,7 +81,7 @@ pub(crate) fn file_of(buckets: &[(&str, Pairs)]) -> Memory {
     let heads = buckets.iter().map(|(name, entries)| {
         let pairs: Vec<_> = entries.iter().map(|(key, value)| leaf(key, value)).collect();
         let bytes = page(next, &pairs);
-        let head = Bucket { root: next, sequence: 0 }.encode();
+        let head = BucketHeader { root: next, sequence: 0 }.encode();
         next += bytes.len().div_ceil(PAGE_BYTES) as u64;
         parts.push((next - bytes.len().div_ceil(PAGE_BYTES) as u64, bytes));
         (name.as_bytes(), head)
@@ -96,7 +96,7 @@ pub(crate) fn file_of(buckets: &[(&str, Pairs)]) -> Memory {
 /// several pages.
 fn two_buckets() -> Memory {
     let inline = [&[0; 16][..], &page(0, &[leaf(b"in", b"line")])].concat();
-    let far = Bucket { root: 3, sequence: 0 }.encode();
+    let far = BucketHeader { root: 3, sequence: 0 }.encode();
     let root = [((&b"far"[..], &far[..]), None, true), ((b"near", &inline), None, true)];
     let branch = [((&b"a"[..], &b""[..]), Some(4), false), ((b"m", b""), Some(5), false)];
     let long = vec![7; 9_000];
@@ -110,12 +110,12 @@ fn two_buckets() -> Memory {
 }
 
 /// All entries of all buckets.
-fn all(file: &Memory) -> Result<Vec<(Bytes, Bytes, Bytes)>, Broken> {
-    let reader = Reader::open(file, file.bytes.len() as u64)?;
+fn all(file: &Memory) -> Result<Vec<(Bytes, Bytes, Bytes)>, BoltError> {
+    let reader = BoltReader::open(file, file.bytes.len() as u64)?;
     let (mut found, mut buckets) = (Vec::new(), reader.buckets());
     while let Some(bucket) = reader.next(&mut buckets)? {
         let mut cursor = reader.within(&bucket)?;
-        while let Some(Entry { key, value, .. }) = reader.next(&mut cursor)? {
+        while let Some(BoltEntry { key, value, .. }) = reader.next(&mut cursor)? {
             found.push((bucket.key.clone(), key, value));
         }
     }
@@ -130,7 +130,7 @@ fn buckets_are_read_in_order() {
     let far = [b"a", b"b", b"m", b"n"].map(|key| (&b"far"[..], &key[..]));
     assert_eq!(names, [&far[..], &[(&b"near"[..], &b"in"[..])]].concat());
     assert_eq!((found[2].2.len(), &found[4].2[..]), (9_000, &b"line"[..]));
-    let reader = Reader::open(&file, file.bytes.len() as u64).expect("a whole file");
+    let reader = BoltReader::open(&file, file.bytes.len() as u64).expect("a whole file");
     assert_eq!(reader.bytes(), 8 * 4096);
     assert!(reader.bucket(b"near").expect("whole").is_some());
     assert!(reader.bucket(b"none").expect("whole").is_none());
@@ -142,12 +142,12 @@ fn the_newest_intact_meta_page_counts() {
     // The newer one is damaged: the other names a root that is not there.
     file.bytes[40] ^= 1;
     let what = "it is named and lies behind the file's last page";
-    assert_eq!(all(&file), Err(Broken::Page { page: 99, what }));
+    assert_eq!(all(&file), Err(BoltError::Page { page: 99, what }));
     file.bytes[4096 + 40] ^= 1;
-    assert!(matches!(all(&file), Err(Broken::NoBolt(_))));
+    assert!(matches!(all(&file), Err(BoltError::NoBolt(_))));
     let mut short = two_buckets();
     short.bytes.truncate(3 * 4096);
-    assert_eq!(all(&short), Err(Broken::NoBolt("it ends before its last page")));
+    assert_eq!(all(&short), Err(BoltError::NoBolt("it ends before its last page")));
 }
 
 #[test]
@@ -165,19 +165,19 @@ fn no_reference_leads_in_a_circle() {
     parts.push((20, page(20, &[])));
     let file = file(2, 60, &parts);
     let what = "it is named more than once";
-    assert!(matches!(all(&file), Err(Broken::Page { what: found, .. }) if found == what));
+    assert!(matches!(all(&file), Err(BoltError::Page { what: found, .. }) if found == what));
     assert!(file.reads.get() < 70, "{}", file.reads.get());
 }
 
 /// What a hostile file makes a reader do: bytes read, and bytes of entries.
-fn work(file: &Memory) -> (usize, usize, Option<Broken>) {
+fn work(file: &Memory) -> (usize, usize, Option<BoltError>) {
     let mut entries = 0;
-    let mut walk = || -> Result<(), Broken> {
-        let reader = Reader::open(file, file.bytes.len() as u64)?;
+    let mut walk = || -> Result<(), BoltError> {
+        let reader = BoltReader::open(file, file.bytes.len() as u64)?;
         let mut buckets = reader.buckets();
         while let Some(bucket) = reader.next(&mut buckets)? {
             let mut cursor = reader.within(&bucket)?;
-            while let Some(Entry { key, value, .. }) = reader.next(&mut cursor)? {
+            while let Some(BoltEntry { key, value, .. }) = reader.next(&mut cursor)? {
                 entries += key.len() + value.len();
             }
         }
@@ -194,7 +194,7 @@ fn work_is_bounded_by_the_size_of_the_file() {
     let named: Vec<_> = keys.iter().map(|key| ((&key[..], &b""[..]), Some(4), false)).collect();
     let mut empty = page(4, &[leaf(b"a", &[0; 200_000])]);
     empty[10..12].copy_from_slice(&[0; 2]);
-    let head = Bucket { root: 3, sequence: 0 }.encode();
+    let head = BucketHeader { root: 3, sequence: 0 }.encode();
     let root = page(2, &[((&b"b"[..], &head[..]), None, true)]);
     let long = file(2, 60, &[(2, root.clone()), (3, page(3, &named)), (4, empty)]);
     // Many buckets that are the same one.
@@ -215,7 +215,7 @@ fn work_is_bounded_by_the_size_of_the_file() {
         let (read, entries, broken) = work(&file);
         let most = (BOLT_PASSES_MAX as usize + 1) * file.bytes.len();
         assert!(read <= most && entries <= most, "{name}: {read} and {entries} of {most}");
-        assert!(matches!(broken, Some(Broken::Page { .. })), "{name}: {broken:?}");
+        assert!(matches!(broken, Some(BoltError::Page { .. })), "{name}: {broken:?}");
     }
 }
 

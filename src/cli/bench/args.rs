@@ -6,19 +6,19 @@ use std::sync::Arc;
 use rustls::ClientConfig;
 
 use super::endpoint::Endpoint;
-use super::engine::{Pace, Phase, Source};
-use super::login::{Login, SECRET};
+use super::engine::{LoadSource, Pace, Phase};
+use super::login::{SECRET, UserCredentials};
 use super::recorder::SeriesId;
 use super::schedule::{Arrivals, Schedule, Share};
 use crate::cli::args::Flags;
 use crate::cli::flag::wrap;
-pub use crate::cli::flag::{Flag, flag};
+pub use crate::cli::flag::{ToolFlag, flag};
 use crate::config::go;
 use crate::runtime::net::tls::client::Files;
 use crate::runtime::process::signals::random_seed;
 
 /// Flags of all scenarios.
-pub const COMMON: [Flag; 25] = [
+pub const COMMON: [ToolFlag; 25] = [
     flag("endpoints", "127.0.0.1:2379", "servers, separated by commas; connections take turns"),
     flag("connections", "1", "connections in all"),
     flag("streams", "1", "concurrent calls on each connection"),
@@ -59,20 +59,20 @@ const PORT: u16 = 2379;
 
 /// The flags of a scenario, with its defaults.
 #[derive(Clone, Debug)]
-pub struct Args(Flags);
+pub struct BenchArgs(Flags);
 
 /// Pairs of a flag and its value.
 pub type Defaults = [(&'static str, &'static str)];
 
-impl Args {
+impl BenchArgs {
     /// Flags that were read, with the defaults of a scenario and of its short form.
     #[must_use]
-    pub fn new(mut flags: Flags, (defaults, short): (&Defaults, &Defaults)) -> Args {
+    pub fn new(mut flags: Flags, (defaults, short): (&Defaults, &Defaults)) -> BenchArgs {
         flags.set_defaults(defaults);
         if flags.is_on("short") {
             flags.set_defaults(short);
         }
-        Args(flags)
+        BenchArgs(flags)
     }
 
     /// A flag's value.
@@ -158,7 +158,7 @@ impl Args {
 
     /// A copy with another value of one flag.
     #[must_use]
-    pub fn with(&self, name: &'static str, value: String) -> Args {
+    pub fn with(&self, name: &'static str, value: String) -> BenchArgs {
         let mut args = self.clone();
         args.0.set(name, value);
         args
@@ -183,7 +183,7 @@ pub struct Common {
     /// How connections to them are encrypted, if they are.
     pub tls: Option<Arc<ClientConfig>>,
     /// The user whose calls these are.
-    pub login: Login,
+    pub login: UserCredentials,
     /// Connections in all.
     pub connections: usize,
     /// Calls under way on each.
@@ -215,7 +215,7 @@ impl Common {
     ///
     /// # Errors
     /// A sentence.
-    pub fn read(args: &Args) -> Result<Common, String> {
+    pub fn read(args: &BenchArgs) -> Result<Common, String> {
         let endpoints = args.text("endpoints").split(',');
         let endpoints = endpoints.map(|text| Endpoint::parse(text, Some(PORT)));
         let endpoints = endpoints.collect::<Result<Vec<Endpoint>, String>>()?;
@@ -238,7 +238,7 @@ impl Common {
         let common = Common {
             endpoints,
             tls,
-            login: Login::read(&args.0),
+            login: UserCredentials::read(&args.0),
             connections: args.count("connections")?,
             streams: args.count("streams")?,
             threads: args.count("threads")?,
@@ -263,9 +263,9 @@ impl Common {
     }
 
     /// The whole of a thread's load as one source: its share of rate, clients and total.
-    pub fn source(&self, share: Share, series: SeriesId) -> Source {
+    pub fn source(&self, share: Share, series: SeriesId) -> LoadSource {
         let total = self.total.map(|total| share.of(total));
-        Source { pace: self.pace(share), total, series }
+        LoadSource { pace: self.pace(share), total, series }
     }
 
     /// The pace of a thread's main source.
@@ -298,7 +298,7 @@ impl Common {
 }
 
 /// TLS, if an endpoint asks for it or a flag speaks of certificates.
-fn tls(args: &Args, endpoints: &[Endpoint]) -> Result<Option<Arc<ClientConfig>>, String> {
+fn tls(args: &BenchArgs, endpoints: &[Endpoint]) -> Result<Option<Arc<ClientConfig>>, String> {
     let is_unverified = args.is_on("insecure-skip-tls-verify")?;
     let has_file = ["cacert", "cert", "key"].into_iter().any(|name| !args.text(name).is_empty());
     let some = |is_secure| endpoints.iter().any(|one| one.is_secure() == Some(is_secure));
@@ -317,10 +317,10 @@ fn tls(args: &Args, endpoints: &[Endpoint]) -> Result<Option<Arc<ClientConfig>>,
 
 /// The help of a scenario.
 #[must_use]
-pub fn help(name: &str, about: &str, flags: &[Flag], defaults: &Defaults) -> String {
+pub fn help(name: &str, about: &str, flags: &[ToolFlag], defaults: &Defaults) -> String {
     let mut out = format!("Usage: ringbolt bench {name} [flags]\n\n");
     wrap(&mut out, "", about);
-    let mut section = |title: &str, flags: &[Flag]| {
+    let mut section = |title: &str, flags: &[ToolFlag]| {
         if flags.is_empty() {
             return;
         }
@@ -358,13 +358,13 @@ mod tests {
         assert!(text.contains("17)\n"), "{text}");
     }
 
-    fn parse(words: &[&str]) -> Result<Args, String> {
+    fn parse(words: &[&str]) -> Result<BenchArgs, String> {
         let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
         let put = scenarios::find("put").expect("a scenario");
         let args = command::parse(put, &words)?;
         let lists: (&Defaults, &Defaults) =
             (&[("streams", "4")], &[("duration", "3s"), ("rate", "5")]);
-        Ok(Args::new(args.0, lists))
+        Ok(BenchArgs::new(args.0, lists))
     }
 
     fn shown(common: &Common) -> Vec<String> {

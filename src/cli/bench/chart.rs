@@ -36,7 +36,7 @@ pub(super) enum Stroke {
 }
 
 #[derive(Debug)]
-pub(super) struct Line {
+pub(super) struct ChartLine {
     pub(super) name: String,
     /// The position of its run.
     pub(super) run: usize,
@@ -50,7 +50,7 @@ pub(super) struct Chart {
     pub(super) title: String,
     pub(super) x: Axis,
     pub(super) y: Axis,
-    pub(super) lines: Vec<Line>,
+    pub(super) lines: Vec<ChartLine>,
     pub(super) width: f64,
     pub(super) height: f64,
 }
@@ -262,7 +262,7 @@ impl Chart {
         );
     }
 
-    fn line(&self, out: &mut String, line: &Line) {
+    fn line(&self, out: &mut String, line: &ChartLine) {
         let mut path = String::new();
         let mut is_drawing = false;
         for point in &line.points {
@@ -288,7 +288,7 @@ impl Chart {
     }
 
     fn hover(&self) -> String {
-        let points = |line: &Line| {
+        let points = |line: &ChartLine| {
             let seen = line.points.iter().filter(|(_, y)| self.y.has(*y));
             let shown = seen.map(|point| {
                 let (x, y) = self.place(*point);
@@ -347,7 +347,7 @@ mod tests {
 
     #[test]
     fn a_line_is_drawn_where_its_values_are() {
-        let line = |points: Vec<(f64, f64)>| Line {
+        let line = |points: Vec<(f64, f64)>| ChartLine {
             name: "x".to_owned(),
             run: 9,
             stroke: Stroke::Dashed,

@@ -4,15 +4,15 @@ use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::io::Write;
 
-use super::args::{self, Args, COMMON, Common, Flag};
-use super::result::{Parameter, Run};
+use super::args::{self, BenchArgs, COMMON, Common, ToolFlag};
+use super::result::{BenchRun, Parameter};
 use super::run;
-use super::scenarios::{self, Plan, Scenario};
+use super::scenarios::{self, BenchPlan, Scenario};
 use super::{hdrlog, html, json, saved, search, table};
-use crate::cli::args::{self as line, Asked};
-use crate::cli::login::Login;
+use crate::cli::args::{self as line, Invocation};
+use crate::cli::login::UserCredentials;
 use crate::cli::program::{Program, Verb};
-use crate::cli::progress::Progress;
+use crate::cli::progress::ProgressLine;
 use crate::runtime::storage::file;
 
 /// The search for the highest rate, as it is called in place of a scenario.
@@ -37,8 +37,8 @@ pub fn main(
     let is_help = words.iter().any(|word| [&b"--help"[..], b"-h", b"help"].contains(&&word[..]));
     let program = program();
     let (place, args) = match program.parse(words) {
-        Ok(Asked::Run(place, args)) => (place, args),
-        Ok(Asked::Help(verbs, path)) => {
+        Ok(Invocation::Run(place, args)) => (place, args),
+        Ok(Invocation::Help(verbs, path)) => {
             let _ = out.write_all(help(&verbs, &path).as_bytes());
             return if is_help { 0 } else { 2 };
         }
@@ -60,7 +60,7 @@ pub fn main(
 
 /// Scenarios, the search with each of them, and saved runs.
 fn program() -> Program {
-    let verb = |group, scenario: &Scenario, own: &'static [Flag]| Verb {
+    let verb = |group, scenario: &Scenario, own: &'static [ToolFlag]| Verb {
         group,
         name: scenario.name,
         words: "",
@@ -94,24 +94,24 @@ fn help(verbs: &[Verb], path: &str) -> String {
 }
 
 /// What was read for a scenario, with its defaults.
-fn scenario_args(scenario: &Scenario, mut args: line::Args) -> Result<Args, String> {
+fn scenario_args(scenario: &Scenario, mut args: line::Args) -> Result<BenchArgs, String> {
     if let Some(word) = args.words.first() {
         let word = String::from_utf8_lossy(word);
         return Err(format!("{word:?} is no flag; flags begin with --"));
     }
-    Login::ask_password(&mut args.flags)?;
-    Ok(Args::new(args.flags, (scenario.defaults, scenario.short)))
+    UserCredentials::ask_password(&mut args.flags)?;
+    Ok(BenchArgs::new(args.flags, (scenario.defaults, scenario.short)))
 }
 
 /// Reads the flags of a scenario.
 ///
 /// # Errors
 /// A sentence.
-pub(super) fn parse(scenario: &Scenario, flags: &[String]) -> Result<Args, String> {
+pub(super) fn parse(scenario: &Scenario, flags: &[String]) -> Result<BenchArgs, String> {
     let words = [scenario.name.to_owned()].into_iter().chain(flags.iter().cloned());
     match program().parse(words.map(String::into_bytes))? {
-        Asked::Run(_, args) => scenario_args(scenario, args),
-        Asked::Help(..) => Err("--help is asked for elsewhere".to_owned()),
+        Invocation::Run(_, args) => scenario_args(scenario, args),
+        Invocation::Help(..) => Err("--help is asked for elsewhere".to_owned()),
     }
 }
 
@@ -126,7 +126,7 @@ pub(super) fn fail(err: &mut dyn Write, why: &str) -> i32 {
 }
 
 /// Everything that can be wrong with the words is found here.
-pub(super) fn read(scenario: &Scenario, args: &Args) -> Result<(Common, Plan), String> {
+pub(super) fn read(scenario: &Scenario, args: &BenchArgs) -> Result<(Common, BenchPlan), String> {
     let common = Common::read(args)?;
     let plan = (scenario.plan)(args, &common)?;
     Ok((common, plan))
@@ -135,7 +135,7 @@ pub(super) fn read(scenario: &Scenario, args: &Args) -> Result<(Common, Plan), S
 /// One run of one scenario.
 fn one(
     scenario: &Scenario,
-    args: &Args,
+    args: &BenchArgs,
     (out, err): (&mut dyn Write, &mut dyn Write),
     is_terminal: bool,
 ) -> i32 {
@@ -150,7 +150,7 @@ fn one(
         return fail(err, &why);
     }
     let is_quiet = args.is_on("quiet").unwrap_or(false);
-    let run = run::run(&plan, &common, &mut Progress { out: err, is_terminal, is_quiet });
+    let run = run::run(&plan, &common, &mut ProgressLine { out: err, is_terminal, is_quiet });
     let shown = run.and_then(|run| show(&[described(run, scenario, args)], args, out));
     shown.map_or_else(|why| fail(err, &why), |()| 0)
 }
@@ -162,25 +162,25 @@ fn one(
 pub(in crate::cli) fn measure(
     name: &str,
     words: &[String],
-    progress: &mut Progress<'_>,
-) -> Result<Run, String> {
+    progress: &mut ProgressLine<'_>,
+) -> Result<BenchRun, String> {
     let scenario = scenarios::find(name).ok_or_else(|| format!("there is no scenario {name:?}"))?;
     let (common, plan) = read(scenario, &parse(scenario, words)?)?;
     run::run(&plan, &common, progress)
 }
 
-fn outputs(args: &Args) -> impl Iterator<Item = &str> {
+fn outputs(args: &BenchArgs) -> impl Iterator<Item = &str> {
     let files = ["json", "hdr", "report"].into_iter().filter_map(|name| args.file(name));
     files.filter(|path| *path != "-")
 }
 
 /// A run with what only the command line knows.
-pub(super) fn described(run: Run, scenario: &Scenario, args: &Args) -> Run {
+pub(super) fn described(run: BenchRun, scenario: &Scenario, args: &BenchArgs) -> BenchRun {
     let parameter =
         |(name, value): (&str, &str)| Parameter { name: name.to_owned(), value: value.to_owned() };
     let search = if args.text("slo").is_empty() { None } else { Some(SEARCH) };
     let command = ["ringbolt", "bench"].into_iter().chain(search).chain([scenario.name]);
-    Run {
+    BenchRun {
         scenario: scenario.name.to_owned(),
         label: args.text("label").to_owned(),
         command: command.map(str::to_owned).chain(args.given()).collect(),
@@ -190,7 +190,7 @@ pub(super) fn described(run: Run, scenario: &Scenario, args: &Args) -> Run {
 }
 
 /// The results where the flags want them: a table on the output unless JSON goes there.
-pub(super) fn show(runs: &[Run], args: &Args, out: &mut dyn Write) -> Result<(), String> {
+pub(super) fn show(runs: &[BenchRun], args: &BenchArgs, out: &mut dyn Write) -> Result<(), String> {
     let is_json_shown = args.file("json") == Some("-");
     let text = if is_json_shown { json::write(runs) } else { table::text(runs) };
     let _ = out.write_all(text.as_bytes());

@@ -1,7 +1,7 @@
 //! What a process costs: samples of it, taken once a second, become the cost of the window.
 
 use crate::base::Tick;
-use crate::runtime::process::procfs::Sample;
+use crate::runtime::process::procfs::ProcSample;
 
 use super::result::{CostPoint, ServerCost};
 
@@ -13,7 +13,7 @@ const SYNCS: &str = "etcd_disk_wal_fsync_duration_seconds_count";
 pub struct CostMeter {
     cost: ServerCost,
     opened: Option<Tick>,
-    last: Option<(Tick, Sample)>,
+    last: Option<(Tick, ProcSample)>,
     syncs_before: Option<u64>,
 }
 
@@ -48,7 +48,7 @@ impl CostMeter {
     }
 
     /// A sample. The first opens the window, the last closes it.
-    pub fn sample(&mut self, at: Tick, sample: Sample) {
+    pub fn sample(&mut self, at: Tick, sample: ProcSample) {
         let opened = *self.opened.get_or_insert(at);
         let cost = &mut self.cost;
         cost.rss_peak_bytes = cost.rss_peak_bytes.max(sample.rss_bytes);
@@ -125,8 +125,8 @@ pub fn metric(text: &str, name: &str) -> Option<f64> {
 mod tests {
     use super::*;
 
-    fn sample(cpu_ms: u64, rss: u64, written: u64, start: u64) -> Sample {
-        Sample {
+    fn sample(cpu_ms: u64, rss: u64, written: u64, start: u64) -> ProcSample {
+        ProcSample {
             cpu_ns: cpu_ms * 1_000_000,
             rss_bytes: rss,
             read_bytes: None,

@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::{IntervalLogWriterBuilder, Tag};
 
-use super::result::Run;
+use super::result::BenchRun;
 use super::table::{headline, names};
 
 /// Nanoseconds in a millisecond.
@@ -18,7 +18,7 @@ const MAX_DIVISOR: f64 = 1e6;
 ///
 /// # Errors
 /// A sentence, if an interval of a run that was read from a file is damaged.
-pub fn write(runs: &[Run]) -> Result<String, String> {
+pub fn write(runs: &[BenchRun]) -> Result<String, String> {
     let base_ms = runs.iter().map(|run| run.started_unix_ms).min().unwrap_or(0);
     // Beyond the year 9999 nothing was measured, and a time of the system ends somewhere.
     let base = UNIX_EPOCH + Duration::from_millis(base_ms.min(253_402_300_799_999));
@@ -128,6 +128,6 @@ mod tests {
     #[test]
     fn nothing_is_an_empty_log() {
         assert!(write(&[]).expect("a log").starts_with("#[Histogram log"));
-        assert!(write(&[Run::default()]).is_ok());
+        assert!(write(&[BenchRun::default()]).is_ok());
     }
 }

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use super::chart::{Axis, COLOURS, Chart, Line, Stroke, escape, nines};
+use super::chart::{Axis, COLOURS, Chart, ChartLine, Stroke, escape, nines};
 use super::latencies::Latencies;
-use super::result::{CostPoint, Point, Run, Series};
+use super::result::{BenchRun, CostPoint, Point, Series};
 use super::table::{self, Grid};
 use super::units;
 
@@ -20,7 +20,7 @@ const NARROW: (f64, f64) = (528.0, 280.0);
 
 /// The page.
 #[must_use]
-pub fn page(runs: &[Run]) -> String {
+pub fn page(runs: &[BenchRun]) -> String {
     let names = table::names(runs);
     let grids = table::grids(runs);
     let scenarios: BTreeSet<&str> = runs.iter().map(|run| run.scenario.as_str()).collect();
@@ -61,7 +61,7 @@ fn swatch(run: usize) -> String {
     format!("<span class=\"swatch c{}\"></span>", run % COLOURS)
 }
 
-fn head(out: &mut String, runs: &[Run], names: &[String]) {
+fn head(out: &mut String, runs: &[BenchRun], names: &[String]) {
     out.push_str("<ul class=\"runs\">\n");
     for (at, (run, name)) in runs.iter().zip(names).enumerate() {
         let _ = writeln!(
@@ -123,7 +123,7 @@ fn figure(out: &mut String, caption: &str, strokes: &str, chart: &Chart) {
 }
 
 /// The names of all series, in the order in which they first appear.
-fn series_names(runs: &[Run]) -> Vec<&str> {
+fn series_names(runs: &[BenchRun]) -> Vec<&str> {
     let mut names = Vec::new();
     for series in runs.iter().flat_map(|run| &run.series) {
         let is_idle = series.latency.is_empty() && series.errors.is_empty();
@@ -135,7 +135,7 @@ fn series_names(runs: &[Run]) -> Vec<&str> {
 }
 
 /// Everything about one kind of operation.
-fn operation(out: &mut String, runs: &[Run], names: &[String], name: &str) {
+fn operation(out: &mut String, runs: &[BenchRun], names: &[String], name: &str) {
     let found: Vec<(usize, &Series)> = runs
         .iter()
         .enumerate()
@@ -170,14 +170,14 @@ fn percentiles(found: &[(usize, &Series)], names: &[String]) -> Chart {
     let mut most = 0;
     for (run, series) in found.iter().filter(|(_, series)| !series.latency.is_empty()) {
         most = most.max(series.latency.count());
-        lines.push(Line {
+        lines.push(ChartLine {
             name: names[*run].clone(),
             run: *run,
             stroke: Stroke::Solid,
             points: percentile_points(&series.latency),
         });
         if series.service != series.latency {
-            lines.push(Line {
+            lines.push(ChartLine {
                 name: format!("{} from sending", names[*run]),
                 run: *run,
                 stroke: Stroke::Dashed,
@@ -214,7 +214,7 @@ fn per_second(count: u64, length_ms: u64) -> Option<f64> {
     (length_ms >= RATE_MS_MIN).then(|| count as f64 * 1000.0 / length_ms as f64)
 }
 
-fn highest(lines: &[Line], of: fn(&(f64, f64)) -> f64) -> f64 {
+fn highest(lines: &[ChartLine], of: fn(&(f64, f64)) -> f64) -> f64 {
     lines.iter().flat_map(|line| line.points.iter().map(of)).fold(0.0, f64::max)
 }
 
@@ -230,7 +230,7 @@ fn latency_over_time(found: &[(usize, &Series)], names: &[String]) -> Chart {
         for (name, stroke, value) in &shown {
             let place =
                 |point: &Point| (end_seconds(point.at_ms, point.length_ms), value(point) as f64);
-            lines.push(Line {
+            lines.push(ChartLine {
                 name: format!("{} {name}", names[*run]),
                 run: *run,
                 stroke: *stroke,
@@ -254,7 +254,7 @@ fn over_time(
     let line = |(run, series): &(usize, &Series)| {
         let place =
             |point: &Point| Some((end_seconds(point.at_ms, point.length_ms), value(point)?));
-        Line {
+        ChartLine {
             name: names[*run].clone(),
             run: *run,
             stroke: Stroke::Solid,
@@ -265,7 +265,7 @@ fn over_time(
     timed(title, found.iter().map(line).collect(), axis)
 }
 
-fn timed(title: &str, lines: Vec<Line>, axis: impl Fn(f64) -> Axis) -> Chart {
+fn timed(title: &str, lines: Vec<ChartLine>, axis: impl Fn(f64) -> Axis) -> Chart {
     let y = axis(highest(&lines, |(_, y)| *y));
     let x = Axis::seconds(highest(&lines, |(x, _)| *x));
     let (width, height) = NARROW;
@@ -273,7 +273,7 @@ fn timed(title: &str, lines: Vec<Line>, axis: impl Fn(f64) -> Axis) -> Chart {
 }
 
 /// What the servers cost over time.
-fn costs(out: &mut String, runs: &[Run], names: &[String]) {
+fn costs(out: &mut String, runs: &[BenchRun], names: &[String]) {
     out.push_str("<h2>Costs</h2>\n");
     if runs.iter().all(|run| run.servers.iter().all(|server| server.points.is_empty())) {
         out.push_str("<p class=\"key\">No server could be looked at from here.</p>\n");
@@ -290,7 +290,7 @@ fn costs(out: &mut String, runs: &[Run], names: &[String]) {
                 Some((end_seconds(point.at_ms, point.length_ms), value(point)?))
             };
             let name = &names[run];
-            lines.push(Line {
+            lines.push(ChartLine {
                 name: if is_alone { name.clone() } else { format!("{name} {}", server.endpoint) },
                 run,
                 stroke: Stroke::Solid,
@@ -393,7 +393,7 @@ mod tests {
         run.series[0].points[0].length_ms = 0;
         run.servers.clear();
         run.measured_seconds = 0.0;
-        for runs in [vec![], vec![Run::default()], vec![run]] {
+        for runs in [vec![], vec![BenchRun::default()], vec![run]] {
             let found = page(&runs);
             assert!(found.ends_with("</html>\n"));
             assert!(!found.contains("NaN") && !found.contains("inf"), "{found}");

@@ -5,32 +5,32 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::result::Run;
+use super::result::BenchRun;
 
 /// The name of the format. The number changes when an old reader would misread a new file.
 const FORMAT: &str = "ringbolt-bench/1";
 
 #[derive(Serialize)]
-struct Written<'a> {
+struct SavedRuns<'a> {
     format: &'a str,
-    runs: &'a [Run],
+    runs: &'a [BenchRun],
 }
 
 #[derive(Deserialize)]
-struct Head {
+struct ResultHeader {
     #[serde(default)]
     format: String,
 }
 
 #[derive(Deserialize)]
-struct Read {
-    runs: Vec<Run>,
+struct LoadedRuns {
+    runs: Vec<BenchRun>,
 }
 
 /// The runs as a document.
 #[must_use]
-pub fn write(runs: &[Run]) -> String {
-    let document = Written { format: FORMAT, runs };
+pub fn write(runs: &[BenchRun]) -> String {
+    let document = SavedRuns { format: FORMAT, runs };
     let text = serde_json::to_string_pretty(&document);
     text.expect("names and numbers are always JSON") + "\n"
 }
@@ -39,9 +39,9 @@ pub fn write(runs: &[Run]) -> String {
 ///
 /// # Errors
 /// A sentence, if it is none or of another format.
-pub fn read(text: &str) -> Result<Vec<Run>, String> {
+pub fn read(text: &str) -> Result<Vec<BenchRun>, String> {
     let bad = |error: serde_json::Error| format!("this is no result of ringbolt bench: {error}");
-    let head: Head = serde_json::from_str(text).map_err(bad)?;
+    let head: ResultHeader = serde_json::from_str(text).map_err(bad)?;
     if head.format != FORMAT {
         return Err(format!(
             "this is no result of ringbolt bench that this version can read: its format is \
@@ -49,7 +49,7 @@ pub fn read(text: &str) -> Result<Vec<Run>, String> {
             head.format
         ));
     }
-    let document: Read = serde_json::from_str(text).map_err(bad)?;
+    let document: LoadedRuns = serde_json::from_str(text).map_err(bad)?;
     Ok(document.runs)
 }
 

@@ -100,18 +100,18 @@ impl Latencies {
 
     /// The same in few bytes.
     #[must_use]
-    pub fn pack(&self) -> Packed {
+    pub fn pack(&self) -> PackedLatencies {
         let mut bytes = Vec::new();
         V2Serializer::new().serialize(&self.0, &mut bytes).expect("memory takes every byte");
-        Packed(bytes)
+        PackedLatencies(bytes)
     }
 }
 
 /// Latencies in HdrHistogram's V2 encoding, not compressed: a few bytes for each that occurred.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Packed(Vec<u8>);
+pub struct PackedLatencies(Vec<u8>);
 
-impl Packed {
+impl PackedLatencies {
     /// Unpacks.
     ///
     /// # Errors
@@ -136,17 +136,17 @@ impl Packed {
     }
 }
 
-impl Serialize for Packed {
+impl Serialize for PackedLatencies {
     fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         to.serialize_str(&STANDARD.encode(&self.0))
     }
 }
 
-impl<'de> Deserialize<'de> for Packed {
-    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Packed, D::Error> {
+impl<'de> Deserialize<'de> for PackedLatencies {
+    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<PackedLatencies, D::Error> {
         let text = String::deserialize(from)?;
         let bytes = STANDARD.decode(text).map_err(D::Error::custom)?;
-        let packed = Packed(bytes);
+        let packed = PackedLatencies(bytes);
         packed.unpack().map_err(D::Error::custom)?;
         Ok(packed)
     }
@@ -154,7 +154,7 @@ impl<'de> Deserialize<'de> for Packed {
 
 /// How latencies look in JSON: figures for readers, the histogram for programs.
 #[derive(Serialize, Deserialize)]
-struct Document {
+struct LatenciesJson {
     #[serde(skip_deserializing)]
     count: u64,
     #[serde(skip_deserializing)]
@@ -173,12 +173,12 @@ struct Document {
     p99_99_ns: u64,
     #[serde(skip_deserializing)]
     max_ns: u64,
-    histogram: Packed,
+    histogram: PackedLatencies,
 }
 
 impl Serialize for Latencies {
     fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let document = Document {
+        let document = LatenciesJson {
             count: self.count(),
             mean_ns: self.mean_ns(),
             min_ns: self.min_ns(),
@@ -196,7 +196,7 @@ impl Serialize for Latencies {
 
 impl<'de> Deserialize<'de> for Latencies {
     fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Latencies, D::Error> {
-        let document = Document::deserialize(from)?;
+        let document = LatenciesJson::deserialize(from)?;
         document.histogram.unpack().map_err(D::Error::custom)
     }
 }
@@ -248,13 +248,13 @@ mod tests {
         digits[15] = 5;
         let cases = [Vec::new(), vec![0; 39], packed.0[..60].to_vec(), long, digits];
         for bytes in cases {
-            assert!(Packed(bytes.clone()).unpack().is_err(), "{bytes:?}");
+            assert!(PackedLatencies(bytes.clone()).unpack().is_err(), "{bytes:?}");
         }
         for at in 0..packed.0.len() {
             let mut bytes = packed.0.clone();
             bytes[at] ^= 0x80;
             // Whatever it says: no panic, and no more memory than a histogram takes.
-            let _ = Packed(bytes).unpack();
+            let _ = PackedLatencies(bytes).unpack();
         }
     }
 

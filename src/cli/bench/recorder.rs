@@ -24,7 +24,7 @@ pub struct SeriesId(pub usize);
 
 /// An operation that was answered well.
 #[derive(Clone, Copy, Debug)]
-pub struct Op {
+pub struct RecordedOp {
     /// When it was due. A closed loop has nothing due before it can be sent.
     pub intended: Tick,
     /// When it was sent.
@@ -37,12 +37,12 @@ pub struct Op {
 
 /// The measured stretch of time. Closed at both ends until the collector opens it.
 #[derive(Debug)]
-struct Window {
+struct MeasuredWindow {
     from: AtomicU64,
     until: AtomicU64,
 }
 
-impl Window {
+impl MeasuredWindow {
     fn holds(&self, at: Tick) -> bool {
         self.from.load(Relaxed) <= at.0 && at.0 < self.until.load(Relaxed)
     }
@@ -82,7 +82,7 @@ impl Cells {
 /// One thread's pen. Clones write into the same memory.
 #[derive(Clone, Debug)]
 pub struct Recorder {
-    window: Arc<Window>,
+    window: Arc<MeasuredWindow>,
     cells: Arc<Mutex<Cells>>,
 }
 
@@ -102,7 +102,7 @@ impl Recorder {
     }
 
     /// One was answered well.
-    pub fn done(&self, series: SeriesId, op: Op) {
+    pub fn done(&self, series: SeriesId, op: RecordedOp) {
         let was_due = self.window.holds(op.intended);
         let in_window = self.window.holds(op.finished);
         let counts = self.window.is_open_by(op.finished);
@@ -159,7 +159,7 @@ fn count_error(errors: &mut BTreeMap<String, u64>, text: &str, count: u64) {
 /// Adds up what the recorders hold.
 #[derive(Debug)]
 pub struct Collector {
-    window: Arc<Window>,
+    window: Arc<MeasuredWindow>,
     recorders: Vec<Arc<Mutex<Cells>>>,
     /// What is exchanged for a recorder's memory; empty between ticks.
     spare: Cells,
@@ -175,7 +175,8 @@ impl Collector {
     /// A collector of series with these names, before the warm-up: nothing counts yet.
     #[must_use]
     pub fn new(names: &[&str]) -> Collector {
-        let window = Window { from: AtomicU64::new(u64::MAX), until: AtomicU64::new(u64::MAX) };
+        let window =
+            MeasuredWindow { from: AtomicU64::new(u64::MAX), until: AtomicU64::new(u64::MAX) };
         let named = |name: &&str| Series { name: (*name).to_owned(), ..Series::default() };
         Collector {
             window: Arc::new(window),
@@ -314,7 +315,8 @@ mod tests {
         recorder.intend(series, intended, 1);
         recorder.lag(intended, started);
         recorder.start(series, intended);
-        recorder.done(series, Op { intended, started, finished: second(finished), bytes: 10 });
+        recorder
+            .done(series, RecordedOp { intended, started, finished: second(finished), bytes: 10 });
     }
 
     #[test]

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::latencies::{Latencies, Packed};
+use super::latencies::{Latencies, PackedLatencies};
 
 /// One run of one scenario.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Run {
+pub struct BenchRun {
     /// Name of the scenario.
     pub scenario: String,
     /// What the user calls this run, such as the server's name.
@@ -109,7 +109,7 @@ pub struct Point {
     /// The longest.
     pub max_ns: u64,
     /// All of them.
-    pub histogram: Packed,
+    pub histogram: PackedLatencies,
 }
 
 /// What one server process cost over the window.
@@ -185,7 +185,7 @@ impl Series {
     }
 }
 
-impl Run {
+impl BenchRun {
     /// Operations of all series that were answered well within the window: what costs are
     /// divided by.
     #[must_use]
@@ -230,7 +230,7 @@ mod tests {
         series.errors.insert("too many requests".to_owned(), 2);
         assert_eq!((series.failed(), series.unfinished()), (2, 2));
         series.in_window = 5;
-        let mut run = Run { measured_seconds: 2.0, ..Run::default() };
+        let mut run = BenchRun { measured_seconds: 2.0, ..BenchRun::default() };
         assert_eq!((run.per_operation(7), run.server_cpu_us()), (None, None));
         run.series = vec![series];
         assert_eq!((run.per_second(5), run.per_operation(20)), (2.5, Some(4.0)));
@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn what_an_older_file_lacks_is_empty() {
-        let run: Run = serde_json::from_str("{\"scenario\":\"put\"}").expect("a run");
-        assert_eq!(run, Run { scenario: "put".to_owned(), ..Run::default() });
+        let run: BenchRun = serde_json::from_str("{\"scenario\":\"put\"}").expect("a run");
+        assert_eq!(run, BenchRun { scenario: "put".to_owned(), ..BenchRun::default() });
     }
 }

@@ -7,20 +7,20 @@ use std::time::Duration;
 use super::args::Common;
 use super::cost::CostMeter;
 use super::engine::Phase;
-use super::engine::shared::{Said, Stage};
-use super::engine::worker::{Limits, Worker, links};
+use super::engine::shared::{PhaseBoard, WorkerReport};
+use super::engine::worker::{RunLimits, Worker, links};
 use super::recorder::{Collector, Recorder};
-use super::result::{GeneratorCost, Run};
-use super::scenarios::Plan;
+use super::result::{BenchRun, GeneratorCost};
+use super::scenarios::BenchPlan;
 use super::schedule::Share;
 use super::{tokens, verdict};
 use crate::base::Tick;
-use crate::cli::progress::Progress;
-use crate::runtime::client::client_poller::{Address, ClientPoller};
+use crate::cli::progress::ProgressLine;
+use crate::runtime::client::client_poller::{ClientPoller, ServerAddress};
 use crate::runtime::client::scrape;
 use crate::runtime::clock::Clock;
 use crate::runtime::endpoint::Endpoint;
-use crate::runtime::process::procfs::{self, Sample};
+use crate::runtime::process::procfs::{self, ProcSample};
 
 /// Behind the last answer, for events that are still under way to watchers.
 const LINGER_MS: u64 = 300;
@@ -31,11 +31,15 @@ const LEAD_MS: u64 = 3;
 ///
 /// # Errors
 /// A sentence, when there is no result.
-pub fn run(plan: &Plan, common: &Common, progress: &mut Progress<'_>) -> Result<Run, String> {
-    let addresses = common.endpoints.iter().map(Address::resolve);
-    let addresses = addresses.collect::<Result<Vec<Address>, String>>()?;
+pub fn run(
+    plan: &BenchPlan,
+    common: &Common,
+    progress: &mut ProgressLine<'_>,
+) -> Result<BenchRun, String> {
+    let addresses = common.endpoints.iter().map(ServerAddress::resolve);
+    let addresses = addresses.collect::<Result<Vec<ServerAddress>, String>>()?;
     let clock = Clock::new();
-    let stage = Stage::default();
+    let stage = PhaseBoard::default();
     stage.set_token(tokens::log_in(common)?);
     let (running, is_over) = mpsc::channel();
     let mut collector = Collector::new(&plan.series);
@@ -49,7 +53,7 @@ pub fn run(plan: &Plan, common: &Common, progress: &mut Progress<'_>) -> Result<
             let (tell, stage) = (tell.clone(), &stage);
             let load = (plan.load)(share);
             let links = links(&common.endpoints, &addresses, common.connections, share);
-            let limits = Limits {
+            let limits = RunLimits {
                 slots: common.clients(share),
                 timeout_ms: common.timeout_ms,
                 seed: common.seed,
@@ -62,7 +66,8 @@ pub fn run(plan: &Plan, common: &Common, progress: &mut Progress<'_>) -> Result<
                 if let Err(error) =
                     ClientPoller::new(clock, tls).and_then(|mut poller| poller.run(&mut worker))
                 {
-                    let _ = said.send(Said::Fatal(format!("this machine cannot poll: {error}")));
+                    let _ = said
+                        .send(WorkerReport::Fatal(format!("this machine cannot poll: {error}")));
                 }
             });
         }
@@ -71,45 +76,45 @@ pub fn run(plan: &Plan, common: &Common, progress: &mut Progress<'_>) -> Result<
             let stage = &stage;
             scope.spawn(move || tokens::renew(common, stage, &is_over));
         }
-        let mut coordinator = Coordinator::new((plan, common), clock, (&stage, told), collector);
+        let mut coordinator = RunCoordinator::new((plan, common), clock, (&stage, told), collector);
         let result = coordinator.all_phases(progress);
         stage.leave();
         drop::<mpsc::Sender<()>>(running);
         progress.end();
-        result.map(|()| Run { started_unix_ms, ..coordinator.finish() })
+        result.map(|()| BenchRun { started_unix_ms, ..coordinator.finish() })
     })
 }
 
-struct Coordinator<'c> {
-    plan: &'c Plan,
+struct RunCoordinator<'c> {
+    plan: &'c BenchPlan,
     common: &'c Common,
     clock: Clock,
-    stage: &'c Stage,
-    told: Receiver<Said>,
+    stage: &'c PhaseBoard,
+    told: Receiver<WorkerReport>,
     collector: Collector,
     meters: Vec<CostMeter>,
     opens: Option<Tick>,
     warmup_ms: u64,
     closes: Option<Tick>,
     ticks: Tick,
-    own: Option<Sample>,
+    own: Option<ProcSample>,
     own_cpu_ns: u64,
     phase: &'static str,
     notes: Vec<String>,
 }
 
-impl<'c> Coordinator<'c> {
+impl<'c> RunCoordinator<'c> {
     fn new(
-        (plan, common): (&'c Plan, &'c Common),
+        (plan, common): (&'c BenchPlan, &'c Common),
         clock: Clock,
-        (stage, told): (&'c Stage, Receiver<Said>),
+        (stage, told): (&'c PhaseBoard, Receiver<WorkerReport>),
         collector: Collector,
-    ) -> Coordinator<'c> {
+    ) -> RunCoordinator<'c> {
         let meters = common.endpoints.iter().enumerate().map(|(at, endpoint)| {
             let pid = common.pids.get(at).copied().or_else(|| local_listener(endpoint));
             CostMeter::new(&endpoint.to_string(), pid)
         });
-        Coordinator {
+        RunCoordinator {
             plan,
             common,
             clock,
@@ -128,14 +133,14 @@ impl<'c> Coordinator<'c> {
         }
     }
 
-    fn all_phases(&mut self, progress: &mut Progress<'_>) -> Result<(), String> {
+    fn all_phases(&mut self, progress: &mut ProgressLine<'_>) -> Result<(), String> {
         // Time begins when all threads are connected: thousands of connections take seconds.
-        self.await_all(&Said::Connected, progress)?;
+        self.await_all(&WorkerReport::Connected, progress)?;
         let last = self.plan.phases.iter().rposition(|phase| phase.is_measured);
         for (number, phase) in self.plan.phases.iter().enumerate() {
             self.phase = phase.name;
             self.begin(phase, Some(number) == last);
-            self.await_all(&Said::Finished, progress)?;
+            self.await_all(&WorkerReport::Finished, progress)?;
             if Some(number) == last {
                 self.close();
                 self.linger(progress)?;
@@ -173,7 +178,11 @@ impl<'c> Coordinator<'c> {
     }
 
     /// Until all threads have said so.
-    fn await_all(&mut self, what: &Said, progress: &mut Progress<'_>) -> Result<(), String> {
+    fn await_all(
+        &mut self,
+        what: &WorkerReport,
+        progress: &mut ProgressLine<'_>,
+    ) -> Result<(), String> {
         let mut left = self.common.threads;
         while left > 0 {
             let now = self.clock.now();
@@ -190,16 +199,16 @@ impl<'c> Coordinator<'c> {
         Ok(())
     }
 
-    fn hear(&mut self, said: Said, progress: &mut Progress<'_>) -> Result<(), String> {
+    fn hear(&mut self, said: WorkerReport, progress: &mut ProgressLine<'_>) -> Result<(), String> {
         match said {
-            Said::Fatal(text) => return Err(text),
-            Said::Note(text) => progress.note(&text),
-            Said::Connected | Said::Finished => {}
+            WorkerReport::Fatal(text) => return Err(text),
+            WorkerReport::Note(text) => progress.note(&text),
+            WorkerReport::Connected | WorkerReport::Finished => {}
         }
         Ok(())
     }
 
-    fn linger(&mut self, progress: &mut Progress<'_>) -> Result<(), String> {
+    fn linger(&mut self, progress: &mut ProgressLine<'_>) -> Result<(), String> {
         let until = self.clock.now().plus_ms(LINGER_MS);
         loop {
             let left = until.since(self.clock.now());
@@ -224,7 +233,7 @@ impl<'c> Coordinator<'c> {
     }
 
     /// Does what the time asks for.
-    fn pass(&mut self, now: Tick, progress: &mut Progress<'_>) {
+    fn pass(&mut self, now: Tick, progress: &mut ProgressLine<'_>) {
         let Some(opens) = self.opens else { return };
         if now < opens {
             return;
@@ -300,7 +309,7 @@ impl<'c> Coordinator<'c> {
         line
     }
 
-    fn finish(mut self) -> Run {
+    fn finish(mut self) -> BenchRun {
         let now = self.clock.now();
         for (meter, endpoint) in self.meters.iter_mut().zip(&self.common.endpoints) {
             if let Ok(text) = scrape::get(endpoint, "/metrics", self.common.tls.as_ref()) {
@@ -317,7 +326,7 @@ impl<'c> Coordinator<'c> {
             threads: u32::try_from(self.common.threads).unwrap_or(u32::MAX),
             lag,
         };
-        let mut run = Run {
+        let mut run = BenchRun {
             endpoints: self.common.endpoints.iter().map(Endpoint::to_string).collect(),
             warmup_seconds: self.warmup_ms as f64 / 1_000.0,
             measured_seconds: closes.since(opens) as f64 / 1e9,
@@ -325,7 +334,7 @@ impl<'c> Coordinator<'c> {
             servers: self.meters.into_iter().map(CostMeter::finish).collect(),
             generator,
             notes: self.notes,
-            ..Run::default()
+            ..BenchRun::default()
         };
         run.figures = (self.plan.figures)(&run);
         run.notes.extend(verdict::notes(&run));

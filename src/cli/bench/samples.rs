@@ -1,10 +1,12 @@
 //! Made-up runs for the tests of the outputs.
 
 use super::latencies::Latencies;
-use super::result::{CostPoint, Figure, GeneratorCost, Parameter, Point, Run, Series, ServerCost};
+use super::result::{
+    BenchRun, CostPoint, Figure, GeneratorCost, Parameter, Point, Series, ServerCost,
+};
 
 /// Five seconds of a thousand puts of 1 to 2 ms, `factor` times as slow and as costly.
-pub(super) fn run(label: &str, factor: u64) -> Run {
+pub(super) fn run(label: &str, factor: u64) -> BenchRun {
     let mut put = Series { name: "put".to_owned(), ..Series::default() };
     for second in 0..5_u64 {
         let mut interval = Latencies::default();
@@ -29,7 +31,7 @@ pub(super) fn run(label: &str, factor: u64) -> Run {
     put.errors.insert("too many requests".to_owned(), 3);
     let mut lag = Latencies::default();
     lag.record(20_000);
-    Run {
+    BenchRun {
         scenario: "put".to_owned(),
         label: label.to_owned(),
         endpoints: vec!["127.0.0.1:2379".to_owned()],

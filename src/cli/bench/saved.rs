@@ -3,10 +3,10 @@
 use std::io::Write;
 use std::path::Path;
 
-use super::args::{Args, Flag, flag};
+use super::args::{BenchArgs, ToolFlag, flag};
 use super::command::{fail, refuse, show};
 use super::json;
-use super::result::Run;
+use super::result::BenchRun;
 use crate::cli::args as line;
 use crate::runtime::storage::file;
 
@@ -25,7 +25,7 @@ Flags:
 ";
 
 /// What a command line may name here.
-pub(super) const FLAGS: [Flag; 4] =
+pub(super) const FLAGS: [ToolFlag; 4] =
     [flag("label", "", ""), flag("report", "", ""), flag("hdr", "", ""), flag("json", "", "")];
 
 /// Shows the files and gives the exit code.
@@ -50,13 +50,13 @@ pub fn main(args: &line::Args, (out, err): (&mut dyn Write, &mut dyn Write)) -> 
             Err(why) => return fail(err, &why),
         }
     }
-    let args = Args::new(args.flags.clone(), (&[], &[]));
+    let args = BenchArgs::new(args.flags.clone(), (&[], &[]));
     show(&labelled(files, &paths, labels), &args, out).map_or_else(|why| fail(err, &why), |()| 0)
 }
 
 /// All runs, each with a label of its own: the user's, else the one that it was saved with if no
 /// other run has it, else its file's name.
-fn labelled(files: Vec<Vec<Run>>, paths: &[String], labels: &[String]) -> Vec<Run> {
+fn labelled(files: Vec<Vec<BenchRun>>, paths: &[String], labels: &[String]) -> Vec<BenchRun> {
     let saved: Vec<String> = files.iter().flatten().map(|run| run.label.clone()).collect();
     let is_alone = |label: &String| saved.iter().filter(|other| *other == label).count() == 1;
     let names = file_names(paths);
@@ -110,7 +110,7 @@ mod tests {
     #[test]
     fn runs_are_called_by_the_user_by_themselves_or_by_their_files() {
         let run = |label: &str| samples::run(label, 1);
-        let called = |files: Vec<Vec<Run>>, paths: &[&str], labels: &[&str]| -> Vec<String> {
+        let called = |files: Vec<Vec<BenchRun>>, paths: &[&str], labels: &[&str]| -> Vec<String> {
             let owned = |all: &[&str]| all.iter().map(|one| (*one).to_owned()).collect::<Vec<_>>();
             let runs = labelled(files, &owned(paths), &owned(labels));
             runs.into_iter().map(|run| run.label).collect()

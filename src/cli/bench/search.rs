@@ -2,12 +2,12 @@
 
 use std::io::Write;
 
-use super::args::{Args, Flag, flag, parse_ns};
+use super::args::{BenchArgs, ToolFlag, flag, parse_ns};
 use super::command::{described, fail, read, refuse, show};
-use super::result::Run;
+use super::result::BenchRun;
 use super::run;
 use super::scenarios::Scenario;
-use crate::cli::progress::Progress;
+use crate::cli::progress::ProgressLine;
 
 /// What `max` takes beside the flags of its scenario.
 pub const HELP: &str = "
@@ -23,7 +23,7 @@ Flags of max:
   --probe-duration     time that counts of each run (default 5s)
 ";
 
-pub(super) const FLAGS: [Flag; 5] = [
+pub(super) const FLAGS: [ToolFlag; 5] = [
     flag("slo", "", "objective"),
     flag("slo-series", "", "series"),
     flag("start-rate", "1000", "rate of the first run"),
@@ -62,7 +62,7 @@ impl Objective {
     }
 
     /// Why a run misses it, if it does.
-    fn missed(&self, run: &Run) -> Option<String> {
+    fn missed(&self, run: &BenchRun) -> Option<String> {
         let named = |name: &str| run.series.iter().find(|series| series.name == name);
         let series = if self.series.is_empty() { run.series.first() } else { named(&self.series) };
         let Some(series) = series else { return Some(format!("no series {:?}", self.series)) };
@@ -84,16 +84,16 @@ impl Objective {
 
 /// The next rate to try.
 #[derive(Clone, Debug)]
-struct Search {
+struct RateSearch {
     held: f64,
     missed: Option<f64>,
     next: f64,
     precision: f64,
 }
 
-impl Search {
-    fn new(start: f64, precision: f64) -> Search {
-        Search { held: 0.0, missed: None, next: start, precision }
+impl RateSearch {
+    fn new(start: f64, precision: f64) -> RateSearch {
+        RateSearch { held: 0.0, missed: None, next: start, precision }
     }
 
     /// Takes what came of the rate in `next`. False when the search is over.
@@ -116,11 +116,11 @@ impl Search {
 /// Runs a search and gives the exit code.
 pub fn main(
     scenario: &Scenario,
-    args: &Args,
+    args: &BenchArgs,
     (out, err): (&mut dyn Write, &mut dyn Write),
     is_terminal: bool,
 ) -> i32 {
-    let read_search = || -> Result<(Args, Objective, Search), String> {
+    let read_search = || -> Result<(BenchArgs, Objective, RateSearch), String> {
         let objective = Objective::parse(args.text("slo"), args.text("slo-series"))?;
         let (start, precision) = (args.number("start-rate")?, args.number("precision")?);
         if !(0.1..1e8).contains(&start) || !(0.001..1.0).contains(&precision) {
@@ -130,16 +130,16 @@ pub fn main(
         let duration = args.text("probe-duration").to_owned();
         // Before the first run, for what is wrong at any rate.
         read(scenario, args)?;
-        Ok((args.with("duration", duration), objective, Search::new(start, precision)))
+        Ok((args.with("duration", duration), objective, RateSearch::new(start, precision)))
     };
     let (args, objective, mut search) = match read_search() {
         Ok(made) => made,
         Err(why) => return refuse(err, &why),
     };
-    let mut runs: Vec<Run> = Vec::new();
+    let mut runs: Vec<BenchRun> = Vec::new();
     for _ in 0..PROBES_MAX {
         let args = args.with("rate", format!("{:.1}", search.next));
-        let mut progress = Progress { out: err, is_terminal, is_quiet: true };
+        let mut progress = ProgressLine { out: err, is_terminal, is_quiet: true };
         let run = read(scenario, &args)
             .and_then(|(common, plan)| run::run(&plan, &common, &mut progress));
         let run = match run {
@@ -150,7 +150,7 @@ pub fn main(
         let verdict = missed.as_deref().unwrap_or("held");
         let _ = writeln!(err, "{:>10.0}/s  {verdict}", search.next);
         let label = format!("{:.0}/s {verdict}", search.next);
-        runs.push(Run { label, ..run });
+        runs.push(BenchRun { label, ..run });
         if !search.step(missed.is_none()) {
             break;
         }
@@ -161,7 +161,7 @@ pub fn main(
     let held = format!("{:.0}/s", search.held);
     runs.retain(|run| run.label.ends_with(" held"));
     let best = runs.iter().rfind(|run| run.label.starts_with(&held)).cloned();
-    let best = best.map(|run| Run { label: format!("highest rate: {held}"), ..run });
+    let best = best.map(|run| BenchRun { label: format!("highest rate: {held}"), ..run });
     show(best.as_slice(), &args, out).map_or_else(|why| fail(err, &why), |()| 0)
 }
 
@@ -179,7 +179,7 @@ mod tests {
         }
         let mut series = Series { intended: 100, in_window: 100, ..Series::default() };
         series.latency.record(3_000_000);
-        let mut run = Run { series: vec![series], ..Run::default() };
+        let mut run = BenchRun { series: vec![series], ..BenchRun::default() };
         let missed = objective.missed(&run).expect("a slow median");
         assert!(missed.starts_with("p50 3.00"), "{missed}");
         let objective = Objective::parse("p99=10ms", "").expect("an objective");
@@ -193,7 +193,7 @@ mod tests {
     #[test]
     fn the_search_closes_in_on_the_highest_rate() {
         for (limit, start) in [(23_456.0, 1_000.0), (70.0, 1_000.0), (1_000.0, 1_000.0)] {
-            let mut search = Search::new(start, 0.02);
+            let mut search = RateSearch::new(start, 0.02);
             let mut probes = 1;
             while search.step(search.next <= limit) {
                 probes += 1;
@@ -201,7 +201,7 @@ mod tests {
             assert!(search.held <= limit && search.held > limit * 0.97, "{search:?}");
             assert!(probes < 20, "{probes}");
         }
-        let mut search = Search::new(1_000.0, 0.05);
+        let mut search = RateSearch::new(1_000.0, 0.05);
         while search.step(false) {}
         assert_eq!(search.held, 0.0);
     }

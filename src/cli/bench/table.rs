@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use super::result::{Run, Series, ServerCost};
+use super::result::{BenchRun, Series, ServerCost};
 use super::units;
 
 /// The percentiles that tables show, with their names.
@@ -36,7 +36,7 @@ impl Grid {
 
 /// The runs as text for people, aligned for a terminal.
 #[must_use]
-pub fn text(runs: &[Run]) -> String {
+pub fn text(runs: &[BenchRun]) -> String {
     let names = names(runs);
     let mut out = String::new();
     for (run, name) in runs.iter().zip(&names) {
@@ -52,9 +52,9 @@ pub fn text(runs: &[Run]) -> String {
 }
 
 /// What each run is called: its label, with a number if it is not the only one.
-pub(super) fn names<'a>(runs: &'a [Run]) -> Vec<String> {
+pub(super) fn names<'a>(runs: &'a [BenchRun]) -> Vec<String> {
     let mut seen: BTreeMap<&'a str, u32> = BTreeMap::new();
-    let name = |run: &'a Run| {
+    let name = |run: &'a BenchRun| {
         let label = if run.label.is_empty() { &run.scenario } else { &run.label };
         let times = seen.entry(label.as_str()).or_default();
         *times += 1;
@@ -64,7 +64,7 @@ pub(super) fn names<'a>(runs: &'a [Run]) -> Vec<String> {
 }
 
 /// One line about what was run.
-pub(super) fn headline(run: &Run) -> String {
+pub(super) fn headline(run: &BenchRun) -> String {
     format!(
         "{} on {}, {} s measured behind {} s of warm-up, from {}",
         run.scenario,
@@ -76,19 +76,19 @@ pub(super) fn headline(run: &Run) -> String {
 }
 
 /// The settings of a run on one line.
-pub(super) fn parameters(run: &Run) -> String {
+pub(super) fn parameters(run: &BenchRun) -> String {
     let each = run.parameters.iter().map(|given| format!("{}={}", given.name, given.value));
     each.collect::<Vec<String>>().join(" ")
 }
 
 /// All tables that have something to say.
-pub(super) fn grids(runs: &[Run]) -> Vec<Grid> {
+pub(super) fn grids(runs: &[BenchRun]) -> Vec<Grid> {
     let all =
         [latency(runs), figures(runs), errors(runs), servers(runs), generator(runs), notes(runs)];
     all.into_iter().filter(|grid| !grid.rows.is_empty()).collect()
 }
 
-fn latency(runs: &[Run]) -> Grid {
+fn latency(runs: &[BenchRun]) -> Grid {
     let mut every = runs.iter().flat_map(|run| &run.series);
     let has_bytes = every.clone().any(|series| series.bytes > 0);
     // Where nothing waited to be sent, the two are the same.
@@ -133,7 +133,7 @@ fn percentile(series: &Series, quantile: f64) -> String {
     units::time(series.latency.quantile_ns(quantile) as f64)
 }
 
-fn figures(runs: &[Run]) -> Grid {
+fn figures(runs: &[BenchRun]) -> Grid {
     let mut grid = Grid::new("Further figures", &["run", "figure", "value"], 2);
     for (at, run) in runs.iter().enumerate() {
         for figure in &run.figures {
@@ -148,7 +148,7 @@ fn figures(runs: &[Run]) -> Grid {
     grid
 }
 
-fn errors(runs: &[Run]) -> Grid {
+fn errors(runs: &[BenchRun]) -> Grid {
     let mut grid = Grid::new("Errors", &["run", "operation", "error", "times"], 3);
     for (at, run) in runs.iter().enumerate() {
         for series in &run.series {
@@ -161,7 +161,7 @@ fn errors(runs: &[Run]) -> Grid {
     grid
 }
 
-fn servers(runs: &[Run]) -> Grid {
+fn servers(runs: &[BenchRun]) -> Grid {
     let head = [
         "run",
         "server",
@@ -181,7 +181,7 @@ fn servers(runs: &[Run]) -> Grid {
     grid
 }
 
-fn server_row(run: &Run, server: &ServerCost) -> Option<Vec<String>> {
+fn server_row(run: &BenchRun, server: &ServerCost) -> Option<Vec<String>> {
     if server.pid.is_none() && server.syncs.is_none() {
         return None;
     }
@@ -204,11 +204,11 @@ fn server_row(run: &Run, server: &ServerCost) -> Option<Vec<String>> {
     ])
 }
 
-fn cores(run: &Run, cpu_us: u64) -> f64 {
+fn cores(run: &BenchRun, cpu_us: u64) -> f64 {
     run.per_second(cpu_us) / 1e6
 }
 
-fn generator(runs: &[Run]) -> Grid {
+fn generator(runs: &[BenchRun]) -> Grid {
     let head = ["run", "CPU us/op", "cores", "threads", "late p50", "late p99", "late max"];
     let mut grid = Grid::new(GENERATOR, &head, 1);
     for (at, run) in runs.iter().enumerate() {
@@ -230,7 +230,7 @@ fn generator(runs: &[Run]) -> Grid {
     grid
 }
 
-fn notes(runs: &[Run]) -> Grid {
+fn notes(runs: &[BenchRun]) -> Grid {
     let mut grid = Grid::new(NOTES, &["run", "note"], 2);
     for (at, run) in runs.iter().enumerate() {
         grid.rows.extend(run.notes.iter().map(|note| (at, vec![note.clone()])));
@@ -348,6 +348,6 @@ The generator itself
     #[test]
     fn nothing_at_all_is_shown_too() {
         assert_eq!(text(&[]), "");
-        assert!(text(&[Run::default()]).starts_with(":  on , 0 s measured"));
+        assert!(text(&[BenchRun::default()]).starts_with(":  on , 0 s measured"));
     }
 }

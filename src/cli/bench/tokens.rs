@@ -7,9 +7,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use super::args::Common;
-use super::engine::shared::Stage;
+use super::engine::shared::PhaseBoard;
 use crate::base::secret::Secret;
-use crate::cli::login::Login;
+use crate::cli::login::UserCredentials;
 use crate::runtime::client::{Client, Patience};
 use crate::runtime::clock::Clock;
 
@@ -27,7 +27,7 @@ const PATIENCE: Patience = Patience {
 /// # Errors
 /// A sentence.
 pub fn log_in(common: &Common) -> Result<Option<Secret>, String> {
-    if matches!(common.login, Login::None) {
+    if matches!(common.login, UserCredentials::None) {
         return Ok(None);
     }
     let endpoint = &common.endpoints[0];
@@ -39,7 +39,7 @@ pub fn log_in(common: &Common) -> Result<Option<Secret>, String> {
 }
 
 /// Renews the token until the other end of `is_over` is gone.
-pub fn renew(common: &Common, stage: &Stage, is_over: &Receiver<()>) {
+pub fn renew(common: &Common, stage: &PhaseBoard, is_over: &Receiver<()>) {
     let mut token = stage.token();
     loop {
         let life = token.as_ref().and_then(|token| life(token.reveal()));

@@ -22,7 +22,7 @@ const PLAIN_STAMP_BYTES: usize = 16;
 
 /// What values look like.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shape {
+pub enum ValueShape {
     /// Bytes at random.
     Random,
     /// An object as Kubernetes stores it, of this kind.
@@ -31,18 +31,18 @@ pub enum Shape {
 
 /// Sizes from `min` to `max`, all alike.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sizes {
+pub struct SizeRange {
     /// The smallest.
     pub min: usize,
     /// The largest.
     pub max: usize,
 }
 
-impl Sizes {
+impl SizeRange {
     /// One size.
     #[must_use]
-    pub fn fixed(bytes: usize) -> Sizes {
-        Sizes { min: bytes, max: bytes }
+    pub fn fixed(bytes: usize) -> SizeRange {
+        SizeRange { min: bytes, max: bytes }
     }
 
     fn pick(self, prng: &mut Prng) -> usize {
@@ -53,15 +53,15 @@ impl Sizes {
 /// Values of one shape.
 #[derive(Debug)]
 pub struct Values {
-    made: Vec<Made>,
+    made: Vec<GeneratedValue>,
     next: usize,
-    shape: Shape,
+    shape: ValueShape,
     run: u64,
 }
 
 /// A value, and where an object's name and UID stand in it.
 #[derive(Debug, PartialEq, Eq)]
-struct Made {
+struct GeneratedValue {
     bytes: Vec<u8>,
     name_at: usize,
     uid_at: usize,
@@ -70,7 +70,7 @@ struct Made {
 impl Values {
     /// Makes values of these sizes. `run` tells the stamps of this run from others.
     #[must_use]
-    pub fn new(shape: Shape, sizes: Sizes, seed: u64, run: u64) -> Values {
+    pub fn new(shape: ValueShape, sizes: SizeRange, seed: u64, run: u64) -> Values {
         let mut prng = Prng::new(seed ^ 0x7661_6c75_6573);
         let count = (POOL_BYTES / sizes.max.max(1)).clamp(POOL_VALUES_MIN, POOL_VALUES_MAX);
         let made = (0..count).map(|_| make(shape, sizes.pick(&mut prng), &mut prng)).collect();
@@ -80,10 +80,10 @@ impl Values {
     /// A value of a key, for a write that is due at `intended`.
     pub fn of(&mut self, key: &[u8], intended: Tick) -> &[u8] {
         match self.shape {
-            Shape::Object(_) => {
+            ValueShape::Object(_) => {
                 let identity = xxh3_128(key);
                 let pick = identity % self.made.len() as u128;
-                let Made { bytes, name_at, uid_at } = &mut self.made[pick as usize];
+                let GeneratedValue { bytes, name_at, uid_at } = &mut self.made[pick as usize];
                 let digits = format!("{:06}", identity % 1_000_000);
                 bytes[*name_at..*name_at + digits.len()].copy_from_slice(digits.as_bytes());
                 let own = uid((identity >> 64) as u64, identity as u64);
@@ -93,7 +93,7 @@ impl Values {
                 }
                 bytes
             }
-            Shape::Random => {
+            ValueShape::Random => {
                 self.next = if self.next + 1 < self.made.len() { self.next + 1 } else { 0 };
                 let bytes = &mut self.made[self.next].bytes;
                 if let Some(stamp) = bytes.last_chunk_mut::<PLAIN_STAMP_BYTES>() {
@@ -145,13 +145,13 @@ fn read_uid(text: &[u8; UID_BYTES]) -> Option<(u64, u64)> {
 
 const MAGIC: &[u8] = b"k8s\0";
 
-fn make(shape: Shape, bytes: usize, prng: &mut Prng) -> Made {
+fn make(shape: ValueShape, bytes: usize, prng: &mut Prng) -> GeneratedValue {
     match shape {
-        Shape::Random => {
+        ValueShape::Random => {
             let bytes = (0..bytes).map(|_| prng.next_u64() as u8).collect();
-            Made { bytes, name_at: 0, uid_at: 0 }
+            GeneratedValue { bytes, name_at: 0, uid_at: 0 }
         }
-        Shape::Object(kind) => object(kind, bytes, prng),
+        ValueShape::Object(kind) => object(kind, bytes, prng),
     }
 }
 
@@ -168,7 +168,7 @@ fn field(out: &mut Vec<u8>, number: u8, bytes: &[u8]) {
 
 /// An object in protobuf behind Kubernetes' magic, with as much of managed fields and of
 /// specification as its size asks for. What differs between real objects is drawn at random.
-fn object(kind: &str, bytes: usize, prng: &mut Prng) -> Made {
+fn object(kind: &str, bytes: usize, prng: &mut Prng) -> GeneratedValue {
     let version = if kind == "Lease" { "coordination.k8s.io/v1" } else { "v1" };
     let mut type_meta = Vec::new();
     field(&mut type_meta, 1, version.as_bytes());
@@ -197,7 +197,7 @@ fn object(kind: &str, bytes: usize, prng: &mut Prng) -> Made {
     // The stamp's place: the last field, so that it is found from the end.
     field(&mut out, 4, &[b'-'; UID_BYTES]);
     let (name_at, uid_at) = (metadata_at + name_in_metadata, metadata_at + uid_in_metadata);
-    Made { bytes: out, name_at, uid_at }
+    GeneratedValue { bytes: out, name_at, uid_at }
 }
 
 /// Text as in `managedFields`, container specifications and conditions: field names that come
@@ -254,15 +254,15 @@ mod tests {
 
     #[test]
     fn stamps_are_read_back_and_those_of_other_runs_are_not() {
-        for shape in [Shape::Random, Shape::Object("Pod")] {
-            let mut values = Values::new(shape, Sizes::fixed(400), 1, 77);
+        for shape in [ValueShape::Random, ValueShape::Object("Pod")] {
+            let mut values = Values::new(shape, SizeRange::fixed(400), 1, 77);
             for due in [0, 1, 123_456_789_012] {
                 let value = values.of(b"key", Tick(due)).to_vec();
                 assert_eq!(stamp(&value, 77), Some(Tick(due)));
                 assert_eq!(stamp(&value, 78), None);
             }
         }
-        let mut short = Values::new(Shape::Random, Sizes::fixed(8), 1, 1);
+        let mut short = Values::new(ValueShape::Random, SizeRange::fixed(8), 1, 1);
         assert_eq!(short.of(b"key", Tick(1)).len(), 8);
         assert_eq!(stamp(b"short", 1), None);
         assert_eq!(stamp(&[b'z'; 100], 1), None);
@@ -272,20 +272,21 @@ mod tests {
     fn objects_have_the_sizes_asked_for() {
         for kind in ["Lease", "Pod", "Event"] {
             for bytes in [450, 650, 3_000, 12_000, 256 << 10] {
-                let mut values = Values::new(Shape::Object(kind), Sizes::fixed(bytes), 1, 1);
+                let mut values =
+                    Values::new(ValueShape::Object(kind), SizeRange::fixed(bytes), 1, 1);
                 let value = values.of(b"key", Tick(1));
                 assert!(value.starts_with(MAGIC));
                 assert!(value.len().abs_diff(bytes) <= 16, "{kind} {bytes}: {}", value.len());
             }
         }
-        let mut values = Values::new(Shape::Random, Sizes { min: 10, max: 20 }, 1, 1);
+        let mut values = Values::new(ValueShape::Random, SizeRange { min: 10, max: 20 }, 1, 1);
         let sizes: Vec<usize> = (0..200).map(|_| values.of(b"key", Tick(1)).len()).collect();
         assert_eq!((sizes.iter().min(), sizes.iter().max()), (Some(&10), Some(&20)));
     }
 
     #[test]
     fn an_object_stays_itself_and_is_no_other() {
-        let mut values = Values::new(Shape::Object("Pod"), Sizes::fixed(3_000), 1, 1);
+        let mut values = Values::new(ValueShape::Object("Pod"), SizeRange::fixed(3_000), 1, 1);
         let mut of = |key: &[u8], due| values.of(key, Tick(due)).to_vec();
         let (first, again) = (of(b"one", 1), of(b"one", 2));
         let differing = first.iter().zip(&again).filter(|(one, other)| one != other).count();
@@ -297,7 +298,8 @@ mod tests {
 
     #[test]
     fn the_seed_decides() {
-        let value = |seed| Values::new(Shape::Object("Pod"), Sizes::fixed(600), seed, 1).made;
+        let value =
+            |seed| Values::new(ValueShape::Object("Pod"), SizeRange::fixed(600), seed, 1).made;
         assert!(value(1) == value(1) && value(1) != value(2));
     }
 }

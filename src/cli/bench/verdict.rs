@@ -1,7 +1,7 @@
 //! What a reader must be told about a run, in sentences: above all where the figures are those of
 //! the generator rather than of the server.
 
-use super::result::Run;
+use super::result::BenchRun;
 
 /// A generator above this share of its threads' time is likely what is measured.
 const BUSY_SHARE: f64 = 0.8;
@@ -10,7 +10,7 @@ const LAG_NS: u64 = 2_000_000;
 
 /// The sentences.
 #[must_use]
-pub fn notes(run: &Run) -> Vec<String> {
+pub fn notes(run: &BenchRun) -> Vec<String> {
     let mut notes = Vec::new();
     let seconds = run.measured_seconds;
     let generator = &run.generator;
@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn a_busy_generator_and_a_slow_server_are_told_apart() {
-        let mut run = Run { measured_seconds: 10.0, ..Run::default() };
+        let mut run = BenchRun { measured_seconds: 10.0, ..BenchRun::default() };
         run.generator = GeneratorCost { cpu_us: 1_000_000, threads: 1, ..GeneratorCost::default() };
         run.series = vec![Series { intended: 10, started: 10, ..Series::default() }];
         run.series[0].latency.record(1);

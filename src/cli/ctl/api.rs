@@ -7,20 +7,20 @@ use std::time::Duration;
 use prost::Message;
 use rustls::ClientConfig;
 
-use super::args::Args;
+use super::args::CtlArgs;
 use super::kv::pause;
-use super::{BAD_ARGS, BAD_CONNECTION, ERROR, Failure};
-use crate::cli::login::Login;
+use super::{BAD_ARGS, BAD_CONNECTION, CtlError, ERROR};
+use crate::cli::login::UserCredentials;
 use crate::config::Scheme;
 use crate::config::discovery::Domain;
 use crate::frontend::status::CODE_NAMES;
 use crate::runtime::client::scrape;
-use crate::runtime::client::{Call, CallSender, Client, Patience, SILENCE_MIN};
+use crate::runtime::client::{CallSender, Client, ClientCall, Patience, SILENCE_MIN};
 use crate::runtime::clock::Clock;
 use crate::runtime::endpoint::Endpoint;
 use crate::runtime::names;
 use crate::runtime::net::tls::client::Files;
-use crate::wire::client::Status;
+use crate::wire::client::CallStatus;
 
 const REQUEST_BYTES_MAX: usize = 2 << 20;
 /// Between two rounds of endpoints that cannot be reached.
@@ -32,27 +32,27 @@ const RECONNECT: Duration = Duration::from_millis(200);
 #[derive(Clone)]
 pub(super) struct Api {
     client: Client,
-    login: Login,
+    login: UserCredentials,
     /// What makes calls those of the user. A long command needs several, one after the other.
     token: Arc<Mutex<Option<String>>>,
-    limits: Limits,
+    limits: Timeouts,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Limits {
+struct Timeouts {
     /// For a short call, and before that for a connection.
     time: Duration,
     request_bytes_max: usize,
     answer_bytes_max: usize,
 }
 
-impl Limits {
-    fn read(args: &Args) -> Result<Limits, Failure> {
+impl Timeouts {
+    fn read(args: &CtlArgs) -> Result<Timeouts, CtlError> {
         let bytes = |name, default| {
             let bytes = args.number(name)?;
             Ok(usize::try_from(bytes).ok().filter(|bytes| *bytes > 0).unwrap_or(default))
         };
-        Ok(Limits {
+        Ok(Timeouts {
             time: args.time("command-timeout")?,
             request_bytes_max: bytes("max-request-bytes", REQUEST_BYTES_MAX)?,
             answer_bytes_max: bytes("max-recv-bytes", i32::MAX as usize)?,
@@ -61,7 +61,7 @@ impl Limits {
 }
 
 /// The endpoints of a command line, as they were given or as DNS names them.
-pub(super) fn endpoints(args: &Args) -> Result<Vec<String>, Failure> {
+pub(super) fn endpoints(args: &CtlArgs) -> Result<Vec<String>, CtlError> {
     if let Some(domain) = Domain::new(args.text("discovery-srv"), args.text("discovery-srv-name")) {
         return discovered(&domain, args.is_on("insecure-discovery"));
     }
@@ -72,37 +72,37 @@ pub(super) fn endpoints(args: &Args) -> Result<Vec<String>, Failure> {
     Ok(given.split(',').map(|endpoint| endpoint.trim().to_owned()).collect())
 }
 
-fn discovered(domain: &Domain, allows_clear: bool) -> Result<Vec<String>, Failure> {
-    let mut urls = domain.endpoints(&names::services).map_err(|why| Failure::new(ERROR, why))?;
+fn discovered(domain: &Domain, allows_clear: bool) -> Result<Vec<String>, CtlError> {
+    let mut urls = domain.endpoints(&names::services).map_err(|why| CtlError::new(ERROR, why))?;
     urls.retain(|url| allows_clear || url.scheme() == Scheme::Https);
     if urls.is_empty() {
         let text = "the records of --discovery-srv name no server with TLS: publish one, or leave \
                     out --insecure-discovery=false";
-        return Err(Failure::new(ERROR, text));
+        return Err(CtlError::new(ERROR, text));
     }
     Ok(urls.iter().map(|url| url.as_str().to_owned()).collect())
 }
 
-fn parse(endpoint: &str) -> Result<Endpoint, Failure> {
-    Endpoint::parse(endpoint, None).map_err(|why| Failure::new(BAD_ARGS, why))
+fn parse(endpoint: &str) -> Result<Endpoint, CtlError> {
+    Endpoint::parse(endpoint, None).map_err(|why| CtlError::new(BAD_ARGS, why))
 }
 
 /// What the first endpoint tells those who monitor it.
-pub(super) fn metrics(args: &Args) -> Result<String, Failure> {
+pub(super) fn metrics(args: &CtlArgs) -> Result<String, CtlError> {
     let endpoint = parse(&endpoints(args)?[0])?;
-    let tls = Tls::read(args, std::slice::from_ref(&endpoint))?;
-    scrape::get(&endpoint, "/metrics", tls.of(&endpoint)).map_err(|why| Failure::new(ERROR, why))
+    let tls = CtlTls::read(args, std::slice::from_ref(&endpoint))?;
+    scrape::get(&endpoint, "/metrics", tls.of(&endpoint)).map_err(|why| CtlError::new(ERROR, why))
 }
 
 impl Api {
     /// Connects to the first endpoint that can be reached, and tries until the time for a command
     /// is over: a server may be about to start.
-    pub(super) fn connect(args: &Args) -> Result<Api, Failure> {
+    pub(super) fn connect(args: &CtlArgs) -> Result<Api, CtlError> {
         Api::connect_to(args, &endpoints(args)?)
     }
 
-    pub(super) fn connect_to(args: &Args, endpoints: &[String]) -> Result<Api, Failure> {
-        let limits = Limits::read(args)?;
+    pub(super) fn connect_to(args: &CtlArgs, endpoints: &[String]) -> Result<Api, CtlError> {
+        let limits = Timeouts::read(args)?;
         let patience = Patience {
             dial: args.time("dial-timeout")?,
             silence: args.time("keepalive-time")?.max(SILENCE_MIN),
@@ -110,7 +110,7 @@ impl Api {
         };
         let endpoints: Vec<Endpoint> =
             endpoints.iter().map(|text| parse(text)).collect::<Result<_, _>>()?;
-        let tls = Tls::read(args, &endpoints)?;
+        let tls = CtlTls::read(args, &endpoints)?;
         let clock = Clock::new();
         let left = || limits.time.saturating_sub(Duration::from_nanos(clock.now().0));
         loop {
@@ -121,7 +121,7 @@ impl Api {
                 let patience = Patience { dial, ..patience };
                 match Client::connect(endpoint, tls.of(endpoint), patience) {
                     Ok(client) => {
-                        let login = Login::read(&args.flags);
+                        let login = UserCredentials::read(&args.flags);
                         let api = Api { client, login, token: Arc::default(), limits };
                         api.log_in()?;
                         return Ok(api);
@@ -130,12 +130,12 @@ impl Api {
                 }
             }
             if let Some(refused) = failed.iter().find(|unreached| unreached.is_refused) {
-                return Err(Failure::new(ERROR, &refused.why));
+                return Err(CtlError::new(ERROR, &refused.why));
             }
             if left().is_zero() {
                 let all: Vec<String> = failed.into_iter().map(|unreached| unreached.why).collect();
                 let text = format!("context deadline exceeded: {}", all.join("; "));
-                return Err(Failure { is_lost: true, ..Failure::new(ERROR, text) });
+                return Err(CtlError { is_lost: true, ..CtlError::new(ERROR, text) });
             }
             std::thread::park_timeout(RETRY.min(left()));
         }
@@ -143,7 +143,7 @@ impl Api {
 
     /// Connects again, for a command that outlives its connections: a server that is gone may come
     /// back, and what it refuses it will go on refusing.
-    pub(super) fn reconnect(args: &Args) -> Result<Api, Failure> {
+    pub(super) fn reconnect(args: &CtlArgs) -> Result<Api, CtlError> {
         loop {
             pause(RECONNECT);
             match Api::connect(args) {
@@ -154,7 +154,7 @@ impl Api {
     }
 
     /// Gets a token for the calls that follow, if a user is named.
-    fn log_in(&self) -> Result<(), Failure> {
+    fn log_in(&self) -> Result<(), CtlError> {
         let token = self.login.token(&self.client, self.limits.time);
         let token = token.map_err(|status| failure(status).with_code(BAD_CONNECTION))?;
         *self.token.lock().unwrap_or_else(PoisonError::into_inner) = token;
@@ -170,7 +170,7 @@ impl Api {
         &self,
         path: &'static str,
         request: &impl Message,
-    ) -> Result<A, Failure> {
+    ) -> Result<A, CtlError> {
         let request = self.encode(request)?;
         let mut answer = self.unary(path, &request);
         if answer.as_ref().is_err_and(|status| self.login.is_stale(status)) {
@@ -180,7 +180,7 @@ impl Api {
         self.decode(&answer.map_err(failure)?)
     }
 
-    fn unary(&self, path: &'static str, request: &[u8]) -> Result<Vec<u8>, Status> {
+    fn unary(&self, path: &'static str, request: &[u8]) -> Result<Vec<u8>, CallStatus> {
         let token = self.current_token();
         let metadata: Vec<(&str, &str)> =
             token.iter().map(|token| ("token", token.as_str())).collect();
@@ -193,46 +193,46 @@ impl Api {
         path: &'static str,
         request: &impl Message,
         is_last: bool,
-    ) -> Result<Stream<A>, Failure> {
+    ) -> Result<CtlStream<A>, CtlError> {
         let stream = self.open(path)?;
         stream.call.send(&self.encode(request)?, is_last).map_err(failure)?;
         Ok(stream)
     }
 
     /// A call that stays, without its first message.
-    pub(super) fn open<A>(&self, path: &'static str) -> Result<Stream<A>, Failure> {
+    pub(super) fn open<A>(&self, path: &'static str) -> Result<CtlStream<A>, CtlError> {
         let token = self.current_token();
         // A member that lost its leader ends the call instead of leaving it without news.
         let mut metadata = vec![("hasleader", "true")];
         metadata.extend(token.iter().map(|token| ("token", token.as_str())));
         let call = self.client.open(path, &metadata).map_err(failure)?;
-        Ok(Stream { api: self.clone(), call, answers: std::marker::PhantomData })
+        Ok(CtlStream { api: self.clone(), call, answers: std::marker::PhantomData })
     }
 
-    fn encode(&self, request: &impl Message) -> Result<Vec<u8>, Failure> {
+    fn encode(&self, request: &impl Message) -> Result<Vec<u8>, CtlError> {
         let (bytes, bytes_max) = (request.encoded_len(), self.limits.request_bytes_max);
         if bytes > bytes_max {
             let text = format!("trying to send message larger than max ({bytes} vs. {bytes_max})");
-            return Err(failure(Status::new(Status::RESOURCE_EXHAUSTED, text)));
+            return Err(failure(CallStatus::new(CallStatus::RESOURCE_EXHAUSTED, text)));
         }
         Ok(request.encode_to_vec())
     }
 
-    fn decode<A: Message + Default>(&self, answer: &[u8]) -> Result<A, Failure> {
+    fn decode<A: Message + Default>(&self, answer: &[u8]) -> Result<A, CtlError> {
         let (bytes, bytes_max) = (answer.len(), self.limits.answer_bytes_max);
         if bytes > bytes_max {
             let text = format!("grpc: received message larger than max ({bytes} vs. {bytes_max})");
-            return Err(failure(Status::new(Status::RESOURCE_EXHAUSTED, text)));
+            return Err(failure(CallStatus::new(CallStatus::RESOURCE_EXHAUSTED, text)));
         }
-        let wrong = |error| Failure::new(ERROR, format!("the answer makes no sense: {error}"));
+        let wrong = |error| CtlError::new(ERROR, format!("the answer makes no sense: {error}"));
         A::decode(answer).map_err(wrong)
     }
 }
 
 /// A call that stays.
-pub(super) struct Stream<A> {
+pub(super) struct CtlStream<A> {
     api: Api,
-    call: Call,
+    call: ClientCall,
     answers: std::marker::PhantomData<A>,
 }
 
@@ -244,54 +244,54 @@ pub(super) struct Sender {
 }
 
 impl Sender {
-    pub(super) fn send(&self, request: &impl Message) -> Result<(), Failure> {
+    pub(super) fn send(&self, request: &impl Message) -> Result<(), CtlError> {
         self.call.send(&self.api.encode(request)?, false).map_err(failure)
     }
 }
 
-impl<A: Message + Default> Stream<A> {
+impl<A: Message + Default> CtlStream<A> {
     pub(super) fn sender(&self) -> Sender {
         Sender { api: self.api.clone(), call: self.call.sender() }
     }
 
     /// The next answer; none once the server ended the call well.
-    pub(super) fn next(&self) -> Result<Option<A>, Failure> {
+    pub(super) fn next(&self) -> Result<Option<A>, CtlError> {
         self.next_within(None)
     }
 
     /// The next answer of a short command.
-    pub(super) fn next_soon(&self) -> Result<Option<A>, Failure> {
+    pub(super) fn next_soon(&self) -> Result<Option<A>, CtlError> {
         self.next_within(Some(self.api.limits.time))
     }
 
-    fn next_within(&self, time: Option<Duration>) -> Result<Option<A>, Failure> {
+    fn next_within(&self, time: Option<Duration>) -> Result<Option<A>, CtlError> {
         let answer = self.call.next(time).map_err(failure)?;
         answer.map(|answer| self.api.decode(&answer)).transpose()
     }
 }
 
 /// What a person is told: etcd's own sentences as they are, others with their code.
-fn failure(status: Status) -> Failure {
-    let Status { code, message } = status;
+fn failure(status: CallStatus) -> CtlError {
+    let CallStatus { code, message } = status;
     let is_plain = ["etcdserver: ", "context deadline exceeded"];
     let is_plain = is_plain.iter().any(|head| message.starts_with(head));
     if is_plain {
-        return Failure::new(ERROR, message);
+        return CtlError::new(ERROR, message);
     }
     let name = CODE_NAMES.get(code as usize).copied().unwrap_or("Unknown");
     let text = format!("rpc error: code = {name} desc = {message}");
-    Failure { is_lost: code == Status::UNAVAILABLE, ..Failure::new(ERROR, text) }
+    CtlError { is_lost: code == CallStatus::UNAVAILABLE, ..CtlError::new(ERROR, text) }
 }
 
 /// How TLS is spoken, and with whom.
-struct Tls {
+struct CtlTls {
     config: Option<Arc<ClientConfig>>,
     /// With endpoints too that do not say so.
     is_usual: bool,
 }
 
-impl Tls {
-    fn read(args: &Args, endpoints: &[Endpoint]) -> Result<Tls, Failure> {
+impl CtlTls {
+    fn read(args: &CtlArgs, endpoints: &[Endpoint]) -> Result<CtlTls, CtlError> {
         let [cacert, cert, key] = ["cacert", "cert", "key"].map(|name| args.text(name));
         let is_unverified = args.is_on("insecure-skip-tls-verify");
         let has_files = [cacert, cert, key].iter().any(|path| !path.is_empty());
@@ -301,8 +301,8 @@ impl Tls {
         let domain = Some(args.text("discovery-srv"))
             .filter(|domain| !domain.is_empty() && !args.is_on("insecure-discovery"));
         let config = is_needed.then(|| files.load_for("", domain)).transpose();
-        let config = config.map_err(|why| Failure::new(BAD_ARGS, why))?;
-        Ok(Tls { config, is_usual })
+        let config = config.map_err(|why| CtlError::new(BAD_ARGS, why))?;
+        Ok(CtlTls { config, is_usual })
     }
 
     /// How TLS is spoken with a server, if it is.

@@ -3,9 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::{BAD_ARGS, Command, Failure, GLOBAL, program};
+use super::{BAD_ARGS, CtlCommand, CtlError, GLOBAL, program};
 use crate::cli::args::{self, Flags};
-use crate::cli::login::Login;
+use crate::cli::login::UserCredentials;
 use crate::log;
 
 /// What `watch` has from the environment alone.
@@ -13,8 +13,8 @@ const WATCH_VARIABLES: [&str; 2] = ["watch-key", "watch-range-end"];
 
 /// A command line that was understood.
 #[derive(Clone)]
-pub(super) struct Args {
-    pub(super) command: &'static Command,
+pub(super) struct CtlArgs {
+    pub(super) command: &'static CtlCommand,
     /// What is no flag, byte for byte.
     pub(super) words: Vec<Vec<u8>>,
     /// How many of the words stand in front of a `--`.
@@ -23,47 +23,49 @@ pub(super) struct Args {
 }
 
 /// Without words and values, of which some are secret.
-impl fmt::Debug for Args {
+impl fmt::Debug for CtlArgs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Args").field("command", &self.command.name).finish_non_exhaustive()
+        f.debug_struct("CtlArgs").field("command", &self.command.name).finish_non_exhaustive()
     }
 }
 
 /// What a command line asks for.
 #[derive(Debug)]
-pub(super) enum Asked {
+pub(super) enum CtlInvocation {
     /// To run a command.
-    Run(Args),
+    Run(CtlArgs),
     /// To show this text.
     Help(String),
 }
 
-impl Asked {
+impl CtlInvocation {
     /// Reads the words behind the program's name; `all` are the commands to choose from.
     pub(super) fn parse(
-        all: &[&'static Command],
+        all: &[&'static CtlCommand],
         words: impl IntoIterator<Item = Vec<u8>>,
-    ) -> Result<Asked, Failure> {
+    ) -> Result<CtlInvocation, CtlError> {
         let program = program(all);
         match program.parse(words).map_err(wrong)? {
-            args::Asked::Run(place, args::Args { words, dash, flags }) => {
-                Ok(Asked::Run(Args { command: all[place], words, dash, flags }))
+            args::Invocation::Run(place, args::Args { words, dash, flags }) => {
+                Ok(CtlInvocation::Run(CtlArgs { command: all[place], words, dash, flags }))
             }
-            args::Asked::Help(verbs, path) => Ok(Asked::Help(program.help(&verbs, &path))),
+            args::Invocation::Help(verbs, path) => {
+                Ok(CtlInvocation::Help(program.help(&verbs, &path)))
+            }
         }
     }
 }
 
-fn wrong(why: String) -> Failure {
-    Failure::new(1, why)
+fn wrong(why: String) -> CtlError {
+    CtlError::new(1, why)
 }
 
-impl Args {
+impl CtlArgs {
     /// Adds what the environment says: variables are `ETCDCTL_` and a global flag's name.
     pub(super) fn read_env(
         &mut self,
         env: impl Iterator<Item = (String, String)>,
-    ) -> Result<Vec<String>, Failure> {
+    ) -> Result<Vec<String>, CtlError> {
         let mut unknown = Vec::new();
         for (variable, value) in env {
             let Some(tail) = variable.strip_prefix("ETCDCTL_") else { continue };
@@ -77,7 +79,7 @@ impl Args {
                          command-line flag (either unset environment variable or disable flag))",
                         "environment-variable" => variable,
                     );
-                    return Err(Failure::new(1, ""));
+                    return Err(CtlError::new(1, ""));
                 }
                 Some(flag) if !value.is_empty() => self.flags.set(flag.name, value),
                 // The API's version was a choice once.
@@ -92,8 +94,8 @@ impl Args {
     }
 
     /// Asks for the password of a user who is named without one, so that it is asked for once.
-    pub(super) fn ask_password(&mut self) -> Result<(), Failure> {
-        Login::ask_password(&mut self.flags).map_err(wrong)
+    pub(super) fn ask_password(&mut self) -> Result<(), CtlError> {
+        UserCredentials::ask_password(&mut self.flags).map_err(wrong)
     }
 
     /// The flags of all commands as variables, without what is secret.
@@ -107,7 +109,7 @@ impl Args {
     }
 
     /// The same with what the environment of `other` says to watches.
-    pub(super) fn with_variables_of(mut self, other: &Args) -> Args {
+    pub(super) fn with_variables_of(mut self, other: &CtlArgs) -> CtlArgs {
         for name in WATCH_VARIABLES {
             if other.is_given(name) {
                 self.flags.set(name, other.text(name).to_owned());
@@ -117,7 +119,7 @@ impl Args {
     }
 
     /// The same for the destination of a mirror: `--dest-user` says there what `--user` says here.
-    pub(super) fn of_destination(&self) -> Args {
+    pub(super) fn of_destination(&self) -> CtlArgs {
         const OWN: [(&str, &str); 6] = [
             ("cacert", "dest-cacert"),
             ("cert", "dest-cert"),
@@ -156,23 +158,23 @@ impl Args {
     }
 
     /// A number.
-    pub(super) fn number(&self, name: &str) -> Result<i64, Failure> {
+    pub(super) fn number(&self, name: &str) -> Result<i64, CtlError> {
         self.flags.number(name).map_err(wrong)
     }
 
     /// A time.
-    pub(super) fn time(&self, name: &str) -> Result<Duration, Failure> {
+    pub(super) fn time(&self, name: &str) -> Result<Duration, CtlError> {
         self.flags.time(name).map_err(wrong)
     }
 
     /// The words, if there are as many as there should be.
-    pub(super) fn expect<const N: usize>(&self, what: &str) -> Result<&[Vec<u8>; N], Failure> {
-        let wrong = |_| Failure::new(BAD_ARGS, what.to_owned());
+    pub(super) fn expect<const N: usize>(&self, what: &str) -> Result<&[Vec<u8>; N], CtlError> {
+        let wrong = |_| CtlError::new(BAD_ARGS, what.to_owned());
         self.words[..].try_into().map_err(wrong)
     }
 
     /// That many words, as text.
-    pub(super) fn expect_texts<const N: usize>(&self, what: &str) -> Result<[String; N], Failure> {
+    pub(super) fn expect_texts<const N: usize>(&self, what: &str) -> Result<[String; N], CtlError> {
         let words = self.expect::<N>(what)?;
         Ok(words.each_ref().map(|word| String::from_utf8_lossy(word).into_owned()))
     }
@@ -183,14 +185,14 @@ mod tests {
     use super::*;
     use crate::cli::ctl::commands;
 
-    fn parse(line: &str) -> Result<Asked, Failure> {
+    fn parse(line: &str) -> Result<CtlInvocation, CtlError> {
         let words = line.split_whitespace().map(|word| word.as_bytes().to_vec());
-        Asked::parse(&commands(), words)
+        CtlInvocation::parse(&commands(), words)
     }
 
-    fn args(line: &str) -> Args {
+    fn args(line: &str) -> CtlArgs {
         match parse(line) {
-            Ok(Asked::Run(args)) => args,
+            Ok(CtlInvocation::Run(args)) => args,
             other => panic!("{line}: {other:?}"),
         }
     }

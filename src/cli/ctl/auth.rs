@@ -4,24 +4,24 @@ use std::io::BufRead as _;
 
 use bytes::Bytes;
 
-use super::args::Args;
+use super::args::CtlArgs;
 use super::kv::prefix_end;
 use super::print::simple::line;
-use super::{BAD_ARGS, Command, Ctl, Failure};
-use crate::cli::flag::{Flag, flag};
+use super::{BAD_ARGS, Ctl, CtlCommand, CtlError};
+use crate::cli::flag::{ToolFlag, flag};
 use crate::runtime::client::terminal;
 use crate::wire::authpb::{Permission, UserAddOptions, permission};
 use crate::wire::etcdserverpb as pb;
 
-const INTERACTIVE: Flag = flag(
+const INTERACTIVE: ToolFlag = flag(
     "interactive",
     "true",
     "ask for the password at the terminal; false: read a line of input",
 );
-const PREFIX: Flag = flag("prefix", "false", "all keys that begin with KEY");
-const FROM_KEY: Flag = flag("from-key", "false", "all keys from KEY on");
+const PREFIX: ToolFlag = flag("prefix", "false", "all keys that begin with KEY");
+const FROM_KEY: ToolFlag = flag("from-key", "false", "all keys from KEY on");
 
-pub(super) const COMMANDS: [Command; 16] = [
+pub(super) const COMMANDS: [CtlCommand; 16] = [
     command("auth enable", "", "Enables access control.", &[], enable),
     command("auth disable", "", "Disables access control.", &[], disable),
     command("auth status", "", "Shows whether access control is enabled.", &[], status),
@@ -78,10 +78,10 @@ const fn command(
     name: &'static str,
     words: &'static str,
     about: &'static str,
-    flags: &'static [Flag],
-    run: fn(&mut Ctl<'_>) -> Result<(), Failure>,
-) -> Command {
-    Command { name, words, about, flags, run }
+    flags: &'static [ToolFlag],
+    run: fn(&mut Ctl<'_>) -> Result<(), CtlError>,
+) -> CtlCommand {
+    CtlCommand { name, words, about, flags, run }
 }
 
 /// A path of the service.
@@ -92,7 +92,7 @@ macro_rules! auth {
 }
 
 /// The words, if they are as many as the command's own.
-fn words<const N: usize>(args: &Args) -> Result<[String; N], Failure> {
+fn words<const N: usize>(args: &CtlArgs) -> Result<[String; N], CtlError> {
     let name = args.command.name;
     let what = match args.command.words {
         "" => format!("{name} command does not accept any arguments"),
@@ -103,7 +103,7 @@ fn words<const N: usize>(args: &Args) -> Result<[String; N], Failure> {
 
 // --- auth -------------------------------------------------------------------------------------
 
-fn enable(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn enable(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let [] = words(&ctl.args)?;
     let api = ctl.connect()?;
     let enable =
@@ -123,14 +123,14 @@ fn enable(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     ctl.say("Authentication Enabled\n")
 }
 
-fn disable(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn disable(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let [] = words(&ctl.args)?;
     let request = pb::AuthDisableRequest {};
     ctl.connect()?.ask::<pb::AuthDisableResponse>(auth!("AuthDisable"), &request)?;
     ctl.say("Authentication Disabled\n")
 }
 
-fn status(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn status(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let [] = words(&ctl.args)?;
     let request = pb::AuthStatusRequest {};
     let answer: pb::AuthStatusResponse = ctl.connect()?.ask(auth!("AuthStatus"), &request)?;
@@ -143,8 +143,8 @@ fn status(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
 // --- user -------------------------------------------------------------------------------------
 
 /// A password from the terminal, typed twice, or from a line of input.
-fn ask_password(args: &Args, name: &str) -> Result<String, Failure> {
-    let bad = |text: String| Failure::new(BAD_ARGS, text);
+fn ask_password(args: &CtlArgs, name: &str) -> Result<String, CtlError> {
+    let bad = |text: String| CtlError::new(BAD_ARGS, text);
     let failed = |error| bad(format!("failed to ask password: {error}"));
     if !args.is_on("interactive") {
         let mut line = String::new();
@@ -162,14 +162,14 @@ fn ask_password(args: &Args, name: &str) -> Result<String, Failure> {
     Ok(password)
 }
 
-fn user_add(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn user_add(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let args = &ctl.args;
     let [name] = words(args)?;
     let no_password = args.is_on("no-password");
     let (name, password) = match (args.text("new-user-password"), name.split_once(':')) {
         _ if no_password => (name, String::new()),
         ("", Some(("", _))) => {
-            return Err(Failure::new(BAD_ARGS, "empty user name is not allowed"));
+            return Err(CtlError::new(BAD_ARGS, "empty user name is not allowed"));
         }
         ("", Some((name, password))) => (name.to_owned(), password.to_owned()),
         ("", None) => {
@@ -185,14 +185,14 @@ fn user_add(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     ctl.show(&answer, |out| line!(out, "User {name} created"))
 }
 
-fn user_delete(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn user_delete(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let [name] = words(&ctl.args)?;
     let request = pb::AuthUserDeleteRequest { name: name.clone() };
     let answer: pb::AuthUserDeleteResponse = ctl.connect()?.ask(auth!("UserDelete"), &request)?;
     ctl.show(&answer, |out| line!(out, "User {name} deleted"))
 }
 
-fn user_get(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn user_get(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let [name] = words(&ctl.args)?;
     let api = ctl.connect()?;
     let request = pb::AuthUserGetRequest { name: name.clone() };
@@ -213,14 +213,14 @@ fn user_get(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-fn user_list(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn user_list(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let [] = words(&ctl.args)?;
     let request = pb::AuthUserListRequest {};
     let answer: pb::AuthUserListResponse = ctl.connect()?.ask(auth!("UserList"), &request)?;
     ctl.show(&answer, |out| answer.users.iter().for_each(|user| line!(out, "{user}")))
 }
 
-fn user_password(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn user_password(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let [name] = words(&ctl.args)?;
     let password = ask_password(&ctl.args, &name)?;
     let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
@@ -229,7 +229,7 @@ fn user_password(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     ctl.show(&answer, |out| line!(out, "Password updated"))
 }
 
-fn user_grant(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn user_grant(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let [user, role] = words(&ctl.args)?;
     let request = pb::AuthUserGrantRoleRequest { user: user.clone(), role: role.clone() };
     let answer: pb::AuthUserGrantRoleResponse =
@@ -237,7 +237,7 @@ fn user_grant(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     ctl.show(&answer, |out| line!(out, "Role {role} is granted to user {user}"))
 }
 
-fn user_revoke(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn user_revoke(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let [user, role] = words(&ctl.args)?;
     let request = pb::AuthUserRevokeRoleRequest { name: user.clone(), role: role.clone() };
     let answer: pb::AuthUserRevokeRoleResponse =
@@ -247,28 +247,28 @@ fn user_revoke(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
 
 // --- role -------------------------------------------------------------------------------------
 
-fn role_add(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn role_add(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let [name] = words(&ctl.args)?;
     let request = pb::AuthRoleAddRequest { name: name.clone() };
     let answer: pb::AuthRoleAddResponse = ctl.connect()?.ask(auth!("RoleAdd"), &request)?;
     ctl.show(&answer, |out| line!(out, "Role {name} created"))
 }
 
-fn role_delete(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn role_delete(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let [role] = words(&ctl.args)?;
     let request = pb::AuthRoleDeleteRequest { role: role.clone() };
     let answer: pb::AuthRoleDeleteResponse = ctl.connect()?.ask(auth!("RoleDelete"), &request)?;
     ctl.show(&answer, |out| line!(out, "Role {role} deleted"))
 }
 
-fn role_get(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn role_get(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let [role] = words(&ctl.args)?;
     let request = pb::AuthRoleGetRequest { role: role.clone() };
     let answer: pb::AuthRoleGetResponse = ctl.connect()?.ask(auth!("RoleGet"), &request)?;
     ctl.show(&answer, |out| show_role(out, &role, &answer.perm))
 }
 
-fn role_list(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn role_list(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let [] = words(&ctl.args)?;
     let request = pb::AuthRoleListRequest {};
     let answer: pb::AuthRoleListResponse = ctl.connect()?.ask(auth!("RoleList"), &request)?;
@@ -307,8 +307,8 @@ fn span(key: &[u8], end: &[u8]) -> Vec<u8> {
 }
 
 /// The keys that the words and flags behind a role name.
-fn permitted(args: &Args, words: &[Vec<u8>]) -> Result<(Bytes, Bytes), Failure> {
-    let bad = |text: &str| Err(Failure::new(BAD_ARGS, text));
+fn permitted(args: &CtlArgs, words: &[Vec<u8>]) -> Result<(Bytes, Bytes), CtlError> {
+    let bad = |text: &str| Err(CtlError::new(BAD_ARGS, text));
     let open = Bytes::from_static(b"\0");
     match (words, args.is_on("prefix"), args.is_on("from-key")) {
         (_, true, true) => bad("--from-key and --prefix flags are mutually exclusive"),
@@ -325,16 +325,16 @@ fn permitted(args: &Args, words: &[Vec<u8>]) -> Result<(Bytes, Bytes), Failure> 
     }
 }
 
-fn role_grant(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn role_grant(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let args = &ctl.args;
     let [role, kind, keys @ ..] = &args.words[..] else {
         let text = "role grant command requires role name, permission type, and key [endkey] as \
                     its argument";
-        return Err(Failure::new(BAD_ARGS, text));
+        return Err(CtlError::new(BAD_ARGS, text));
     };
     let role = String::from_utf8_lossy(role).into_owned();
     let kind = String::from_utf8_lossy(kind).to_uppercase();
-    let wrong = || Failure::new(BAD_ARGS, format!("invalid permission type: {kind}"));
+    let wrong = || CtlError::new(BAD_ARGS, format!("invalid permission type: {kind}"));
     let kind = permission::Type::from_str_name(&kind).ok_or_else(wrong)?;
     let (key, range_end) = permitted(args, keys)?;
     let perm = Some(Permission { perm_type: kind.into(), key, range_end });
@@ -344,11 +344,11 @@ fn role_grant(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     ctl.show(&answer, |out| line!(out, "Role {role} updated"))
 }
 
-fn role_revoke(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn role_revoke(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let Some((role, keys)) = ctl.args.words.split_first() else {
         let text = "role revoke-permission command requires role name and key [endkey] as its \
                     argument";
-        return Err(Failure::new(BAD_ARGS, text));
+        return Err(CtlError::new(BAD_ARGS, text));
     };
     let role = String::from_utf8_lossy(role).into_owned();
     let (key, range_end) = permitted(&ctl.args, keys)?;

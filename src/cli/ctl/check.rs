@@ -3,26 +3,26 @@
 
 use super::api::{Api, endpoints, metrics};
 use super::kv::prefix_end;
-use super::{BAD_FEATURE, Command, Ctl, ERROR, Failure};
+use super::{BAD_FEATURE, Ctl, CtlCommand, CtlError, ERROR};
 use crate::cli::bench::cost::metric;
 use crate::cli::bench::measure;
-use crate::cli::bench::result::{Run, Series};
-use crate::cli::flag::{Flag, flag};
+use crate::cli::bench::result::{BenchRun, Series};
+use crate::cli::flag::{ToolFlag, flag};
 use crate::cli::login::SECRET;
-use crate::cli::progress::Progress;
+use crate::cli::progress::ProgressLine;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 
-const LOAD: Flag = flag("load", "s", "size of the load: s, m, l or xl");
-const AUTO_COMPACT: Flag = flag("auto-compact", "false", "compact the history afterwards");
-const AUTO_DEFRAG: Flag = flag("auto-defrag", "false", "defragment the servers afterwards");
-const PERF_PREFIX: Flag =
+const LOAD: ToolFlag = flag("load", "s", "size of the load: s, m, l or xl");
+const AUTO_COMPACT: ToolFlag = flag("auto-compact", "false", "compact the history afterwards");
+const AUTO_DEFRAG: ToolFlag = flag("auto-defrag", "false", "defragment the servers afterwards");
+const PERF_PREFIX: ToolFlag =
     flag("prefix", "/etcdctl-check-perf/", "prefix of the keys; they are deleted afterwards");
-const SCALE_PREFIX: Flag =
+const SCALE_PREFIX: ToolFlag =
     flag("prefix", "/etcdctl-check-datascale/", "prefix of the keys; they are deleted afterwards");
 
-pub(super) const COMMANDS: [Command; 2] = [
-    Command {
+pub(super) const COMMANDS: [CtlCommand; 2] = [
+    CtlCommand {
         name: "check perf",
         words: "",
         about: "Writes for a minute and reports whether the servers kept up: 150 writes/s, with m \
@@ -30,7 +30,7 @@ pub(super) const COMMANDS: [Command; 2] = [
         flags: &[LOAD, PERF_PREFIX, AUTO_COMPACT, AUTO_DEFRAG],
         run: perf,
     },
-    Command {
+    CtlCommand {
         name: "check datascale",
         words: "",
         about: "Measures the memory that the first server needs for 10,000 keys of 1 KiB, with m \
@@ -48,15 +48,15 @@ const DEVIATION_S: f64 = 0.1;
 const SHARE_MIN: f64 = 0.9;
 
 /// The load that `--load` names, as one of four.
-fn load<T: Copy>(ctl: &Ctl<'_>, loads: [T; 4]) -> Result<T, Failure> {
+fn load<T: Copy>(ctl: &Ctl<'_>, loads: [T; 4]) -> Result<T, CtlError> {
     let name = ctl.args.text("load");
     let names = [["s", "small"], ["m", "medium"], ["l", "large"], ["xl", "xLarge"]];
     let found = names.iter().position(|names| names.contains(&name));
-    let unknown = || Failure::new(BAD_FEATURE, format!("unknown load option {name}"));
+    let unknown = || CtlError::new(BAD_FEATURE, format!("unknown load option {name}"));
     found.map(|at| loads[at]).ok_or_else(unknown)
 }
 
-fn perf(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn perf(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let (rate, clients) = load(ctl, [(150, 50), (1000, 200), (8000, 500), (15_000, 1000)])?;
     refuse_keys(ctl)?;
     let rate_flag = format!("--rate={rate}");
@@ -90,12 +90,12 @@ fn perf(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     )?;
     if !is_well {
         ctl.say("FAIL\n")?;
-        return Err(Failure::new(ERROR, ""));
+        return Err(CtlError::new(ERROR, ""));
     }
     ctl.say("PASS\n")
 }
 
-fn datascale(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn datascale(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let (keys, clients) =
         load(ctl, [(10_000, 50), (100_000, 200), (1_000_000, 500), (3_000_000, 1000)])?;
     refuse_keys(ctl)?;
@@ -109,21 +109,21 @@ fn datascale(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let after = resident_bytes(ctl)?;
     clean(ctl)?;
     if !done(ctl, &run)?.errors.is_empty() {
-        return Err(Failure::new(ERROR, ""));
+        return Err(CtlError::new(ERROR, ""));
     }
     let used = (after - before) / f64::from(1 << 20);
     ctl.say(format!("PASS: Approximate system memory used : {used:.2} MB.\n"))
 }
 
 /// What the first server says of its memory.
-fn resident_bytes(ctl: &Ctl<'_>) -> Result<f64, Failure> {
+fn resident_bytes(ctl: &Ctl<'_>) -> Result<f64, CtlError> {
     const NAME: &str = "process_resident_memory_bytes";
-    let missing = || Failure::new(ERROR, format!("the server's /metrics have no {NAME}"));
+    let missing = || CtlError::new(ERROR, format!("the server's /metrics have no {NAME}"));
     metric(&metrics(&ctl.args)?, NAME).ok_or_else(missing)
 }
 
 /// Refuses a prefix below which there are keys: they would be deleted at the end.
-fn refuse_keys(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn refuse_keys(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let prefix = ctl.args.text("prefix").to_owned();
     let request = pb::RangeRequest {
         key: prefix.clone().into(),
@@ -134,13 +134,13 @@ fn refuse_keys(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     if !ctl.connect()?.ask::<pb::RangeResponse>(path::RANGE, &request)?.kvs.is_empty() {
         let text =
             format!("prefix {prefix:?} has keys. Delete with etcdctl del --prefix {prefix} first");
-        return Err(Failure::new(INVALID, text));
+        return Err(CtlError::new(INVALID, text));
     }
     Ok(())
 }
 
 /// Puts keys below the prefix.
-fn put(ctl: &mut Ctl<'_>, clients: u32, flags: &[&str]) -> Result<Run, Failure> {
+fn put(ctl: &mut Ctl<'_>, clients: u32, flags: &[&str]) -> Result<BenchRun, CtlError> {
     let prefix = ctl.args.text("prefix");
     let mut words = vec![format!("--prefix={prefix}"), format!("--connections={clients}")];
     let scheme = if ctl.args.is_on("insecure-transport") { "" } else { "https://" };
@@ -153,13 +153,13 @@ fn put(ctl: &mut Ctl<'_>, clients: u32, flags: &[&str]) -> Result<Run, Failure> 
     let same = same.into_iter().chain(SECRET);
     words.extend(same.map(|name| format!("--{name}={}", ctl.args.text(name))));
     words.extend(flags.iter().map(|flag| (*flag).to_owned()));
-    let mut progress = Progress { out: &mut *ctl.err, is_terminal: false, is_quiet: true };
-    measure("put", &words, &mut progress).map_err(|why| Failure::new(ERROR, why))
+    let mut progress = ProgressLine { out: &mut *ctl.err, is_terminal: false, is_quiet: true };
+    measure("put", &words, &mut progress).map_err(|why| CtlError::new(ERROR, why))
 }
 
 /// What came of the puts. Those that failed are named.
-fn done<'r>(ctl: &mut Ctl<'_>, run: &'r Run) -> Result<&'r Series, Failure> {
-    let done = run.series.first().ok_or_else(|| Failure::new(ERROR, "nothing was measured"))?;
+fn done<'r>(ctl: &mut Ctl<'_>, run: &'r BenchRun) -> Result<&'r Series, CtlError> {
+    let done = run.series.first().ok_or_else(|| CtlError::new(ERROR, "nothing was measured"))?;
     if !done.errors.is_empty() {
         ctl.say("FAIL: too many errors\n")?;
     }
@@ -170,7 +170,7 @@ fn done<'r>(ctl: &mut Ctl<'_>, run: &'r Run) -> Result<&'r Series, Failure> {
 }
 
 /// Deletes the keys, and what else the flags want.
-fn clean(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn clean(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let prefix = ctl.args.text("prefix").to_owned();
     let request = pb::DeleteRangeRequest {
         range_end: prefix_end(prefix.as_bytes()),

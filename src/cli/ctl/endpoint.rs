@@ -3,33 +3,33 @@
 use std::thread;
 
 use super::api::{Api, endpoints};
-use super::args::Args;
+use super::args::CtlArgs;
 use super::member::all_endpoints;
-use super::print::Kind;
-use super::print::fields::Fields;
+use super::print::OutputFormat;
+use super::print::fields::FieldLines;
 use super::print::json::Json;
 use super::print::simple::line;
 use super::print::table::{self, status_row};
-use super::{Command, Ctl, ERROR, Failure};
-use crate::cli::flag::{Flag, flag};
+use super::{Ctl, CtlCommand, CtlError, ERROR};
+use crate::cli::flag::{ToolFlag, flag};
 use crate::config::go;
 use crate::runtime::clock::Clock;
-use crate::runtime::storage::file::Draft;
+use crate::runtime::storage::file::TempFile;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
 
-const CLUSTER: Flag = flag("cluster", "false", "all members, not only those in --endpoints");
+const CLUSTER: ToolFlag = flag("cluster", "false", "all members, not only those in --endpoints");
 
-pub(super) const COMMANDS: [Command; 7] = [
-    Command {
+pub(super) const COMMANDS: [CtlCommand; 7] = [
+    CtlCommand {
         name: "endpoint health",
         words: "",
         about: "Checks that each server answers a linearizable read and has no alarm.",
         flags: &[CLUSTER],
         run: health,
     },
-    Command {
+    CtlCommand {
         name: "endpoint status",
         words: "",
         about: "Shows the status of each server: endpoint, ID, version, storage version, size, \
@@ -39,35 +39,35 @@ pub(super) const COMMANDS: [Command; 7] = [
         flags: &[CLUSTER],
         run: status,
     },
-    Command {
+    CtlCommand {
         name: "endpoint hashkv",
         words: "",
         about: "Shows a hash of each server's keys and history.",
         flags: &[CLUSTER, flag("rev", "0", "up to this revision; 0: the newest")],
         run: hash,
     },
-    Command {
+    CtlCommand {
         name: "alarm list",
         words: "",
         about: "Lists the active alarms.",
         flags: &[],
         run: |ctl| alarm(ctl, AlarmAction::Get),
     },
-    Command {
+    CtlCommand {
         name: "alarm disarm",
         words: "",
         about: "Disarms all alarms.",
         flags: &[],
         run: |ctl| alarm(ctl, AlarmAction::Deactivate),
     },
-    Command {
+    CtlCommand {
         name: "defrag",
         words: "",
         about: "Defragments each server.",
         flags: &[CLUSTER],
         run: defragment,
     },
-    Command {
+    CtlCommand {
         name: "snapshot save",
         words: "FILE",
         about: "Saves a snapshot of a server to a file. No timeout applies unless \
@@ -85,34 +85,39 @@ const SHA256_BYTES: u64 = 32;
 const DISK_BLOCK_BYTES: u64 = 512;
 
 /// The servers that the command is about.
-fn asked(args: &Args) -> Result<Vec<String>, Failure> {
+fn asked(args: &CtlArgs) -> Result<Vec<String>, CtlError> {
     if args.is_on("cluster") { all_endpoints(args) } else { endpoints(args) }
 }
 
-fn connect(args: &Args, endpoint: &str) -> Result<Api, Failure> {
+fn connect(args: &CtlArgs, endpoint: &str) -> Result<Api, CtlError> {
     Api::connect_to(args, &[endpoint.to_owned()])
 }
 
 /// What is known of a list of servers, in all formats.
-struct Page {
+struct EndpointTable {
     head: &'static [&'static str],
     rows: Vec<Vec<String>>,
-    fields: Fields,
+    fields: FieldLines,
     json: Vec<Json>,
 }
 
-impl Page {
-    fn new(ctl: &Ctl<'_>, head: &'static [&'static str]) -> Page {
-        Page { head, rows: Vec::new(), fields: Fields::new(ctl.format.is_hex), json: Vec::new() }
+impl EndpointTable {
+    fn new(ctl: &Ctl<'_>, head: &'static [&'static str]) -> EndpointTable {
+        EndpointTable {
+            head,
+            rows: Vec::new(),
+            fields: FieldLines::new(ctl.format.is_hex),
+            json: Vec::new(),
+        }
     }
 
-    fn show(self, ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+    fn show(self, ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
         match ctl.format.kind {
-            Kind::Simple => ctl.say(table::plain(&self.rows)),
-            Kind::Table => ctl.say(table::boxed(self.head, &self.rows)),
-            Kind::Fields => ctl.say(self.fields.into_bytes()),
-            Kind::Json => ctl.say(Json::list(self.json).line()),
-            Kind::Protobuf => Err(ctl.format.unsupported()),
+            OutputFormat::Simple => ctl.say(table::plain(&self.rows)),
+            OutputFormat::Table => ctl.say(table::boxed(self.head, &self.rows)),
+            OutputFormat::Fields => ctl.say(self.fields.into_bytes()),
+            OutputFormat::Json => ctl.say(Json::list(self.json).line()),
+            OutputFormat::Protobuf => Err(ctl.format.unsupported()),
         }
     }
 }
@@ -120,13 +125,13 @@ impl Page {
 // --- endpoint ---------------------------------------------------------------------------------
 
 /// How long a server took, and what is wrong with it.
-struct Health {
+struct EndpointHealth {
     took: String,
     error: String,
 }
 
-impl Health {
-    fn of(args: &Args, endpoint: &str) -> Health {
+impl EndpointHealth {
+    fn of(args: &CtlArgs, endpoint: &str) -> EndpointHealth {
         let clock = Clock::new();
         let asked = connect(args, endpoint).and_then(|api| {
             let request = pb::RangeRequest { key: "health".into(), ..Default::default() };
@@ -146,20 +151,20 @@ impl Health {
                 names.fold("Active Alarm(s): ".to_owned(), |text, name| text + name + " ")
             }
         };
-        Health { took, error }
+        EndpointHealth { took, error }
     }
 }
 
-fn health(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn health(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let endpoints = asked(&ctl.args)?;
     let args = &ctl.args;
-    let all: Vec<Health> = thread::scope(|scope| {
+    let all: Vec<EndpointHealth> = thread::scope(|scope| {
         let all: Vec<_> =
-            endpoints.iter().map(|one| scope.spawn(|| Health::of(args, one))).collect();
+            endpoints.iter().map(|one| scope.spawn(|| EndpointHealth::of(args, one))).collect();
         all.into_iter().map(|one| one.join().expect("a panic ends the process")).collect()
     });
-    let mut page = Page::new(ctl, &["endpoint", "health", "took", "error"]);
-    for (endpoint, Health { took, error }) in endpoints.iter().zip(&all) {
+    let mut page = EndpointTable::new(ctl, &["endpoint", "health", "took", "error"]);
+    for (endpoint, EndpointHealth { took, error }) in endpoints.iter().zip(&all) {
         let is_well = error.is_empty();
         page.rows.push(vec![endpoint.clone(), is_well.to_string(), took.clone(), error.clone()]);
         page.fields.text("Endpoint", endpoint);
@@ -177,8 +182,8 @@ fn health(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         }
         page.json.push(Json::Object(members));
     }
-    if ctl.format.kind == Kind::Simple {
-        for (endpoint, Health { took, error }) in endpoints.iter().zip(&all) {
+    if ctl.format.kind == OutputFormat::Simple {
+        for (endpoint, EndpointHealth { took, error }) in endpoints.iter().zip(&all) {
             if error.is_empty() {
                 let text = "is healthy: successfully committed proposal: took";
                 ctl.say(format!("{endpoint} {text} = {took}\n"))?;
@@ -191,16 +196,16 @@ fn health(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         page.show(ctl)?;
     }
     let is_well = all.iter().all(|one| one.error.is_empty());
-    if is_well { Ok(()) } else { Err(Failure::new(ERROR, "unhealthy cluster")) }
+    if is_well { Ok(()) } else { Err(CtlError::new(ERROR, "unhealthy cluster")) }
 }
 
 /// Asks servers one by one; those that do not answer are named, and the last failure is given.
 fn ask_each<A: prost::Message + Default>(
     ctl: &mut Ctl<'_>,
     what: &str,
-    ask: impl Fn(&Api) -> Result<A, Failure>,
+    ask: impl Fn(&Api) -> Result<A, CtlError>,
     mut told: impl FnMut(&str, &A),
-) -> Result<Option<Failure>, Failure> {
+) -> Result<Option<CtlError>, CtlError> {
     let mut failed = None;
     for endpoint in asked(&ctl.args)? {
         match connect(&ctl.args, &endpoint).and_then(|api| ask(&api)) {
@@ -217,8 +222,8 @@ fn ask_each<A: prost::Message + Default>(
     Ok(failed)
 }
 
-fn status(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
-    let mut page = Page::new(ctl, &table::STATUS_HEAD);
+fn status(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
+    let mut page = EndpointTable::new(ctl, &table::STATUS_HEAD);
     let ask = |api: &Api| api.ask::<pb::StatusResponse>(path::STATUS, &pb::StatusRequest {});
     let failed = ask_each(ctl, "status", ask, |endpoint, answer| {
         page.rows.push(status_row(endpoint, answer));
@@ -227,11 +232,11 @@ fn status(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         page.json.push(Json::object([("Endpoint", endpoint), ("Status", status)]));
     })?;
     page.show(ctl)?;
-    failed.map_or(Ok(()), |_| Err(Failure::new(ERROR, "")))
+    failed.map_or(Ok(()), |_| Err(CtlError::new(ERROR, "")))
 }
 
-fn hash(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
-    let mut page = Page::new(ctl, &["endpoint", "hash", "hash_revision"]);
+fn hash(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
+    let mut page = EndpointTable::new(ctl, &["endpoint", "hash", "hash_revision"]);
     let revision = ctl.args.number("rev")?;
     let ask = |api: &Api| api.ask(HASH_KV, &pb::HashKvRequest { revision });
     let failed = ask_each(ctl, "hash", ask, |endpoint, answer: &pb::HashKvResponse| {
@@ -255,7 +260,7 @@ fn alarms_request() -> pb::AlarmRequest {
     pb::AlarmRequest { action: AlarmAction::Get.into(), member_id: 0, alarm: 0 }
 }
 
-fn alarm(ctl: &mut Ctl<'_>, action: AlarmAction) -> Result<(), Failure> {
+fn alarm(ctl: &mut Ctl<'_>, action: AlarmAction) -> Result<(), CtlError> {
     let what = format!("{} command accepts no arguments", ctl.args.command.name);
     let [] = ctl.args.expect::<0>(&what)?;
     let api = ctl.connect()?;
@@ -277,7 +282,7 @@ fn alarm(ctl: &mut Ctl<'_>, action: AlarmAction) -> Result<(), Failure> {
     })
 }
 
-pub(super) fn defragment(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+pub(super) fn defragment(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let mut is_done = true;
     for endpoint in asked(&ctl.args)? {
         let clock = Clock::new();
@@ -298,20 +303,20 @@ pub(super) fn defragment(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
             }
         }
     }
-    if is_done { Ok(()) } else { Err(Failure::new(ERROR, "")) }
+    if is_done { Ok(()) } else { Err(CtlError::new(ERROR, "")) }
 }
 
-fn save(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn save(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     const FAILED: i32 = 5;
     let [file] = ctl.args.expect_texts("snapshot save expects one argument <filename>")?;
     let endpoints = endpoints(&ctl.args)?;
     if endpoints.len() != 1 {
         let text = "snapshot must be requested to one selected node, not multiple";
-        return Err(Failure::new(FAILED, format!("{text} [{}]", endpoints.join(" "))));
+        return Err(CtlError::new(FAILED, format!("{text} [{}]", endpoints.join(" "))));
     }
-    let failed = |why: Failure| why.with_code(FAILED);
+    let failed = |why: CtlError| why.with_code(FAILED);
     let api = ctl.connect().map_err(failed)?;
-    let mut draft = Draft::create(&file).map_err(|why| Failure::new(FAILED, why))?;
+    let mut draft = TempFile::create(&file).map_err(|why| CtlError::new(FAILED, why))?;
     let pieces = api.stream::<pb::SnapshotResponse>(SNAPSHOT, &pb::SnapshotRequest {}, true);
     let pieces = pieces.map_err(failed)?;
     let is_short = ctl.args.is_given("command-timeout");
@@ -319,16 +324,16 @@ fn save(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     loop {
         let piece = if is_short { pieces.next_soon() } else { pieces.next() };
         let Some(piece) = piece.map_err(failed)? else { break };
-        draft.write(&piece.blob).map_err(|why| Failure::new(FAILED, why))?;
+        draft.write(&piece.blob).map_err(|why| CtlError::new(FAILED, why))?;
         bytes += piece.blob.len() as u64;
         version = piece.version;
     }
     // A store is whole blocks, with its checksum behind.
     if bytes % DISK_BLOCK_BYTES != SHA256_BYTES {
         let text = format!("sha256 checksum not found [bytes: {bytes}]");
-        return Err(Failure::new(FAILED, text));
+        return Err(CtlError::new(FAILED, text));
     }
-    draft.finish().map_err(|why| Failure::new(FAILED, why))?;
+    draft.finish().map_err(|why| CtlError::new(FAILED, why))?;
     ctl.say(format!("Snapshot saved at {file}\n"))?;
     if version.is_empty() { Ok(()) } else { ctl.say(format!("Server version {version}\n")) }
 }

@@ -4,16 +4,16 @@ use std::io::Read as _;
 
 use bytes::Bytes;
 
-use super::args::Args;
-use super::print::Kind;
-use super::{BAD_ARGS, BAD_FEATURE, Command, Ctl, ERROR, Failure, txn};
+use super::args::CtlArgs;
+use super::print::OutputFormat;
+use super::{BAD_ARGS, BAD_FEATURE, Ctl, CtlCommand, CtlError, ERROR, txn};
 use crate::cli::flag::flag;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 use crate::wire::etcdserverpb::range_request::{SortOrder, SortTarget};
 
-pub(super) const COMMANDS: [Command; 5] = [
-    Command {
+pub(super) const COMMANDS: [CtlCommand; 5] = [
+    CtlCommand {
         name: "get",
         words: "KEY [END]",
         about: "Shows a key, or the keys from KEY up to but not including END.",
@@ -36,7 +36,7 @@ pub(super) const COMMANDS: [Command; 5] = [
         ],
         run: get,
     },
-    Command {
+    CtlCommand {
         name: "put",
         words: "KEY [VALUE]",
         about: "Writes a key. A VALUE that is not given is read from standard input. One that \
@@ -49,7 +49,7 @@ pub(super) const COMMANDS: [Command; 5] = [
         ],
         run: put,
     },
-    Command {
+    CtlCommand {
         name: "del",
         words: "KEY [END]",
         about: "Deletes a key, or the keys from KEY up to but not including END, and prints their \
@@ -63,7 +63,7 @@ pub(super) const COMMANDS: [Command; 5] = [
         run: delete,
     },
     txn::COMMAND,
-    Command {
+    CtlCommand {
         name: "compaction",
         words: "REVISION",
         about: "Removes the history before a revision.",
@@ -72,7 +72,7 @@ pub(super) const COMMANDS: [Command; 5] = [
     },
 ];
 
-fn get(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn get(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let request = range_request(&ctl.args)?;
     let api = ctl.connect()?;
     let answer = if ctl.args.is_on("stream") {
@@ -90,11 +90,11 @@ fn get(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         api.ask::<pb::RangeResponse>(path::RANGE, &request)?
     };
     let (format, is_value_only) = (ctl.format, ctl.args.is_on("print-value-only"));
-    if request.count_only && format.kind != Kind::Fields {
-        return Err(Failure::new(BAD_ARGS, "--count-only is only for `--write-out=fields`"));
+    if request.count_only && format.kind != OutputFormat::Fields {
+        return Err(CtlError::new(BAD_ARGS, "--count-only is only for `--write-out=fields`"));
     }
-    if is_value_only && format.kind != Kind::Simple {
-        return Err(Failure::new(BAD_ARGS, "print-value-only is only for `--write-out=simple`"));
+    if is_value_only && format.kind != OutputFormat::Simple {
+        return Err(CtlError::new(BAD_ARGS, "print-value-only is only for `--write-out=simple`"));
     }
     ctl.show(&answer, |out| {
         if is_value_only {
@@ -105,7 +105,7 @@ fn get(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     })
 }
 
-fn put(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn put(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let request = put_request(&ctl.args, || {
         let mut value = Vec::new();
         std::io::stdin().read_to_end(&mut value).ok().map(|_| value)
@@ -115,7 +115,7 @@ fn put(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     ctl.show(&answer, |out| format.put(out, &answer))
 }
 
-fn delete(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn delete(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let request = delete_request(&ctl.args)?;
     if ctl.args.words.len() > 1 && !ctl.args.is_on("range") {
         ctl.warn(
@@ -129,9 +129,9 @@ fn delete(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     ctl.show(&answer, |out| format.delete(out, &answer))
 }
 
-fn compact(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn compact(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let [revision] = ctl.args.expect_texts("compaction command needs 1 argument")?;
-    let wrong = |_| Failure::new(ERROR, format!("{revision:?} is no revision"));
+    let wrong = |_| CtlError::new(ERROR, format!("{revision:?} is no revision"));
     let revision = revision.parse::<i64>().map_err(wrong)?;
     let request = pb::CompactionRequest { revision, physical: ctl.args.is_on("physical") };
     ctl.connect()?.ask::<pb::CompactionResponse>(path::COMPACT, &request)?;
@@ -151,8 +151,8 @@ pub(super) fn prefix_end(key: &[u8]) -> Bytes {
 }
 
 /// What the words and `--prefix` or `--from-key` name: a key and an end.
-fn range(args: &Args) -> Result<(Bytes, Bytes), Failure> {
-    let bad = |text: String| Err(Failure::new(BAD_ARGS, text));
+fn range(args: &CtlArgs) -> Result<(Bytes, Bytes), CtlError> {
+    let bad = |text: String| Err(CtlError::new(BAD_ARGS, text));
     let (is_prefix, is_from) = (args.is_on("prefix"), args.is_on("from-key"));
     let (key, end) = match &args.words[..] {
         [key] => (key.clone(), Bytes::new()),
@@ -184,22 +184,22 @@ fn range(args: &Args) -> Result<(Bytes, Bytes), Failure> {
     })
 }
 
-pub(super) fn is_serializable(args: &Args) -> Result<bool, Failure> {
+pub(super) fn is_serializable(args: &CtlArgs) -> Result<bool, CtlError> {
     match args.text("consistency") {
         "l" => Ok(false),
         "s" => Ok(true),
-        other => Err(Failure::new(BAD_FEATURE, format!("unknown consistency flag {other:?}"))),
+        other => Err(CtlError::new(BAD_FEATURE, format!("unknown consistency flag {other:?}"))),
     }
 }
 
-pub(super) fn range_request(args: &Args) -> Result<pb::RangeRequest, Failure> {
+pub(super) fn range_request(args: &CtlArgs) -> Result<pb::RangeRequest, CtlError> {
     let (key, range_end) = range(args)?;
     let (keys_only, count_only) = (args.is_on("keys-only"), args.is_on("count-only"));
     if keys_only && count_only {
         let text = "`--keys-only` and `--count-only` cannot be set at the same time, choose one";
-        return Err(Failure::new(BAD_ARGS, text));
+        return Err(CtlError::new(BAD_ARGS, text));
     }
-    let bad = |text: String| Failure::new(BAD_FEATURE, text);
+    let bad = |text: String| CtlError::new(BAD_FEATURE, text);
     let sort_order = match args.text("order").to_ascii_uppercase().as_str() {
         "" => SortOrder::None,
         "ASCEND" => SortOrder::Ascend,
@@ -244,11 +244,11 @@ pub(super) fn range_request(args: &Args) -> Result<pb::RangeRequest, Failure> {
 
 /// `read` gives a value that is not among the words.
 pub(super) fn put_request(
-    args: &Args,
+    args: &CtlArgs,
     read: impl FnOnce() -> Option<Vec<u8>>,
-) -> Result<pb::PutRequest, Failure> {
+) -> Result<pb::PutRequest, CtlError> {
     let needs = "put command needs 1 argument and input from stdin or 2 arguments";
-    let bad = |text: &str| Failure::new(BAD_ARGS, text);
+    let bad = |text: &str| CtlError::new(BAD_ARGS, text);
     let ignore_value = args.is_on("ignore-value");
     let (key, value) = match &args.words[..] {
         [] => return Err(bad(needs)),
@@ -272,15 +272,16 @@ pub(super) fn put_request(
     })
 }
 
-pub(super) fn delete_request(args: &Args) -> Result<pb::DeleteRangeRequest, Failure> {
+pub(super) fn delete_request(args: &CtlArgs) -> Result<pb::DeleteRangeRequest, CtlError> {
     let (key, range_end) = range(args)?;
     Ok(pb::DeleteRangeRequest { key, range_end, prev_kv: args.is_on("prev-kv") })
 }
 
 /// The ID of a lease, in hexadecimal.
-pub(super) fn lease_id(text: &str) -> Result<i64, Failure> {
-    let wrong =
-        |why| Failure::new(BAD_ARGS, format!("bad lease ID {text:?} ({why}), expecting ID in Hex"));
+pub(super) fn lease_id(text: &str) -> Result<i64, CtlError> {
+    let wrong = |why| {
+        CtlError::new(BAD_ARGS, format!("bad lease ID {text:?} ({why}), expecting ID in Hex"))
+    };
     i64::from_str_radix(text, 16).map_err(wrong)
 }
 

@@ -4,41 +4,41 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use super::api::Api;
-use super::args::Args;
+use super::args::CtlArgs;
 use super::kv::{lease_id, pause};
-use super::print::Kind;
+use super::print::OutputFormat;
 use super::print::simple::line;
-use super::{BAD_ARGS, BAD_CONNECTION, Command, Ctl, ERROR, Failure};
+use super::{BAD_ARGS, BAD_CONNECTION, Ctl, CtlCommand, CtlError, ERROR};
 use crate::base::Tick;
 use crate::cli::flag::flag;
 use crate::runtime::clock::Clock;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 
-pub(super) const COMMANDS: [Command; 5] = [
-    Command {
+pub(super) const COMMANDS: [CtlCommand; 5] = [
+    CtlCommand {
         name: "lease grant",
         words: "TTL",
         about: "Grants a lease that expires after TTL seconds unless it is renewed.",
         flags: &[],
         run: grant,
     },
-    Command {
+    CtlCommand {
         name: "lease revoke",
         words: "LEASE",
         about: "Revokes a lease and deletes the keys attached to it.",
         flags: &[],
         run: revoke,
     },
-    Command {
+    CtlCommand {
         name: "lease timetolive",
         words: "LEASE",
         about: "Shows the remaining time of a lease.",
         flags: &[flag("keys", "false", "also show the attached keys")],
         run: time_to_live,
     },
-    Command { name: "lease list", words: "", about: "Lists all leases.", flags: &[], run: list },
-    Command {
+    CtlCommand { name: "lease list", words: "", about: "Lists all leases.", flags: &[], run: list },
+    CtlCommand {
         name: "lease keep-alive",
         words: "LEASE",
         about: "Renews a lease for as long as this command runs.",
@@ -51,15 +51,15 @@ const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";
 const LEASES: &str = "/etcdserverpb.Lease/LeaseLeases";
 
 /// The one lease that the words name.
-fn lease(args: &Args, command: &str) -> Result<i64, Failure> {
+fn lease(args: &CtlArgs, command: &str) -> Result<i64, CtlError> {
     let what = format!("lease {command} command needs lease ID as argument");
     let [id] = args.expect_texts(&what)?;
     lease_id(&id)
 }
 
-fn grant(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn grant(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let [ttl] = ctl.args.expect_texts("lease grant command needs TTL argument")?;
-    let wrong = |why| Failure::new(BAD_ARGS, format!("bad TTL {ttl:?} ({why})"));
+    let wrong = |why| CtlError::new(BAD_ARGS, format!("bad TTL {ttl:?} ({why})"));
     let request = pb::LeaseGrantRequest { ttl: ttl.parse().map_err(wrong)?, id: 0 };
     let answer = ctl.connect()?.ask::<pb::LeaseGrantResponse>(path::LEASE_GRANT, &request);
     let answer = answer.map_err(|why| why.within("failed to grant lease"))?;
@@ -68,7 +68,7 @@ fn grant(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     })
 }
 
-fn revoke(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn revoke(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let id = lease(&ctl.args, "revoke")?;
     let request = pb::LeaseRevokeRequest { id };
     let answer = ctl.connect()?.ask::<pb::LeaseRevokeResponse>(path::LEASE_REVOKE, &request);
@@ -76,7 +76,7 @@ fn revoke(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     ctl.show(&answer, |out| line!(out, "lease {id:016x} revoked"))
 }
 
-fn time_to_live(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn time_to_live(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let (id, keys) = (lease(&ctl.args, "timetolive")?, ctl.args.is_on("keys"));
     let request = pb::LeaseTimeToLiveRequest { id, keys };
     let answer = ctl.connect()?.ask::<pb::LeaseTimeToLiveResponse>(TIME_TO_LIVE, &request);
@@ -95,7 +95,7 @@ fn time_to_live(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     })
 }
 
-fn list(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn list(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let answer = ctl.connect()?.ask::<pb::LeaseLeasesResponse>(LEASES, &pb::LeaseLeasesRequest {});
     let answer = answer.map_err(|why| why.with_code(BAD_CONNECTION))?;
     ctl.show(&answer, |out| {
@@ -104,7 +104,7 @@ fn list(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     })
 }
 
-fn keep_alive(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn keep_alive(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let (id, is_once) = (lease(&ctl.args, "keep-alive")?, ctl.args.is_on("once"));
     let args = ctl.args.clone();
     let mut show = |answer: &pb::LeaseKeepAliveResponse| {
@@ -118,28 +118,28 @@ fn keep_alive(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         if answer.ttl > 0 {
             return show(&answer);
         }
-        return Err(Failure::new(BAD_CONNECTION, "etcdserver: requested lease not found"));
+        return Err(CtlError::new(BAD_CONNECTION, "etcdserver: requested lease not found"));
     }
     keep(&args, id, show)?;
-    if ctl.format.kind == Kind::Simple {
+    if ctl.format.kind == OutputFormat::Simple {
         ctl.say(format!("lease {id:016x} expired or revoked.\n"))?;
     }
     Ok(())
 }
 
-fn renew(api: &Api, id: i64) -> Result<pb::LeaseKeepAliveResponse, Failure> {
+fn renew(api: &Api, id: i64) -> Result<pb::LeaseKeepAliveResponse, CtlError> {
     let request = pb::LeaseKeepAliveRequest { id };
     let stream = api.stream(path::LEASE_KEEP_ALIVE, &request, true)?;
-    let none = || Failure::new(ERROR, "the server did not answer");
+    let none = || CtlError::new(ERROR, "the server did not answer");
     stream.next_soon()?.ok_or_else(none)
 }
 
 /// Renews a lease until it is gone, whatever becomes of connections in the meantime.
 pub(super) fn keep(
-    args: &Args,
+    args: &CtlArgs,
     id: i64,
-    mut told: impl FnMut(&pb::LeaseKeepAliveResponse) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    mut told: impl FnMut(&pb::LeaseKeepAliveResponse) -> Result<(), CtlError>,
+) -> Result<(), CtlError> {
     let clock = Clock::new();
     let mut lives_until: Option<Tick> = None;
     let mut connection: Option<Api> = None;

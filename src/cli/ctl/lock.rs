@@ -4,10 +4,10 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 
 use super::api::Api;
-use super::args::Args;
+use super::args::CtlArgs;
 use super::kv::prefix_end;
 use super::lease::keep;
-use super::{BAD_ARGS, Command, Ctl, ERROR, Failure};
+use super::{BAD_ARGS, Ctl, CtlCommand, CtlError, ERROR};
 use crate::cli::flag::flag;
 use crate::runtime::client::child;
 use crate::runtime::process::signals;
@@ -16,8 +16,8 @@ use crate::wire::etcdserverpb as pb;
 use crate::wire::mvccpb::{KeyValue, event::EventType};
 use pb::range_request::{SortOrder, SortTarget};
 
-pub(super) const COMMANDS: [Command; 2] = [
-    Command {
+pub(super) const COMMANDS: [CtlCommand; 2] = [
+    CtlCommand {
         name: "lock",
         words: "NAME [-- PROGRAM [ARGUMENT...]]",
         about: "Acquires a lock and holds it until it is interrupted or PROGRAM ends. Its exit \
@@ -26,7 +26,7 @@ pub(super) const COMMANDS: [Command; 2] = [
         flags: &[flag("ttl", "10", "seconds until the lock is released if this process dies")],
         run: lock,
     },
-    Command {
+    CtlCommand {
         name: "elect",
         words: "NAME [PROPOSAL]",
         about: "Takes part in an election, shows the key when it has won, and leads until it is \
@@ -40,39 +40,39 @@ const ELECTION_TTL: i64 = 60;
 const HEARD_MAX: usize = 16;
 
 /// What the command waits for.
-enum Heard {
+enum LockInput {
     /// A stop signal.
     Stop,
     /// The lease is gone.
     Expired,
     /// We hold the name, as of this revision; or never will.
-    Won(Result<i64, Failure>),
+    Won(Result<i64, CtlError>),
     /// Somebody leads.
     Leader(pb::RangeResponse),
 }
 
-fn spawn(task: impl FnOnce() + Send + 'static) -> Result<(), Failure> {
-    let failed = |error| Failure::new(ERROR, format!("cannot start a thread: {error}"));
+fn spawn(task: impl FnOnce() + Send + 'static) -> Result<(), CtlError> {
+    let failed = |error| CtlError::new(ERROR, format!("cannot start a thread: {error}"));
     thread::Builder::new().spawn(task).map(drop).map_err(failed)
 }
 
 /// Stop signals are heard from here on.
-fn listen() -> Result<(SyncSender<Heard>, Receiver<Heard>), Failure> {
+fn listen() -> Result<(SyncSender<LockInput>, Receiver<LockInput>), CtlError> {
     let (told, heard) = sync_channel(HEARD_MAX);
     let stopped = told.clone();
-    let done = signals::on_stop(move || drop(stopped.send(Heard::Stop)));
-    done.map_err(|error| Failure::new(ERROR, format!("cannot wait for signals: {error}")))?;
+    let done = signals::on_stop(move || drop(stopped.send(LockInput::Stop)));
+    done.map_err(|error| CtlError::new(ERROR, format!("cannot wait for signals: {error}")))?;
     Ok((told, heard))
 }
 
-fn lock(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn lock(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let Some((name, program)) = ctl.args.words.split_first() else {
         let text = "lock takes a lock name argument and an optional command to execute";
-        return Err(Failure::new(BAD_ARGS, text));
+        return Err(CtlError::new(BAD_ARGS, text));
     };
     let (name, program) = (name.clone(), program.to_vec());
     let ttl = ctl.args.number("ttl")?;
-    let claim = Claim::make(&ctl.args, &name, &[], ttl)?;
+    let claim = LockClaim::make(&ctl.args, &name, &[], ttl)?;
     let revision = claim.wait()?;
     if program.is_empty() {
         return claim.hold(ctl, "session expired");
@@ -81,18 +81,18 @@ fn lock(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
     let env = [("ETCD_LOCK_KEY", key), ("ETCD_LOCK_REV", revision.to_string())];
     let done = child::run(&program, &env);
     let released = claim.release();
-    done.map_err(|(code, why)| Failure::new(code, why))?;
+    done.map_err(|(code, why)| CtlError::new(code, why))?;
     released
 }
 
-fn elect(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
-    let bad = |text: &str| Err(Failure::new(BAD_ARGS, text));
+fn elect(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
+    let bad = |text: &str| Err(CtlError::new(BAD_ARGS, text));
     match (&ctl.args.words.clone()[..], ctl.args.is_on("listen")) {
         ([name], true) => observe(ctl, name),
         ([_], false) => bad("no proposal argument but -l not set"),
         ([_, _], true) => bad("proposal given but -l is set"),
         ([name, proposal], false) => {
-            let claim = Claim::make(&ctl.args, name, proposal, ELECTION_TTL)?;
+            let claim = LockClaim::make(&ctl.args, name, proposal, ELECTION_TTL)?;
             claim.wait()?;
             claim.hold(ctl, "elect: session expired")
         }
@@ -101,17 +101,17 @@ fn elect(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
 }
 
 /// A key of ours below a name. The oldest key there holds the name.
-struct Claim {
-    args: Args,
+struct LockClaim {
+    args: CtlArgs,
     key: Vec<u8>,
     lease: i64,
-    heard: Receiver<Heard>,
+    heard: Receiver<LockInput>,
 }
 
-impl Claim {
+impl LockClaim {
     /// Writes the key, under a lease that lives as long as this process, and has the name waited
     /// for.
-    fn make(args: &Args, name: &[u8], value: &[u8], ttl: i64) -> Result<Claim, Failure> {
+    fn make(args: &CtlArgs, name: &[u8], value: &[u8], ttl: i64) -> Result<LockClaim, CtlError> {
         let (told, heard) = listen()?;
         let api = Api::connect(args)?;
         let request = pb::LeaseGrantRequest { ttl, id: 0 };
@@ -119,7 +119,7 @@ impl Claim {
         let (own, expired) = (args.clone(), told.clone());
         spawn(move || {
             let _ = keep(&own, lease, |_| Ok(()));
-            let _ = expired.send(Heard::Expired);
+            let _ = expired.send(LockInput::Expired);
         })?;
         let prefix = [name, b"/"].concat();
         let key = [&prefix[..], format!("{lease:x}").as_bytes()].concat();
@@ -134,18 +134,18 @@ impl Claim {
         let own = args.clone();
         spawn(move || {
             let won = wait_for_older(api, &own, &prefix, revision);
-            let _ = told.send(Heard::Won(won.map(|()| revision)));
+            let _ = told.send(LockInput::Won(won.map(|()| revision)));
         })?;
-        Ok(Claim { args: args.clone(), key, lease, heard })
+        Ok(LockClaim { args: args.clone(), key, lease, heard })
     }
 
     /// Waits until the name is ours.
-    fn wait(&self) -> Result<i64, Failure> {
+    fn wait(&self) -> Result<i64, CtlError> {
         let why = match self.heard.recv() {
-            Ok(Heard::Won(Ok(revision))) => return Ok(revision),
-            Ok(Heard::Won(Err(why))) => why,
-            Ok(Heard::Stop) => Failure::new(ERROR, "context canceled"),
-            _ => Failure::new(ERROR, "mutex: session is expired"),
+            Ok(LockInput::Won(Ok(revision))) => return Ok(revision),
+            Ok(LockInput::Won(Err(why))) => why,
+            Ok(LockInput::Stop) => CtlError::new(ERROR, "context canceled"),
+            _ => CtlError::new(ERROR, "mutex: session is expired"),
         };
         // Others must not wait for us. The lease would end without it, but later.
         let _ = self.release();
@@ -153,28 +153,28 @@ impl Claim {
     }
 
     /// Shows the key and waits for a signal.
-    fn hold(&self, ctl: &mut Ctl<'_>, expired: &str) -> Result<(), Failure> {
+    fn hold(&self, ctl: &mut Ctl<'_>, expired: &str) -> Result<(), CtlError> {
         let request = pb::RangeRequest { key: self.key.clone().into(), ..Default::default() };
         let answer: pb::RangeResponse = Api::connect(&self.args)?.ask(path::RANGE, &request)?;
         if answer.kvs.is_empty() {
-            return Err(Failure::new(ERROR, "lock lost on init"));
+            return Err(CtlError::new(ERROR, "lock lost on init"));
         }
         let format = ctl.format;
         ctl.show(&answer, |out| format.range(out, &answer))?;
         match self.heard.recv() {
-            Ok(Heard::Stop) => self.release(),
-            _ => Err(Failure::new(ERROR, expired)),
+            Ok(LockInput::Stop) => self.release(),
+            _ => Err(CtlError::new(ERROR, expired)),
         }
     }
 
     /// The key goes with its lease. A connection from before may be gone by now.
-    fn release(&self) -> Result<(), Failure> {
+    fn release(&self) -> Result<(), CtlError> {
         let request = pb::LeaseRevokeRequest { id: self.lease };
         let api = Api::connect(&self.args)?;
         match api.ask::<pb::LeaseRevokeResponse>(path::LEASE_REVOKE, &request) {
             Err(why) if why.text == "etcdserver: requested lease not found" => {
                 let text = "the lease expired before the end: another client may have had its turn";
-                Err(Failure::new(ERROR, text))
+                Err(CtlError::new(ERROR, text))
             }
             done => done.map(drop),
         }
@@ -183,7 +183,12 @@ impl Claim {
 
 /// Waits until no key below the prefix is older than `revision`. The place in the line belongs to
 /// the lease, and outlives a connection.
-fn wait_for_older(mut api: Api, args: &Args, prefix: &[u8], revision: i64) -> Result<(), Failure> {
+fn wait_for_older(
+    mut api: Api,
+    args: &CtlArgs,
+    prefix: &[u8],
+    revision: i64,
+) -> Result<(), CtlError> {
     loop {
         match wait_on(&api, prefix, revision) {
             Err(why) if why.is_lost => api = Api::reconnect(args)?,
@@ -194,7 +199,7 @@ fn wait_for_older(mut api: Api, args: &Args, prefix: &[u8], revision: i64) -> Re
 
 /// The same on one connection: always for the youngest of those keys, so that a release wakes one
 /// client that waits and not all.
-fn wait_on(api: &Api, prefix: &[u8], revision: i64) -> Result<(), Failure> {
+fn wait_on(api: &Api, prefix: &[u8], revision: i64) -> Result<(), CtlError> {
     loop {
         let request = pb::RangeRequest {
             max_create_revision: revision - 1,
@@ -227,7 +232,7 @@ fn watch(
     range_end: &[u8],
     start_revision: i64,
     mut is_last: impl FnMut(EventType, &KeyValue) -> bool,
-) -> Result<i64, Failure> {
+) -> Result<i64, CtlError> {
     let create = pb::WatchCreateRequest {
         key: key.to_vec().into(),
         range_end: range_end.to_vec().into(),
@@ -248,11 +253,11 @@ fn watch(
             break;
         }
     }
-    Err(Failure::new(ERROR, "lost watcher waiting for delete"))
+    Err(CtlError::new(ERROR, "lost watcher waiting for delete"))
 }
 
 /// Shows who leads, again and again.
-fn observe(ctl: &mut Ctl<'_>, name: &[u8]) -> Result<(), Failure> {
+fn observe(ctl: &mut Ctl<'_>, name: &[u8]) -> Result<(), CtlError> {
     let (told, heard) = listen()?;
     let (mut api, prefix) = (Api::connect(&ctl.args)?, [name, b"/"].concat());
     let args = ctl.args.clone();
@@ -261,21 +266,21 @@ fn observe(ctl: &mut Ctl<'_>, name: &[u8]) -> Result<(), Failure> {
         let lost = loop {
             let lost = match follow(&api, &prefix, &mut shown, &told) {
                 Err(why) if why.is_lost => Api::reconnect(&args).map(|again| api = again).err(),
-                ended => Some(ended.err().unwrap_or(Failure::new(ERROR, ""))),
+                ended => Some(ended.err().unwrap_or(CtlError::new(ERROR, ""))),
             };
             if let Some(lost) = lost {
                 break lost;
             }
         };
-        let _ = told.send(Heard::Won(Err(lost)));
+        let _ = told.send(LockInput::Won(Err(lost)));
     })?;
     let format = ctl.format;
     loop {
         match heard.recv() {
-            Ok(Heard::Leader(answer)) => ctl.show(&answer, |out| format.range(out, &answer))?,
-            Ok(Heard::Stop) => return Ok(()),
-            Ok(Heard::Won(Err(why))) => return Err(why.within("elect: observer lost")),
-            _ => return Err(Failure::new(ERROR, "elect: observer lost")),
+            Ok(LockInput::Leader(answer)) => ctl.show(&answer, |out| format.range(out, &answer))?,
+            Ok(LockInput::Stop) => return Ok(()),
+            Ok(LockInput::Won(Err(why))) => return Err(why.within("elect: observer lost")),
+            _ => return Err(CtlError::new(ERROR, "elect: observer lost")),
         }
     }
 }
@@ -286,12 +291,12 @@ fn follow(
     api: &Api,
     prefix: &[u8],
     shown: &mut i64,
-    told: &SyncSender<Heard>,
-) -> Result<(), Failure> {
+    told: &SyncSender<LockInput>,
+) -> Result<(), CtlError> {
     let mut tell = |answer: pb::RangeResponse| {
         let revision = answer.kvs.first().map_or(0, |kv| kv.mod_revision);
         if revision > std::mem::replace(shown, revision) {
-            let _ = told.send(Heard::Leader(answer));
+            let _ = told.send(LockInput::Leader(answer));
         }
     };
     loop {

@@ -1,20 +1,20 @@
 //! `member`, `move-leader` and `downgrade`: who is in the cluster, who leads it, and its version.
 
 use super::api::{Api, endpoints};
-use super::args::Args;
+use super::args::CtlArgs;
 use super::kv::is_serializable;
 use super::print::simple::line;
 use super::print::table::member_rows;
-use super::print::{Kind, table};
+use super::print::{OutputFormat, table};
 use super::quote::quoted;
-use super::{BAD_ARGS, Command, Ctl, ERROR, Failure};
+use super::{BAD_ARGS, Ctl, CtlCommand, CtlError, ERROR};
 use crate::cli::flag::flag;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 use pb::downgrade_request::DowngradeAction;
 
-pub(super) const COMMANDS: [Command; 9] = [
-    Command {
+pub(super) const COMMANDS: [CtlCommand; 9] = [
+    CtlCommand {
         name: "member list",
         words: "",
         about: "Lists the members: ID, whether it was started, name, peer and client URLs, whether \
@@ -22,7 +22,7 @@ pub(super) const COMMANDS: [Command; 9] = [
         flags: &[flag("consistency", "l", "l: linearizable; s: serializable, from one server")],
         run: list,
     },
-    Command {
+    CtlCommand {
         name: "member add",
         words: "NAME",
         about: "Adds a member, and prints the settings to start it with.",
@@ -32,49 +32,49 @@ pub(super) const COMMANDS: [Command; 9] = [
         ],
         run: add,
     },
-    Command {
+    CtlCommand {
         name: "member remove",
         words: "ID",
         about: "Removes a member.",
         flags: &[],
         run: remove,
     },
-    Command {
+    CtlCommand {
         name: "member update",
         words: "ID",
         about: "Changes the peer URLs of a member.",
         flags: &[flag("peer-urls", "", "its peer URLs, separated by commas")],
         run: update,
     },
-    Command {
+    CtlCommand {
         name: "member promote",
         words: "ID",
         about: "Promotes a learner to a voting member.",
         flags: &[],
         run: promote,
     },
-    Command {
+    CtlCommand {
         name: "move-leader",
         words: "ID",
         about: "Makes another member the leader. The leader must be among --endpoints.",
         flags: &[],
         run: move_leader,
     },
-    Command {
+    CtlCommand {
         name: "downgrade validate",
         words: "VERSION",
         about: "Checks whether the cluster can be downgraded to a version.",
         flags: &[],
         run: |ctl| downgrade(ctl, DowngradeAction::Validate, "validate"),
     },
-    Command {
+    CtlCommand {
         name: "downgrade enable",
         words: "VERSION",
         about: "Starts a downgrade: members of an earlier version may join.",
         flags: &[],
         run: |ctl| downgrade(ctl, DowngradeAction::Enable, "enable"),
     },
-    Command {
+    CtlCommand {
         name: "downgrade cancel",
         words: "",
         about: "Cancels a downgrade.",
@@ -92,36 +92,36 @@ const MOVE_LEADER: &str = "/etcdserverpb.Maintenance/MoveLeader";
 const DOWNGRADE: &str = "/etcdserverpb.Maintenance/Downgrade";
 
 /// The member that the only word names, in hexadecimal.
-fn member_id(args: &Args) -> Result<u64, Failure> {
+fn member_id(args: &CtlArgs) -> Result<u64, CtlError> {
     let [id] = args.expect_texts("member ID is not provided")?;
     let wrong = |why| {
-        Failure::new(BAD_ARGS, format!("bad member ID arg {id:?} ({why}), expecting ID in Hex"))
+        CtlError::new(BAD_ARGS, format!("bad member ID arg {id:?} ({why}), expecting ID in Hex"))
     };
     u64::from_str_radix(&id, 16).map_err(wrong)
 }
 
-fn peer_urls(args: &Args) -> Result<Vec<String>, Failure> {
+fn peer_urls(args: &CtlArgs) -> Result<Vec<String>, CtlError> {
     match args.text("peer-urls") {
-        "" => Err(Failure::new(BAD_ARGS, "member peer urls not provided")),
+        "" => Err(CtlError::new(BAD_ARGS, "member peer urls not provided")),
         urls => Ok(urls.split(',').map(str::to_owned).collect()),
     }
 }
 
-pub(super) fn ask_list(api: &Api, linearizable: bool) -> Result<pb::MemberListResponse, Failure> {
+pub(super) fn ask_list(api: &Api, linearizable: bool) -> Result<pb::MemberListResponse, CtlError> {
     api.ask(MEMBER_LIST, &pb::MemberListRequest { linearizable })
 }
 
-fn list(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn list(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let is_linearizable = !is_serializable(&ctl.args)?;
     let answer = ask_list(&ctl.connect()?, is_linearizable)?;
     let (head, rows) = member_rows(&answer);
-    if ctl.format.kind == Kind::Table {
+    if ctl.format.kind == OutputFormat::Table {
         return ctl.say(table::boxed(&head, &rows));
     }
     ctl.show(&answer, |out| out.extend(table::plain(&rows).into_bytes()))
 }
 
-fn add(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn add(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let [name] = ctl.args.expect_texts("member add takes one argument, the member's name")?;
     let peer_ur_ls = peer_urls(&ctl.args)?;
     let is_learner = ctl.args.is_on("learner");
@@ -151,28 +151,28 @@ fn said(out: &mut Vec<u8>, id: u64, done: &str, header: Option<pb::ResponseHeade
     line!(out, "Member {id:16x} {done} cluster {cluster:16x}");
 }
 
-fn remove(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn remove(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let id = member_id(&ctl.args)?;
     let request = pb::MemberRemoveRequest { id };
     let answer: pb::MemberRemoveResponse = ctl.connect()?.ask(MEMBER_REMOVE, &request)?;
     ctl.show(&answer, |out| said(out, id, "removed from", answer.header))
 }
 
-fn update(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn update(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let id = member_id(&ctl.args)?;
     let request = pb::MemberUpdateRequest { id, peer_ur_ls: peer_urls(&ctl.args)? };
     let answer: pb::MemberUpdateResponse = ctl.connect()?.ask(MEMBER_UPDATE, &request)?;
     ctl.show(&answer, |out| said(out, id, "updated in", answer.header))
 }
 
-fn promote(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn promote(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let id = member_id(&ctl.args)?;
     let request = pb::MemberPromoteRequest { id };
     let answer: pb::MemberPromoteResponse = ctl.connect()?.ask(MEMBER_PROMOTE, &request)?;
     ctl.show(&answer, |out| said(out, id, "promoted in", answer.header))
 }
 
-fn move_leader(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn move_leader(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let target_id = member_id(&ctl.args)?;
     let endpoints = endpoints(&ctl.args)?;
     for endpoint in &endpoints {
@@ -189,10 +189,10 @@ fn move_leader(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
         });
     }
     let text = format!("no leader endpoint given at [{}]", endpoints.join(" "));
-    Err(Failure::new(BAD_ARGS, text))
+    Err(CtlError::new(BAD_ARGS, text))
 }
 
-fn downgrade(ctl: &mut Ctl<'_>, action: DowngradeAction, name: &str) -> Result<(), Failure> {
+fn downgrade(ctl: &mut Ctl<'_>, action: DowngradeAction, name: &str) -> Result<(), CtlError> {
     let version = if action == DowngradeAction::Cancel {
         String::new()
     } else {
@@ -207,10 +207,10 @@ fn downgrade(ctl: &mut Ctl<'_>, action: DowngradeAction, name: &str) -> Result<(
 }
 
 /// Where all members are reached by clients.
-pub(super) fn all_endpoints(args: &Args) -> Result<Vec<String>, Failure> {
+pub(super) fn all_endpoints(args: &CtlArgs) -> Result<Vec<String>, CtlError> {
     let answer = Api::connect(args).and_then(|api| ask_list(&api, true));
     let what = "failed to fetch endpoints from etcd cluster member list:";
-    let wrong = |why: Failure| Failure::new(ERROR, format!("{what} {}", why.text));
+    let wrong = |why: CtlError| CtlError::new(ERROR, format!("{what} {}", why.text));
     let members = answer.map_err(wrong)?.members;
     Ok(members.into_iter().flat_map(|member| member.client_ur_ls).collect())
 }

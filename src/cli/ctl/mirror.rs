@@ -4,9 +4,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-use super::api::{Api, Stream};
+use super::api::{Api, CtlStream};
 use super::kv::prefix_end;
-use super::{BAD_ARGS, Command, Ctl, ERROR, Failure};
+use super::{BAD_ARGS, Ctl, CtlCommand, CtlError, ERROR};
 use crate::cli::flag::flag;
 use crate::runtime::clock::Clock;
 use crate::wire::client::message::path;
@@ -14,7 +14,7 @@ use crate::wire::etcdserverpb as pb;
 use crate::wire::mvccpb::event::EventType;
 use pb::request_op::Request;
 
-pub(super) const COMMAND: Command = Command {
+pub(super) const COMMAND: CtlCommand = CtlCommand {
     name: "make-mirror",
     words: "DESTINATION",
     about: "Copies keys to another cluster, then each of their changes, until it is interrupted. \
@@ -46,8 +46,8 @@ const TXN_BYTES: usize = 768 << 10;
 const REPORT: Duration = Duration::from_secs(30);
 const HEARD_MAX: usize = 16;
 
-fn make_mirror(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
-    let bad = |text: &str| Err(Failure::new(BAD_ARGS, text));
+fn make_mirror(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
+    let bad = |text: &str| Err(CtlError::new(BAD_ARGS, text));
     let [to] = ctl.args.expect_texts("make-mirror takes one destination argument")?;
     let (prefix, other) = (ctl.args.text("prefix"), ctl.args.text("dest-prefix"));
     let is_bare = ctl.args.is_on("no-dest-prefix");
@@ -105,7 +105,7 @@ impl Mirror {
     }
 
     /// Copies all keys as of one revision, and gives that.
-    fn copy(&mut self, ctl: &mut Ctl<'_>) -> Result<i64, Failure> {
+    fn copy(&mut self, ctl: &mut Ctl<'_>) -> Result<i64, CtlError> {
         let api = ctl.connect()?;
         let (mut key, range_end) = self.range();
         let mut revision = 0;
@@ -135,7 +135,7 @@ impl Mirror {
     }
 
     /// Copies changes from a revision on, over connections that come and go.
-    fn follow(&mut self, ctl: &mut Ctl<'_>, mut from: i64) -> Result<(), Failure> {
+    fn follow(&mut self, ctl: &mut Ctl<'_>, mut from: i64) -> Result<(), CtlError> {
         let mut api = ctl.connect()?;
         loop {
             let lost = match self.watch(&api, from) {
@@ -150,7 +150,7 @@ impl Mirror {
     }
 
     /// Begins a watch whose answers a thread waits for.
-    fn watch(&self, api: &Api, from: i64) -> Result<Heard, Failure> {
+    fn watch(&self, api: &Api, from: i64) -> Result<MirrorInput, CtlError> {
         let (key, range_end) = self.range();
         let create = pb::WatchCreateRequest {
             key: key.into(),
@@ -160,11 +160,11 @@ impl Mirror {
         };
         let create = pb::watch_request::RequestUnion::CreateRequest(create);
         let request = pb::WatchRequest { request_union: Some(create) };
-        let stream: Stream<pb::WatchResponse> = api.stream(path::WATCH, &request, false)?;
+        let stream: CtlStream<pb::WatchResponse> = api.stream(path::WATCH, &request, false)?;
         let (tell, heard) = sync_channel(HEARD_MAX);
         let started = thread::Builder::new().spawn(move || {
             loop {
-                let ended = || Failure::new(ERROR, "the server ended the watch");
+                let ended = || CtlError::new(ERROR, "the server ended the watch");
                 let answer = stream.next().and_then(|answer| answer.ok_or_else(ended));
                 let is_last = answer.is_err();
                 if tell.send(answer).is_err() || is_last {
@@ -172,7 +172,7 @@ impl Mirror {
                 }
             }
         });
-        let wrong = |error| Failure::new(ERROR, format!("cannot start a thread: {error}"));
+        let wrong = |error| CtlError::new(ERROR, format!("cannot start a thread: {error}"));
         started.map(|_| heard).map_err(wrong)
     }
 
@@ -180,9 +180,9 @@ impl Mirror {
     fn listen(
         &mut self,
         ctl: &mut Ctl<'_>,
-        heard: &Heard,
+        heard: &MirrorInput,
         from: &mut i64,
-    ) -> Result<Failure, Failure> {
+    ) -> Result<CtlError, CtlError> {
         loop {
             let answer = match heard.recv_timeout(self.until_report()) {
                 Ok(Ok(answer)) => answer,
@@ -192,14 +192,14 @@ impl Mirror {
                     continue;
                 }
                 Err(RecvTimeoutError::Disconnected) => {
-                    return Err(Failure::new(ERROR, "nothing is left to wait for"));
+                    return Err(CtlError::new(ERROR, "nothing is left to wait for"));
                 }
             };
             if answer.canceled {
                 let compacted = "etcdserver: mvcc: required revision has been compacted";
                 let is_compacted = answer.compact_revision != 0;
                 let why = if is_compacted { compacted } else { &answer.cancel_reason };
-                return Err(Failure::new(ERROR, why));
+                return Err(CtlError::new(ERROR, why));
             }
             for event in answer.events {
                 let is_delete = event.r#type() == EventType::Delete;
@@ -226,13 +226,13 @@ impl Mirror {
         [&self.there, key.strip_prefix(&self.prefix[..]).unwrap_or(key)].concat()
     }
 
-    fn put(&mut self, key: &[u8], value: bytes::Bytes) -> Result<(), Failure> {
+    fn put(&mut self, key: &[u8], value: bytes::Bytes) -> Result<(), CtlError> {
         let bytes = key.len() + value.len();
         let key = self.key_there(key).into();
         self.add(Request::RequestPut(pb::PutRequest { key, value, ..Default::default() }), bytes)
     }
 
-    fn add(&mut self, request: Request, bytes: usize) -> Result<(), Failure> {
+    fn add(&mut self, request: Request, bytes: usize) -> Result<(), CtlError> {
         if self.ops.len() == self.ops_max || self.bytes + bytes > TXN_BYTES {
             self.flush()?;
         }
@@ -242,7 +242,7 @@ impl Mirror {
     }
 
     /// Writes what is gathered.
-    fn flush(&mut self) -> Result<(), Failure> {
+    fn flush(&mut self) -> Result<(), CtlError> {
         self.bytes = 0;
         let success = std::mem::take(&mut self.ops);
         if success.is_empty() {
@@ -260,7 +260,7 @@ impl Mirror {
     }
 
     /// Shows how many keys were written, when it is time.
-    fn report(&mut self, ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+    fn report(&mut self, ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
         if !self.until_report().is_zero() {
             return Ok(());
         }
@@ -270,4 +270,4 @@ impl Mirror {
 }
 
 /// Answers of a watch, and at last why there are no more.
-type Heard = Receiver<Result<pb::WatchResponse, Failure>>;
+type MirrorInput = Receiver<Result<pb::WatchResponse, CtlError>>;

@@ -29,12 +29,12 @@ mod watch;
 use std::ffi::OsString;
 use std::io::Write;
 
-use crate::cli::flag::{Flag, flag};
+use crate::cli::flag::{ToolFlag, flag};
 use crate::cli::program::{self, Program};
 use crate::log;
 
 use api::Api;
-use args::{Args, Asked};
+use args::{CtlArgs, CtlInvocation};
 use print::Format;
 
 // etcdctl's exit codes.
@@ -45,10 +45,10 @@ const BAD_ARGS: i32 = 128;
 /// What a shell says of a process that a closed pipe ended.
 const CLOSED: i32 = 141;
 
-type Command = program::Command<fn(&mut Ctl<'_>) -> Result<(), Failure>>;
+type CtlCommand = program::Command<fn(&mut Ctl<'_>) -> Result<(), CtlError>>;
 
 /// All commands, by what they are about.
-const GROUPS: [(&str, &[Command]); 10] = [
+const GROUPS: [(&str, &[CtlCommand]); 10] = [
     ("Keys", &kv::COMMANDS),
     ("Watches", &[watch::COMMAND]),
     ("Leases", &lease::COMMANDS),
@@ -67,15 +67,15 @@ const MOVED: [(&str, &str); 2] = [
     ("snapshot status", "etcdutl snapshot status"),
 ];
 
-fn commands() -> Vec<&'static Command> {
+fn commands() -> Vec<&'static CtlCommand> {
     GROUPS.iter().flat_map(|(_, commands)| commands.iter()).collect()
 }
 
 /// The program with these commands alone.
-fn program(commands: &[&'static Command]) -> Program {
-    let chapter = |(title, all): &(&'static str, &'static [Command])| {
-        let has = |own: &&Command| commands.iter().any(|one| one.name == own.name);
-        (*title, all.iter().filter(has).map(Command::verb).collect())
+fn program(commands: &[&'static CtlCommand]) -> Program {
+    let chapter = |(title, all): &(&'static str, &'static [CtlCommand])| {
+        let has = |own: &&CtlCommand| commands.iter().any(|one| one.name == own.name);
+        (*title, all.iter().filter(has).map(CtlCommand::verb).collect())
     };
     Program {
         name: "etcdctl",
@@ -88,7 +88,7 @@ fn program(commands: &[&'static Command]) -> Program {
 }
 
 /// Flags of all commands.
-const GLOBAL: [Flag; 21] = [
+const GLOBAL: [ToolFlag; 21] = [
     flag(
         "endpoints",
         "127.0.0.1:2379",
@@ -118,7 +118,7 @@ const GLOBAL: [Flag; 21] = [
 
 /// Why a command did not do what it should, and the exit code for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Failure {
+struct CtlError {
     code: i32,
     /// Empty if all was said already.
     text: String,
@@ -126,24 +126,24 @@ struct Failure {
     is_lost: bool,
 }
 
-impl Failure {
-    fn new(code: i32, text: impl Into<String>) -> Failure {
-        Failure { code, text: text.into(), is_lost: false }
+impl CtlError {
+    fn new(code: i32, text: impl Into<String>) -> CtlError {
+        CtlError { code, text: text.into(), is_lost: false }
     }
 
     /// The same, and what it made impossible.
-    fn within(self, what: &str) -> Failure {
-        Failure { text: format!("{what} ({})", self.text), ..self }
+    fn within(self, what: &str) -> CtlError {
+        CtlError { text: format!("{what} ({})", self.text), ..self }
     }
 
-    fn with_code(self, code: i32) -> Failure {
-        Failure { code, ..self }
+    fn with_code(self, code: i32) -> CtlError {
+        CtlError { code, ..self }
     }
 }
 
 /// A command under way.
 struct Ctl<'s> {
-    args: Args,
+    args: CtlArgs,
     format: Format,
     out: &'s mut dyn Write,
     err: &'s mut dyn Write,
@@ -151,9 +151,9 @@ struct Ctl<'s> {
 
 impl Ctl<'_> {
     /// Writes to the output, at once.
-    fn say(&mut self, bytes: impl AsRef<[u8]>) -> Result<(), Failure> {
+    fn say(&mut self, bytes: impl AsRef<[u8]>) -> Result<(), CtlError> {
         let written = self.out.write_all(bytes.as_ref()).and_then(|()| self.out.flush());
-        written.map_err(|_| Failure::new(CLOSED, ""))
+        written.map_err(|_| CtlError::new(CLOSED, ""))
     }
 
     /// Writes to the other stream. Whoever closed it does not want the text.
@@ -161,7 +161,7 @@ impl Ctl<'_> {
         let _ = writeln!(self.err, "{text}");
     }
 
-    fn connect(&mut self) -> Result<Api, Failure> {
+    fn connect(&mut self) -> Result<Api, CtlError> {
         Api::connect(&self.args)
     }
 }
@@ -177,7 +177,7 @@ pub fn main(
         env.filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     match run(words.map(OsString::into_encoded_bytes), env, out, err) {
         Ok(()) => 0,
-        Err(Failure { code, text, .. }) => {
+        Err(CtlError { code, text, .. }) => {
             if !text.is_empty() {
                 let _ = writeln!(err, "Error: {text}");
             }
@@ -191,15 +191,15 @@ fn run(
     env: impl Iterator<Item = (String, String)>,
     out: &mut dyn Write,
     err: &mut dyn Write,
-) -> Result<(), Failure> {
+) -> Result<(), CtlError> {
     let mut words = words.peekable();
     if words.next_if(|first| first == b"__complete").is_some() {
         let _ = out.write_all(program(&commands()).complete(words).as_bytes());
         return Ok(());
     }
-    let mut args = match Asked::parse(&commands(), words)? {
-        Asked::Run(args) => args,
-        Asked::Help(text) => {
+    let mut args = match CtlInvocation::parse(&commands(), words)? {
+        CtlInvocation::Run(args) => args,
+        CtlInvocation::Help(text) => {
             let _ = out.write_all(text.as_bytes());
             return Ok(());
         }
@@ -210,7 +210,7 @@ fn run(
     // What an unset variable leaves of --cacert=$CA.
     if let Some(name) = ["cert", "key", "cacert"].into_iter().find(|name| args.is_empty(name)) {
         let text = format!("empty string is passed to --{name} option");
-        return Err(Failure::new(BAD_ARGS, text));
+        return Err(CtlError::new(BAD_ARGS, text));
     }
     args.ask_password()?;
     if args.is_on("debug") {

@@ -2,16 +2,16 @@
 
 use std::io::BufRead;
 
-use super::args::Asked;
+use super::args::CtlInvocation;
 use super::kv::{self, lease_id};
-use super::{Command, Ctl, Failure, quote};
+use super::{Ctl, CtlCommand, CtlError, quote};
 use crate::cli::flag::flag;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 
-pub(super) const COMMAND: Command = Command {
+pub(super) const COMMAND: CtlCommand = CtlCommand {
     name: "txn",
     words: "",
     about: "Reads a transaction from standard input and executes it. Three lists, each ended by an \
@@ -25,7 +25,7 @@ pub(super) const COMMAND: Command = Command {
 /// Input that makes no sense.
 const INVALID: i32 = 3;
 
-fn txn(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn txn(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let [] = ctl.args.expect::<0>("txn command does not accept argument")?;
     let mut input = std::io::stdin().lock();
     let mut list = |ctl: &mut Ctl<'_>, prompt: &str| {
@@ -48,15 +48,15 @@ fn txn(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
 }
 
 /// Lines up to an empty one. One that is cut may be the half of a list, so nothing is done then.
-fn lines(input: &mut impl BufRead) -> Result<Vec<Vec<u8>>, Failure> {
+fn lines(input: &mut impl BufRead) -> Result<Vec<Vec<u8>>, CtlError> {
     let mut lines = Vec::new();
     loop {
         let mut line = Vec::new();
         let read = input.read_until(b'\n', &mut line);
-        read.map_err(|error| Failure::new(INVALID, error.to_string()))?;
+        read.map_err(|error| CtlError::new(INVALID, error.to_string()))?;
         if line.pop() != Some(b'\n') {
             let text = "EOF: an empty line ends each of the three lists of a transaction";
-            return Err(Failure::new(INVALID, text));
+            return Err(CtlError::new(INVALID, text));
         }
         match line.trim_ascii() {
             [] => return Ok(lines),
@@ -65,12 +65,12 @@ fn lines(input: &mut impl BufRead) -> Result<Vec<Vec<u8>>, Failure> {
     }
 }
 
-fn invalid(what: &str, line: &[u8]) -> Failure {
-    Failure::new(INVALID, format!("{what}: {}", String::from_utf8_lossy(line)))
+fn invalid(what: &str, line: &[u8]) -> CtlError {
+    CtlError::new(INVALID, format!("{what}: {}", String::from_utf8_lossy(line)))
 }
 
 /// Reads `mod("key") > "0"`.
-fn read_compare(line: &[u8]) -> Result<pb::Compare, Failure> {
+fn read_compare(line: &[u8]) -> Result<pb::Compare, CtlError> {
     let open = line.iter().position(|byte| *byte == b'(');
     let split = open.and_then(|open| {
         let (key, rest) = quote::unquoted(&line[open + 1..])?;
@@ -114,12 +114,14 @@ fn read_compare(line: &[u8]) -> Result<pb::Compare, Failure> {
 }
 
 /// Reads `put key value` or another of the commands that a transaction takes.
-fn read_request(line: &[u8]) -> Result<pb::RequestOp, Failure> {
+fn read_request(line: &[u8]) -> Result<pb::RequestOp, CtlError> {
     let wrong = || invalid("invalid txn request", line);
     let words = quote::words(line).ok_or_else(wrong)?;
-    let is_taken = |command: &&Command| ["get", "put", "del"].contains(&command.name);
-    let taken: Vec<&'static Command> = kv::COMMANDS.iter().filter(is_taken).collect();
-    let Ok(Asked::Run(args)) = Asked::parse(&taken, words) else { return Err(wrong()) };
+    let is_taken = |command: &&CtlCommand| ["get", "put", "del"].contains(&command.name);
+    let taken: Vec<&'static CtlCommand> = kv::COMMANDS.iter().filter(is_taken).collect();
+    let Ok(CtlInvocation::Run(args)) = CtlInvocation::parse(&taken, words) else {
+        return Err(wrong());
+    };
     let request = match args.command.name {
         "get" => Request::RequestRange(kv::range_request(&args)?),
         "put" => Request::RequestPut(kv::put_request(&args, || None)?),

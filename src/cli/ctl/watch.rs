@@ -4,19 +4,19 @@ use std::io::BufRead as _;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 
-use super::api::{Api, Sender, Stream};
-use super::args::{Args, Asked};
+use super::api::{Api, CtlStream, Sender};
+use super::args::{CtlArgs, CtlInvocation};
 use super::kv::prefix_end;
-use super::print::Kind;
+use super::print::OutputFormat;
 use super::quote::{quoted, words};
-use super::{BAD_ARGS, Command, Ctl, ERROR, Failure};
+use super::{BAD_ARGS, Ctl, CtlCommand, CtlError, ERROR};
 use crate::cli::flag::flag;
 use crate::runtime::client::child;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 
-pub(super) const COMMAND: Command = Command {
+pub(super) const COMMAND: CtlCommand = CtlCommand {
     name: "watch",
     words: "[KEY [END]] [-- PROGRAM [ARGUMENT...]]",
     about: "Shows changes of a key, or of the keys from KEY up to but not including END, as they \
@@ -39,68 +39,68 @@ const HEARD_MAX: usize = 16;
 
 /// One watch of the command.
 #[derive(Debug)]
-struct Watcher {
+struct CtlWatcher {
     /// As it would have to begin now.
     request: pb::WatchCreateRequest,
     program: Vec<Vec<u8>>,
 }
 
 /// What the command waits for.
-enum Heard {
+enum WatchInput {
     /// A line of the input, and none at its end.
     Line(Option<Vec<u8>>),
     /// From the server.
     Answer(pb::WatchResponse),
     /// The connection is gone.
-    Lost(Failure),
+    Lost(CtlError),
 }
 
-fn watch(ctl: &mut Ctl<'_>) -> Result<(), Failure> {
+fn watch(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let mut watching =
-        Watching { watchers: Vec::new(), sender: None, heard: sync_channel(HEARD_MAX) };
+        WatchCommand { watchers: Vec::new(), sender: None, heard: sync_channel(HEARD_MAX) };
     if ctl.args.is_on("interactive") {
         read_lines(watching.heard.0.clone())?;
     } else {
-        watching.watchers.push(Watcher::read(&ctl.args, 1)?);
+        watching.watchers.push(CtlWatcher::read(&ctl.args, 1)?);
     }
     watching.connect(Api::connect(&ctl.args)?)?;
     loop {
         match watching.heard.1.recv() {
-            Ok(Heard::Line(line)) => watching.line(ctl, line)?,
-            Ok(Heard::Answer(answer)) => watching.answer(ctl, &answer)?,
-            Ok(Heard::Lost(why)) => watching.reconnect(ctl, &why)?,
-            Err(_) => return Err(Failure::new(ERROR, "nothing is left to wait for")),
+            Ok(WatchInput::Line(line)) => watching.line(ctl, line)?,
+            Ok(WatchInput::Answer(answer)) => watching.answer(ctl, &answer)?,
+            Ok(WatchInput::Lost(why)) => watching.reconnect(ctl, &why)?,
+            Err(_) => return Err(CtlError::new(ERROR, "nothing is left to wait for")),
         }
         if watching.watchers.is_empty() && !ctl.args.is_on("interactive") {
-            return Err(Failure::new(INTERRUPTED, "watch is canceled by the server"));
+            return Err(CtlError::new(INTERRUPTED, "watch is canceled by the server"));
         }
     }
 }
 
-fn read_lines(heard: SyncSender<Heard>) -> Result<(), Failure> {
+fn read_lines(heard: SyncSender<WatchInput>) -> Result<(), CtlError> {
     let started = thread::Builder::new().spawn(move || {
         for line in std::io::stdin().lock().split(b'\n') {
-            if heard.send(Heard::Line(line.ok())).is_err() {
+            if heard.send(WatchInput::Line(line.ok())).is_err() {
                 return;
             }
         }
-        let _ = heard.send(Heard::Line(None));
+        let _ = heard.send(WatchInput::Line(None));
     });
     started
         .map(drop)
-        .map_err(|error| Failure::new(ERROR, format!("cannot start a thread: {error}")))
+        .map_err(|error| CtlError::new(ERROR, format!("cannot start a thread: {error}")))
 }
 
-struct Watching {
-    watchers: Vec<Watcher>,
+struct WatchCommand {
+    watchers: Vec<CtlWatcher>,
     sender: Option<Sender>,
-    heard: (SyncSender<Heard>, Receiver<Heard>),
+    heard: (SyncSender<WatchInput>, Receiver<WatchInput>),
 }
 
-impl Watching {
+impl WatchCommand {
     /// Begins all watches on a new connection.
-    fn connect(&mut self, api: Api) -> Result<(), Failure> {
-        let stream: Stream<pb::WatchResponse> = api.open(path::WATCH)?;
+    fn connect(&mut self, api: Api) -> Result<(), CtlError> {
+        let stream: CtlStream<pb::WatchResponse> = api.open(path::WATCH)?;
         let sender = stream.sender();
         for watcher in &self.watchers {
             sender.send(&create(watcher))?;
@@ -110,22 +110,24 @@ impl Watching {
         let started = thread::Builder::new().spawn(move || {
             loop {
                 let told = match stream.next() {
-                    Ok(Some(answer)) => Heard::Answer(answer),
-                    Ok(None) => Heard::Lost(Failure::new(ERROR, "the server ended the stream")),
-                    Err(why) => Heard::Lost(why),
+                    Ok(Some(answer)) => WatchInput::Answer(answer),
+                    Ok(None) => {
+                        WatchInput::Lost(CtlError::new(ERROR, "the server ended the stream"))
+                    }
+                    Err(why) => WatchInput::Lost(why),
                 };
-                let is_last = matches!(told, Heard::Lost(_));
+                let is_last = matches!(told, WatchInput::Lost(_));
                 if heard.send(told).is_err() || is_last {
                     return;
                 }
             }
         });
-        let wrong = |error| Failure::new(ERROR, format!("cannot start a thread: {error}"));
+        let wrong = |error| CtlError::new(ERROR, format!("cannot start a thread: {error}"));
         started.map(drop).map_err(wrong)
     }
 
     /// A watch outlives its connection, and goes on where it was.
-    fn reconnect(&mut self, ctl: &mut Ctl<'_>, why: &Failure) -> Result<(), Failure> {
+    fn reconnect(&mut self, ctl: &mut Ctl<'_>, why: &CtlError) -> Result<(), CtlError> {
         if !why.is_lost {
             return Err(why.clone());
         }
@@ -133,8 +135,8 @@ impl Watching {
     }
 
     /// A line of an interactive watch.
-    fn line(&mut self, ctl: &mut Ctl<'_>, line: Option<Vec<u8>>) -> Result<(), Failure> {
-        let none = || Failure::new(INVALID, "error reading watch request line: EOF");
+    fn line(&mut self, ctl: &mut Ctl<'_>, line: Option<Vec<u8>>) -> Result<(), CtlError> {
+        let none = || CtlError::new(INVALID, "error reading watch request line: EOF");
         let line = line.ok_or_else(none)?;
         let shown = String::from_utf8_lossy(&line);
         let words = words(&line).unwrap_or_default();
@@ -146,13 +148,13 @@ impl Watching {
             }
             Some(b"watch") => {
                 let id = self.watchers.last().map_or(0, |last| last.request.watch_id) + 1;
-                let asked = Asked::parse(&[&COMMAND], words);
+                let asked = CtlInvocation::parse(&[&COMMAND], words);
                 let args = match asked {
-                    Ok(Asked::Run(args)) => args.with_variables_of(&ctl.args),
-                    Ok(Asked::Help(..)) => return Ok(()),
+                    Ok(CtlInvocation::Run(args)) => args.with_variables_of(&ctl.args),
+                    Ok(CtlInvocation::Help(..)) => return Ok(()),
                     Err(why) => return Err(why.with_code(BAD_ARGS)),
                 };
-                match Watcher::read(&args, id) {
+                match CtlWatcher::read(&args, id) {
                     Ok(watcher) => {
                         sender.send(&create(&watcher))?;
                         self.watchers.push(watcher);
@@ -168,10 +170,10 @@ impl Watching {
         }
     }
 
-    fn answer(&mut self, ctl: &mut Ctl<'_>, answer: &pb::WatchResponse) -> Result<(), Failure> {
+    fn answer(&mut self, ctl: &mut Ctl<'_>, answer: &pb::WatchResponse) -> Result<(), CtlError> {
         let id = answer.watch_id;
         // What is said to none of them in particular is said to all.
-        let is_meant = |watcher: &&mut Watcher| id < 0 || watcher.request.watch_id == id;
+        let is_meant = |watcher: &&mut CtlWatcher| id < 0 || watcher.request.watch_id == id;
         for watcher in self.watchers.iter_mut().filter(is_meant) {
             watcher.answer(ctl, answer)?;
         }
@@ -182,14 +184,14 @@ impl Watching {
     }
 }
 
-fn create(watcher: &Watcher) -> pb::WatchRequest {
+fn create(watcher: &CtlWatcher) -> pb::WatchRequest {
     let request = RequestUnion::CreateRequest(watcher.request.clone());
     pb::WatchRequest { request_union: Some(request) }
 }
 
-impl Watcher {
-    fn read(args: &Args, watch_id: i64) -> Result<Watcher, Failure> {
-        let bad = |text: &str| Failure::new(BAD_ARGS, text);
+impl CtlWatcher {
+    fn read(args: &CtlArgs, watch_id: i64) -> Result<CtlWatcher, CtlError> {
+        let bad = |text: &str| CtlError::new(BAD_ARGS, text);
         let (own, program) = args.words.split_at(args.dash.unwrap_or(args.words.len()));
         if args.dash.is_some() && program.is_empty() {
             return Err(bad("bad number of arguments (found separator --, but no commands)"));
@@ -227,10 +229,10 @@ impl Watcher {
             watch_id,
             ..Default::default()
         };
-        Ok(Watcher { request, program: program.to_vec() })
+        Ok(CtlWatcher { request, program: program.to_vec() })
     }
 
-    fn answer(&mut self, ctl: &mut Ctl<'_>, answer: &pb::WatchResponse) -> Result<(), Failure> {
+    fn answer(&mut self, ctl: &mut Ctl<'_>, answer: &pb::WatchResponse) -> Result<(), CtlError> {
         let revision = answer.header.map_or(0, |header| header.revision);
         let is_news = !answer.created && !answer.canceled;
         if is_news || self.request.start_revision == 0 {
@@ -250,7 +252,7 @@ impl Watcher {
         } else if answer.events.is_empty() {
             ctl.say(format!("progress notify: {revision}\n"))?;
         }
-        if ctl.format.kind != Kind::Simple || !answer.events.is_empty() {
+        if ctl.format.kind != OutputFormat::Simple || !answer.events.is_empty() {
             let format = ctl.format;
             ctl.show(answer, |out| format.events(out, &answer.events))?;
         }
@@ -265,7 +267,7 @@ impl Watcher {
             if let Err((_, why)) = child::run(&self.program, &env) {
                 let words: Vec<String> = self.program.iter().map(|word| quoted(word)).collect();
                 ctl.warn(&format!("command [{}] error ({why})", words.join(" ")));
-                return Err(Failure::new(ERROR, ""));
+                return Err(CtlError::new(ERROR, ""));
             }
         }
         Ok(())

@@ -17,8 +17,8 @@ mod snapshot;
 use std::ffi::OsString;
 use std::io::Write;
 
-use crate::cli::args::{Args, Asked};
-use crate::cli::flag::{Flag, flag};
+use crate::cli::args::{Args, Invocation};
+use crate::cli::flag::{ToolFlag, flag};
 use crate::cli::program::{self, Program};
 
 // etcdutl's exit codes.
@@ -27,7 +27,7 @@ const BAD_FEATURE: i32 = 4;
 const BAD_ARGS: i32 = 128;
 
 /// Where a command says how far it is.
-struct Streams<'s> {
+struct UtlOutput<'s> {
     err: &'s mut dyn Write,
     /// Whether a person watches it.
     is_terminal: bool,
@@ -35,30 +35,30 @@ struct Streams<'s> {
 
 /// Why a command did not do what it should, and the exit code for it.
 #[derive(Debug)]
-struct Failure {
+struct UtlError {
     code: i32,
     text: String,
 }
 
-impl Failure {
+impl UtlError {
     /// The words make no sense.
-    fn of_words(text: impl Into<String>) -> Failure {
-        Failure { code: BAD_ARGS, text: text.into() }
+    fn of_words(text: impl Into<String>) -> UtlError {
+        UtlError { code: BAD_ARGS, text: text.into() }
     }
 }
 
 /// The words were fine.
-impl From<String> for Failure {
-    fn from(text: String) -> Failure {
-        Failure { code: FAILED, text }
+impl From<String> for UtlError {
+    fn from(text: String) -> UtlError {
+        UtlError { code: FAILED, text }
     }
 }
 
 /// A command, which gives its result as text.
-type Command = program::Command<fn(&Args, &mut Streams<'_>) -> Result<String, Failure>>;
+type UtlCommand = program::Command<fn(&Args, &mut UtlOutput<'_>) -> Result<String, UtlError>>;
 
 /// All commands, by origin.
-const GROUPS: [(&str, &[Command]); 2] = [
+const GROUPS: [(&str, &[UtlCommand]); 2] = [
     (
         "Commands of etcdutl",
         &[
@@ -75,14 +75,14 @@ const GROUPS: [(&str, &[Command]); 2] = [
 ];
 
 /// Flags of all commands.
-const GLOBAL: [Flag; 2] = [
+const GLOBAL: [ToolFlag; 2] = [
     flag("write-out", "simple", "output format: simple, table, json or fields"),
     flag("timeout", "10s", "accepted without effect; a directory in use is refused at once"),
 ];
 
 fn program() -> Program {
-    let chapter = |(title, commands): &(&'static str, &'static [Command])| {
-        (*title, commands.iter().map(Command::verb).collect())
+    let chapter = |(title, commands): &(&'static str, &'static [UtlCommand])| {
+        (*title, commands.iter().map(UtlCommand::verb).collect())
     };
     Program {
         name: "etcdutl",
@@ -106,8 +106,10 @@ pub fn main(
         Ok(program.complete(words))
     } else {
         match program.parse(words) {
-            Ok(Asked::Help(verbs, path)) => Ok(program.help(&verbs, &path)),
-            Ok(Asked::Run(place, args)) => run(place, &args, &mut Streams { err, is_terminal }),
+            Ok(Invocation::Help(verbs, path)) => Ok(program.help(&verbs, &path)),
+            Ok(Invocation::Run(place, args)) => {
+                run(place, &args, &mut UtlOutput { err, is_terminal })
+            }
             Err(why) => Err(why.into()),
         }
     };
@@ -117,20 +119,20 @@ pub fn main(
             let _ = out.write_all(text.as_bytes());
             0
         }
-        Err(Failure { code, text }) => {
+        Err(UtlError { code, text }) => {
             let _ = writeln!(err, "Error: {text}");
             code
         }
     }
 }
 
-fn run(place: usize, args: &Args, streams: &mut Streams<'_>) -> Result<String, Failure> {
+fn run(place: usize, args: &Args, streams: &mut UtlOutput<'_>) -> Result<String, UtlError> {
     let mut commands = GROUPS.iter().flat_map(|(_, commands)| commands.iter());
     let command = commands.nth(place).expect("the parser gives places of the same table");
     (command.run)(args, streams).map_err(|failure| match failure.code {
         BAD_ARGS => {
             let text = format!("{} (see etcdutl {} --help)", failure.text, command.name);
-            Failure { text, ..failure }
+            UtlError { text, ..failure }
         }
         _ => failure,
     })
@@ -143,10 +145,10 @@ fn file(args: &Args) -> Option<String> {
 }
 
 /// Refuses words where a command takes none.
-fn no_words(args: &Args) -> Result<(), Failure> {
+fn no_words(args: &Args) -> Result<(), UtlError> {
     let Some(word) = args.words.first() else { return Ok(()) };
     let text = format!("{:?} is no flag; flags begin with --", String::from_utf8_lossy(word));
-    Err(Failure::of_words(text))
+    Err(UtlError::of_words(text))
 }
 
 /// A flag's value, which has to be there.
@@ -170,7 +172,7 @@ mod tests {
 
     #[test]
     fn help_goes_to_the_output_and_mistakes_to_the_other() {
-        let all: Vec<&Command> = GROUPS.iter().flat_map(|(_, commands)| *commands).collect();
+        let all: Vec<&UtlCommand> = GROUPS.iter().flat_map(|(_, commands)| *commands).collect();
         for words in [&[][..], &["--help"], &["-h"], &["help"]] {
             let (code, out, err) = called(words);
             assert!(code == 0 && err.is_empty(), "{words:?} {err}");

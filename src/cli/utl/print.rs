@@ -1,11 +1,11 @@
 //! One record in the forms that etcdutl knows.
 
-use super::{BAD_FEATURE, Failure};
+use super::{BAD_FEATURE, UtlError};
 use crate::cli::args::Args;
 
 /// A value of a record.
 #[derive(Debug)]
-pub(super) struct Field {
+pub(super) struct RowField {
     /// Its name among fields.
     pub(super) name: &'static str,
     /// Its name in JSON.
@@ -19,12 +19,12 @@ pub(super) struct Field {
 }
 
 /// A record.
-pub(super) type Shown = Vec<Field>;
+pub(super) type PrintedRow = Vec<RowField>;
 /// Prints a record.
-pub(super) type Printer = fn(&Shown) -> String;
+pub(super) type Printer = fn(&PrintedRow) -> String;
 
 /// The form that the flag `--write-out` names.
-pub(super) fn printer(args: &Args) -> Result<Printer, Failure> {
+pub(super) fn printer(args: &Args) -> Result<Printer, UtlError> {
     Ok(match args.flags.text("write-out") {
         "simple" => simple,
         "table" => table,
@@ -32,36 +32,37 @@ pub(super) fn printer(args: &Args) -> Result<Printer, Failure> {
         "fields" => fields,
         form => {
             let text = format!("--write-out is simple, table, json or fields, not {form:?}");
-            return Err(Failure { code: BAD_FEATURE, text });
+            return Err(UtlError { code: BAD_FEATURE, text });
         }
     })
 }
 
-pub(super) fn simple(shown: &Shown) -> String {
+pub(super) fn simple(shown: &PrintedRow) -> String {
     let cells: Vec<&str> = shown.iter().map(|field| &*field.cell).collect();
     format!("{}\n", cells.join(", "))
 }
 
-pub(super) fn json(shown: &Shown) -> String {
-    let fields = shown.iter().map(|Field { key, value, .. }| format!("\"{key}\":{value}"));
+pub(super) fn json(shown: &PrintedRow) -> String {
+    let fields = shown.iter().map(|RowField { key, value, .. }| format!("\"{key}\":{value}"));
     format!("{{{}}}\n", fields.collect::<Vec<_>>().join(","))
 }
 
 /// Texts stand here without quotes.
-pub(super) fn fields(shown: &Shown) -> String {
-    let line = |field: &Field| format!("\"{}\" : {}\n", field.name, field.value.trim_matches('"'));
+pub(super) fn fields(shown: &PrintedRow) -> String {
+    let line =
+        |field: &RowField| format!("\"{}\" : {}\n", field.name, field.value.trim_matches('"'));
     shown.iter().map(line).collect()
 }
 
 /// A frame of lines, the headings in the middle and all else at the right.
-pub(super) fn table(shown: &Shown) -> String {
+pub(super) fn table(shown: &PrintedRow) -> String {
     let widths = shown.iter().map(|field| field.head.len().max(field.cell.len()));
     let widths: Vec<usize> = widths.collect();
     let rule = |[left, middle, right]: [&str; 3]| {
         let parts: Vec<String> = widths.iter().map(|width| "─".repeat(width + 2)).collect();
         format!("{left}{}{right}\n", parts.join(middle))
     };
-    let row = |cell: &dyn Fn(&Field, usize) -> String| {
+    let row = |cell: &dyn Fn(&RowField, usize) -> String| {
         let cells = shown.iter().zip(&widths).map(|(field, width)| cell(field, *width));
         format!("│ {} │\n", cells.collect::<Vec<_>>().join(" │ "))
     };

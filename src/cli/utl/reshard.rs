@@ -2,18 +2,18 @@
 
 use std::path::Path;
 
-use super::{Command, Failure, Streams, needed, no_words};
+use super::{UtlCommand, UtlError, UtlOutput, needed, no_words};
 use crate::base::limits::SHARDS_MAX;
 use crate::cli::args::Args;
 use crate::cli::flag::flag;
-use crate::cli::progress::Progress;
+use crate::cli::progress::ProgressLine;
 use crate::cli::units;
 use crate::config::go;
-use crate::node::offline::Progress as Done;
-use crate::runtime::offline::Told;
-use crate::runtime::offline::reshard::{Report, reshard};
+use crate::node::offline::OfflineProgress;
+use crate::runtime::offline::OfflineEvent;
+use crate::runtime::offline::reshard::{ReshardReport, reshard};
 
-pub(super) const COMMAND: Command = Command {
+pub(super) const COMMAND: UtlCommand = UtlCommand {
     name: "reshard",
     words: "",
     about: "Changes the number of keyspace shards. Each shard has a core and a part of the log; \
@@ -32,20 +32,20 @@ pub(super) const COMMAND: Command = Command {
 /// Between two lines of progress, for a person who watches and for a file.
 const INTERVALS_MS: [u64; 2] = [200, 5_000];
 
-fn run(args: &Args, streams: &mut Streams<'_>) -> Result<String, Failure> {
+fn run(args: &Args, streams: &mut UtlOutput<'_>) -> Result<String, UtlError> {
     no_words(args)?;
-    let text = needed(args, "shards").map_err(Failure::of_words)?;
+    let text = needed(args, "shards").map_err(UtlError::of_words)?;
     let shards = go::parse_uint(text, SHARDS_MAX.into()).ok().filter(|shards| *shards > 0);
     let shards = shards.and_then(|shards| u16::try_from(shards).ok());
     let wrong = || format!("--shards is a number from 1 to {SHARDS_MAX}, not {text:?}");
-    let shards = shards.ok_or_else(|| Failure::of_words(wrong()))?;
-    let dir = needed(args, "data-dir").map_err(Failure::of_words)?;
+    let shards = shards.ok_or_else(|| UtlError::of_words(wrong()))?;
+    let dir = needed(args, "data-dir").map_err(UtlError::of_words)?;
     let is_terminal = streams.is_terminal;
-    let mut progress = Progress { out: &mut *streams.err, is_terminal, is_quiet: false };
+    let mut progress = ProgressLine { out: &mut *streams.err, is_terminal, is_quiet: false };
     let interval_ms = INTERVALS_MS[usize::from(!is_terminal)];
     let done = reshard(Path::new(dir), shards, interval_ms, &mut |told| match told {
-        Told::Note(text) => progress.note(text),
-        Told::Progress(done, ns) => progress.line(&line(done, ns)),
+        OfflineEvent::Note(text) => progress.note(text),
+        OfflineEvent::Progress(done, ns) => progress.line(&line(done, ns)),
     });
     progress.end();
     Ok(match done? {
@@ -54,8 +54,8 @@ fn run(args: &Args, streams: &mut Streams<'_>) -> Result<String, Failure> {
     })
 }
 
-fn line(done: Done, ns: u64) -> String {
-    let Done { bytes, bytes_total } = done;
+fn line(done: OfflineProgress, ns: u64) -> String {
+    let OfflineProgress { bytes, bytes_total } = done;
     let time = units::time(ns as f64);
     let Some(total) = bytes_total else { return format!("applying the end of the log, {time}") };
     let percent = (100 * bytes).checked_div(total).unwrap_or(100);
@@ -63,8 +63,8 @@ fn line(done: Done, ns: u64) -> String {
     format!("{percent:>3} %  {bytes} of {total}, {time}")
 }
 
-fn said(dir: &str, shards: u16, report: &Report) -> String {
-    let Report { before, written, file_bytes: (was, is), ns } = *report;
+fn said(dir: &str, shards: u16, report: &ReshardReport) -> String {
+    let ReshardReport { before, written, file_bytes: (was, is), ns } = *report;
     let shards_of =
         |count| if count == 1 { "1 shard".to_owned() } else { format!("{count} shards") };
     format!(
@@ -130,10 +130,12 @@ mod tests {
             (1 << 20, Some(3 << 20), " 33 %  1.00 MiB of 3.00 MiB, 1.50 s"),
         ];
         for (bytes, bytes_total, expect) in all {
-            assert_eq!(line(Done { bytes, bytes_total }, 3 * second / 2), expect);
+            assert_eq!(line(OfflineProgress { bytes, bytes_total }, 3 * second / 2), expect);
         }
-        let written = crate::node::reshard::Written { keys: 1_234, changes: 5, bytes: 1 << 30 };
-        let report = Report { before: 1, written, file_bytes: (3 << 20, 4 << 20), ns: 7 * second };
+        let written =
+            crate::node::reshard::ReshardTotals { keys: 1_234, changes: 5, bytes: 1 << 30 };
+        let report =
+            ReshardReport { before: 1, written, file_bytes: (3 << 20, 4 << 20), ns: 7 * second };
         assert_eq!(
             said("dir", 4, &report),
             "dir has 4 shards now, where it had 1 shard: 1,234 keys, 5 changes of history, \

@@ -2,18 +2,18 @@
 
 use std::path::Path;
 
-use super::print::{Field, Shown, printer};
-use super::{Command, Failure, Streams, file, needed, no_words};
+use super::print::{PrintedRow, RowField, printer};
+use super::{UtlCommand, UtlError, UtlOutput, file, needed, no_words};
 use crate::base::Revision;
 use crate::cli::args::Args;
 use crate::cli::flag::flag;
 use crate::cli::shells::script;
 use crate::config::ETCD_VERSION;
-use crate::node::import::KvHash;
+use crate::node::import::FileHash;
 use crate::runtime::offline::import::hash_kv;
 use crate::runtime::storage::datadir::DataDir;
 
-pub(super) const HASHKV: Command = Command {
+pub(super) const HASHKV: UtlCommand = UtlCommand {
     name: "hashkv",
     words: "FILE",
     about: "Prints the hash of the history in a snapshot, with its last and its first revision. A \
@@ -22,7 +22,7 @@ pub(super) const HASHKV: Command = Command {
     run: run_hashkv,
 };
 
-pub(super) const DEFRAG: Command = Command {
+pub(super) const DEFRAG: UtlCommand = UtlCommand {
     name: "defrag",
     words: "",
     about: "Succeeds: there is nothing to defragment. The command exists for scripts written for \
@@ -31,7 +31,7 @@ pub(super) const DEFRAG: Command = Command {
     run: run_defrag,
 };
 
-pub(super) const MIGRATE: Command = Command {
+pub(super) const MIGRATE: UtlCommand = UtlCommand {
     name: "migrate",
     words: "",
     about: "Explains how to move a store to another version of etcd. The format of Ringbolt does \
@@ -44,7 +44,7 @@ pub(super) const MIGRATE: Command = Command {
     run: run_migrate,
 };
 
-pub(super) const COMPLETION: Command = Command {
+pub(super) const COMPLETION: UtlCommand = UtlCommand {
     name: "completion",
     words: "bash|zsh|fish",
     about: "Prints a completion script for a shell, as in: source <(etcdutl completion bash)",
@@ -52,7 +52,7 @@ pub(super) const COMPLETION: Command = Command {
     run: run_completion,
 };
 
-pub(super) const VERSION: Command = Command {
+pub(super) const VERSION: UtlCommand = UtlCommand {
     name: "version",
     words: "",
     about: "Prints the version of etcdutl that this program matches, and that of etcd's API.",
@@ -68,21 +68,21 @@ fn one_word(args: &Args) -> Result<String, String> {
     file(args).ok_or_else(|| format!("accepts 1 arg(s), received {}", args.words.len()))
 }
 
-fn run_hashkv(args: &Args, _: &mut Streams<'_>) -> Result<String, Failure> {
+fn run_hashkv(args: &Args, _: &mut UtlOutput<'_>) -> Result<String, UtlError> {
     let file = one_word(args)?;
     let revision = args.flags.number("rev")?;
     if revision < 0 {
-        return Err(Failure::of_words(format!("--rev={revision} is no revision")));
+        return Err(UtlError::of_words(format!("--rev={revision} is no revision")));
     }
     let print = printer(args)?;
     let hash = hash_kv(Path::new(&file), Some(Revision(revision)).filter(|at| at.0 > 0))?;
     Ok(print(&shown(&hash)))
 }
 
-fn shown(hash: &KvHash) -> Shown {
-    let KvHash { hash, revision, compact } = hash;
+fn shown(hash: &FileHash) -> PrintedRow {
+    let FileHash { hash, revision, compact } = hash;
     let shown =
-        |name, key, head, value: String| Field { name, key, head, cell: value.clone(), value };
+        |name, key, head, value: String| RowField { name, key, head, cell: value.clone(), value };
     vec![
         shown("Hash", "hash", "HASH", hash.to_string()),
         shown("Hash revision", "hashRevision", "HASH REVISION", revision.to_string()),
@@ -90,7 +90,7 @@ fn shown(hash: &KvHash) -> Shown {
     ]
 }
 
-fn run_defrag(args: &Args, _: &mut Streams<'_>) -> Result<String, Failure> {
+fn run_defrag(args: &Args, _: &mut UtlOutput<'_>) -> Result<String, UtlError> {
     no_words(args)?;
     let dir = needed(args, "data-dir")?;
     open(dir)?;
@@ -106,7 +106,7 @@ fn api_version() -> &'static str {
     ETCD_VERSION.rsplit_once('.').map_or(ETCD_VERSION, |(api, _)| api)
 }
 
-fn run_migrate(args: &Args, _: &mut Streams<'_>) -> Result<String, Failure> {
+fn run_migrate(args: &Args, _: &mut UtlOutput<'_>) -> Result<String, UtlError> {
     no_words(args)?;
     let (dir, version) = (needed(args, "data-dir")?, needed(args, "target-version")?);
     let numbers = version
@@ -114,7 +114,7 @@ fn run_migrate(args: &Args, _: &mut Streams<'_>) -> Result<String, Failure> {
         .and_then(|(major, minor)| Some((major.parse::<u32>().ok()?, minor.parse::<u32>().ok()?)));
     if numbers.is_none_or(|numbers| numbers < TARGET_MIN) {
         let text = format!("--target-version is 3.5, 3.6 or later, not {version:?}");
-        return Err(Failure::of_words(text));
+        return Err(UtlError::of_words(text));
     }
     open(dir)?;
     if version == api_version() {
@@ -127,11 +127,11 @@ fn run_migrate(args: &Args, _: &mut Streams<'_>) -> Result<String, Failure> {
     Err(text.into())
 }
 
-fn run_completion(args: &Args, _: &mut Streams<'_>) -> Result<String, Failure> {
+fn run_completion(args: &Args, _: &mut UtlOutput<'_>) -> Result<String, UtlError> {
     Ok(script(&one_word(args)?, "etcdutl")?)
 }
 
-fn run_version(args: &Args, _: &mut Streams<'_>) -> Result<String, Failure> {
+fn run_version(args: &Args, _: &mut UtlOutput<'_>) -> Result<String, UtlError> {
     no_words(args)?;
     Ok(format!("etcdutl version: {ETCD_VERSION}\nAPI version: {}\n", api_version()))
 }
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn a_hash_is_printed_as_etcdutl_does() {
-        let hash = KvHash { hash: 1_179_094_073, revision: Revision(8), compact: Revision(4) };
+        let hash = FileHash { hash: 1_179_094_073, revision: Revision(8), compact: Revision(4) };
         let hash = shown(&hash);
         assert_eq!(simple(&hash), "1179094073, 8, 4\n");
         let expect = "{\"hash\":1179094073,\"hashRevision\":8,\"compactRevision\":4}\n";

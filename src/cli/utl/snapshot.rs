@@ -2,33 +2,34 @@
 
 use std::path::Path;
 
-use super::print::{Field, Shown, printer};
-use super::{Command, Failure, Streams, file, needed, no_words};
+use super::print::{PrintedRow, RowField, printer};
+use super::{UtlCommand, UtlError, UtlOutput, file, needed, no_words};
 use crate::cli::args::Args;
-use crate::cli::flag::{Flag, flag};
-use crate::cli::progress::Progress;
+use crate::cli::flag::{ToolFlag, flag};
+use crate::cli::progress::ProgressLine;
 use crate::cli::{new_member, units};
 use crate::config::{self, Exit, go};
-use crate::node::import::Status;
-use crate::node::offline::Progress as Done;
-use crate::runtime::offline::Told;
-use crate::runtime::offline::import::{Origin, Report, import, status};
-use crate::runtime::storage::datadir::{Location, NewMember};
+use crate::node::import::FileStatus;
+use crate::node::offline::OfflineProgress;
+use crate::runtime::offline::OfflineEvent;
+use crate::runtime::offline::import::{ImportReport, ImportSource, import, status};
+use crate::runtime::storage::datadir::{DataLocation, NewMember};
 
-const WAL_DIR: Flag =
+const WAL_DIR: ToolFlag =
     flag("wal-dir", "", "a folder of its own for the log; the server finds it by a link");
-const NAME: Flag = flag("name", "default", "the member's name");
-const CLUSTER: Flag = flag(
+const NAME: ToolFlag = flag("name", "default", "the member's name");
+const CLUSTER: ToolFlag = flag(
     "initial-cluster",
     "",
     "names and peer URLs of all members; empty: NAME=http://localhost:2380",
 );
-const TOKEN: Flag = flag("initial-cluster-token", "etcd-cluster", "goes into the member's IDs");
-const PEER_URL: Flag =
+const TOKEN: ToolFlag = flag("initial-cluster-token", "etcd-cluster", "goes into the member's IDs");
+const PEER_URL: ToolFlag =
     flag("initial-advertise-peer-urls", "http://localhost:2380", "the member's peer URL");
-const SHARDS: Flag = flag("shards", "", "keyspace shards, 1 to 16; empty: one for each four cores");
+const SHARDS: ToolFlag =
+    flag("shards", "", "keyspace shards, 1 to 16; empty: one for each four cores");
 
-pub(super) const STATUS: Command = Command {
+pub(super) const STATUS: UtlCommand = UtlCommand {
     name: "snapshot status",
     words: "FILE",
     about: "Verifies the checksum of a snapshot and prints its hash, its revision, the number of \
@@ -37,7 +38,7 @@ pub(super) const STATUS: Command = Command {
     run: run_status,
 };
 
-pub(super) const RESTORE: Command = Command {
+pub(super) const RESTORE: UtlCommand = UtlCommand {
     name: "snapshot restore",
     words: "FILE",
     about: "Creates a data directory from a snapshot of etcdctl snapshot save. It holds all keys, \
@@ -73,7 +74,7 @@ pub(super) const RESTORE: Command = Command {
     run: run_restore,
 };
 
-pub(super) const IMPORT: Command = Command {
+pub(super) const IMPORT: UtlCommand = UtlCommand {
     name: "import",
     words: "",
     about: "Creates a data directory from that of a stopped etcd, which does not change. Contents \
@@ -95,15 +96,15 @@ pub(super) const IMPORT: Command = Command {
 /// Between two lines of progress, for a person who watches and for a file.
 const INTERVALS_MS: [u64; 2] = [200, 5_000];
 
-fn run_status(args: &Args, _: &mut Streams<'_>) -> Result<String, Failure> {
-    let one = || Failure::of_words("snapshot status requires exactly one argument");
+fn run_status(args: &Args, _: &mut UtlOutput<'_>) -> Result<String, UtlError> {
+    let one = || UtlError::of_words("snapshot status requires exactly one argument");
     let file = file(args).ok_or_else(one)?;
     let print = printer(args)?;
     Ok(print(&shown(&status(Path::new(&file))?)))
 }
 
-fn run_restore(args: &Args, streams: &mut Streams<'_>) -> Result<String, Failure> {
-    let one = || Failure::of_words("snapshot restore requires exactly one argument");
+fn run_restore(args: &Args, streams: &mut UtlOutput<'_>) -> Result<String, UtlError> {
+    let one = || UtlError::of_words("snapshot restore requires exactly one argument");
     let file = file(args).ok_or_else(one)?;
     let bump = bump(args)?;
     let dir = match args.flags.text("data-dir") {
@@ -111,44 +112,44 @@ fn run_restore(args: &Args, streams: &mut Streams<'_>) -> Result<String, Failure
         dir => dir.to_owned(),
     };
     let (path, skips_hash) = (Path::new(&file), args.flags.is_on("skip-hash-check"));
-    make(Origin::Snapshot { path, skips_hash }, &dir, bump, args, streams)
+    make(ImportSource::Snapshot { path, skips_hash }, &dir, bump, args, streams)
 }
 
-fn run_import(args: &Args, streams: &mut Streams<'_>) -> Result<String, Failure> {
+fn run_import(args: &Args, streams: &mut UtlOutput<'_>) -> Result<String, UtlError> {
     no_words(args)?;
-    let from = needed(args, "from-data-dir").map_err(Failure::of_words)?;
-    let dir = needed(args, "data-dir").map_err(Failure::of_words)?;
-    make(Origin::DataDir(Path::new(from)), dir, None, args, streams)
+    let from = needed(args, "from-data-dir").map_err(UtlError::of_words)?;
+    let dir = needed(args, "data-dir").map_err(UtlError::of_words)?;
+    make(ImportSource::DataDir(Path::new(from)), dir, None, args, streams)
 }
 
 fn make(
-    origin: Origin<'_>,
+    origin: ImportSource<'_>,
     dir: &str,
     bump: Option<u64>,
     args: &Args,
-    streams: &mut Streams<'_>,
-) -> Result<String, Failure> {
+    streams: &mut UtlOutput<'_>,
+) -> Result<String, UtlError> {
     let member = member(args)?;
     let is_terminal = streams.is_terminal;
-    let mut progress = Progress { out: &mut *streams.err, is_terminal, is_quiet: false };
+    let mut progress = ProgressLine { out: &mut *streams.err, is_terminal, is_quiet: false };
     let interval_ms = INTERVALS_MS[usize::from(!is_terminal)];
     let wal_dir = Some(args.flags.text("wal-dir")).filter(|dir| !dir.is_empty()).map(Path::new);
-    let location = Location { root: Path::new(dir), wal_dir };
+    let location = DataLocation { root: Path::new(dir), wal_dir };
     let done = import(origin, (location, member), bump, interval_ms, &mut |told| match told {
-        Told::Note(text) => progress.note(text),
-        Told::Progress(done, ns) => progress.line(&line(done, ns)),
+        OfflineEvent::Note(text) => progress.note(text),
+        OfflineEvent::Progress(done, ns) => progress.line(&line(done, ns)),
     });
     progress.end();
     Ok(said(dir, &done?))
 }
 
 /// What is added to the revision. Both flags or none: one without the other would not help.
-fn bump(args: &Args) -> Result<Option<u64>, Failure> {
+fn bump(args: &Args) -> Result<Option<u64>, UtlError> {
     let text = args.flags.text("bump-revision");
-    let wrong = |_| Failure::from(format!("--bump-revision={text} is no number"));
+    let wrong = |_| UtlError::from(format!("--bump-revision={text} is no number"));
     let bump = go::parse_uint(text, u64::MAX).map_err(wrong)?;
     if (bump > 0) != args.flags.is_on("mark-compacted") {
-        return Err(Failure::of_words("--bump-revision and --mark-compacted go together"));
+        return Err(UtlError::of_words("--bump-revision and --mark-compacted go together"));
     }
     Ok(Some(bump).filter(|bump| *bump > 0))
 }
@@ -174,7 +175,7 @@ fn member(args: &Args) -> Result<NewMember, String> {
     new_member(&config, crate::cli::available_cores())
 }
 
-fn line(done: Done, ns: u64) -> String {
+fn line(done: OfflineProgress, ns: u64) -> String {
     let (bytes, time) = (units::bytes(done.bytes as f64), units::time(ns as f64));
     let Some(total) = done.bytes_total else {
         return format!("comparing the checksum, {bytes}, {time}");
@@ -183,8 +184,8 @@ fn line(done: Done, ns: u64) -> String {
     format!("{bytes} of up to {total}, {time}")
 }
 
-fn said(dir: &str, report: &Report) -> String {
-    let Report { imported, shards, ns } = report;
+fn said(dir: &str, report: &ImportReport) -> String {
+    let ImportReport { imported, shards, ns } = report;
     let compact = match imported.compact.0 {
         -1 => "never compacted".to_owned(),
         compact => format!("compacted up to {compact}"),
@@ -200,9 +201,9 @@ fn said(dir: &str, report: &Report) -> String {
     )
 }
 
-fn shown(status: &Status) -> Shown {
-    let Status { hash, revision, keys, bytes, version } = status;
-    let shown = |name, key, head, cell, value| Field { name, key, head, cell, value };
+fn shown(status: &FileStatus) -> PrintedRow {
+    let FileStatus { hash, revision, keys, bytes, version } = status;
+    let shown = |name, key, head, cell, value| RowField { name, key, head, cell, value };
     let number = |number: u64| number.to_string();
     let text = serde_json::Value::from(&**version).to_string();
     vec![
@@ -241,7 +242,7 @@ mod tests {
     fn status_is_printed_as_etcdutl_does() {
         let version = "3.7.0".to_owned();
         let (hash, revision) = (340_852_729, Revision(8));
-        let status = shown(&Status { hash, revision, keys: 4, bytes: 20_480, version });
+        let status = shown(&FileStatus { hash, revision, keys: 4, bytes: 20_480, version });
         assert_eq!(simple(&status), "1450fff9, 8, 4, 20 kB, 3.7.0\n");
         let expect = "{\"hash\":340852729,\"revision\":8,\"totalKey\":4,\"totalSize\":20480,\
                       \"version\":\"3.7.0\"}\n";

@@ -13,7 +13,7 @@ const TRUNCATED: u16 = 0x0200;
 
 /// One server. Records sort by their priority first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Record {
+pub struct SrvRecord {
     /// Clients try lower numbers first.
     pub priority: u16,
     /// The host's name, without the last dot.
@@ -24,7 +24,7 @@ pub struct Record {
 
 /// The SRV records of an answer, sorted. `None` if it is malformed or incomplete.
 #[must_use]
-pub fn records(message: &[u8]) -> Option<Vec<Record>> {
+pub fn records(message: &[u8]) -> Option<Vec<SrvRecord>> {
     let number = |at: usize| Some(u16::from_be_bytes(*message.get(at..)?.first_chunk()?));
     if number(2)? & TRUNCATED != 0 {
         return None;
@@ -51,7 +51,7 @@ pub fn records(message: &[u8]) -> Option<Vec<Record>> {
         // The root as a target says that there is no such service.
         if !host.is_empty() {
             let host = String::from_utf8(host).ok()?;
-            records.push(Record { priority: number(data)?, host, port: number(data + 4)? });
+            records.push(SrvRecord { priority: number(data)?, host, port: number(data + 4)? });
         }
     }
     records.sort_unstable();
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn records_are_read_with_and_without_pointers() {
-        let record = |host: &str| Record { priority: 7, host: host.to_owned(), port: 2380 };
+        let record = |host: &str| SrvRecord { priority: 7, host: host.to_owned(), port: 2380 };
         let whole = answer(&[b"\x01b\xc0\x0f", b"\0", b"\x01a\x04test\0"]);
         assert_eq!(records(&whole), Some(vec![record("a.test"), record("b.test")]));
         assert!((0..whole.len()).all(|end| records(&whole[..end]).is_none()));
@@ -137,7 +137,7 @@ mod tests {
                     _ => bytes[at] = prng.next_u64() as u8,
                 }
             }
-            for Record { host, port, .. } in records(&bytes).unwrap_or_default() {
+            for SrvRecord { host, port, .. } in records(&bytes).unwrap_or_default() {
                 let url = crate::config::Url::parse(&format!("http://{host}:{port}"));
                 assert!(url.is_ok_and(|url| url.host() == host), "seed {seed}");
                 accepted += 1;

@@ -15,11 +15,11 @@ mod srv;
 use std::fmt;
 use std::time::Duration;
 
-pub use registry::{Registration, Standing};
+pub use registry::{FoundingState, Registration};
 pub use srv::{Domain, Lookup};
 
 use super::Config;
-use super::args::Settings;
+use super::args::GivenSettings;
 use super::validate::{flag_is_on, list_of, ms_of, text_of};
 
 /// Who knows the first members.
@@ -90,7 +90,7 @@ impl Config {
 }
 
 /// Refuses flags that name several ways, or half of one.
-pub(super) fn check(settings: &Settings, from_file: bool) -> Result<(), String> {
+pub(super) fn check(settings: &GivenSettings, from_file: bool) -> Result<(), String> {
     let has = |name| !text_of(settings, name).is_empty();
     // Files that were made from a template spell out the default.
     let is_listed = if from_file {
@@ -111,7 +111,7 @@ pub(super) fn check(settings: &Settings, from_file: bool) -> Result<(), String> 
     Ok(())
 }
 
-fn service(settings: &Settings) -> Result<Service, String> {
+fn service(settings: &GivenSettings) -> Result<Service, String> {
     // 0 means no limit. A socket needs one, so a day stands in.
     let time = |name| {
         ms_of(settings, name).map(|ms| Duration::from_millis(if ms == 0 { 86_400_000 } else { ms }))
@@ -139,7 +139,7 @@ fn service(settings: &Settings) -> Result<Service, String> {
     })
 }
 
-fn user(settings: &Settings) -> Result<Option<(String, String)>, String> {
+fn user(settings: &GivenSettings) -> Result<Option<(String, String)>, String> {
     let [user, password] =
         ["discovery-user", "discovery-password"].map(|name| text_of(settings, name));
     let both = user.split_once(':').filter(|_| password.is_empty());

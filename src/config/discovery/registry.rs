@@ -1,6 +1,6 @@
 //! The keys of a discovery service. The members that register first found the cluster.
 
-use crate::config::{Group, Url};
+use crate::config::{InitialCluster, Url};
 use crate::wire::etcdserverpb as pb;
 use crate::wire::mvccpb::KeyValue;
 
@@ -11,7 +11,7 @@ const KEYS_MAX: i64 = 1_024;
 #[derive(Debug)]
 pub struct Registration {
     /// The group with this member alone.
-    own: Group,
+    own: InitialCluster,
     /// What the token's keys begin with, without the last slash.
     folder: String,
     key: String,
@@ -19,13 +19,13 @@ pub struct Registration {
 
 /// How far the founding is.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum FoundingState {
     /// There is room for this member, which has to register.
     Unregistered,
     /// So many other members have not registered yet.
     Missing(usize),
     /// All have.
-    Complete(Group),
+    Complete(InitialCluster),
 }
 
 impl Registration {
@@ -33,9 +33,10 @@ impl Registration {
     ///
     /// # Errors
     /// A sentence, if other members could not read the entry.
-    pub fn new(own: &Group, token: &str) -> Result<Registration, String> {
+    pub fn new(own: &InitialCluster, token: &str) -> Result<Registration, String> {
         let members = own.advertise_peer.iter().map(|url| (own.name.clone(), url.clone()));
-        let own = Group { members: members.collect(), token: token.to_owned(), ..own.clone() };
+        let own =
+            InitialCluster { members: members.collect(), token: token.to_owned(), ..own.clone() };
         if member(own.text().as_bytes()).as_ref() != Some(&own.members) {
             return Err("choose a --name without commas, equals signs and spaces".to_owned());
         }
@@ -62,7 +63,7 @@ impl Registration {
     ///
     /// # Errors
     /// A sentence, if this member cannot be one of the founders.
-    pub fn standing(&self, listed: &pb::RangeResponse) -> Result<Standing, String> {
+    pub fn standing(&self, listed: &pb::RangeResponse) -> Result<FoundingState, String> {
         let size = self.size(&listed.kvs)?;
         let prefix = format!("{}/members/", self.folder);
         let entries = listed.kvs.iter().filter(|kv| kv.key.starts_with(prefix.as_bytes()));
@@ -86,9 +87,11 @@ impl Registration {
             group.members.extend_from_slice(urls);
         }
         Ok(match size - entries.len() {
-            _ if own.is_none_or(|(_, urls)| *urls != self.own.members) => Standing::Unregistered,
-            0 => Standing::Complete(group),
-            missing => Standing::Missing(missing),
+            _ if own.is_none_or(|(_, urls)| *urls != self.own.members) => {
+                FoundingState::Unregistered
+            }
+            0 => FoundingState::Complete(group),
+            missing => FoundingState::Missing(missing),
         })
     }
 
@@ -104,7 +107,7 @@ impl Registration {
 
 /// The URLs of an entry, at least one. `None` if it does not describe one member.
 fn member(value: &[u8]) -> Option<Vec<(String, Url)>> {
-    let urls = Group::parse_members(std::str::from_utf8(value).ok()?).ok()?;
+    let urls = InitialCluster::parse_members(std::str::from_utf8(value).ok()?).ok()?;
     let (name, _) = urls.first()?;
     urls.iter().all(|(other, _)| other == name).then_some(urls)
 }
@@ -123,8 +126,8 @@ mod tests {
     const TWO: (&str, &str) = ("_config/size", "2");
 
     /// The keys are given in the order of their creation.
-    fn standing(keys: &[(&str, &str)]) -> Result<Standing, String> {
-        let own = Group {
+    fn standing(keys: &[(&str, &str)]) -> Result<FoundingState, String> {
+        let own = InitialCluster {
             name: "a".to_owned(),
             members: Vec::new(),
             token: String::new(),
@@ -144,12 +147,12 @@ mod tests {
 
     #[test]
     fn the_first_to_register_are_the_founders() {
-        assert_eq!(standing(&[TWO, B]), Ok(Standing::Unregistered));
+        assert_eq!(standing(&[TWO, B]), Ok(FoundingState::Unregistered));
         let renamed = (OWN.0, "old=http://127.0.0.1:32001");
-        assert_eq!(standing(&[TWO, B, renamed]), Ok(Standing::Unregistered));
+        assert_eq!(standing(&[TWO, B, renamed]), Ok(FoundingState::Unregistered));
         let odd = [TWO, ("members/2", ""), ("members/3", "x"), OWN];
-        assert_eq!(standing(&odd), Ok(Standing::Missing(1)));
-        let Ok(Standing::Complete(group)) = standing(&[TWO, B, OWN, C]) else { panic!("two") };
+        assert_eq!(standing(&odd), Ok(FoundingState::Missing(1)));
+        let Ok(FoundingState::Complete(group)) = standing(&[TWO, B, OWN, C]) else { panic!("two") };
         assert_eq!(group.text(), format!("{},{}", OWN.1, B.1));
     }
 

@@ -1,10 +1,10 @@
 //! Members and endpoints as the SRV records of a domain name them.
 
-use super::dns::Record;
-use crate::config::{Group, Resolve, Url};
+use super::dns::SrvRecord;
+use crate::config::{InitialCluster, Resolve, Url};
 
 /// Finds the SRV records of a name, or says why there are none.
-pub type Lookup<'a> = &'a dyn Fn(&str) -> Result<Vec<Record>, String>;
+pub type Lookup<'a> = &'a dyn Fn(&str) -> Result<Vec<SrvRecord>, String>;
 
 /// Where the records of one cluster are.
 #[derive(Clone, Debug)]
@@ -36,10 +36,10 @@ impl Domain {
     /// A sentence, if there are no records or none leads to this member.
     pub fn group(
         &self,
-        own: &Group,
+        own: &InitialCluster,
         lookup: Lookup<'_>,
         resolve: Resolve<'_>,
-    ) -> Result<Group, String> {
+    ) -> Result<InitialCluster, String> {
         let urls = self.urls("etcd-server", lookup)?;
         let mut numbers = (0..=urls.len()).map(|n| n.to_string()).filter(|n| *n != own.name);
         let mut members: Vec<(String, Url)> = Vec::new();
@@ -57,7 +57,7 @@ impl Domain {
             let name = if is_own { own.name.clone() } else { numbers.next().unwrap_or_default() };
             members.push((name, url));
         }
-        let group = Group { members, ..own.clone() };
+        let group = InitialCluster { members, ..own.clone() };
         if group.own_urls().is_empty() {
             return Err(format!(
                 "cannot find local etcd member {:?} in SRV records: --initial-advertise-peer-urls \
@@ -76,7 +76,7 @@ impl Domain {
             let found = lookup(&name);
             let why = found.as_ref().err().map_or("no server is named", String::as_str);
             faults.push(format!("{name} ({why})"));
-            for Record { host, port, .. } in found.unwrap_or_default() {
+            for SrvRecord { host, port, .. } in found.unwrap_or_default() {
                 let url = Url::parse(&format!("{scheme}://{host}:{port}"))?;
                 if !urls.contains(&url) {
                     urls.push(url);
@@ -107,10 +107,10 @@ mod tests {
                 "_etcd-server-ssl-both._tcp.test" => &["a", "b"],
                 _ => return Err("no such name".to_owned()),
             };
-            let record = |host: &&str| Record { priority: 0, host: (*host).to_owned(), port: 1 };
+            let record = |host: &&str| SrvRecord { priority: 0, host: (*host).to_owned(), port: 1 };
             Ok(hosts.iter().map(record).collect())
         };
-        let own = Group {
+        let own = InitialCluster {
             name: name.to_owned(),
             members: Vec::new(),
             token: String::new(),

@@ -1,7 +1,7 @@
 //! Flags of the group: who its members are and how they find each other.
 
 use super::super::flag::Flag;
-use super::super::flag::Kind::{Bool, Choice, Choices, Duration, List, Text, Urls};
+use super::super::flag::FlagKind::{Bool, Choice, Choices, Duration, List, Text, Urls};
 use super::super::flag::Support::{Built, Ignored};
 
 #[rustfmt::skip]

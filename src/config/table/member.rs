@@ -1,7 +1,7 @@
 //! Flags of the member itself, and Ringbolt's own.
 
 use super::super::flag::Flag;
-use super::super::flag::Kind::{Bool, Choice, Duration, Int, Size, Text, Uint, Uint32, Urls};
+use super::super::flag::FlagKind::{Bool, Choice, Duration, Int, Size, Text, Uint, Uint32, Urls};
 use super::super::flag::Support::{Built, Hidden, Ignored, Own};
 
 const BY_WORK: &str = "the server decides by itself when to write checkpoints and reuse log files";

@@ -1,7 +1,7 @@
 //! Flags of logs, metrics, features and dangers.
 
 use super::super::flag::Flag;
-use super::super::flag::Kind::{Bool, Dropped, Duration, Gates, Int, List, Text, Uint};
+use super::super::flag::FlagKind::{Bool, Dropped, Duration, Gates, Int, List, Text, Uint};
 use super::super::flag::Support::{Built, Ignored, NotBuilt};
 
 const NO_TRACING: &str = "distributed tracing is not built yet";

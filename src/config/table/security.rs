@@ -1,7 +1,7 @@
 //! Flags of transport security and of users.
 
 use super::super::flag::Flag;
-use super::super::flag::Kind::{Bool, List, Origins, Text, Uint};
+use super::super::flag::FlagKind::{Bool, List, Origins, Text, Uint};
 use super::super::flag::Support::{Built, Hidden};
 
 #[rustfmt::skip]

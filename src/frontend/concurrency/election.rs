@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use super::super::machine::{Actions, Machine, Sub};
+use super::super::machine::{CallMachine, MachineActions, Sub};
 use super::super::message::generated;
 use super::super::request::decode;
 use super::super::status::{Code, Status};
-use super::turn::{Step, Turn};
+use super::turn::{Turn, TurnStep};
 use super::{
     ASK, created_at, granted, key_of, key_value, lease_of, oldest, prefix_of, put, range_of,
     range_op, single, submit_removal, submit_txn, txn_of,
@@ -31,11 +31,11 @@ pub(super) struct Campaign {
     is_own_lease: bool,
     /// The revision of the call's first transaction; its answer's header shows this one.
     began: Revision,
-    stage: Stage,
+    stage: ElectionStage,
 }
 
 #[derive(Debug, Default)]
-enum Stage {
+enum ElectionStage {
     /// Nothing was said yet, or everything.
     #[default]
     Idle,
@@ -50,7 +50,7 @@ enum Stage {
 }
 
 impl Campaign {
-    fn queue(&mut self, lease: LeaseId, out: &mut Actions<'_>) {
+    fn queue(&mut self, lease: LeaseId, out: &mut MachineActions<'_>) {
         self.lease = lease;
         let key = key_of(&self.prefix, lease);
         let txn = pb::TxnRequest {
@@ -58,11 +58,16 @@ impl Campaign {
             success: vec![put(&key, self.request.value.clone(), lease)],
             failure: vec![range_op(single(&key))],
         };
-        self.stage = Stage::Queueing(key);
+        self.stage = ElectionStage::Queueing(key);
         submit_txn(txn, out);
     }
 
-    fn queued(&mut self, key: Bytes, reply: Reply, out: &mut Actions<'_>) -> Result<(), Status> {
+    fn queued(
+        &mut self,
+        key: Bytes,
+        reply: Reply,
+        out: &mut MachineActions<'_>,
+    ) -> Result<(), Status> {
         let answer = txn_of(reply)?;
         self.began = answer.revision;
         let prefix = self.prefix.clone();
@@ -80,26 +85,26 @@ impl Campaign {
             self.wait(turn, out);
         } else {
             submit_proclaim(&turn.key, turn.created, &self.request.value, self.lease, out);
-            self.stage = Stage::Proclaiming(turn);
+            self.stage = ElectionStage::Proclaiming(turn);
         }
         Ok(())
     }
 
-    fn wait(&mut self, turn: Turn, out: &mut Actions<'_>) {
+    fn wait(&mut self, turn: Turn, out: &mut MachineActions<'_>) {
         turn.check(out);
-        self.stage = Stage::Waiting(turn);
+        self.stage = ElectionStage::Waiting(turn);
     }
 
-    fn step(&mut self, turn: Turn, step: Step, out: &mut Actions<'_>) {
+    fn step(&mut self, turn: Turn, step: TurnStep, out: &mut MachineActions<'_>) {
         match step {
-            Step::Waiting => self.stage = Stage::Waiting(turn),
-            Step::Held(_) => self.finish(turn, out),
-            Step::Lost => out.end(NOT_LEADER),
-            Step::Failed(status) => out.end(status),
+            TurnStep::Waiting => self.stage = ElectionStage::Waiting(turn),
+            TurnStep::Held(_) => self.finish(turn, out),
+            TurnStep::Lost => out.end(NOT_LEADER),
+            TurnStep::Failed(status) => out.end(status),
         }
     }
 
-    fn finish(&mut self, turn: Turn, out: &mut Actions<'_>) {
+    fn finish(&mut self, turn: Turn, out: &mut MachineActions<'_>) {
         let leader = v3electionpb::LeaderKey {
             name: std::mem::take(&mut self.request.name),
             key: turn.key,
@@ -111,27 +116,27 @@ impl Campaign {
     }
 }
 
-impl Machine for Campaign {
-    fn on_message(&mut self, message: Bytes, out: &mut Actions<'_>) {
+impl CallMachine for Campaign {
+    fn on_message(&mut self, message: Bytes, out: &mut MachineActions<'_>) {
         self.request = match decode(message) {
             Ok(request) => request,
             Err(status) => return out.end(status),
         };
         self.prefix = prefix_of(&self.request.name);
-        self.stage = Stage::Granting;
+        self.stage = ElectionStage::Granting;
         match lease_of(self.request.lease, out) {
             Some(lease) => self.queue(lease, out),
             None => self.is_own_lease = true,
         }
     }
 
-    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut Actions<'_>) {
+    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut MachineActions<'_>) {
         let outcome = match std::mem::take(&mut self.stage) {
-            Stage::Idle => unreachable!("nothing was asked"),
-            Stage::Granting => granted(reply).map(|lease| self.queue(lease, out)),
-            Stage::Queueing(key) => self.queued(key, reply, out),
-            Stage::Proclaiming(turn) => proclaimed(reply).map(|_| self.wait(turn, out)),
-            Stage::Waiting(mut turn) => {
+            ElectionStage::Idle => unreachable!("nothing was asked"),
+            ElectionStage::Granting => granted(reply).map(|lease| self.queue(lease, out)),
+            ElectionStage::Queueing(key) => self.queued(key, reply, out),
+            ElectionStage::Proclaiming(turn) => proclaimed(reply).map(|_| self.wait(turn, out)),
+            ElectionStage::Waiting(mut turn) => {
                 let step = turn.on_reply(reply, out);
                 self.step(turn, step, out);
                 Ok(())
@@ -142,9 +147,9 @@ impl Machine for Campaign {
         }
     }
 
-    fn on_watch(&mut self, _sub: Sub, message: WatchMessage, out: &mut Actions<'_>) {
+    fn on_watch(&mut self, _sub: Sub, message: WatchMessage, out: &mut MachineActions<'_>) {
         match std::mem::take(&mut self.stage) {
-            Stage::Waiting(mut turn) => {
+            ElectionStage::Waiting(mut turn) => {
                 let step = turn.on_watch(&message, out);
                 self.step(turn, step, out);
             }
@@ -152,13 +157,17 @@ impl Machine for Campaign {
         }
     }
 
-    fn on_cancel(&mut self, out: &mut Actions<'_>) {
+    fn on_cancel(&mut self, out: &mut MachineActions<'_>) {
         match &self.stage {
             // The key goes with its lease.
-            Stage::Queueing(_) | Stage::Proclaiming(_) | Stage::Waiting(_) if self.is_own_lease => {
+            ElectionStage::Queueing(_)
+            | ElectionStage::Proclaiming(_)
+            | ElectionStage::Waiting(_)
+                if self.is_own_lease =>
+            {
                 out.submit(ASK, Request::LeaseRevoke(self.lease));
             }
-            Stage::Proclaiming(turn) | Stage::Waiting(turn) => turn.remove(out),
+            ElectionStage::Proclaiming(turn) | ElectionStage::Waiting(turn) => turn.remove(out),
             _ => {}
         }
     }
@@ -170,7 +179,7 @@ fn submit_proclaim(
     created: Revision,
     value: &Bytes,
     lease: LeaseId,
-    out: &mut Actions<'_>,
+    out: &mut MachineActions<'_>,
 ) {
     let txn = pb::TxnRequest {
         compare: vec![created_at(key, created)],
@@ -194,11 +203,11 @@ pub(super) struct Proclaim {
 }
 
 impl Proclaim {
-    fn submit(&self, lease: LeaseId, out: &mut Actions<'_>) {
+    fn submit(&self, lease: LeaseId, out: &mut MachineActions<'_>) {
         submit_proclaim(&self.leader.key, Revision(self.leader.rev), &self.value, lease, out);
     }
 
-    fn reply(&mut self, reply: Reply, out: &mut Actions<'_>) -> Result<(), Status> {
+    fn reply(&mut self, reply: Reply, out: &mut MachineActions<'_>) -> Result<(), Status> {
         if std::mem::take(&mut self.is_granting) {
             self.submit(granted(reply)?, out);
             return Ok(());
@@ -210,8 +219,8 @@ impl Proclaim {
     }
 }
 
-impl Machine for Proclaim {
-    fn on_message(&mut self, message: Bytes, out: &mut Actions<'_>) {
+impl CallMachine for Proclaim {
+    fn on_message(&mut self, message: Bytes, out: &mut MachineActions<'_>) {
         let request: v3electionpb::ProclaimRequest = match decode(message) {
             Ok(request) => request,
             Err(status) => return out.end(status),
@@ -226,7 +235,7 @@ impl Machine for Proclaim {
         }
     }
 
-    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut Actions<'_>) {
+    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut MachineActions<'_>) {
         if let Err(status) = self.reply(reply, out) {
             out.end(status);
         }
@@ -237,8 +246,8 @@ impl Machine for Proclaim {
 #[derive(Debug)]
 pub(super) struct Resign;
 
-impl Machine for Resign {
-    fn on_message(&mut self, message: Bytes, out: &mut Actions<'_>) {
+impl CallMachine for Resign {
+    fn on_message(&mut self, message: Bytes, out: &mut MachineActions<'_>) {
         let request: v3electionpb::ResignRequest = match decode(message) {
             Ok(request) => request,
             Err(status) => return out.end(status),
@@ -249,7 +258,7 @@ impl Machine for Resign {
         submit_removal(&leader.key, Revision(leader.rev), out);
     }
 
-    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut Actions<'_>) {
+    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut MachineActions<'_>) {
         match txn_of(reply) {
             Ok(answer) => {
                 let header = out.header_message(answer.revision);
@@ -264,15 +273,15 @@ impl Machine for Resign {
 #[derive(Debug)]
 pub(super) struct Leader;
 
-impl Machine for Leader {
-    fn on_message(&mut self, message: Bytes, out: &mut Actions<'_>) {
+impl CallMachine for Leader {
+    fn on_message(&mut self, message: Bytes, out: &mut MachineActions<'_>) {
         match decode::<v3electionpb::LeaderRequest>(message) {
             Ok(request) => out.submit(ASK, Request::Range(oldest(&prefix_of(&request.name)))),
             Err(status) => out.end(status),
         }
     }
 
-    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut Actions<'_>) {
+    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut MachineActions<'_>) {
         let answer = match range_of(reply) {
             Ok(answer) => answer,
             Err(status) => return out.end(status),

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use super::super::machine::{Actions, Machine, Sub};
+use super::super::machine::{CallMachine, MachineActions, Sub};
 use super::super::message::generated;
 use super::super::request::{check_size, decode};
 use super::super::status::{Code, Status};
-use super::turn::{Step, Turn};
+use super::turn::{Turn, TurnStep};
 use super::{
     ASK, created_at, granted, key_of, lease_of, oldest, prefix_of, put, range_op, read_by, single,
     submit_txn, txn_of, unknown,
@@ -26,11 +26,11 @@ pub(super) struct Lock {
     prefix: Bytes,
     /// A lease that was granted for this call, and that nobody else knows of.
     own_lease: Option<LeaseId>,
-    stage: Stage,
+    stage: LockStage,
 }
 
 #[derive(Debug, Default)]
-enum Stage {
+enum LockStage {
     /// Nothing was said yet, or everything.
     #[default]
     Idle,
@@ -43,18 +43,23 @@ enum Stage {
 }
 
 impl Lock {
-    fn queue(&mut self, lease: LeaseId, out: &mut Actions<'_>) {
+    fn queue(&mut self, lease: LeaseId, out: &mut MachineActions<'_>) {
         let key = key_of(&self.prefix, lease);
         let txn = pb::TxnRequest {
             compare: vec![created_at(&key, Revision(0))],
             success: vec![put(&key, Bytes::new(), lease), range_op(oldest(&self.prefix))],
             failure: vec![range_op(single(&key)), range_op(oldest(&self.prefix))],
         };
-        self.stage = Stage::Queueing(key);
+        self.stage = LockStage::Queueing(key);
         submit_txn(txn, out);
     }
 
-    fn queued(&mut self, key: Bytes, reply: Reply, out: &mut Actions<'_>) -> Result<(), Status> {
+    fn queued(
+        &mut self,
+        key: Bytes,
+        reply: Reply,
+        out: &mut MachineActions<'_>,
+    ) -> Result<(), Status> {
         let answer = txn_of(reply)?;
         // The key may stand there already: the same lease asks for the same lock again.
         let created = match answer.succeeded {
@@ -68,49 +73,49 @@ impl Lock {
         }
         let turn = Turn::new(self.prefix.clone(), key, created);
         turn.check(out);
-        self.stage = Stage::Waiting(turn);
+        self.stage = LockStage::Waiting(turn);
         Ok(())
     }
 
-    fn step(&mut self, turn: Turn, step: Step, out: &mut Actions<'_>) {
+    fn step(&mut self, turn: Turn, step: TurnStep, out: &mut MachineActions<'_>) {
         match step {
-            Step::Waiting => self.stage = Stage::Waiting(turn),
-            Step::Held(revision) => self.finish(turn.key, revision, out),
-            Step::Lost => out.end(SESSION_EXPIRED),
-            Step::Failed(status) => out.end(status),
+            TurnStep::Waiting => self.stage = LockStage::Waiting(turn),
+            TurnStep::Held(revision) => self.finish(turn.key, revision, out),
+            TurnStep::Lost => out.end(SESSION_EXPIRED),
+            TurnStep::Failed(status) => out.end(status),
         }
     }
 
-    fn finish(&mut self, key: Bytes, revision: Revision, out: &mut Actions<'_>) {
+    fn finish(&mut self, key: Bytes, revision: Revision, out: &mut MachineActions<'_>) {
         // From here on the key is the client's: a connection that breaks does not take it away.
-        self.stage = Stage::Idle;
+        self.stage = LockStage::Idle;
         let header = out.header_message(revision);
         out.finish(generated(&v3lockpb::LockResponse { header, key }));
     }
 }
 
-impl Machine for Lock {
-    fn on_message(&mut self, message: Bytes, out: &mut Actions<'_>) {
+impl CallMachine for Lock {
+    fn on_message(&mut self, message: Bytes, out: &mut MachineActions<'_>) {
         let request: v3lockpb::LockRequest = match decode(message) {
             Ok(request) => request,
             Err(status) => return out.end(status),
         };
         self.prefix = prefix_of(&request.name);
-        self.stage = Stage::Granting;
+        self.stage = LockStage::Granting;
         if let Some(lease) = lease_of(request.lease, out) {
             self.queue(lease, out);
         }
     }
 
-    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut Actions<'_>) {
+    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut MachineActions<'_>) {
         let outcome = match std::mem::take(&mut self.stage) {
-            Stage::Idle => unreachable!("nothing was asked"),
-            Stage::Granting => granted(reply).map(|lease| {
+            LockStage::Idle => unreachable!("nothing was asked"),
+            LockStage::Granting => granted(reply).map(|lease| {
                 self.own_lease = Some(lease);
                 self.queue(lease, out);
             }),
-            Stage::Queueing(key) => self.queued(key, reply, out),
-            Stage::Waiting(mut turn) => {
+            LockStage::Queueing(key) => self.queued(key, reply, out),
+            LockStage::Waiting(mut turn) => {
                 let step = turn.on_reply(reply, out);
                 self.step(turn, step, out);
                 Ok(())
@@ -121,9 +126,9 @@ impl Machine for Lock {
         }
     }
 
-    fn on_watch(&mut self, _sub: Sub, message: WatchMessage, out: &mut Actions<'_>) {
+    fn on_watch(&mut self, _sub: Sub, message: WatchMessage, out: &mut MachineActions<'_>) {
         match std::mem::take(&mut self.stage) {
-            Stage::Waiting(mut turn) => {
+            LockStage::Waiting(mut turn) => {
                 let step = turn.on_watch(&message, out);
                 self.step(turn, step, out);
             }
@@ -131,13 +136,13 @@ impl Machine for Lock {
         }
     }
 
-    fn on_cancel(&mut self, out: &mut Actions<'_>) {
+    fn on_cancel(&mut self, out: &mut MachineActions<'_>) {
         match (&self.stage, self.own_lease) {
             // The key goes with its lease.
-            (Stage::Queueing(_) | Stage::Waiting(_), Some(lease)) => {
+            (LockStage::Queueing(_) | LockStage::Waiting(_), Some(lease)) => {
                 out.submit(ASK, Request::LeaseRevoke(lease));
             }
-            (Stage::Waiting(turn), None) => turn.remove(out),
+            (LockStage::Waiting(turn), None) => turn.remove(out),
             _ => {}
         }
     }
@@ -147,8 +152,8 @@ impl Machine for Lock {
 #[derive(Debug)]
 pub(super) struct Unlock;
 
-impl Machine for Unlock {
-    fn on_message(&mut self, message: Bytes, out: &mut Actions<'_>) {
+impl CallMachine for Unlock {
+    fn on_message(&mut self, message: Bytes, out: &mut MachineActions<'_>) {
         let request: v3lockpb::UnlockRequest = match decode(message) {
             Ok(request) => request,
             Err(status) => return out.end(status),
@@ -162,7 +167,7 @@ impl Machine for Unlock {
         }
     }
 
-    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut Actions<'_>) {
+    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut MachineActions<'_>) {
         match reply {
             Ok(Answer::DeleteRange(answer)) => {
                 let header = out.header_message(answer.revision);

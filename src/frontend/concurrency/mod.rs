@@ -22,7 +22,7 @@ use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 
 use super::check;
-use super::machine::{Actions, Machine, Sub};
+use super::machine::{CallMachine, MachineActions, Sub};
 use super::request::check_size;
 use super::status::{Code, Status};
 use crate::base::record::Record;
@@ -44,43 +44,43 @@ const WATCH: Sub = Sub(1);
 
 /// A machine for `v3lockpb.Lock/Lock`.
 #[must_use]
-pub fn lock() -> Box<dyn Machine> {
+pub fn lock() -> Box<dyn CallMachine> {
     Box::new(lock::Lock::default())
 }
 
 /// A machine for `v3lockpb.Lock/Unlock`.
 #[must_use]
-pub fn unlock() -> Box<dyn Machine> {
+pub fn unlock() -> Box<dyn CallMachine> {
     Box::new(lock::Unlock)
 }
 
 /// A machine for `v3electionpb.Election/Campaign`.
 #[must_use]
-pub fn campaign() -> Box<dyn Machine> {
+pub fn campaign() -> Box<dyn CallMachine> {
     Box::new(election::Campaign::default())
 }
 
 /// A machine for `v3electionpb.Election/Proclaim`.
 #[must_use]
-pub fn proclaim() -> Box<dyn Machine> {
+pub fn proclaim() -> Box<dyn CallMachine> {
     Box::new(election::Proclaim::default())
 }
 
 /// A machine for `v3electionpb.Election/Leader`.
 #[must_use]
-pub fn leader() -> Box<dyn Machine> {
+pub fn leader() -> Box<dyn CallMachine> {
     Box::new(election::Leader)
 }
 
 /// A machine for `v3electionpb.Election/Observe`.
 #[must_use]
-pub fn observe() -> Box<dyn Machine> {
+pub fn observe() -> Box<dyn CallMachine> {
     Box::new(observe::Observe::default())
 }
 
 /// A machine for `v3electionpb.Election/Resign`.
 #[must_use]
-pub fn resign() -> Box<dyn Machine> {
+pub fn resign() -> Box<dyn CallMachine> {
     Box::new(election::Resign)
 }
 
@@ -155,7 +155,7 @@ fn delete_op(key: &Bytes) -> pb::RequestOp {
 }
 
 /// Submits a transaction, checked like one that a client sends.
-fn submit_txn(mut txn: pb::TxnRequest, out: &mut Actions<'_>) {
+fn submit_txn(mut txn: pb::TxnRequest, out: &mut MachineActions<'_>) {
     let checked = check::txn(&mut txn, out.settings.txn_ops_max.max(2))
         .and_then(|()| check_size(txn.encoded_len(), out.settings));
     match checked {
@@ -165,7 +165,7 @@ fn submit_txn(mut txn: pb::TxnRequest, out: &mut Actions<'_>) {
 }
 
 /// The lease that a call brings. If it brings none, one is asked for.
-fn lease_of(given: i64, out: &mut Actions<'_>) -> Option<LeaseId> {
+fn lease_of(given: i64, out: &mut MachineActions<'_>) -> Option<LeaseId> {
     if given == 0 {
         let grant = pb::LeaseGrantRequest { ttl: SESSION_TTL_S, id: 0 };
         out.submit(ASK, Request::LeaseGrant(grant));
@@ -174,7 +174,7 @@ fn lease_of(given: i64, out: &mut Actions<'_>) -> Option<LeaseId> {
 }
 
 /// Takes a key away if it is still the one that was created at `created`.
-fn submit_removal(key: &Bytes, created: Revision, out: &mut Actions<'_>) {
+fn submit_removal(key: &Bytes, created: Revision, out: &mut MachineActions<'_>) {
     let txn = pb::TxnRequest {
         compare: vec![created_at(key, created)],
         success: vec![delete_op(key)],

@@ -9,8 +9,8 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::super::machine::{Actions, Machine, Sub};
-use super::super::message::{Message, generated};
+use super::super::machine::{CallMachine, MachineActions, Sub};
+use super::super::message::{GrpcMessage, generated};
 use super::super::request::decode;
 use super::turn::{lost_watcher, watch};
 use super::{ASK, WATCH, end_of, key_value, oldest, prefix_of, range_of, unknown};
@@ -28,11 +28,11 @@ const WATCHER: i64 = 1;
 #[derive(Debug, Default)]
 pub(super) struct Observe {
     prefix: Bytes,
-    stage: Stage,
+    stage: ObserveStage,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Stage {
+enum ObserveStage {
     /// The oldest key is being read.
     #[default]
     Reading,
@@ -43,12 +43,12 @@ enum Stage {
 }
 
 impl Observe {
-    fn read(&mut self, out: &mut Actions<'_>) {
-        self.stage = Stage::Reading;
+    fn read(&mut self, out: &mut MachineActions<'_>) {
+        self.stage = ObserveStage::Reading;
         out.submit(ASK, Request::Range(oldest(&self.prefix)));
     }
 
-    fn found(&mut self, answer: &RangeAnswer, out: &mut Actions<'_>) {
+    fn found(&mut self, answer: &RangeAnswer, out: &mut MachineActions<'_>) {
         match answer.records.first() {
             Some(record) => {
                 let kv = key_value(record);
@@ -56,7 +56,7 @@ impl Observe {
                 out.respond(leader(kv, answer.revision, out));
             }
             None => {
-                self.stage = Stage::Vacant;
+                self.stage = ObserveStage::Vacant;
                 let (start, end) = (answer.revision.next(), end_of(&self.prefix));
                 watch(self.prefix.clone(), end, WATCHER, start, FilterType::Nodelete, out);
             }
@@ -64,8 +64,8 @@ impl Observe {
     }
 
     /// Follows a key that was seen at `seen`.
-    fn follow(&mut self, key: Bytes, seen: Revision, out: &mut Actions<'_>) {
-        self.stage = Stage::Following;
+    fn follow(&mut self, key: Bytes, seen: Revision, out: &mut MachineActions<'_>) {
+        self.stage = ObserveStage::Following;
         let create = pb::WatchCreateRequest {
             key,
             start_revision: seen.0 + 1,
@@ -76,13 +76,13 @@ impl Observe {
         out.submit(WATCH, Request::Watch(pb::WatchRequest { request_union: Some(union) }));
     }
 
-    fn events(&mut self, message: &WatchMessage, events: &[Bytes], out: &mut Actions<'_>) {
+    fn events(&mut self, message: &WatchMessage, events: &[Bytes], out: &mut MachineActions<'_>) {
         let bytes = message.bytes();
         for (index, field) in events.iter().enumerate() {
             let event = event_of(field.clone());
             let Some(kv) = event.kv else { continue };
             match (self.stage, event.r#type == i32::from(EventType::Delete)) {
-                (Stage::Vacant, false) => {
+                (ObserveStage::Vacant, false) => {
                     // The first of them leads; what else came is seen by following it.
                     let seen = Revision(kv.mod_revision);
                     out.give_up(WATCH);
@@ -90,19 +90,19 @@ impl Observe {
                     out.respond(leader(kv, seen, out));
                     return;
                 }
-                (Stage::Following, true) => {
+                (ObserveStage::Following, true) => {
                     out.give_up(WATCH);
                     self.read(out);
                     return;
                 }
-                (Stage::Following, false) if index + 1 == events.len() => {
+                (ObserveStage::Following, false) if index + 1 == events.len() => {
                     // A client that does not read holds the watch back with this one.
                     let response = leader(kv, message.revision, out);
                     out.respond_draining(response, WATCH, bytes);
                     return;
                 }
-                (Stage::Following, false) => out.respond(leader(kv, message.revision, out)),
-                (Stage::Vacant, true) | (Stage::Reading, _) => {}
+                (ObserveStage::Following, false) => out.respond(leader(kv, message.revision, out)),
+                (ObserveStage::Vacant, true) | (ObserveStage::Reading, _) => {}
             }
         }
         out.drained(WATCH, bytes);
@@ -117,13 +117,13 @@ fn event_of(field: Bytes) -> Event {
     }
 }
 
-fn leader(kv: KeyValue, revision: Revision, out: &Actions<'_>) -> Message {
+fn leader(kv: KeyValue, revision: Revision, out: &MachineActions<'_>) -> GrpcMessage {
     let header = out.header_message(revision);
     generated(&v3electionpb::LeaderResponse { header, kv: Some(kv) })
 }
 
-impl Machine for Observe {
-    fn on_message(&mut self, message: Bytes, out: &mut Actions<'_>) {
+impl CallMachine for Observe {
+    fn on_message(&mut self, message: Bytes, out: &mut MachineActions<'_>) {
         match decode::<v3electionpb::LeaderRequest>(message) {
             Ok(request) => {
                 self.prefix = prefix_of(&request.name);
@@ -133,7 +133,7 @@ impl Machine for Observe {
         }
     }
 
-    fn on_reply(&mut self, sub: Sub, reply: Reply, out: &mut Actions<'_>) {
+    fn on_reply(&mut self, sub: Sub, reply: Reply, out: &mut MachineActions<'_>) {
         if sub == WATCH {
             let status = reply.map_or_else(unknown, |_| lost_watcher());
             return out.end(status);
@@ -144,7 +144,7 @@ impl Machine for Observe {
         }
     }
 
-    fn on_watch(&mut self, _sub: Sub, message: WatchMessage, out: &mut Actions<'_>) {
+    fn on_watch(&mut self, _sub: Sub, message: WatchMessage, out: &mut MachineActions<'_>) {
         match &message.body {
             WatchBody::Created | WatchBody::Progress => out.drained(WATCH, message.bytes()),
             WatchBody::Events { events, .. } => self.events(&message, events, out),

@@ -9,8 +9,8 @@ use super::*;
 use crate::base::record::{PutFields, put_varint};
 use crate::base::{Sub as Order, Term};
 use crate::frontend::header::Header;
-use crate::frontend::machine::Action;
-use crate::frontend::settings::Settings;
+use crate::frontend::machine::MachineAction;
+use crate::frontend::settings::FrontendSettings;
 use crate::wire::call::{DeleteRangeAnswer, PutAnswer, WatchBody, WatchMessage};
 use crate::wire::{v3electionpb, v3lockpb};
 use pb::watch_request::RequestUnion;
@@ -154,7 +154,7 @@ fn event_field((record, is_delete): &Change) -> Bytes {
 
 /// A call: its machine, its watchers with the next revision of each, and what came of it.
 struct Call {
-    machine: Box<dyn Machine>,
+    machine: Box<dyn CallMachine>,
     asked: Vec<Request>,
     watchers: Vec<(pb::WatchCreateRequest, i64)>,
     /// Watchers whose creation was not confirmed yet.
@@ -166,7 +166,7 @@ struct Call {
 }
 
 struct Rig {
-    settings: Settings,
+    settings: FrontendSettings,
     model: Model,
     calls: Vec<Call>,
 }
@@ -174,13 +174,14 @@ struct Rig {
 impl Rig {
     fn new() -> Rig {
         let model = Model { revision: 1, ..Model::default() };
-        let settings = Settings { cluster_id: 7, member_id: 8, ..Settings::default() };
+        let settings =
+            FrontendSettings { cluster_id: 7, member_id: 8, ..FrontendSettings::default() };
         let mut rig = Rig { settings, model, calls: Vec::new() };
         rig.model.leases.extend([1, 2, 3]);
         rig
     }
 
-    fn begin(&mut self, machine: Box<dyn Machine>, message: &impl prost::Message) -> usize {
+    fn begin(&mut self, machine: Box<dyn CallMachine>, message: &impl prost::Message) -> usize {
         let (asked, watchers, unconfirmed, answers) = Default::default();
         let (undrained, ended) = (0, None);
         let call = Call { machine, asked, watchers, unconfirmed, undrained, answers, ended };
@@ -191,10 +192,14 @@ impl Rig {
         call
     }
 
-    fn tell(&mut self, call: usize, tell: impl FnOnce(&mut dyn Machine, &mut Actions<'_>)) {
+    fn tell(
+        &mut self,
+        call: usize,
+        tell: impl FnOnce(&mut dyn CallMachine, &mut MachineActions<'_>),
+    ) {
         let mut list = Vec::new();
         let header = Header::new(&self.settings, Term(9));
-        let mut out = Actions::new(&self.settings, header, &mut list);
+        let mut out = MachineActions::new(&self.settings, header, &mut list);
         let it = &mut self.calls[call];
         if it.ended.is_some() {
             return;
@@ -202,7 +207,7 @@ impl Rig {
         tell(&mut *it.machine, &mut out);
         for action in list {
             match action {
-                Action::Submit(sub, Request::Watch(watch)) => {
+                MachineAction::Submit(sub, Request::Watch(watch)) => {
                     assert_eq!(sub, WATCH);
                     let Some(RequestUnion::CreateRequest(create)) = watch.request_union else {
                         panic!("only creates");
@@ -211,23 +216,23 @@ impl Rig {
                     it.unconfirmed.push(create.watch_id);
                     it.watchers.push((create, start));
                 }
-                Action::Submit(sub, request) => {
+                MachineAction::Submit(sub, request) => {
                     assert_eq!((sub, it.asked.len()), (ASK, 0), "one question at a time");
                     it.asked.push(request);
                 }
-                Action::GiveUp(sub) => {
+                MachineAction::GiveUp(sub) => {
                     assert_eq!(sub, WATCH);
                     it.watchers.clear();
                     it.unconfirmed.clear();
                     it.undrained = 0;
                 }
-                Action::RespondPart(_) => panic!("no recipe's answer comes in parts"),
-                Action::Respond(mut message, drains) => {
+                MachineAction::RespondPart(_) => panic!("no recipe's answer comes in parts"),
+                MachineAction::Respond(mut message, drains) => {
                     it.answers.push(message.take(usize::MAX).slice(5..));
                     it.undrained -= drains.map_or(0, |(_, bytes)| bytes);
                 }
-                Action::Drained(_, bytes) => it.undrained -= bytes,
-                Action::End(status) => it.ended = Some(status),
+                MachineAction::Drained(_, bytes) => it.undrained -= bytes,
+                MachineAction::End(status) => it.ended = Some(status),
             }
         }
     }
@@ -320,7 +325,7 @@ impl Rig {
     /// Runs a call that is answered at once: the message, or the text of the refusal.
     fn ask<M: prost::Message + Default>(
         &mut self,
-        machine: Box<dyn Machine>,
+        machine: Box<dyn CallMachine>,
         message: &impl prost::Message,
     ) -> Result<M, String> {
         let call = self.begin(machine, message);

@@ -15,7 +15,7 @@
 
 use bytes::Bytes;
 
-use super::super::machine::Actions;
+use super::super::machine::MachineActions;
 use super::super::status::{Code, Status};
 use super::{
     ASK, WATCH, end_of, range_op, read_by, single, submit_removal, submit_txn, txn_of, unknown,
@@ -35,11 +35,11 @@ pub(super) struct Turn {
     pub(super) key: Bytes,
     /// Where the own key was created.
     pub(super) created: Revision,
-    stage: Stage,
+    stage: TurnStage,
 }
 
 #[derive(Clone, Debug)]
-enum Stage {
+enum TurnStage {
     /// A check is under way.
     Checking,
     /// The own key and an older one are watched.
@@ -50,7 +50,7 @@ enum Stage {
 
 /// What is known of the turn.
 #[derive(Debug)]
-pub(super) enum Step {
+pub(super) enum TurnStep {
     /// Nothing new.
     Waiting,
     /// It has come, as of this revision.
@@ -64,11 +64,11 @@ pub(super) enum Step {
 impl Turn {
     /// A place in the queue of `prefix`, with a key of one's own in it.
     pub(super) fn new(prefix: Bytes, key: Bytes, created: Revision) -> Turn {
-        Turn { prefix, key, created, stage: Stage::Checking }
+        Turn { prefix, key, created, stage: TurnStage::Checking }
     }
 
     /// Asks whether the turn has come.
-    pub(super) fn check(&self, out: &mut Actions<'_>) {
+    pub(super) fn check(&self, out: &mut MachineActions<'_>) {
         let before = pb::RangeRequest {
             key: self.prefix.clone(),
             range_end: end_of(&self.prefix),
@@ -86,62 +86,66 @@ impl Turn {
     }
 
     /// The answer to a check or to the removal of the key, or the end of the watch stream.
-    pub(super) fn on_reply(&mut self, reply: Reply, out: &mut Actions<'_>) -> Step {
+    pub(super) fn on_reply(&mut self, reply: Reply, out: &mut MachineActions<'_>) -> TurnStep {
         match (&self.stage, reply) {
-            (Stage::Leaving(status), _) => Step::Failed(status.clone()),
-            (Stage::Checking, reply) => match txn_of(reply) {
+            (TurnStage::Leaving(status), _) => TurnStep::Failed(status.clone()),
+            (TurnStage::Checking, reply) => match txn_of(reply) {
                 Ok(answer) => self.checked(&answer, out),
                 Err(status) => self.leave(status, out),
             },
-            (Stage::Watching, Err(reject)) => self.leave(unknown(reject), out),
-            (Stage::Watching, Ok(answer)) => {
+            (TurnStage::Watching, Err(reject)) => self.leave(unknown(reject), out),
+            (TurnStage::Watching, Ok(answer)) => {
                 unreachable!("a watch stream has no answer, and not {answer:?}")
             }
         }
     }
 
-    fn checked(&mut self, answer: &TxnAnswer, out: &mut Actions<'_>) -> Step {
+    fn checked(&mut self, answer: &TxnAnswer, out: &mut MachineActions<'_>) -> TurnStep {
         if read_by(answer, 0).is_none_or(|own| own.create != self.created) {
-            return Step::Lost;
+            return TurnStep::Lost;
         }
         let Some(before) = read_by(answer, 1) else {
-            return Step::Held(answer.revision);
+            return TurnStep::Held(answer.revision);
         };
-        self.stage = Stage::Watching;
+        self.stage = TurnStage::Watching;
         let keys = [before.key_bytes(), self.key.clone()];
         for (watch_id, key) in (1..).zip(keys) {
             watch(key, Bytes::new(), watch_id, answer.revision.next(), FilterType::Noput, out);
         }
-        Step::Waiting
+        TurnStep::Waiting
     }
 
     /// A message of the watch: puts are filtered out, so any event is a deletion.
-    pub(super) fn on_watch(&mut self, message: &WatchMessage, out: &mut Actions<'_>) -> Step {
-        if !matches!(self.stage, Stage::Watching) {
-            return Step::Waiting;
+    pub(super) fn on_watch(
+        &mut self,
+        message: &WatchMessage,
+        out: &mut MachineActions<'_>,
+    ) -> TurnStep {
+        if !matches!(self.stage, TurnStage::Watching) {
+            return TurnStep::Waiting;
         }
         match &message.body {
             WatchBody::Created | WatchBody::Progress => {
                 out.drained(WATCH, message.bytes());
-                return Step::Waiting;
+                return TurnStep::Waiting;
             }
             WatchBody::Refused(_) => return self.leave(lost_watcher(), out),
             WatchBody::Canceled | WatchBody::Compacted(_) | WatchBody::Events { .. } => {}
         }
-        self.stage = Stage::Checking;
+        self.stage = TurnStage::Checking;
         out.give_up(WATCH);
         self.check(out);
-        Step::Waiting
+        TurnStep::Waiting
     }
 
-    fn leave(&mut self, status: Status, out: &mut Actions<'_>) -> Step {
-        self.stage = Stage::Leaving(status);
+    fn leave(&mut self, status: Status, out: &mut MachineActions<'_>) -> TurnStep {
+        self.stage = TurnStage::Leaving(status);
         self.remove(out);
-        Step::Waiting
+        TurnStep::Waiting
     }
 
     /// Takes the own key away.
-    pub(super) fn remove(&self, out: &mut Actions<'_>) {
+    pub(super) fn remove(&self, out: &mut MachineActions<'_>) {
         submit_removal(&self.key, self.created, out);
     }
 }
@@ -158,7 +162,7 @@ pub(super) fn watch(
     watch_id: i64,
     start: Revision,
     filter: FilterType,
-    out: &mut Actions<'_>,
+    out: &mut MachineActions<'_>,
 ) {
     let create = pb::WatchCreateRequest {
         key,

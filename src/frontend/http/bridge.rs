@@ -62,7 +62,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Http2Bridge<'_, P> {
         let (near, far) = tokio::io::duplex(SEND_BUFFER_BYTES);
         // Whoever speaks JSON is nobody without a token: a certificate may be that of a proxy.
         let (ctx, handler) = (Rc::clone(self.ctx), Some(Rc::clone(self.handler)));
-        let client = http2::Client { common_name: None, pings: Pings::Limited };
+        let client = http2::ClientInfo { common_name: None, pings: Pings::Limited };
         let served = pin!(http2::serve(far, ctx, connection, client, handler));
         let carried = pin!(async {
             let Ok((sender, link)) = h2::client::handshake(near).await else { return false };

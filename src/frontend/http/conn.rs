@@ -21,7 +21,7 @@ use super::super::port::{Delivery, FrontendContext, Inbox};
 use super::super::wakes::Wakes;
 use super::bridge::{Carried, Http2Bridge};
 use super::head;
-use super::reply::{Origin, Reply as Answered};
+use super::reply::{CorsOrigin, HttpReply};
 use super::upgrade::Upgrade;
 use super::write::{HTTP1_WRITE_TIMEOUT_MS, head_text, send};
 use crate::base::Tick;
@@ -39,21 +39,21 @@ pub async fn serve<P>(
 ) where
     P: AsyncRead + AsyncWrite + Unpin,
 {
-    let _counted = Counted::new(&ctx);
-    let lane = Lane::open(Rc::clone(&ctx), connection);
+    let _counted = ConnectionGuard::new(&ctx);
+    let lane = NodeRoute::open(Rc::clone(&ctx), connection);
     let mut conn = Conn { pipe, input: BytesMut::new(), lane };
     loop {
         match conn.turn(&*handler).await {
-            Turn::Next => {}
-            Turn::Last => break,
-            Turn::Call(call) => {
+            AfterRequest::Next => {}
+            AfterRequest::Last => break,
+            AfterRequest::Call(call) => {
                 let Conn { mut pipe, mut input, lane } = conn;
                 // The slot is the call's meanwhile.
                 drop(lane);
                 let (ctx, handler) = (&ctx, &handler);
                 let carrier = Http2Bridge { pipe: &mut pipe, input: &mut input, ctx, handler };
                 let goes_on = carrier.carry(connection, *call).await;
-                conn = Conn { pipe, input, lane: Lane::open(Rc::clone(ctx), connection) };
+                conn = Conn { pipe, input, lane: NodeRoute::open(Rc::clone(ctx), connection) };
                 if !goes_on {
                     break;
                 }
@@ -66,23 +66,23 @@ pub async fn serve<P>(
 }
 
 /// Counts the connection while it is there.
-struct Counted(Rc<FrontendContext>);
+struct ConnectionGuard(Rc<FrontendContext>);
 
-impl Counted {
-    fn new(ctx: &Rc<FrontendContext>) -> Counted {
+impl ConnectionGuard {
+    fn new(ctx: &Rc<FrontendContext>) -> ConnectionGuard {
         ctx.meters.connections_opened.one();
-        Counted(Rc::clone(ctx))
+        ConnectionGuard(Rc::clone(ctx))
     }
 }
 
-impl Drop for Counted {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.0.meters.connections_closed.one();
     }
 }
 
 /// What follows one request.
-enum Turn {
+enum AfterRequest {
     /// The next one.
     Next,
     /// Nothing: the connection is over.
@@ -92,7 +92,7 @@ enum Turn {
 }
 
 /// The connection's way to the node.
-struct Lane {
+struct NodeRoute {
     ctx: Rc<FrontendContext>,
     connection: u32,
     next_call: u32,
@@ -104,12 +104,12 @@ struct Lane {
     wakes: Arc<Wakes>,
 }
 
-impl Lane {
-    fn open(ctx: Rc<FrontendContext>, connection: u32) -> Lane {
+impl NodeRoute {
+    fn open(ctx: Rc<FrontendContext>, connection: u32) -> NodeRoute {
         let wakes = Arc::new(Wakes::default());
         let inbox = Rc::new(Inbox::new(Arc::clone(&wakes)));
         let next_call = ctx.open(connection, Rc::clone(&inbox));
-        Lane { ctx, connection, next_call, call: None, request_bytes: 0, inbox, wakes }
+        NodeRoute { ctx, connection, next_call, call: None, request_bytes: 0, inbox, wakes }
     }
 
     /// Polls something until it is ready or `end` has come. Mail and the member's stop wake the
@@ -170,7 +170,7 @@ impl Lane {
     }
 }
 
-impl Drop for Lane {
+impl Drop for NodeRoute {
     fn drop(&mut self) {
         self.give_up();
         self.ctx.hold_request_bytes(&mut self.request_bytes, 0);
@@ -189,21 +189,21 @@ enum NoRequest {
 struct Conn<P> {
     pipe: P,
     input: BytesMut,
-    lane: Lane,
+    lane: NodeRoute,
 }
 
 impl<P: AsyncRead + AsyncWrite + Unpin> Conn<P> {
     /// One request and its answer.
-    async fn turn(&mut self, handler: &dyn HttpHandler) -> Turn {
+    async fn turn(&mut self, handler: &dyn HttpHandler) -> AfterRequest {
         let Carried { request, keeps_alive, is_http10, upgrade } = match self.request().await {
             Ok(read) => read,
-            Err(NoRequest::Over) => return Turn::Last,
+            Err(NoRequest::Over) => return AfterRequest::Last,
             Err(NoRequest::Refused(status)) => {
                 let reason = status.canonical_reason().unwrap_or_default();
                 let text = format!("{} {reason}", status.as_u16());
-                let response = Answered::error(status, &text).with_origin(&Origin::Unsaid);
+                let response = HttpReply::error(status, &text).with_origin(&CorsOrigin::Unsaid);
                 self.write(&response, "close").await;
-                return Turn::Last;
+                return AfterRequest::Last;
             }
         };
         let mut step = handler.begin(request);
@@ -218,7 +218,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Conn<P> {
                     let JsonCall { method, request, headers } = *call;
                     let upgrade = upgrade.map(|upgrade| upgrade.for_call(method, headers));
                     let carried = Carried { request, keeps_alive, is_http10, upgrade };
-                    return Turn::Call(Box::new(carried));
+                    return AfterRequest::Call(Box::new(carried));
                 }
             }
         };
@@ -228,7 +228,11 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Conn<P> {
             (true, true) => "keep-alive",
             (true, false) => "",
         };
-        if self.write(&response, connection).await && goes_on { Turn::Next } else { Turn::Last }
+        if self.write(&response, connection).await && goes_on {
+            AfterRequest::Next
+        } else {
+            AfterRequest::Last
+        }
     }
 
     /// Reads a request with its body.
@@ -275,7 +279,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Conn<P> {
     /// Reads more of a request, of which `held` bytes are there beside the input.
     async fn read_on(&mut self, held: usize, end: Tick) -> Result<(), NoRequest> {
         self.read_more(end, false).await?;
-        let Lane { ctx, request_bytes, .. } = &mut self.lane;
+        let NodeRoute { ctx, request_bytes, .. } = &mut self.lane;
         match ctx.hold_request_bytes(request_bytes, held + self.input.len()) {
             true => Ok(()),
             false => Err(NoRequest::Refused(StatusCode::SERVICE_UNAVAILABLE)),

@@ -14,7 +14,7 @@ const HTTP1_BODY_BYTES_MAX: usize = 64 << 10;
 
 /// A request without its body.
 #[derive(Debug)]
-pub(super) struct Head {
+pub(super) struct RequestHead {
     /// Method, target and headers.
     pub(super) request: Request<Bytes>,
     /// Bytes of the head.
@@ -33,7 +33,10 @@ pub(super) struct Head {
 
 /// Reads a head from the front of `input`. `None`: it is not whole yet. The body of a call may
 /// have `call_bytes_max` bytes, any other [`HTTP1_BODY_BYTES_MAX`].
-pub(super) fn parse(input: &[u8], call_bytes_max: usize) -> Result<Option<Head>, StatusCode> {
+pub(super) fn parse(
+    input: &[u8],
+    call_bytes_max: usize,
+) -> Result<Option<RequestHead>, StatusCode> {
     let mut fields = [httparse::EMPTY_HEADER; HTTP1_HEADERS_MAX];
     let mut head = httparse::Request::new(&mut fields);
     let bytes = match head.parse(input) {
@@ -74,7 +77,15 @@ pub(super) fn parse(input: &[u8], call_bytes_max: usize) -> Result<Option<Head>,
         lines.flat_map(|line| line.split(',')).any(|said| said.trim().eq_ignore_ascii_case(word))
     };
     let keeps_alive = !says("close") && (!is_http10 || says("keep-alive"));
-    Ok(Some(Head { bytes, body_bytes, body_bytes_max, waits, keeps_alive, is_http10, request }))
+    Ok(Some(RequestHead {
+        bytes,
+        body_bytes,
+        body_bytes_max,
+        waits,
+        keeps_alive,
+        is_http10,
+        request,
+    }))
 }
 
 /// Bytes of the headers that follow a body in chunks, with the empty line that ends them. `None`:
@@ -131,7 +142,7 @@ fn body_bytes(headers: &HeaderMap, bytes_max: usize) -> Result<usize, StatusCode
 mod tests {
     use super::*;
 
-    fn parse(input: &[u8]) -> Result<Option<Head>, StatusCode> {
+    fn parse(input: &[u8]) -> Result<Option<RequestHead>, StatusCode> {
         super::parse(input, 100_000)
     }
 

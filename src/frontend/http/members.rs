@@ -4,7 +4,7 @@ use http::{HeaderValue, Method, StatusCode};
 use serde_json::json;
 
 use super::super::http_call::{HttpContinuation, HttpStep};
-use super::reply::{Origin, Reply as Response};
+use super::reply::{CorsOrigin, HttpReply};
 use crate::wire::call::{Answer, Reply, Request};
 
 /// What the peer port tells beside the list of members.
@@ -20,20 +20,20 @@ impl PeerSite {
     pub(super) fn route(&self, method: &Method, path: &str, version: String) -> HttpStep {
         let response = match path {
             "/members" | "/version" | "/downgrade/enabled" if method != Method::GET => {
-                Response::method_not_allowed()
+                HttpReply::method_not_allowed()
             }
             "/members" => {
                 let list = Request::MemberList { linearizable: false };
                 return HttpStep::Ask(list, Box::new(MemberList { cluster_id: self.cluster_id }));
             }
-            "/version" => Response::json("application/json", version),
-            "/downgrade/enabled" => Response::text("false".to_owned()),
+            "/version" => HttpReply::json("application/json", version),
+            "/downgrade/enabled" => HttpReply::text("false".to_owned()),
             "/raft/probing" => {
-                Response::text(format!("{{\"OK\":true,\"Now\":\"{}\"}}\n", (self.now)()))
+                HttpReply::text(format!("{{\"OK\":true,\"Now\":\"{}\"}}\n", (self.now)()))
             }
-            _ => Response::not_found(),
+            _ => HttpReply::not_found(),
         };
-        HttpStep::Done(response.with_origin(&Origin::Unsaid))
+        HttpStep::Done(response.with_origin(&CorsOrigin::Unsaid))
     }
 }
 
@@ -49,8 +49,8 @@ impl HttpContinuation for MemberList {
             // The member is busy, or stops.
             _ => {
                 let text = "the member does not answer; ask again";
-                let response = Response::error(StatusCode::SERVICE_UNAVAILABLE, text);
-                return HttpStep::Done(response.with_origin(&Origin::Unsaid));
+                let response = HttpReply::error(StatusCode::SERVICE_UNAVAILABLE, text);
+                return HttpStep::Done(response.with_origin(&CorsOrigin::Unsaid));
             }
         };
         let members = members.into_iter().map(|member| {
@@ -67,7 +67,8 @@ impl HttpContinuation for MemberList {
             shown
         });
         let text = serde_json::Value::Array(members.collect()).to_string() + "\n";
-        let mut response = Response::json("application/json", text).with_origin(&Origin::Unsaid);
+        let mut response =
+            HttpReply::json("application/json", text).with_origin(&CorsOrigin::Unsaid);
         let id = HeaderValue::try_from(format!("{:x}", self.cluster_id)).expect("hex digits");
         response.headers_mut().insert("x-etcd-cluster-id", id);
         HttpStep::Done(response)

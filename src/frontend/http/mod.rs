@@ -37,7 +37,7 @@ use metrics::MetricsSource;
 pub use probe::HealthMeters;
 use probe::Probe;
 use query::Query;
-use reply::{Origin, Reply};
+use reply::{CorsOrigin, HttpReply};
 
 /// What the requests of a listener may ask for.
 #[derive(Clone, Debug)]
@@ -47,7 +47,7 @@ pub enum Scope {
         /// Origins whose pages may read the answers; `None`: all.
         cors: Option<Vec<String>>,
         /// Who may call the API in JSON.
-        callers: Callers,
+        callers: GatewayAccess,
         /// Host names that a request in the clear may be for; `None`: all.
         host_whitelist: Option<Vec<String>>,
         /// Whether the listener speaks TLS, which needs no list of hosts.
@@ -61,7 +61,7 @@ pub enum Scope {
 
 /// Who may call the API in JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Callers {
+pub enum GatewayAccess {
     /// Nobody: there is no gateway.
     Nobody,
     /// Programs. A browser lets a page of any site send a request and only keeps the answer from
@@ -92,9 +92,9 @@ impl Site {
     }
 
     /// What the lists say to a request: the origin to allow, or the host that nobody knows.
-    fn admit(&self, request: &Request<Bytes>) -> Result<Origin, String> {
+    fn admit(&self, request: &Request<Bytes>) -> Result<CorsOrigin, String> {
         let Scope::Client { cors, callers, host_whitelist, is_secure } = &self.scope else {
-            return Ok(Origin::Unsaid);
+            return Ok(CorsOrigin::Unsaid);
         };
         if let Some(hosts) = host_whitelist
             && !is_secure
@@ -104,26 +104,26 @@ impl Site {
                 return Err(host);
             }
         }
-        if *callers != Callers::Pages && gateway::is_call(request.uri().path()) {
-            return Ok(Origin::Unsaid);
+        if *callers != GatewayAccess::Pages && gateway::is_call(request.uri().path()) {
+            return Ok(CorsOrigin::Unsaid);
         }
-        let Some(origins) = cors else { return Ok(Origin::Any) };
+        let Some(origins) = cors else { return Ok(CorsOrigin::Any) };
         let origin = request.headers().get(header::ORIGIN);
         let allowed = origin
             .filter(|origin| origins.iter().any(|allowed| allowed.as_bytes() == origin.as_bytes()));
-        Ok(allowed.map_or(Origin::Unsaid, |origin| Origin::One(origin.clone())))
+        Ok(allowed.map_or(CorsOrigin::Unsaid, |origin| CorsOrigin::One(origin.clone())))
     }
 
     fn has_gateway(&self) -> bool {
-        matches!(&self.scope, Scope::Client { callers, .. } if *callers != Callers::Nobody)
+        matches!(&self.scope, Scope::Client { callers, .. } if *callers != GatewayAccess::Nobody)
     }
 
-    fn route(&self, request: &Request<Bytes>, origin: &Origin) -> HttpStep {
+    fn route(&self, request: &Request<Bytes>, origin: &CorsOrigin) -> HttpStep {
         let path = request.uri().path();
-        let done = |reply: Reply| HttpStep::Done(reply.with_origin(origin));
+        let done = |reply: HttpReply| HttpStep::Done(reply.with_origin(origin));
         if let Some(clean) = query::cleaned(path) {
             let query = request.uri().query().map(|query| format!("?{query}"));
-            return done(Reply::moved(&(clean + &query.unwrap_or_default())));
+            return done(HttpReply::moved(&(clean + &query.unwrap_or_default())));
         }
         if let Scope::Peers(site) = &self.scope {
             return site.route(request.method(), path, version());
@@ -131,34 +131,34 @@ impl Site {
         if path == "/metrics" {
             let make = || metrics::exposition(&self.source.sample(), &self.health);
             let text = self.health.scrape(make);
-            return done(Reply::metrics(text));
+            return done(HttpReply::metrics(text));
         }
         if let Some(probe) = self.probe(request, origin) {
             if request.method() != Method::GET {
-                return done(Reply::method_not_allowed());
+                return done(HttpReply::method_not_allowed());
             }
             return Box::new(probe).begin();
         }
         if matches!(self.scope, Scope::Metrics) {
-            return done(Reply::not_found());
+            return done(HttpReply::not_found());
         }
         if gateway::is_call(path) && self.has_gateway() {
             return call(request, origin);
         }
         match path {
             "/version" | "/debug/vars" if request.method() != Method::GET => {
-                done(Reply::method_not_allowed())
+                done(HttpReply::method_not_allowed())
             }
-            "/version" => done(Reply::json("application/json", version())),
+            "/version" => done(HttpReply::json("application/json", version())),
             "/debug/vars" => {
                 let text = metrics::debug_vars(&self.source.sample());
-                done(Reply::json("application/json; charset=utf-8", text))
+                done(HttpReply::json("application/json; charset=utf-8", text))
             }
-            _ => done(Reply::not_found()),
+            _ => done(HttpReply::not_found()),
         }
     }
 
-    fn probe(&self, request: &Request<Bytes>, origin: &Origin) -> Option<Probe> {
+    fn probe(&self, request: &Request<Bytes>, origin: &CorsOrigin) -> Option<Probe> {
         let query = Query::of(request.uri());
         let probe = Probe::find(request.uri().path(), &query)?;
         Some(probe.for_whom(origin.clone(), Arc::clone(&self.health)))
@@ -170,12 +170,12 @@ impl HttpHandler for Site {
         let origin = match self.admit(&request) {
             Ok(origin) => origin,
             Err(host) => {
-                return HttpStep::Done(reply::misdirected(&host).with_origin(&Origin::Unsaid));
+                return HttpStep::Done(reply::misdirected(&host).with_origin(&CorsOrigin::Unsaid));
             }
         };
         let is_client = matches!(self.scope, Scope::Client { .. });
         if is_client && request.method() == Method::OPTIONS {
-            return HttpStep::Done(Reply::empty().with_origin(&origin));
+            return HttpStep::Done(HttpReply::empty().with_origin(&origin));
         }
         let step = self.route(&request, &origin);
         match step {
@@ -190,12 +190,12 @@ impl HttpHandler for Site {
 }
 
 /// A call of the API, or why it is none.
-fn call(request: &Request<Bytes>, origin: &Origin) -> HttpStep {
+fn call(request: &Request<Bytes>, origin: &CorsOrigin) -> HttpStep {
     let mut headers = HeaderMap::new();
     origin.allow(&mut headers);
     let page = request.headers().get(header::ORIGIN);
     let found = match (page, origin) {
-        (Some(page), Origin::Unsaid) => {
+        (Some(page), CorsOrigin::Unsaid) => {
             let text = format!("calls from pages of {page:?} need --cors to name that origin");
             Err(Status::new(Code::PermissionDenied, text))
         }

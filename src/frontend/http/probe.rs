@@ -17,7 +17,7 @@ use http::StatusCode;
 use super::super::http_call::{HttpContinuation, HttpStep};
 use super::super::status::Status;
 use super::query::Query;
-use super::reply::{Origin, Reply as Response};
+use super::reply::{CorsOrigin, HttpReply};
 use crate::base::effect::AlarmKind;
 use crate::base::reject::Reject;
 use crate::wire::call::{Answer, Reply, Request, StatusAnswer};
@@ -25,7 +25,7 @@ use crate::wire::etcdserverpb as pb;
 
 /// One thing that a probe looks at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Check {
+enum ProbeCheck {
     DataCorruption,
     SerializableRead,
     LinearizableRead,
@@ -35,13 +35,13 @@ enum Check {
 }
 
 /// The checks of each probe, in the order in which they are made and counted.
-const CHECKS: [(&str, &str, Check); 6] = [
-    ("livez", "serializable_read", Check::SerializableRead),
-    ("readyz", "data_corruption", Check::DataCorruption),
-    ("readyz", "serializable_read", Check::SerializableRead),
-    ("readyz", "linearizable_read", Check::LinearizableRead),
-    ("readyz", "non_learner", Check::NonLearner),
-    ("readyz", "disk_space", Check::DiskSpace),
+const CHECKS: [(&str, &str, ProbeCheck); 6] = [
+    ("livez", "serializable_read", ProbeCheck::SerializableRead),
+    ("readyz", "data_corruption", ProbeCheck::DataCorruption),
+    ("readyz", "serializable_read", ProbeCheck::SerializableRead),
+    ("readyz", "linearizable_read", ProbeCheck::LinearizableRead),
+    ("readyz", "non_learner", ProbeCheck::NonLearner),
+    ("readyz", "disk_space", ProbeCheck::DiskSpace),
 ];
 
 /// What the probes have found, and scrapes; one for all cores, as both are rare.
@@ -122,13 +122,13 @@ impl HealthMeters {
 /// A probe under way.
 #[derive(Debug)]
 pub(super) struct Probe {
-    kind: Kind,
-    origin: Origin,
+    kind: ProbeKind,
+    origin: CorsOrigin,
     meters: Arc<HealthMeters>,
 }
 
 #[derive(Debug)]
-enum Kind {
+enum ProbeKind {
     Health { excluded: Vec<AlarmKind>, is_serializable: bool },
     Checks(Checks),
 }
@@ -150,27 +150,27 @@ impl Probe {
             let excluded = [AlarmKind::NoSpace, AlarmKind::Corrupt];
             let excluded = excluded.into_iter().filter(|kind| query.names("exclude", name(*kind)));
             let is_serializable = query.first("serializable") == Some("true");
-            Kind::Health { excluded: excluded.collect(), is_serializable }
+            ProbeKind::Health { excluded: excluded.collect(), is_serializable }
         } else {
-            Kind::Checks(Checks::find(path, query)?)
+            ProbeKind::Checks(Checks::find(path, query)?)
         };
-        Some(Probe { kind, origin: Origin::Unsaid, meters: Arc::default() })
+        Some(Probe { kind, origin: CorsOrigin::Unsaid, meters: Arc::default() })
     }
 
     /// Adds who may read the answer and where it is counted.
-    pub(super) fn for_whom(self, origin: Origin, meters: Arc<HealthMeters>) -> Probe {
+    pub(super) fn for_whom(self, origin: CorsOrigin, meters: Arc<HealthMeters>) -> Probe {
         Probe { origin, meters, ..self }
     }
 
     /// Asks the first question, or answers.
     pub(super) fn begin(self: Box<Self>) -> HttpStep {
         match self.kind {
-            Kind::Health { .. } => HttpStep::Ask(Request::Status, self),
-            Kind::Checks(_) => self.next_check(),
+            ProbeKind::Health { .. } => HttpStep::Ask(Request::Status, self),
+            ProbeKind::Checks(_) => self.next_check(),
         }
     }
 
-    fn done(&self, response: Response) -> HttpStep {
+    fn done(&self, response: HttpReply) -> HttpStep {
         HttpStep::Done(response.with_origin(&self.origin))
     }
 
@@ -178,18 +178,18 @@ impl Probe {
 
     fn healthy(&self) -> HttpStep {
         self.meters.health(true);
-        self.done(Response::text("{\"health\":\"true\",\"reason\":\"\"}".to_owned()))
+        self.done(HttpReply::text("{\"health\":\"true\",\"reason\":\"\"}".to_owned()))
     }
 
     fn unhealthy(&self, reason: &str) -> HttpStep {
         self.meters.health(false);
         let text = format!("{{\"health\":\"false\",\"reason\":\"{reason}\"}}");
-        self.done(Response::error(StatusCode::SERVICE_UNAVAILABLE, &text))
+        self.done(HttpReply::error(StatusCode::SERVICE_UNAVAILABLE, &text))
     }
 
     /// What Status says against this member's health.
     fn fault(&self, status: &StatusAnswer) -> Option<&'static str> {
-        let Kind::Health { excluded, is_serializable } = &self.kind else { return None };
+        let ProbeKind::Health { excluded, is_serializable } = &self.kind else { return None };
         let alarm = status.alarms.iter().find(|(_, kind)| !excluded.contains(kind));
         match alarm {
             Some((_, AlarmKind::NoSpace)) => Some("ALARM NOSPACE"),
@@ -205,7 +205,7 @@ impl Probe {
                 Some(reason) => self.unhealthy(reason),
                 None => {
                     let is_serializable =
-                        matches!(self.kind, Kind::Health { is_serializable: true, .. });
+                        matches!(self.kind, ProbeKind::Health { is_serializable: true, .. });
                     HttpStep::Ask(read(is_serializable), self)
                 }
             },
@@ -219,7 +219,7 @@ impl Probe {
 
     /// Makes the next check that needs the node, or answers when none is left.
     fn next_check(mut self: Box<Self>) -> HttpStep {
-        let Kind::Checks(checks) = &mut self.kind else {
+        let ProbeKind::Checks(checks) = &mut self.kind else {
             unreachable!("only a list of checks goes on to the next");
         };
         let Some(index) = checks.left.front().copied() else {
@@ -227,25 +227,27 @@ impl Probe {
             return self.done(response);
         };
         let request = match CHECKS[index].2 {
-            Check::DataCorruption | Check::NonLearner | Check::DiskSpace => Request::Status,
-            Check::SerializableRead => read(true),
-            Check::LinearizableRead => read(false),
+            ProbeCheck::DataCorruption | ProbeCheck::NonLearner | ProbeCheck::DiskSpace => {
+                Request::Status
+            }
+            ProbeCheck::SerializableRead => read(true),
+            ProbeCheck::LinearizableRead => read(false),
         };
         HttpStep::Ask(request, self)
     }
 
     /// Whether this is the check in front.
-    fn is_at(&self, check: Check) -> bool {
-        let Kind::Checks(checks) = &self.kind else { return false };
+    fn is_at(&self, check: ProbeCheck) -> bool {
+        let ProbeKind::Checks(checks) = &self.kind else { return false };
         checks.left.front().is_some_and(|index| CHECKS[*index].2 == check)
     }
 
     /// Notes what the check in front has found.
     fn checked(&mut self, fault: Option<&str>) {
-        let Kind::Checks(checks) = &mut self.kind else { return };
+        let ProbeKind::Checks(checks) = &mut self.kind else { return };
         let Some(index) = checks.left.pop_front() else { return };
         let was_made = self.meters.checks[index].last.load(Ordering::Relaxed) != 0;
-        if CHECKS[index].2 == Check::DiskSpace && fault.is_none() && !was_made {
+        if CHECKS[index].2 == ProbeCheck::DiskSpace && fault.is_none() && !was_made {
             return;
         }
         self.meters.check(index, fault.is_none());
@@ -284,28 +286,28 @@ impl Checks {
         })
     }
 
-    fn response(&mut self) -> Response {
+    fn response(&mut self) -> HttpReply {
         let output = std::mem::take(&mut self.output);
         match (self.has_failed, self.is_verbose) {
-            (true, _) => Response::error(StatusCode::SERVICE_UNAVAILABLE, &output),
-            (false, true) => Response::sure_text(format!("{output}ok\n")),
-            (false, false) => Response::sure_text("ok\n".to_owned()),
+            (true, _) => HttpReply::error(StatusCode::SERVICE_UNAVAILABLE, &output),
+            (false, true) => HttpReply::sure_text(format!("{output}ok\n")),
+            (false, false) => HttpReply::sure_text("ok\n".to_owned()),
         }
     }
 }
 
 impl HttpContinuation for Probe {
     fn resume(mut self: Box<Self>, reply: Reply) -> HttpStep {
-        if matches!(self.kind, Kind::Health { .. }) {
+        if matches!(self.kind, ProbeKind::Health { .. }) {
             return self.health_reply(reply);
         }
         match reply {
             // With the alarm all members refuse writes, and operators have to reach one of them.
-            Ok(Answer::Status(status)) if self.is_at(Check::DiskSpace) => {
+            Ok(Answer::Status(status)) if self.is_at(ProbeCheck::DiskSpace) => {
                 let has_alarm = status.alarms.iter().any(|(_, kind)| *kind == AlarmKind::NoSpace);
                 self.checked((status.is_disk_full && !has_alarm).then_some("the disk is full"));
             }
-            Ok(Answer::Status(status)) if self.is_at(Check::NonLearner) => {
+            Ok(Answer::Status(status)) if self.is_at(ProbeCheck::NonLearner) => {
                 self.checked(status.is_learner.then_some("not supported for learner"));
             }
             Ok(Answer::Status(status)) => {

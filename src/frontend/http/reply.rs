@@ -9,7 +9,7 @@ const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=unders
 
 /// Who besides the asking program may read an answer.
 #[derive(Clone, Debug)]
-pub(super) enum Origin {
+pub(super) enum CorsOrigin {
     /// Nothing is said of it.
     Unsaid,
     /// Every page.
@@ -20,59 +20,59 @@ pub(super) enum Origin {
 
 /// A response under way.
 #[derive(Debug)]
-pub(super) struct Reply {
+pub(super) struct HttpReply {
     status: StatusCode,
     headers: HeaderMap,
     body: Bytes,
 }
 
-impl Reply {
-    fn new(status: StatusCode, content_type: HeaderValue, body: String) -> Reply {
+impl HttpReply {
+    fn new(status: StatusCode, content_type: HeaderValue, body: String) -> HttpReply {
         let mut headers = HeaderMap::new();
         headers.insert(header::CONTENT_TYPE, content_type);
-        Reply { status, headers, body: body.into() }
+        HttpReply { status, headers, body: body.into() }
     }
 
     /// An answer without a body.
-    pub(super) fn empty() -> Reply {
-        Reply { status: StatusCode::OK, headers: HeaderMap::new(), body: Bytes::new() }
+    pub(super) fn empty() -> HttpReply {
+        HttpReply { status: StatusCode::OK, headers: HeaderMap::new(), body: Bytes::new() }
     }
 
     /// A text.
-    pub(super) fn text(body: String) -> Reply {
-        Reply::new(StatusCode::OK, PLAIN, body)
+    pub(super) fn text(body: String) -> HttpReply {
+        HttpReply::new(StatusCode::OK, PLAIN, body)
     }
 
     /// A text whose type a browser must not guess.
-    pub(super) fn sure_text(body: String) -> Reply {
-        let mut reply = Reply::text(body);
+    pub(super) fn sure_text(body: String) -> HttpReply {
+        let mut reply = HttpReply::text(body);
         reply.headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
         reply
     }
 
     /// JSON under the type that etcd gives it.
-    pub(super) fn json(content_type: &'static str, body: String) -> Reply {
-        Reply::new(StatusCode::OK, HeaderValue::from_static(content_type), body)
+    pub(super) fn json(content_type: &'static str, body: String) -> HttpReply {
+        HttpReply::new(StatusCode::OK, HeaderValue::from_static(content_type), body)
     }
 
     /// The exposition of metrics.
-    pub(super) fn metrics(body: String) -> Reply {
-        Reply::new(StatusCode::OK, HeaderValue::from_static(METRICS), body)
+    pub(super) fn metrics(body: String) -> HttpReply {
+        HttpReply::new(StatusCode::OK, HeaderValue::from_static(METRICS), body)
     }
 
     /// An error: its text and a newline.
-    pub(super) fn error(status: StatusCode, text: &str) -> Reply {
-        Reply { status, ..Reply::sure_text(format!("{text}\n")) }
+    pub(super) fn error(status: StatusCode, text: &str) -> HttpReply {
+        HttpReply { status, ..HttpReply::sure_text(format!("{text}\n")) }
     }
 
     /// There is nothing under this path.
-    pub(super) fn not_found() -> Reply {
-        Reply::error(StatusCode::NOT_FOUND, "404 page not found")
+    pub(super) fn not_found() -> HttpReply {
+        HttpReply::error(StatusCode::NOT_FOUND, "404 page not found")
     }
 
     /// The same request is to be made for another path.
-    pub(super) fn moved(target: &str) -> Reply {
-        let mut reply = Reply { status: StatusCode::TEMPORARY_REDIRECT, ..Reply::empty() };
+    pub(super) fn moved(target: &str) -> HttpReply {
+        let mut reply = HttpReply { status: StatusCode::TEMPORARY_REDIRECT, ..HttpReply::empty() };
         if let Ok(target) = HeaderValue::from_str(target) {
             reply.headers.insert(header::LOCATION, target);
         }
@@ -80,14 +80,14 @@ impl Reply {
     }
 
     /// The path takes GET alone.
-    pub(super) fn method_not_allowed() -> Reply {
-        let mut reply = Reply::error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
+    pub(super) fn method_not_allowed() -> HttpReply {
+        let mut reply = HttpReply::error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
         reply.headers.insert(header::ALLOW, HeaderValue::from_static("GET"));
         reply
     }
 
     /// The response, with its length and what pages may do with it.
-    pub(super) fn with_origin(self, origin: &Origin) -> Response<Bytes> {
+    pub(super) fn with_origin(self, origin: &CorsOrigin) -> Response<Bytes> {
         let mut response = Response::new(self.body);
         *response.status_mut() = self.status;
         let length = HeaderValue::from(response.body().len());
@@ -99,13 +99,13 @@ impl Reply {
     }
 }
 
-impl Origin {
+impl CorsOrigin {
     /// Says in the headers of an answer which pages may read it.
     pub(super) fn allow(&self, headers: &mut HeaderMap) {
         let origin = match self {
-            Origin::Unsaid => return,
-            Origin::Any => HeaderValue::from_static("*"),
-            Origin::One(origin) => origin.clone(),
+            CorsOrigin::Unsaid => return,
+            CorsOrigin::Any => HeaderValue::from_static("*"),
+            CorsOrigin::One(origin) => origin.clone(),
         };
         let allowed: [(HeaderName, HeaderValue); 3] = [
             (
@@ -126,11 +126,11 @@ impl Origin {
 
 /// A request in the clear for a host that is not on the list: a page of another site may have
 /// made the name point here.
-pub(super) fn misdirected(host: &str) -> Reply {
+pub(super) fn misdirected(host: &str) -> HttpReply {
     let text = format!(
         "\nRingbolt received this request for the host {host:?}, which it does not know.\n\n\
          Either serve clients over TLS, or add the host to --host-whitelist.\n\n\
          This keeps pages of other sites from reaching it by DNS rebinding (CVE-2018-5702).\n"
     );
-    Reply::error(StatusCode::MISDIRECTED_REQUEST, &text)
+    HttpReply::error(StatusCode::MISDIRECTED_REQUEST, &text)
 }

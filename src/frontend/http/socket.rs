@@ -11,7 +11,6 @@ use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, Request, Response, StatusCode, Uri};
-use sha1::Digest;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::super::frame::Decoder;
@@ -22,7 +21,7 @@ use super::super::output::grant;
 use super::super::status::Status;
 use super::bridge::Http2Bridge;
 use super::upgrade::Upgrade;
-use super::websocket::{CloseCode, Event, FrameReader, Opcode, close, frame};
+use super::websocket::{CloseCode, FrameReader, Opcode, SocketEvent, close, frame};
 use super::write::{head_text, send};
 use crate::base::limits::{HTTP1_READ_BYTES, JSON_ANSWER_BYTES_MAX};
 
@@ -30,7 +29,7 @@ use crate::base::limits::{HTTP1_READ_BYTES, JSON_ANSWER_BYTES_MAX};
 const WEBSOCKET_CLOSE_MS: u64 = 2_000;
 
 /// Why a WebSocket is over.
-enum End {
+enum SocketEnd {
     /// The client is gone.
     Gone,
     /// The client broke the rules.
@@ -39,32 +38,32 @@ enum End {
     Call(Status),
 }
 
-impl From<Status> for End {
-    fn from(status: Status) -> End {
-        End::Call(status)
+impl From<Status> for SocketEnd {
+    fn from(status: Status) -> SocketEnd {
+        SocketEnd::Call(status)
     }
 }
 
 /// What comes next on a WebSocket.
-enum Next {
+enum SocketStep {
     /// The client has said something.
-    Client(Event),
+    Client(SocketEvent),
     /// The call has answered.
     Answer(Bytes),
     /// Nothing.
-    End(End),
+    End(SocketEnd),
 }
 
 /// The answers of a call, as they come.
-struct Answers {
+struct SocketAnswers {
     response: Option<ResponseFuture>,
     body: Option<RecvStream>,
     decoder: Decoder,
 }
 
-impl Answers {
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
-        let ended = |status: Status| Poll::Ready(Next::End(status.into()));
+impl SocketAnswers {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<SocketStep> {
+        let ended = |status: Status| Poll::Ready(SocketStep::End(status.into()));
         if let Some(response) = &mut self.response {
             let response = ready!(Pin::new(response).poll(cx));
             self.response = None;
@@ -78,7 +77,7 @@ impl Answers {
         loop {
             match self.decoder.next(JSON_ANSWER_BYTES_MAX) {
                 Ok(None) => {}
-                Ok(Some(message)) => return Poll::Ready(Next::Answer(message)),
+                Ok(Some(message)) => return Poll::Ready(SocketStep::Answer(message)),
                 Err(_) => return ended(gateway::ANSWER_TOO_LARGE),
             }
             match ready!(body.poll_data(cx)) {
@@ -110,7 +109,7 @@ struct Talk<'c, 'a, P> {
     requests: SendStream<Bytes>,
     /// Requests for which the call has no room yet. The client is not read meanwhile.
     queued: BytesMut,
-    answers: Answers,
+    answers: SocketAnswers,
     /// Bytes of both sides' messages that the core's account holds.
     held: usize,
 }
@@ -152,7 +151,11 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Http2Bridge<'_, P> {
             is_clients_turn: false,
             requests,
             queued: BytesMut::new(),
-            answers: Answers { response: Some(response), body: None, decoder: Decoder::default() },
+            answers: SocketAnswers {
+                response: Some(response),
+                body: None,
+                decoder: Decoder::default(),
+            },
             held: 0,
         };
         talk.run().await;
@@ -174,9 +177,9 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Talk<'_, '_, P> {
             }
         };
         let code = match end {
-            End::Gone => return,
-            End::Refused(code) => code,
-            End::Call(status) => {
+            SocketEnd::Gone => return,
+            SocketEnd::Refused(code) => code,
+            SocketEnd::Call(status) => {
                 let (_, text) = self.json.end(&status);
                 if !text.is_empty() && self.say(Opcode::Text, &text).await.is_err() {
                     return;
@@ -189,23 +192,27 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Talk<'_, '_, P> {
         }
     }
 
-    async fn take(&mut self, next: Next) -> Result<(), End> {
+    async fn take(&mut self, next: SocketStep) -> Result<(), SocketEnd> {
         match next {
-            Next::Answer(answer) => {
+            SocketStep::Answer(answer) => {
                 let text = self.json.text(answer)?;
                 if !self.hold(text.len()) {
                     return Err(Status::TOO_MANY_BYTES.into());
                 }
                 self.say(Opcode::Text, &text).await
             }
-            Next::Client(Event::Message(message)) => self.ask(&message).map_err(End::Call),
-            Next::Client(Event::Ping(payload)) => self.say(Opcode::Pong, &payload).await,
-            Next::Client(Event::Close(reason)) => {
+            SocketStep::Client(SocketEvent::Message(message)) => {
+                self.ask(&message).map_err(SocketEnd::Call)
+            }
+            SocketStep::Client(SocketEvent::Ping(payload)) => {
+                self.say(Opcode::Pong, &payload).await
+            }
+            SocketStep::Client(SocketEvent::Close(reason)) => {
                 // The same code back, if there is one.
                 self.say(Opcode::Close, reason.get(..2).unwrap_or_default()).await?;
-                Err(End::Gone)
+                Err(SocketEnd::Gone)
             }
-            Next::End(end) => Err(end),
+            SocketStep::End(end) => Err(end),
         }
     }
 
@@ -226,16 +233,16 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Talk<'_, '_, P> {
         .await;
     }
 
-    async fn say(&mut self, opcode: Opcode, payload: &[u8]) -> Result<(), End> {
+    async fn say(&mut self, opcode: Opcode, payload: &[u8]) -> Result<(), SocketEnd> {
         let payload = payload.strip_suffix(b"\n").unwrap_or(payload);
         match send(self.carrier.pipe, self.carrier.ctx, frame(opcode, payload)).await {
             true => Ok(()),
-            false => Err(End::Gone),
+            false => Err(SocketEnd::Gone),
         }
     }
 
     /// Waits for what comes next. Client and call have their turns.
-    async fn next(&mut self) -> Next {
+    async fn next(&mut self) -> SocketStep {
         poll_fn(|cx| {
             self.is_clients_turn = !self.is_clients_turn;
             for is_clients in [self.is_clients_turn, !self.is_clients_turn] {
@@ -247,24 +254,24 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Talk<'_, '_, P> {
             let own = self.carrier.input.len() + self.frames.held() + self.queued.len();
             match self.hold(own + self.answers.decoder.held()) {
                 true => Poll::Pending,
-                false => Poll::Ready(Next::End(Status::TOO_MANY_BYTES.into())),
+                false => Poll::Ready(SocketStep::End(Status::TOO_MANY_BYTES.into())),
             }
         })
         .await
     }
 
     /// What the client says, once the call has taken what it said before.
-    fn hear(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
+    fn hear(&mut self, cx: &mut Context<'_>) -> Poll<SocketStep> {
         let bytes_max = self.carrier.ctx.settings.json_bytes_max();
         loop {
             ready!(self.pass_on(cx));
             match self.frames.next(self.carrier.input, bytes_max) {
                 Ok(None) => {}
-                Ok(Some(event)) => return Poll::Ready(Next::Client(event)),
-                Err(code) => return Poll::Ready(Next::End(End::Refused(code))),
+                Ok(Some(event)) => return Poll::Ready(SocketStep::Client(event)),
+                Err(code) => return Poll::Ready(SocketStep::End(SocketEnd::Refused(code))),
             }
             if !ready!(self.read_more(cx)) {
-                return Poll::Ready(Next::End(End::Gone));
+                return Poll::Ready(SocketStep::End(SocketEnd::Gone));
             }
         }
     }

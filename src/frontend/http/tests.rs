@@ -50,7 +50,12 @@ impl Node {
 }
 
 fn client_scope() -> Scope {
-    Scope::Client { cors: None, callers: Callers::Programs, host_whitelist: None, is_secure: false }
+    Scope::Client {
+        cors: None,
+        callers: GatewayAccess::Programs,
+        host_whitelist: None,
+        is_secure: false,
+    }
 }
 
 fn ask(site: &Site, node: &Node, request: http::request::Builder) -> Response<Bytes> {
@@ -188,7 +193,7 @@ fn methods_and_headers_are_etcds() {
 fn only_listed_hosts_and_origins_are_let_in() {
     let list = |name: &str| Some(vec![name.to_owned()]);
     let scope = |is_secure| Scope::Client {
-        callers: Callers::Pages,
+        callers: GatewayAccess::Pages,
         cors: list("http://page.example"),
         host_whitelist: list("127.0.0.1"),
         is_secure,
@@ -224,14 +229,14 @@ fn pages_call_only_if_somebody_has_named_them() {
     };
     let (page, other) = (Some("http://page.example"), Some("http://other.example"));
     let all = || Some("*".to_owned());
-    assert_eq!(send(None, Callers::Programs, None), (200, None), "a program");
-    assert_eq!(send(None, Callers::Programs, page), (403, None));
-    assert_eq!(send(None, Callers::Programs, Some("null")), (403, None));
-    assert_eq!(send(None, Callers::Pages, page), (200, all()));
-    assert_eq!(send(list(), Callers::Pages, page), (200, page.map(str::to_owned)));
-    assert_eq!(send(list(), Callers::Pages, other), (403, None));
-    assert_eq!(send(list(), Callers::Pages, None), (200, None));
-    assert_eq!(send(None, Callers::Nobody, None), (404, None));
+    assert_eq!(send(None, GatewayAccess::Programs, None), (200, None), "a program");
+    assert_eq!(send(None, GatewayAccess::Programs, page), (403, None));
+    assert_eq!(send(None, GatewayAccess::Programs, Some("null")), (403, None));
+    assert_eq!(send(None, GatewayAccess::Pages, page), (200, all()));
+    assert_eq!(send(list(), GatewayAccess::Pages, page), (200, page.map(str::to_owned)));
+    assert_eq!(send(list(), GatewayAccess::Pages, other), (403, None));
+    assert_eq!(send(list(), GatewayAccess::Pages, None), (200, None));
+    assert_eq!(send(None, GatewayAccess::Nobody, None), (404, None));
 }
 
 #[test]

@@ -60,7 +60,7 @@ pub enum CloseCode {
 
 /// What a client has said.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum SocketEvent {
     /// A whole message.
     Message(Bytes),
     /// It asks for a pong with these bytes.
@@ -85,8 +85,8 @@ impl FrameReader {
         &mut self,
         input: &mut BytesMut,
         bytes_max: usize,
-    ) -> Result<Option<Event>, CloseCode> {
-        while let Some(head) = Head::read(input)? {
+    ) -> Result<Option<SocketEvent>, CloseCode> {
+        while let Some(head) = SocketFrameHeader::read(input)? {
             let held = self.message.as_ref().map_or(0, BytesMut::len);
             if !head.opcode.is_control() && head.payload > bytes_max - held.min(bytes_max) {
                 return Err(CloseCode::TooLong);
@@ -111,7 +111,11 @@ impl FrameReader {
         self.message.as_ref().map_or(0, BytesMut::len)
     }
 
-    fn event(&mut self, head: &Head, payload: BytesMut) -> Result<Option<Event>, CloseCode> {
+    fn event(
+        &mut self,
+        head: &SocketFrameHeader,
+        payload: BytesMut,
+    ) -> Result<Option<SocketEvent>, CloseCode> {
         let message = match (head.opcode, self.message.take()) {
             (Opcode::Text | Opcode::Binary, None) => payload,
             (Opcode::Continuation, Some(mut message)) => {
@@ -125,14 +129,14 @@ impl FrameReader {
             (control, message) => {
                 self.message = message;
                 return Ok(match control {
-                    Opcode::Ping => Some(Event::Ping(payload.freeze())),
-                    Opcode::Close => Some(Event::Close(payload.freeze())),
+                    Opcode::Ping => Some(SocketEvent::Ping(payload.freeze())),
+                    Opcode::Close => Some(SocketEvent::Close(payload.freeze())),
                     _ => None,
                 });
             }
         };
         if head.is_last {
-            return Ok(Some(Event::Message(message.freeze())));
+            return Ok(Some(SocketEvent::Message(message.freeze())));
         }
         self.message = Some(message);
         Ok(None)
@@ -140,7 +144,7 @@ impl FrameReader {
 }
 
 /// What comes before a frame's payload.
-struct Head {
+struct SocketFrameHeader {
     opcode: Opcode,
     is_last: bool,
     mask: [u8; MASK_BYTES],
@@ -149,8 +153,8 @@ struct Head {
     payload: usize,
 }
 
-impl Head {
-    fn read(input: &[u8]) -> Result<Option<Head>, CloseCode> {
+impl SocketFrameHeader {
+    fn read(input: &[u8]) -> Result<Option<SocketFrameHeader>, CloseCode> {
         let Some((&[first, second], mut rest)) = input.split_first_chunk() else {
             return Ok(None);
         };
@@ -174,7 +178,7 @@ impl Head {
             return Ok(None);
         };
         let bytes = input.len() - rest.len();
-        Ok(Some(Head { opcode, is_last, mask: *mask, bytes, payload }))
+        Ok(Some(SocketFrameHeader { opcode, is_last, mask: *mask, bytes, payload }))
     }
 }
 
@@ -222,7 +226,7 @@ mod tests {
         out
     }
 
-    fn read(bytes: &[u8]) -> Result<Vec<Event>, CloseCode> {
+    fn read(bytes: &[u8]) -> Result<Vec<SocketEvent>, CloseCode> {
         let (mut reader, mut input) = (FrameReader::default(), BytesMut::from(bytes));
         let mut events = Vec::new();
         while let Some(event) = reader.next(&mut input, MAX)? {
@@ -236,7 +240,7 @@ mod tests {
         for length in [0, 1, 125, 126, 65_535, 65_536, MAX] {
             let payload = vec![7; length];
             let bytes = sent(0x81, &payload);
-            assert_eq!(read(&bytes), Ok(vec![Event::Message(payload.into())]), "{length}");
+            assert_eq!(read(&bytes), Ok(vec![SocketEvent::Message(payload.into())]), "{length}");
             for cut in [1, 5, bytes.len() / 2, bytes.len() - 1] {
                 assert_eq!(read(&bytes[..cut]), Ok(vec![]), "{length} {cut}");
             }
@@ -254,9 +258,9 @@ mod tests {
             sent(0x88, b"\x03\xe8bye"),
         ];
         let expect = vec![
-            Event::Ping(Bytes::from_static(b"ping")),
-            Event::Message(Bytes::from_static(b"{\"a\":1}")),
-            Event::Close(Bytes::from_static(b"\x03\xe8bye")),
+            SocketEvent::Ping(Bytes::from_static(b"ping")),
+            SocketEvent::Message(Bytes::from_static(b"{\"a\":1}")),
+            SocketEvent::Close(Bytes::from_static(b"\x03\xe8bye")),
         ];
         assert_eq!(read(&parts.concat()), Ok(expect));
     }

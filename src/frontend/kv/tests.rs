@@ -8,11 +8,11 @@ use crate::base::{LeaseId, Sub, Term};
 use crate::wire::call::EncodedKeys;
 use crate::wire::mvccpb;
 
-fn settings() -> Settings {
-    Settings {
+fn settings() -> FrontendSettings {
+    FrontendSettings {
         cluster_id: 0xcdf8_181e_3277_8c12,
         member_id: 0x8e9e_05c5_2164_694d,
-        ..Settings::default()
+        ..FrontendSettings::default()
     }
 }
 
@@ -37,7 +37,7 @@ fn kv(record: &Arc<Record>) -> mvccpb::KeyValue {
 }
 
 /// The hand-written bytes are exactly what the generated message would be.
-fn check(mut message: Message, expect: &impl prost::Message) {
+fn check(mut message: GrpcMessage, expect: &impl prost::Message) {
     let mut out = Vec::new();
     while message.remaining() > 0 {
         out.extend_from_slice(&message.take(1000));

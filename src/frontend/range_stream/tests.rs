@@ -6,8 +6,8 @@ use prost::Message as _;
 use crate::base::record::{PutFields, Record};
 use crate::base::reject::Reject;
 use crate::base::{LeaseId, Sub as Order, Term};
-use crate::frontend::machine::Action;
-use crate::frontend::settings::Settings;
+use crate::frontend::machine::MachineAction;
+use crate::frontend::settings::FrontendSettings;
 
 /// A store of `keys` keys of `value` bytes each, asked as the node would be.
 struct Store {
@@ -50,14 +50,14 @@ impl Store {
 
 /// Runs a whole call: its messages and its status.
 fn run(store: &mut Store, request: &pb::RangeRequest) -> (Vec<pb::RangeResponse>, Status) {
-    let settings = Settings { request_bytes_max: 100_000, ..Settings::default() };
+    let settings = FrontendSettings { request_bytes_max: 100_000, ..FrontendSettings::default() };
     let header = Header::new(&settings, Term(2));
     let mut machine = RangeStream::new();
     let mut responses = Vec::new();
     let mut list = Vec::new();
     machine.on_message(
         request.encode_to_vec().into(),
-        &mut Actions::new(&settings, header, &mut list),
+        &mut MachineActions::new(&settings, header, &mut list),
     );
     loop {
         let mut next = Vec::new();
@@ -65,20 +65,20 @@ fn run(store: &mut Store, request: &pb::RangeRequest) -> (Vec<pb::RangeResponse>
         let mut reply = None;
         for action in list.drain(..) {
             match action {
-                Action::Submit(sub, Request::Range(request)) => {
+                MachineAction::Submit(sub, Request::Range(request)) => {
                     reply = Some((sub, store.range(request)));
                 }
-                Action::Respond(mut message, None) => {
+                MachineAction::Respond(mut message, None) => {
                     let body = message.take(usize::MAX).slice(5..);
                     let response = pb::RangeStreamResponse::decode(body).expect("a response");
                     responses.push(response.range_response.expect("a range"));
                     is_drained = true;
                 }
-                Action::End(status) => return (responses, status),
+                MachineAction::End(status) => return (responses, status),
                 other => panic!("{other:?}"),
             }
         }
-        let mut out = Actions::new(&settings, header, &mut next);
+        let mut out = MachineActions::new(&settings, header, &mut next);
         if let Some((sub, answer)) = reply {
             machine.on_reply(sub, Ok(Answer::Range(answer)), &mut out);
         } else if is_drained {

@@ -7,14 +7,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use super::*;
 use crate::base::limits::JSON_REQUESTS_MAX;
 use crate::frontend::http::websocket::{self, Opcode};
-use crate::frontend::http::{Callers, Scope, Site, conn};
+use crate::frontend::http::{GatewayAccess, Scope, Site, conn};
 use crate::frontend::http_call::HttpHandler;
 use crate::wire::call::{WatchBody, WatchMessage};
 
 fn site() -> Rc<dyn HttpHandler> {
     let scope = Scope::Client {
         cors: None,
-        callers: Callers::Programs,
+        callers: GatewayAccess::Programs,
         host_whitelist: None,
         is_secure: false,
     };
@@ -22,7 +22,7 @@ fn site() -> Rc<dyn HttpHandler> {
 }
 
 fn rig(policy: impl Fn(&Request) -> Option<Reply> + 'static) -> Rig {
-    let settings = Settings { cluster_id: 1, member_id: 2, ..Settings::default() };
+    let settings = FrontendSettings { cluster_id: 1, member_id: 2, ..FrontendSettings::default() };
     Rig::with_http(settings, policy, Some(site()))
 }
 

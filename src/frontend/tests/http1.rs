@@ -5,7 +5,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use super::*;
 use crate::base::limits::{HTTP1_HEAD_TIMEOUT_MS, HTTP1_IDLE_TIMEOUT_MS};
 use crate::frontend::http::metrics::{MetricsSource, Sample};
-use crate::frontend::http::{Callers, Scope, Site, conn};
+use crate::frontend::http::{GatewayAccess, Scope, Site, conn};
 use crate::frontend::http_call::HttpHandler;
 use crate::wire::call::StatusAnswer;
 
@@ -31,7 +31,7 @@ fn connect(rig: &Rig) -> (DuplexStream, tokio::task::JoinHandle<()>) {
     let (near, far) = tokio::io::duplex(2 << 10);
     let scope = Scope::Client {
         cors: None,
-        callers: Callers::Programs,
+        callers: GatewayAccess::Programs,
         host_whitelist: None,
         is_secure: false,
     };

@@ -1,7 +1,7 @@
 //! Answers that clients do not take: what they hold, who waits, and how it ends.
 
 use super::*;
-use crate::base::answers::Held;
+use crate::base::answers::Reservation;
 use crate::base::limits::{ANSWER_IDLE_MS, ANSWER_PIECE_BYTES, ANSWERS_BYTES_MAX};
 use crate::base::reject::Reject;
 use crate::frontend::methods;
@@ -39,8 +39,8 @@ fn list(limit: i64) -> pb::RangeRequest {
 }
 
 /// Other connections hold so many bytes.
-fn held_by_others(rig: &Rig, bytes: usize) -> Held {
-    let mut held = Held::new(rig.port.shared.answers());
+fn held_by_others(rig: &Rig, bytes: usize) -> Reservation {
+    let mut held = Reservation::new(rig.port.shared.answers());
     held.set(bytes);
     held
 }

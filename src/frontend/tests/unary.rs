@@ -403,7 +403,7 @@ fn what_is_not_grpc_is_handed_over() {
             (true, "/echo", 200, &body),
         ] {
             let handler = has_handler.then(|| Rc::new(Echo) as Rc<dyn HttpHandler>);
-            let rig = Rig::with_http(Settings::default(), plain_node, handler);
+            let rig = Rig::with_http(FrontendSettings::default(), plain_node, handler);
             let mut client = rig.connect().await;
             let request = HttpRequest::get(format!("http://localhost{path}")).body(()).unwrap();
             let (response, mut send) = client.open(request);

@@ -9,9 +9,9 @@ use crate::base::{Revision, Tick};
 use crate::node::mail::ToOrderer;
 use crate::node::{Outbox, StepContext};
 use crate::shard::disk::{DiskFault, Token};
-use crate::shard::mvcc::source::Stop;
-use crate::shard::pages::{DiskOp, Fault, FileId, Read};
-use crate::shard::store::{Ended, WorkError};
+use crate::shard::mvcc::source::ReadStop;
+use crate::shard::pages::{FileId, PageFault, PageOp, ReadOutcome};
+use crate::shard::store::{CheckpointEnd, WorkError};
 use crate::shard::wal::ChainPoint;
 
 /// A checkpoint that found no space is tried again behind so long.
@@ -21,7 +21,7 @@ const AWAITED_PAUSE_SHARE: u64 = 8;
 
 /// The shard's sliced work on its pages.
 #[derive(Debug, Default)]
-pub(super) struct Work {
+pub(super) struct PageWork {
     /// The page that the next slice waits for.
     awaits: Option<Awaited>,
     /// When the next slice may begin.
@@ -38,22 +38,22 @@ pub(super) struct Work {
     pub(super) holds: bool,
 }
 
-fn halt(fault: &Fault, out: &mut Outbox) {
-    out.is_damaged |= out.halt.is_none() && !matches!(fault, Fault::Failed { .. });
+fn halt(fault: &PageFault, out: &mut Outbox) {
+    out.is_damaged |= out.halt.is_none() && !matches!(fault, PageFault::Failed { .. });
     out.halt.get_or_insert_with(|| fault.to_string());
 }
 
 impl ShardState {
     /// Requests the pages that a read lacks. Damage ends the member.
-    pub(super) fn request_pages(&mut self, stop: Stop, out: &mut Outbox) -> Awaited {
+    pub(super) fn request_pages(&mut self, stop: ReadStop, out: &mut Outbox) -> Awaited {
         match stop {
-            Stop::Wanted(pages) => {
+            ReadStop::Wanted(pages) => {
                 let mut ops = Vec::new();
                 let is_taken = self.store.request_pages(&pages, &mut ops);
                 self.begin(ops, out);
                 pages.first().copied().filter(|_| is_taken)
             }
-            Stop::Damaged(damaged) => {
+            ReadStop::Damaged(damaged) => {
                 let file = FileId(self.id);
                 let remedy = crate::shard::disk::REMEDY;
                 out.is_damaged |= out.halt.is_none();
@@ -68,7 +68,7 @@ impl ShardState {
         }
     }
 
-    fn begin(&self, ops: Vec<DiskOp>, out: &mut Outbox) {
+    fn begin(&self, ops: Vec<PageOp>, out: &mut Outbox) {
         out.pages.extend(ops.into_iter().map(|op| (self.id, op)));
     }
 }
@@ -86,7 +86,7 @@ impl Applier {
         let read = self.shard.store.on_read(token, result, &mut ops);
         self.shard.begin(ops, out);
         match read {
-            Ok(Read::Page(at) | Read::Void(at) | Read::Checked(at)) => {
+            Ok(ReadOutcome::Page(at) | ReadOutcome::Void(at) | ReadOutcome::Checked(at)) => {
                 self.wake_for(ctx, Some(at), out);
             }
             Err(fault) => halt(&fault, out),
@@ -107,7 +107,7 @@ impl Applier {
         self.tell_size(ctx);
         match ended {
             Ok(None) => {}
-            Ok(Some(Ended::Durable { index, forgotten, written })) => {
+            Ok(Some(CheckpointEnd::Durable { index, forgotten, written })) => {
                 let id = self.shard.id;
                 if std::mem::take(&mut self.work.holds) {
                     let held = Box::new(self.shard.store.hold_pages());
@@ -121,7 +121,7 @@ impl Applier {
                 ctx.metrics.forgotten.add(forgotten);
                 self.wake_for(ctx, None, out);
             }
-            Ok(Some(Ended::NoSpace)) => {
+            Ok(Some(CheckpointEnd::NoSpace)) => {
                 ctx.send_orderer(ToOrderer::DiskFull, out);
                 self.work.retry_at = Some(ctx.now.plus_ms(CHECKPOINT_RETRY_MS));
                 self.wake_for(ctx, None, out);

@@ -17,12 +17,12 @@ use crate::node::mail::{DependsOn, OperationId, Origin, Release, Submission, ToO
 use crate::node::view::{Blocked, EvalView, Overlay, ReadCache};
 use crate::node::{Outbox, StepContext};
 use crate::orderer::{LogOrder, Proposal};
-use crate::shard::eval::{self, Conditions, Missing, ReadKey, ReadValue, Stop, Write};
+use crate::shard::eval::{self, Conditions, EvalStop, Missing, ReadKey, ReadValue, Write};
 use crate::wire::call::{Reply, Request};
 
 /// What waits for its turn to be evaluated.
 #[derive(Debug)]
-enum Queued {
+enum QueuedWork {
     Write(Origin, Request),
     Latch(OperationId, Vec<ReadKey>),
 }
@@ -45,7 +45,7 @@ pub(super) struct Evaluator {
     alarms: BTreeSet<(u64, AlarmKind)>,
     compact: Revision,
     latch: Option<Latch>,
-    queue: VecDeque<Queued>,
+    queue: VecDeque<QueuedWork>,
     /// What the head of the queue, or the latched operation, waits for.
     pub(super) parked: Option<Parked>,
     /// Writes that wait for a page while others pass.
@@ -71,8 +71,8 @@ impl Evaluator {
     pub(super) fn abandon(self) -> impl Iterator<Item = (Origin, Request)> {
         let aside = self.aside.into_iter().map(|aside| (aside.origin, aside.request));
         let queued = self.queue.into_iter().filter_map(|queued| match queued {
-            Queued::Write(origin, request) => Some((origin, request)),
-            Queued::Latch(..) => None,
+            QueuedWork::Write(origin, request) => Some((origin, request)),
+            QueuedWork::Latch(..) => None,
         });
         aside.chain(queued)
     }
@@ -94,12 +94,12 @@ impl Evaluator {
     }
 
     pub(super) fn queue_write(&mut self, origin: Origin, request: Request) {
-        self.queue.push_back(Queued::Write(origin, request));
+        self.queue.push_back(QueuedWork::Write(origin, request));
     }
 
     /// A write that waited comes before the others.
     pub(super) fn queue_first(&mut self, origin: Origin, request: Request) {
-        self.queue.push_front(Queued::Write(origin, request));
+        self.queue.push_front(QueuedWork::Write(origin, request));
     }
 
     /// Whether the shard stands still for an operation.
@@ -121,11 +121,11 @@ impl Evaluator {
             }
             match self.queue.pop_front() {
                 None => return,
-                Some(Queued::Latch(operation, asks)) => {
+                Some(QueuedWork::Latch(operation, asks)) => {
                     self.latch = Some(Latch { operation, ended: BTreeSet::new() });
                     self.read_latched(shard, ctx, asks, out);
                 }
-                Some(Queued::Write(origin, request)) => {
+                Some(QueuedWork::Write(origin, request)) => {
                     match self.evaluate(shard, ctx, origin, &request, out) {
                         Ok(()) => self.read_cache.get_mut().clear(),
                         Err(blocked) => self.wait(shard, ctx, blocked, (origin, request), out),
@@ -158,18 +158,18 @@ impl Evaluator {
         let view = EvalView::new(&shard.store, &self.overlay, shard.applied, &self.read_cache);
         let plan = match eval::plan(&view, &conditions, write) {
             Ok(plan) => plan,
-            Err(Stop::Missing) => return Err((view.blocked(), view.holds_up())),
+            Err(EvalStop::Missing) => return Err((view.blocked(), view.holds_up())),
             // A grant may be on its way that this shard has not heard of.
-            Err(Stop::Refused(Reject::LeaseNotFound)) => {
+            Err(EvalStop::Refused(Reject::LeaseNotFound)) => {
                 let submission = Submission::Coordinate(origin, request.clone());
                 ctx.send_orderer(ToOrderer::Submit(submission), out);
                 return Ok(());
             }
-            Err(Stop::Refused(Reject::NoSpace)) if !conditions.no_space => {
+            Err(EvalStop::Refused(Reject::NoSpace)) if !conditions.no_space => {
                 ctx.send_orderer(ToOrderer::NoSpace(origin), out);
                 return Ok(());
             }
-            Err(Stop::Refused(reject)) => {
+            Err(EvalStop::Refused(reject)) => {
                 let rests = self.rests(shard, ctx, view.rests());
                 unchanged(ctx, origin, Err(reject), rests, out);
                 return Ok(());
@@ -245,7 +245,7 @@ impl Evaluator {
             self.queue.len() < SHARD_QUEUE_MAX + 2 * OPERATIONS_MAX,
             "more latches wait than operations are under way"
         );
-        self.queue.push_back(Queued::Latch(operation, asks));
+        self.queue.push_back(QueuedWork::Latch(operation, asks));
         self.run(shard, ctx, out);
     }
 

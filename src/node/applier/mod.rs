@@ -28,13 +28,13 @@ use crate::base::reject::Reject;
 use crate::base::shared::RingIndex;
 use crate::base::{Revision, ShardId, Term};
 use crate::shard::eval::ReadKey;
-use crate::shard::store::{Settings, Store};
+use crate::shard::store::{Store, StoreSettings};
 use crate::wire::call::Request;
 
 use blocked::Awaited;
-use checkpoints::Work;
+use checkpoints::PageWork;
 use evaluator::Evaluator;
-use reads::Job;
+use reads::ReadJob;
 
 /// The committed state of one shard.
 #[derive(Debug)]
@@ -58,17 +58,17 @@ pub(super) struct Applier {
     closed: Term,
     /// Writes of a term whose opening this core has not heard of yet.
     early: VecDeque<(Origin, Request)>,
-    jobs: VecDeque<Job>,
+    jobs: VecDeque<ReadJob>,
     /// Reads that wait for a page.
-    waiting: Vec<(Awaited, Job)>,
+    waiting: Vec<(Awaited, ReadJob)>,
     /// What the checkpoints hold of the log which this life began with.
     covered: Covered,
-    work: Work,
+    work: PageWork,
 }
 
 impl Applier {
     /// A shard as of its checkpoint.
-    pub(super) fn new(id: ShardId, start: &ShardStart, settings: Settings) -> Applier {
+    pub(super) fn new(id: ShardId, start: &ShardStart, settings: StoreSettings) -> Applier {
         let leases = start.leases().collect();
         let store = Store::open(start.superblock, start.file_bytes, leases, settings)
             .expect("a superblock that was checked when it was read");
@@ -82,7 +82,7 @@ impl Applier {
             jobs: VecDeque::new(),
             waiting: Vec::new(),
             covered: start.covered(),
-            work: Work::default(),
+            work: PageWork::default(),
         }
     }
 

@@ -5,16 +5,16 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use super::Applier;
-use crate::base::answers::Held;
+use crate::base::answers::Reservation;
 use crate::base::range::{Direction, KeyRange};
 use crate::base::record::Record;
 use crate::base::{CoreId, Revision};
 use crate::node::mail::{CatchUp, ReadAsk, ReadId, ReadShare, ReadWhat, ToCore};
 use crate::node::{Outbox, StepContext};
 use crate::shard::eval::{ReadKey, ReadValue};
-use crate::shard::mvcc::cursor::{Budget, RangeCursor, Step};
-use crate::shard::mvcc::run::{Progress, ShardRange};
-use crate::shard::mvcc::source::{AsOf, Stop};
+use crate::shard::mvcc::cursor::{Budget, CursorStep, RangeCursor};
+use crate::shard::mvcc::run::{ShardRange, SliceProgress};
+use crate::shard::mvcc::source::{AsOf, ReadStop};
 use crate::shard::store::{HashList, HistoryCursor, LeaseKeysAt, Store};
 
 /// What a shard gathers of one answer in any case, and so many records however large they are.
@@ -28,9 +28,9 @@ const SNAPSHOT_GATHER_BYTES: usize = 2 << 20;
 
 /// A read under way.
 #[derive(Debug)]
-pub(super) enum Job {
+pub(super) enum ReadJob {
     Asks(ReadId, Box<Asks>),
-    Range(ReadId, Box<Part>),
+    Range(ReadId, Box<RangePart>),
     Hash(ReadId, Box<HashList>),
     HistoryWindow(CoreId, u64, Box<HistoryCursor>),
     Live(ReadId, Box<Live>),
@@ -47,7 +47,7 @@ pub(super) struct Live {
 
 impl Live {
     /// Goes on for a slice. The records when there are enough of them, or no more.
-    fn step(&mut self, store: &Store, keys: usize) -> Result<Option<ReadShare>, Stop> {
+    fn step(&mut self, store: &Store, keys: usize) -> Result<Option<ReadShare>, ReadStop> {
         let Live { cursor, records, bytes } = self;
         let budget = Budget { keys, bytes: READ_SLICE_BYTES };
         let step = cursor.step(store, budget, |record| {
@@ -55,7 +55,7 @@ impl Live {
             records.push(Arc::clone(record));
             ControlFlow::Continue(())
         })?;
-        let is_ended = step == Step::Ended;
+        let is_ended = step == CursorStep::Ended;
         let is_enough = is_ended || self.bytes >= SNAPSHOT_GATHER_BYTES;
         Ok(is_enough.then(|| ReadShare::Live(std::mem::take(&mut self.records), is_ended)))
     }
@@ -63,11 +63,11 @@ impl Live {
 
 /// A shard's part of a Range.
 #[derive(Debug)]
-pub(super) struct Part {
+pub(super) struct RangePart {
     range: ShardRange,
     /// Whether the client could be answered page by page.
     is_by_key: bool,
-    held: Option<Held>,
+    held: Option<Reservation>,
 }
 
 /// Asks that are answered one behind the other.
@@ -83,25 +83,25 @@ pub(super) struct Asks {
     lease: Option<Box<LeaseKeysAt>>,
     /// Bytes of the ranges that are read.
     bytes: usize,
-    held: Option<Held>,
+    held: Option<Reservation>,
 }
 
-impl Part {
+impl RangePart {
     /// Goes on for a slice. The run when it is complete, or that there is no room for it.
     fn step(
         &mut self,
         ctx: &StepContext,
         store: &Store,
         budget: Budget,
-    ) -> Result<Option<ReadShare>, Stop> {
-        let Part { range, is_by_key, held } = self;
+    ) -> Result<Option<ReadShare>, ReadStop> {
+        let RangePart { range, is_by_key, held } = self;
         let step = range.step(store, budget);
         if !hold(ctx, held, range.taken(), *is_by_key) {
             return Ok(Some(ReadShare::NoRoom));
         }
         Ok(match step? {
-            Progress::Done(run) => Some(ReadShare::Run(run, held.take().map(Arc::new))),
-            Progress::Paused => None,
+            SliceProgress::Done(run) => Some(ReadShare::Run(run, held.take().map(Arc::new))),
+            SliceProgress::Paused => None,
         })
     }
 }
@@ -113,7 +113,7 @@ impl Asks {
         ctx: &StepContext,
         store: &Store,
         budget: Budget,
-    ) -> Result<Option<ReadShare>, Stop> {
+    ) -> Result<Option<ReadShare>, ReadStop> {
         while let Some(ask) = self.left.last() {
             let given = match ask {
                 ReadKey::Key(key) => ReadValue::Key(store.at(key, self.at)?),
@@ -130,12 +130,12 @@ impl Asks {
                         return Ok(Some(ReadShare::NoRoom));
                     }
                     match step? {
-                        Progress::Done(run) => {
+                        SliceProgress::Done(run) => {
                             self.bytes += bytes;
                             self.range = None;
                             ReadValue::Run(run)
                         }
-                        Progress::Paused => return Ok(None),
+                        SliceProgress::Paused => return Ok(None),
                     }
                 }
                 ReadKey::LeaseKeys(id) => {
@@ -157,7 +157,7 @@ impl Asks {
 /// room for them. What can be read page by page leaves half of the room to the rest.
 fn hold(
     ctx: &StepContext,
-    held: &mut Option<Held>,
+    held: &mut Option<Reservation>,
     (records, bytes): (usize, usize),
     is_by_key: bool,
 ) -> bool {
@@ -165,7 +165,7 @@ fn hold(
         return true;
     }
     let answers = ctx.shared.answers();
-    held.get_or_insert_with(|| Held::new(answers)).set(bytes);
+    held.get_or_insert_with(|| Reservation::new(answers)).set(bytes);
     let is_short = if is_by_key { answers.is_tight() } else { answers.is_full() };
     records <= ANSWER_FREE_RECORDS || !is_short
 }
@@ -184,22 +184,22 @@ impl Applier {
                 let given = Vec::with_capacity(left.len());
                 let (range, lease, held) = (None, None, None);
                 let asks = Asks { at: ask.at, left, given, range, lease, bytes: 0, held };
-                Job::Asks(ask.id, Box::new(asks))
+                ReadJob::Asks(ask.id, Box::new(asks))
             }
             ReadWhat::Range(range, is_by_key) => {
                 let range = ShardRange::new(range, &self.shard.store);
-                Job::Range(ask.id, Box::new(Part { range, is_by_key, held: None }))
+                ReadJob::Range(ask.id, Box::new(RangePart { range, is_by_key, held: None }))
             }
-            ReadWhat::Hash(of) => Job::Hash(ask.id, Box::new(HashList::new(of))),
+            ReadWhat::Hash(of) => ReadJob::Hash(ask.id, Box::new(HashList::new(of))),
             ReadWhat::Live { at, after } => {
                 let cursor = RangeCursor::new(KeyRange::all(), Direction::Ascending, AsOf::At(at));
                 let cursor = after.into_iter().fold(cursor, RangeCursor::after);
-                Job::Live(ask.id, Box::new(Live { cursor, records: Vec::new(), bytes: 0 }))
+                ReadJob::Live(ask.id, Box::new(Live { cursor, records: Vec::new(), bytes: 0 }))
             }
             ReadWhat::History { after, upto } => {
                 let all = KeyRange::all();
                 let cursor = HistoryCursor::new(all, after, upto, SNAPSHOT_GATHER_BYTES);
-                Job::History(ask.id, Box::new(cursor))
+                ReadJob::History(ask.id, Box::new(cursor))
             }
         };
         self.slice(ctx, job, out);
@@ -209,11 +209,11 @@ impl Applier {
     pub(super) fn catch_up(&mut self, ctx: &mut StepContext, ask: CatchUp, out: &mut Outbox) {
         let CatchUp { core, number, range, after, upto, bytes_max, .. } = ask;
         let cursor = HistoryCursor::new(range, after, upto, bytes_max);
-        self.slice(ctx, Job::HistoryWindow(core, number, Box::new(cursor)), out);
+        self.slice(ctx, ReadJob::HistoryWindow(core, number, Box::new(cursor)), out);
     }
 
     /// One slice of a read; what is left goes behind the others, or waits for its page.
-    pub(super) fn slice(&mut self, ctx: &mut StepContext, mut job: Job, out: &mut Outbox) {
+    pub(super) fn slice(&mut self, ctx: &mut StepContext, mut job: ReadJob, out: &mut Outbox) {
         match self.step(ctx, &mut job) {
             Ok(Some((core, mail))) => ctx.send_core(core, mail, out),
             Ok(None) => self.jobs.push_back(job),
@@ -225,32 +225,36 @@ impl Applier {
     }
 
     /// What the read comes to, if it does in this slice.
-    fn step(&self, ctx: &StepContext, job: &mut Job) -> Result<Option<(CoreId, ToCore)>, Stop> {
+    fn step(
+        &self,
+        ctx: &StepContext,
+        job: &mut ReadJob,
+    ) -> Result<Option<(CoreId, ToCore)>, ReadStop> {
         let keys = ctx.config.read_slice_records;
         let budget = Budget { keys, bytes: READ_SLICE_BYTES };
         let share = |id: ReadId, share| Some((id.core, ToCore::Share(id, self.shard.id, share)));
         Ok(match job {
-            Job::Asks(id, asks) => {
+            ReadJob::Asks(id, asks) => {
                 asks.step(ctx, &self.shard.store, budget)?.and_then(|given| share(*id, given))
             }
-            Job::Range(id, part) => {
+            ReadJob::Range(id, part) => {
                 part.step(ctx, &self.shard.store, budget)?.and_then(|run| share(*id, run))
             }
-            Job::Hash(id, list) => match list.step(&self.shard.store, keys)? {
+            ReadJob::Hash(id, list) => match list.step(&self.shard.store, keys)? {
                 true => {
                     let list = std::mem::replace(list, Box::new(HashList::new(list.of())));
                     share(*id, ReadShare::Hash(list.finish()))
                 }
                 false => None,
             },
-            Job::Live(id, live) => {
+            ReadJob::Live(id, live) => {
                 live.step(&self.shard.store, keys)?.and_then(|records| share(*id, records))
             }
-            Job::History(id, cursor) => {
+            ReadJob::History(id, cursor) => {
                 let window = cursor.step(&self.shard.store)?;
                 window.and_then(|window| share(*id, ReadShare::History(window)))
             }
-            Job::HistoryWindow(core, number, cursor) => {
+            ReadJob::HistoryWindow(core, number, cursor) => {
                 let compact = self.shard.store.compact_revision();
                 let window = if cursor.after().next() < compact {
                     Err(compact)

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use prost::Message;
 
-use super::Unfit;
+use super::ImportError;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::limits::{
     ACCESS_BYTES_MAX, ACCESS_ENTRY_BYTES_MAX, ACCESS_NAME_BYTES_MAX, COUNT_MAX, LEASE_TTL_MAX_S,
@@ -28,7 +28,7 @@ use crate::base::limits::{
 };
 use crate::base::record::{PutFields, Record};
 use crate::base::{ChangeId, LeaseId, Revision, Sub};
-use crate::bolt::read::{Cursor, Entry, Reader, Source};
+use crate::bolt::read::{BoltEntry, BoltReader, BoltSource, BucketCursor};
 use crate::node::etcd_access;
 use crate::wire::etcdserverpb::{AlarmMember, AlarmType};
 use crate::wire::mvccpb::KeyValue;
@@ -51,7 +51,7 @@ pub struct Facts {
 
 /// A change of the keyspace.
 #[derive(Debug)]
-pub(super) struct Change {
+pub(super) struct ImportedChange {
     pub(super) at: ChangeId,
     /// `None`: a mark of `etcdutl --bump-revision`, which is no change of a key.
     pub(super) record: Option<Arc<Record>>,
@@ -62,27 +62,30 @@ pub(super) struct Change {
 /// An etcd's file, or a snapshot of one.
 #[derive(Debug)]
 pub struct EtcdFile<S> {
-    reader: Reader<S>,
+    reader: BoltReader<S>,
     facts: Facts,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Lease {
+struct ImportedLease {
     #[prost(int64, tag = "1")]
     id: i64,
     #[prost(int64, tag = "2")]
     ttl_s: i64,
 }
 
-impl<S: Source> EtcdFile<S> {
+impl<S: BoltSource> EtcdFile<S> {
     /// Opens a file of so many bytes.
     ///
     /// # Errors
-    /// [`Unfit`]: it is no such file, or damaged.
-    pub fn open(source: S, file_bytes: u64) -> Result<EtcdFile<S>, Unfit> {
-        let reader = Reader::open(source, file_bytes)?;
+    /// [`ImportError`]: it is no such file, or damaged.
+    pub fn open(source: S, file_bytes: u64) -> Result<EtcdFile<S>, ImportError> {
+        let reader = BoltReader::open(source, file_bytes)?;
         if reader.bucket(b"key")?.is_none() {
-            return Err(Unfit::Entry { bucket: "key", what: "nothing: there is no such bucket" });
+            return Err(ImportError::Entry {
+                bucket: "key",
+                what: "nothing: there is no such bucket",
+            });
         }
         let facts = facts(&reader)?;
         Ok(EtcdFile { reader, facts })
@@ -100,31 +103,37 @@ impl<S: Source> EtcdFile<S> {
         self.reader.bytes()
     }
 
-    pub(super) fn reader(&self) -> &Reader<S> {
+    pub(super) fn reader(&self) -> &BoltReader<S> {
         &self.reader
     }
 
     /// All changes, at their beginning.
-    pub(super) fn changes(&self) -> Result<Cursor, Unfit> {
+    pub(super) fn changes(&self) -> Result<BucketCursor, ImportError> {
         Ok(self.reader.bucket(b"key")?.expect("it was there when the file was opened"))
     }
 
-    pub(super) fn next_change(&self, changes: &mut Cursor) -> Result<Option<Change>, Unfit> {
+    pub(super) fn next_change(
+        &self,
+        changes: &mut BucketCursor,
+    ) -> Result<Option<ImportedChange>, ImportError> {
         let entry = self.reader.next(changes)?;
         entry.map(|entry| change_of(&entry)).transpose()
     }
 
     /// All leases, at their beginning; `None`: there is no place for any.
-    pub(super) fn leases(&self) -> Result<Option<Cursor>, Unfit> {
+    pub(super) fn leases(&self) -> Result<Option<BucketCursor>, ImportError> {
         Ok(self.reader.bucket(b"lease")?)
     }
 
-    pub(super) fn next_lease(&self, leases: &mut Option<Cursor>) -> Result<Option<Effect>, Unfit> {
+    pub(super) fn next_lease(
+        &self,
+        leases: &mut Option<BucketCursor>,
+    ) -> Result<Option<Effect>, ImportError> {
         let Some(leases) = leases else { return Ok(None) };
         let Some(entry) = self.reader.next(leases)? else { return Ok(None) };
-        let wrong = |what| Unfit::Entry { bucket: "lease", what };
-        let Lease { id, ttl_s } =
-            Lease::decode(entry.value).map_err(|_| wrong("what is no lease"))?;
+        let wrong = |what| ImportError::Entry { bucket: "lease", what };
+        let ImportedLease { id, ttl_s } =
+            ImportedLease::decode(entry.value).map_err(|_| wrong("what is no lease"))?;
         if id == 0 || entry.key != id.to_be_bytes()[..] {
             return Err(wrong("a lease under another's ID"));
         }
@@ -135,7 +144,7 @@ impl<S: Source> EtcdFile<S> {
     }
 
     /// Who may do what.
-    pub(super) fn access(&self) -> Result<Vec<Effect>, Unfit> {
+    pub(super) fn access(&self) -> Result<Vec<Effect>, ImportError> {
         let mut found = Vec::new();
         let kinds = [
             (etcd_access::ROLES, etcd_access::role_of as fn(&[u8], &[u8]) -> _),
@@ -143,21 +152,21 @@ impl<S: Source> EtcdFile<S> {
         ];
         for (bucket, read) in kinds {
             for (key, value) in access_entries(&self.reader, bucket)? {
-                found.push(read(&key, &value).map_err(|what| Unfit::Entry { bucket, what })?);
+                found.push(read(&key, &value).map_err(|what| ImportError::Entry { bucket, what })?);
             }
         }
         let bucket = etcd_access::STATE;
         let state = etcd_access::state_of(&access_entries(&self.reader, bucket)?);
-        found.push(state.map_err(|what| Unfit::Entry { bucket, what })?);
+        found.push(state.map_err(|what| ImportError::Entry { bucket, what })?);
         Ok(found.into_iter().map(|change| Effect::Access(Arc::new(change))).collect())
     }
 
     /// Alarms in force. There are two kinds, and one of each for a member at most.
-    pub(super) fn alarms(&self) -> Result<Vec<Effect>, Unfit> {
+    pub(super) fn alarms(&self) -> Result<Vec<Effect>, ImportError> {
         let Some(mut alarms) = self.reader.bucket(b"alarm")? else { return Ok(Vec::new()) };
         let mut found = Vec::new();
         while let Some(entry) = self.reader.next(&mut alarms)? {
-            let wrong = |what| Unfit::Entry { bucket: "alarm", what };
+            let wrong = |what| ImportError::Entry { bucket: "alarm", what };
             let alarm = AlarmMember::decode(entry.key).map_err(|_| wrong("what is no alarm"))?;
             let kind = match alarm.alarm() {
                 AlarmType::Nospace => AlarmKind::NoSpace,
@@ -171,27 +180,27 @@ impl<S: Source> EtcdFile<S> {
 }
 
 /// Reads a bucket about who may do what, whose entries are short.
-fn access_entries<S: Source>(
-    reader: &Reader<S>,
+fn access_entries<S: BoltSource>(
+    reader: &BoltReader<S>,
     bucket: &'static str,
-) -> Result<Vec<(Bytes, Bytes)>, Unfit> {
+) -> Result<Vec<(Bytes, Bytes)>, ImportError> {
     let Some(mut cursor) = reader.bucket(bucket.as_bytes())? else { return Ok(Vec::new()) };
     let (mut entries, mut bytes) = (Vec::new(), 0);
-    while let Some(Entry { key, value, .. }) = reader.next(&mut cursor)? {
+    while let Some(BoltEntry { key, value, .. }) = reader.next(&mut cursor)? {
         bytes += key.len() + value.len();
         let is_long = key.len() > ACCESS_NAME_BYTES_MAX || value.len() > ACCESS_ENTRY_BYTES_MAX;
         if is_long || bytes > ACCESS_BYTES_MAX {
-            return Err(Unfit::Entry { bucket, what: "more than this store keeps of it" });
+            return Err(ImportError::Entry { bucket, what: "more than this store keeps of it" });
         }
         entries.push((key, value));
     }
     Ok(entries)
 }
 
-fn facts<S: Source>(reader: &Reader<S>) -> Result<Facts, Unfit> {
+fn facts<S: BoltSource>(reader: &BoltReader<S>) -> Result<Facts, ImportError> {
     let mut facts = Facts { compact: Revision(-1), consistent_index: 0, version: String::new() };
     if let Some(mut meta) = reader.bucket(b"meta")? {
-        while let Some(Entry { key, value, .. }) = reader.next(&mut meta)? {
+        while let Some(BoltEntry { key, value, .. }) = reader.next(&mut meta)? {
             match &key[..] {
                 b"finishedCompactRev" | b"scheduledCompactRev" => {
                     let (revision, _, _) = place_of(&value, "meta")?;
@@ -200,7 +209,7 @@ fn facts<S: Source>(reader: &Reader<S>) -> Result<Facts, Unfit> {
                 b"consistent_index" => {
                     let bytes = <[u8; 8]>::try_from(&value[..]);
                     let what = "an index of the log that is no number";
-                    let bytes = bytes.map_err(|_| Unfit::Entry { bucket: "meta", what })?;
+                    let bytes = bytes.map_err(|_| ImportError::Entry { bucket: "meta", what })?;
                     facts.consistent_index = u64::from_be_bytes(bytes);
                 }
                 b"storageVersion" => facts.version = String::from_utf8_lossy(&value).into_owned(),
@@ -215,8 +224,8 @@ fn facts<S: Source>(reader: &Reader<S>) -> Result<Facts, Unfit> {
 pub(super) fn place_of(
     mut key: &[u8],
     bucket: &'static str,
-) -> Result<(Revision, Sub, bool), Unfit> {
-    let wrong = Unfit::Entry { bucket, what: "a revision that is none" };
+) -> Result<(Revision, Sub, bool), ImportError> {
+    let wrong = ImportError::Entry { bucket, what: "a revision that is none" };
     let is_tombstone = match key.len() {
         17 => false,
         18 if key[17] == b't' => true,
@@ -231,19 +240,19 @@ pub(super) fn place_of(
     }
 }
 
-fn change_of(entry: &Entry) -> Result<Change, Unfit> {
-    let wrong = |what| Unfit::Entry { bucket: "key", what };
+fn change_of(entry: &BoltEntry) -> Result<ImportedChange, ImportError> {
+    let wrong = |what| ImportError::Entry { bucket: "key", what };
     let (revision, sub, is_tombstone) = place_of(&entry.key, "key")?;
     let bytes = entry.key.len() + entry.value.len();
     if entry.value.is_empty() {
-        return Ok(Change { at: (revision, sub), record: None, bytes });
+        return Ok(ImportedChange { at: (revision, sub), record: None, bytes });
     }
     let kv = KeyValue::decode(entry.value.clone()).map_err(|_| wrong("what is no version"))?;
     let pair_bytes = kv.key.len() + kv.value.len();
     if pair_bytes > PAIR_BYTES_MAX {
         let shown = &kv.key[..kv.key.len().min(SHOWN_BYTES)];
         let key = String::from_utf8_lossy(shown).into_owned();
-        return Err(Unfit::Large { key, bytes: pair_bytes });
+        return Err(ImportError::Large { key, bytes: pair_bytes });
     }
     let record = record_of(&kv, (revision, sub), is_tombstone);
     // What is hashed has to be what etcd hashes; and fields have to be such as a change sets.
@@ -257,7 +266,7 @@ fn change_of(entry: &Entry) -> Result<Change, Unfit> {
     if key.is_empty() || !is_same || !is_possible {
         return Err(wrong("a version that no change makes"));
     }
-    Ok(Change { at: (revision, sub), record: Some(Arc::new(record)), bytes })
+    Ok(ImportedChange { at: (revision, sub), record: Some(Arc::new(record)), bytes })
 }
 
 fn record_of(kv: &KeyValue, (revision, sub): ChangeId, is_tombstone: bool) -> Record {

@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost::Message;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::Unfit;
+use super::ImportError;
 use super::etcd::{EtcdFile, place_of};
 use crate::base::{ChangeId, Revision};
-use crate::bolt::read::{Entry, Source};
+use crate::bolt::read::{BoltEntry, BoltSource};
 use crate::wire::mvccpb::KeyValue;
 
 /// The hash of a file's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KvHash {
+pub struct FileHash {
     /// The hash.
     pub hash: u32,
     /// Up to this revision.
@@ -25,9 +25,12 @@ pub struct KvHash {
 /// Hashes the history up to a revision, or all of it. Memory is that of some 40 bytes for each key.
 ///
 /// # Errors
-/// [`Unfit`]: the file is damaged. [`Unfit::Compacted`], [`Unfit::Future`]: it has no history
-/// at that revision.
-pub fn hash_kv<S: Source>(file: &EtcdFile<S>, at: Option<Revision>) -> Result<KvHash, Unfit> {
+/// [`ImportError`]: the file is damaged. [`ImportError::Compacted`], [`ImportError::Future`]: it
+/// has no history at that revision.
+pub fn hash_kv<S: BoltSource>(
+    file: &EtcdFile<S>,
+    at: Option<Revision>,
+) -> Result<FileHash, ImportError> {
     let compact = file.facts().compact;
     let mut newest = compact.max(Revision::EMPTY);
     // The last change of each key, with whether it is live behind it.
@@ -37,17 +40,17 @@ pub fn hash_kv<S: Source>(file: &EtcdFile<S>, at: Option<Revision>) -> Result<Kv
         if at.is_none_or(|at| place.0 <= at) {
             let what = "what is no version";
             let kv = KeyValue::decode(entry.value.clone());
-            let kv = kv.map_err(|_| Unfit::Entry { bucket: "key", what })?;
+            let kv = kv.map_err(|_| ImportError::Entry { bucket: "key", what })?;
             last.insert(xxh3_128(&kv.key), (place, !is_tombstone));
         }
         Ok(())
     })?;
     let revision = at.unwrap_or(newest);
     if revision < compact {
-        return Err(Unfit::Compacted);
+        return Err(ImportError::Compacted);
     }
     if revision > newest {
-        return Err(Unfit::Future);
+        return Err(ImportError::Future);
     }
     let live = last.into_values().filter(|(_, is_live)| *is_live).map(|(place, _)| place);
     let live: BTreeSet<ChangeId> = live.collect();
@@ -61,13 +64,13 @@ pub fn hash_kv<S: Source>(file: &EtcdFile<S>, at: Option<Revision>) -> Result<Kv
         }
         Ok(())
     })?;
-    Ok(KvHash { hash, revision, compact })
+    Ok(FileHash { hash, revision, compact })
 }
 
-type Visit<'v> = dyn FnMut(&Entry, ChangeId, bool) -> Result<(), Unfit> + 'v;
+type Visit<'v> = dyn FnMut(&BoltEntry, ChangeId, bool) -> Result<(), ImportError> + 'v;
 
 /// Visits all changes.
-fn each<S: Source>(file: &EtcdFile<S>, visit: &mut Visit<'_>) -> Result<(), Unfit> {
+fn each<S: BoltSource>(file: &EtcdFile<S>, visit: &mut Visit<'_>) -> Result<(), ImportError> {
     let mut changes = file.changes()?;
     while let Some(entry) = file.reader().next(&mut changes)? {
         let (revision, sub, is_tombstone) = place_of(&entry.key, "key")?;

@@ -10,7 +10,7 @@
 use prost::Message;
 
 use crate::base::limits::BOLT_PAGE_BYTES_MAX;
-use crate::bolt::read::Source;
+use crate::bolt::read::BoltSource;
 
 const ENTRY: i64 = 2;
 const LENGTH_BITS: u32 = 56;
@@ -33,7 +33,7 @@ struct RaftEntry {
 ///
 /// # Errors
 /// Why that cannot be told.
-pub fn last_entry(name: &str, file: &dyn Source, len: u64) -> Result<u64, String> {
+pub fn last_entry(name: &str, file: &dyn BoltSource, len: u64) -> Result<u64, String> {
     let first = name.strip_suffix(".wal").and_then(|name| name.split_once('-'));
     let first = first.and_then(|(_, index)| u64::from_str_radix(index, 16).ok());
     let first = first.ok_or("its name is none of a log of etcd")?;
@@ -68,7 +68,7 @@ mod tests {
 
     struct Memory(Vec<u8>);
 
-    impl Source for Memory {
+    impl BoltSource for Memory {
         fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, String> {
             let start = usize::try_from(offset).expect("a short log");
             Ok(self.0[start..start + len].to_vec())

@@ -10,7 +10,7 @@
 //! - A file that contradicts itself is refused, even if its checksum is right.
 //! - Memory use does not depend on the size of the file.
 //!
-//! Must not: do I/O except through `bolt::read::Source`, or write to the log.
+//! Must not: do I/O except through `bolt::read::BoltSource`, or write to the log.
 //!
 //! Tests: node/import/tests.rs; tests/go uses files of a real etcd.
 
@@ -24,31 +24,31 @@ mod tests;
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 
-use super::offline::{Memory, OfflineShard, Progress, Work};
-use super::{Input, Whose};
+use super::offline::{Memory, OfflineProgress, OfflineShard, OfflineWork};
+use super::{Input, Ownership};
 use crate::base::effect::Effect;
 use crate::base::limits::COUNT_MAX;
 use crate::base::{ChangeId, Revision, ShardId, Sub};
-use crate::bolt::read::{Broken, Cursor, Source};
+use crate::bolt::read::{BoltError, BoltSource, BucketCursor};
 use crate::router::Router;
-use crate::shard::pages::{HEAD_BYTES, Identity, Superblock};
-use crate::shard::reshard::{Failed, Op, Side};
+use crate::shard::pages::{FileIdentity, HEAD_BYTES, Superblock};
+use crate::shard::reshard::{ReshardError, ReshardOp, Side};
 use crate::shard::store::Store;
 use crate::shard::wal::ChainPoint;
 
 pub use etcd::{EtcdFile, Facts};
-pub use hash::{KvHash, hash_kv};
+pub use hash::{FileHash, hash_kv};
 pub use log::last_entry;
-pub use status::{Status, status};
+pub use status::{FileStatus, status};
 
 /// Changes of a foreign file that are applied before other work gets its turn.
 const IMPORT_SLICE_CHANGES: usize = 1_000;
 
 /// Why a file does not become a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Unfit {
+pub enum ImportError {
     /// The file cannot be read.
-    Broken(Broken),
+    Broken(BoltError),
     /// An entry of a bucket is none that an etcd writes.
     Entry {
         /// The bucket.
@@ -70,41 +70,41 @@ pub enum Unfit {
     /// What is asked for is above the last revision.
     Future,
     /// The new store cannot be written.
-    Store(Failed),
+    Store(ReshardError),
 }
 
-impl fmt::Display for Unfit {
+impl fmt::Display for ImportError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Unfit::Broken(broken) => broken.fmt(f),
-            Unfit::Entry { bucket, what } => {
+            ImportError::Broken(broken) => broken.fmt(f),
+            ImportError::Entry { bucket, what } => {
                 write!(f, "it is damaged, or no etcd wrote it: its bucket {bucket} holds {what}")
             }
-            Unfit::Large { key, bytes } => write!(
+            ImportError::Large { key, bytes } => write!(
                 f,
                 "the key {key:?} and its value have {bytes} B, and Ringbolt holds up to {} B: make \
                  it smaller or delete it, compact, and take another snapshot",
                 etcd::PAIR_BYTES_MAX
             ),
-            Unfit::Revision => {
+            ImportError::Revision => {
                 write!(f, "its revisions end above {COUNT_MAX}: nobody counts so far")
             }
             // As etcd says it.
-            Unfit::Compacted => write!(f, "mvcc: required revision has been compacted"),
-            Unfit::Future => write!(f, "mvcc: required revision is a future revision"),
-            Unfit::Store(Failed::Tree { what, .. }) => {
+            ImportError::Compacted => write!(f, "mvcc: required revision has been compacted"),
+            ImportError::Future => write!(f, "mvcc: required revision is a future revision"),
+            ImportError::Store(ReshardError::Tree { what, .. }) => {
                 write!(f, "its history contradicts itself, or a new page file is damaged: {what}")
             }
-            Unfit::Store(failed) => failed.fmt(f),
+            ImportError::Store(failed) => failed.fmt(f),
         }
     }
 }
 
-impl std::error::Error for Unfit {}
+impl std::error::Error for ImportError {}
 
-impl From<Broken> for Unfit {
-    fn from(broken: Broken) -> Unfit {
-        Unfit::Broken(broken)
+impl From<BoltError> for ImportError {
+    fn from(broken: BoltError) -> ImportError {
+        ImportError::Broken(broken)
     }
 }
 
@@ -124,7 +124,7 @@ pub struct Imported {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum ImportStage {
     Reading,
     /// The last checkpoint is under way.
     Ending,
@@ -135,12 +135,12 @@ enum Stage {
 #[derive(Debug)]
 pub struct Import<S> {
     file: EtcdFile<S>,
-    changes: Cursor,
+    changes: BucketCursor,
     shards: Vec<OfflineShard>,
     router: Router,
     /// The new log begins behind it.
     start: ChainPoint,
-    stage: Stage,
+    stage: ImportStage,
     /// Added to the last revision, and all up to there compacted.
     bump: Option<u64>,
     bytes: u64,
@@ -149,24 +149,24 @@ pub struct Import<S> {
     imported: Imported,
 }
 
-impl<S: Source> Import<S> {
+impl<S: BoltSource> Import<S> {
     /// Begins. The page files are made already, with the space of their superblocks.
     ///
     /// `bump` is added to the last revision, which is then the compact revision, too: so that no
     /// client that saw later revisions takes the store for the one that it knew.
     ///
     /// # Errors
-    /// [`Unfit`]: the file's leases, alarms or revisions are none.
+    /// [`ImportError`]: the file's leases, alarms or revisions are none.
     pub fn new(
         file: EtcdFile<S>,
-        whose: &Whose,
+        whose: &Ownership,
         memory: Memory,
         bump: Option<u64>,
-    ) -> Result<Import<S>, Unfit> {
-        let Whose { data_dir, cluster, member, shards, hash_seed, .. } = *whose;
+    ) -> Result<Import<S>, ImportError> {
+        let Ownership { data_dir, cluster, member, shards, hash_seed, .. } = *whose;
         let compact = file.facts().compact;
         let shard = |shard| {
-            let identity = Identity { data_dir, cluster, member, shard, shards, hash_seed };
+            let identity = FileIdentity { data_dir, cluster, member, shard, shards, hash_seed };
             let fresh = Superblock::fresh(identity);
             let settings = memory.settings(hash_seed);
             let store = Store::open(fresh, HEAD_BYTES as u64, BTreeSet::new(), settings);
@@ -180,7 +180,7 @@ impl<S: Source> Import<S> {
             shards: (0..shards).map(ShardId).map(shard).collect(),
             router: Router::new(hash_seed, shards),
             start: ChainPoint::start(data_dir),
-            stage: Stage::Reading,
+            stage: ImportStage::Reading,
             bump,
             bytes: 0,
             last: (Revision(0), Sub(0)),
@@ -205,7 +205,7 @@ impl<S: Source> Import<S> {
     }
 
     /// Leases, alarms and who may do what: all shards know of them.
-    fn take_member_state(&mut self) -> Result<(), Unfit> {
+    fn take_member_state(&mut self) -> Result<(), ImportError> {
         let mut leases = self.file.leases()?;
         while let Some(effect) = self.file.next_lease(&mut leases)? {
             self.imported.leases += 1;
@@ -217,24 +217,24 @@ impl<S: Source> Import<S> {
         Ok(())
     }
 
-    fn work(&mut self, out: &mut Vec<Op>) -> Result<bool, Unfit> {
+    fn work(&mut self, out: &mut Vec<ReshardOp>) -> Result<bool, ImportError> {
         let mut more = false;
         for shard in &mut self.shards {
-            more |= shard.work(out).map_err(Unfit::Store)?;
+            more |= shard.work(out).map_err(ImportError::Store)?;
         }
         if more || self.shards.iter().any(OfflineShard::is_busy) {
             return Ok(more);
         }
         match self.stage {
-            Stage::Reading => self.read()?,
-            Stage::Ending => self.stage = Stage::Done,
-            Stage::Done => return Ok(false),
+            ImportStage::Reading => self.read()?,
+            ImportStage::Ending => self.stage = ImportStage::Done,
+            ImportStage::Done => return Ok(false),
         }
         Ok(true)
     }
 
     /// Applies a slice of the changes, and begins a checkpoint where a layer is full or they end.
-    fn read(&mut self) -> Result<(), Unfit> {
+    fn read(&mut self) -> Result<(), ImportError> {
         for _ in 0..IMPORT_SLICE_CHANGES {
             let Some(change) = self.file.next_change(&mut self.changes)? else {
                 return self.end();
@@ -247,7 +247,7 @@ impl<S: Source> Import<S> {
             let shard = &mut self.shards[usize::from(self.router.shard_of(record.key()).0)];
             if !is_next || !shard.store.accepts(&record) {
                 let what = "a version that does not follow the one before it";
-                return Err(Unfit::Entry { bucket: "key", what });
+                return Err(ImportError::Entry { bucket: "key", what });
             }
             self.imported.versions += 1;
             shard.apply(&Effect::Record(record));
@@ -259,20 +259,20 @@ impl<S: Source> Import<S> {
         Ok(())
     }
 
-    fn end(&mut self) -> Result<(), Unfit> {
+    fn end(&mut self) -> Result<(), ImportError> {
         let Imported { revision, compact, .. } = &mut self.imported;
         if let Some(bump) = self.bump {
             let bumped = revision.0.checked_add_unsigned(bump).map(Revision);
-            *revision = bumped.ok_or(Unfit::Revision)?;
+            *revision = bumped.ok_or(ImportError::Revision)?;
             *compact = *revision;
         }
         if revision.0.cast_unsigned() > COUNT_MAX {
-            return Err(Unfit::Revision);
+            return Err(ImportError::Revision);
         }
         let compact = *compact;
         self.shards.iter_mut().for_each(|shard| shard.store.compact(compact));
         self.begin_checkpoint();
-        self.stage = Stage::Ending;
+        self.stage = ImportStage::Ending;
         Ok(())
     }
 
@@ -284,14 +284,14 @@ impl<S: Source> Import<S> {
     }
 }
 
-impl<S: Source> Work for Import<S> {
-    type Failed = Unfit;
+impl<S: BoltSource> OfflineWork for Import<S> {
+    type Failed = ImportError;
 
     fn step(
         &mut self,
         inputs: &mut VecDeque<(Side, Input)>,
-        out: &mut Vec<Op>,
-    ) -> Result<bool, Unfit> {
+        out: &mut Vec<ReshardOp>,
+    ) -> Result<bool, ImportError> {
         while let Some((_, input)) = inputs.pop_front() {
             let shard = |shard: ShardId| usize::from(shard.0);
             let taken = match input {
@@ -303,16 +303,16 @@ impl<S: Source> Work for Import<S> {
                 }
                 other => unreachable!("{other:?} was not asked for"),
             };
-            taken.map_err(Unfit::Store)?;
+            taken.map_err(ImportError::Store)?;
         }
         self.work(out)
     }
 
     fn is_done(&self) -> bool {
-        self.stage == Stage::Done
+        self.stage == ImportStage::Done
     }
 
-    fn progress(&self) -> Progress {
-        Progress { bytes: self.bytes, bytes_total: Some(self.file.bytes()) }
+    fn progress(&self) -> OfflineProgress {
+        OfflineProgress { bytes: self.bytes, bytes_total: Some(self.file.bytes()) }
     }
 }

@@ -11,9 +11,9 @@ use crate::base::prng::Prng;
 use crate::bolt::read::tests::{Memory as File, file_of};
 use crate::node::reshard::tests::{brief, done, plan, put, told, value, watched};
 use crate::shard::mvcc::hash::bucket_key;
-use crate::sim::disk::Disk;
-use crate::sim::machine::Plan;
-use crate::sim::page_disk::PageDisk;
+use crate::sim::disk::SimLogDisk;
+use crate::sim::machine::MachinePlan;
+use crate::sim::page_disk::SimPageDisk;
 use crate::sim::rig::Rig;
 use crate::wire::call::Request;
 use crate::wire::etcdserverpb as pb;
@@ -116,19 +116,19 @@ fn kept(events: &[Event], compact: i64) -> Etcd {
 }
 
 fn imported(
-    plan: &Plan,
+    plan: &MachinePlan,
     file: &File,
     memtable_bytes: u64,
     bump: Option<u64>,
-) -> Result<(PageDisk, Imported), Unfit> {
+) -> Result<(SimPageDisk, Imported), ImportError> {
     let file = EtcdFile::open(file, file.bytes.len() as u64)?;
     let memory = Memory { cache_bytes: 16 << 20, memtable_bytes };
     let mut work = Import::new(file, &plan.whose(false), memory, bump)?;
     let (mut pages, mut inputs, mut out) =
-        (PageDisk::new(plan.shards), VecDeque::new(), Vec::new());
+        (SimPageDisk::new(plan.shards), VecDeque::new(), Vec::new());
     while !work.is_done() {
         let more = work.step(&mut inputs, &mut out)?;
-        out.drain(..).for_each(|Op { shard, op, .. }| pages.begin(shard, op));
+        out.drain(..).for_each(|ReshardOp { shard, op, .. }| pages.begin(shard, op));
         let pending = pages.pending();
         assert!(more || work.is_done() || !pending.is_empty(), "it waits for nothing");
         for (shard, token) in pending {
@@ -162,7 +162,7 @@ fn clients_are_told_the_same() {
                 imported(&plan, &file, memtable_bytes, None).expect("a whole file");
             let expect = (newest, Revision(compact), 19);
             assert_eq!((imported.revision, imported.compact, imported.leases), expect);
-            let mut new = Rig::open(plan, Disk::default(), pages, false);
+            let mut new = Rig::open(plan, SimLogDisk::default(), pages, false);
             for (now, was) in told(&mut new).iter().zip(&before) {
                 assert_eq!(now, was, "compacted at {compact}");
             }
@@ -193,12 +193,12 @@ fn a_bump_leaves_room_for_revisions_that_clients_saw() {
     let (pages, imported) = imported(&plan(1), &etcd.file(), 1 << 30, Some(1_000)).expect("a file");
     let (revision, compact) = (Revision(1_070), Revision(1_070));
     assert_eq!(imported, Imported { revision, compact, keys: 1, versions: 1, leases: 0 });
-    let mut rig = Rig::open(plan(1), Disk::default(), pages, false);
+    let mut rig = Rig::open(plan(1), SimLogDisk::default(), pages, false);
     assert_eq!(rig.machine.shared.compact_revision(), compact);
     done(rig.ask(0, Request::Put(put("a".to_owned(), vec![2], 0))));
     assert_eq!(rig.machine.shared.visible_revision(), revision.next());
     let wrong = tests::imported(&plan(1), &etcd.file(), 1 << 30, Some(u64::MAX));
-    assert_eq!(wrong.map(|found| found.1), Err(Unfit::Revision));
+    assert_eq!(wrong.map(|found| found.1), Err(ImportError::Revision));
 }
 
 #[test]
@@ -206,7 +206,7 @@ fn an_empty_store_is_one() {
     let (pages, found) =
         imported(&plan(2), &Etcd::default().file(), 1 << 30, None).expect("a file");
     assert_eq!((found.revision, found.compact), (Revision::EMPTY, Revision(-1)));
-    let mut rig = Rig::open(plan(2), Disk::default(), pages, false);
+    let mut rig = Rig::open(plan(2), SimLogDisk::default(), pages, false);
     done(rig.ask(0, Request::Put(put("a".to_owned(), vec![2], 0))));
     assert_eq!(rig.machine.shared.visible_revision(), Revision(2));
 }

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use super::coordinator::Kind;
+use super::coordinator::OperationKind;
 use super::{Leadership, Outbox};
 use crate::auth::{self, Policy, Right};
 use crate::base::LeaseId;
@@ -42,7 +42,7 @@ impl Leadership {
             return self.answer(ctx, origin, reply, DependsOn { in_flight, revision }, out);
         }
         let shards = ctx.topology.router().all();
-        let kind = Kind::Access(origin, caller, request);
+        let kind = OperationKind::Access(origin, caller, request);
         self.coordinator.begin(ctx, kind, shards, Vec::new(), out);
     }
 
@@ -67,7 +67,7 @@ impl Leadership {
             request => {
                 let shards = ctx.topology.router().all();
                 let asks = auth::leases_of(&request).into_iter().map(ReadKey::LeaseKeys).collect();
-                let kind = Kind::Write(origin, request, guard);
+                let kind = OperationKind::Write(origin, request, guard);
                 return self.coordinator.begin(ctx, kind, shards, asks, out);
             }
         };

@@ -1,6 +1,6 @@
 //! Alarms: raised by clients and by the quota, in force from the moment they are decided.
 
-use super::coordinator::{AlarmChange, Kind};
+use super::coordinator::{AlarmChange, OperationKind};
 use super::{Leadership, Outbox};
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::limits::OPERATIONS_MAX;
@@ -52,7 +52,13 @@ impl Leadership {
             }
         };
         let shards = ctx.topology.router().all();
-        self.coordinator.begin(ctx, Kind::Alarm(Some(origin), change), shards, Vec::new(), out);
+        self.coordinator.begin(
+            ctx,
+            OperationKind::Alarm(Some(origin), change),
+            shards,
+            Vec::new(),
+            out,
+        );
     }
 
     /// A call met the quota while no alarm was on. It is refused behind the alarm's own entry, so
@@ -87,7 +93,7 @@ impl Leadership {
     ) {
         let kind = AlarmKind::NoSpace;
         if !self.alarms.contains(&(member, kind)) {
-            let kind = Kind::Alarm(None, AlarmChange::Raise(member, kind));
+            let kind = OperationKind::Alarm(None, AlarmChange::Raise(member, kind));
             let shards = ctx.topology.router().all();
             self.coordinator.begin(ctx, kind, shards, Vec::new(), out);
         }

@@ -32,7 +32,7 @@ use crate::wire::etcdserverpb as pb;
 
 /// What an operation is for.
 #[derive(Debug)]
-pub(super) enum Kind {
+pub(super) enum OperationKind {
     /// A write over several shards, or one that a shard cannot refuse by itself.
     /// It may need a right to the keys on its leases.
     Write(Origin, Request, Guard),
@@ -53,39 +53,41 @@ pub(super) enum AlarmChange {
     Clear(u64, AlarmKind),
 }
 
-impl Kind {
+impl OperationKind {
     /// Who was let in for it before all shards were latched, if anyone.
     pub(super) fn admitted(&self) -> Option<Origin> {
         match self {
-            Kind::Write(origin, ..) => Some(*origin),
-            Kind::Revoke(asked, _) => asked.as_ref().map(|(origin, _)| *origin),
-            Kind::Compact(origin, ..) | Kind::Alarm(origin, _) => *origin,
+            OperationKind::Write(origin, ..) => Some(*origin),
+            OperationKind::Revoke(asked, _) => asked.as_ref().map(|(origin, _)| *origin),
+            OperationKind::Compact(origin, ..) | OperationKind::Alarm(origin, _) => *origin,
             // It is let in anew.
-            Kind::Access(..) => None,
+            OperationKind::Access(..) => None,
         }
     }
 
     /// The call that began it, if a client did: another leader may carry it out.
     fn into_submission(self) -> Option<Submission> {
         match self {
-            Kind::Write(origin, request, None) => Some(Submission::Coordinate(origin, request)),
-            Kind::Write(origin, request, Some(rights)) => {
+            OperationKind::Write(origin, request, None) => {
+                Some(Submission::Coordinate(origin, request))
+            }
+            OperationKind::Write(origin, request, Some(rights)) => {
                 Some(Submission::Guarded(origin, rights, request))
             }
-            Kind::Revoke(asked, ids) => {
+            OperationKind::Revoke(asked, ids) => {
                 let (origin, guard) = asked?;
                 let request = Request::LeaseRevoke(*ids.first()?);
-                Kind::Write(origin, request, guard).into_submission()
+                OperationKind::Write(origin, request, guard).into_submission()
             }
-            Kind::Compact(origin, at, physical) => {
+            OperationKind::Compact(origin, at, physical) => {
                 let physical = physical == Physical::Yes;
                 let request = pb::CompactionRequest { revision: at.0, physical };
                 Some(Submission::Coordinate(origin?, Request::Compact(request)))
             }
-            Kind::Alarm(origin, change) => {
+            OperationKind::Alarm(origin, change) => {
                 Some(Submission::Coordinate(origin?, Request::Alarm(change.request())))
             }
-            Kind::Access(origin, caller, request) => {
+            OperationKind::Access(origin, caller, request) => {
                 Some(Submission::Access(origin, caller, request))
             }
         }
@@ -119,7 +121,7 @@ pub(super) enum Physical {
 /// An operation under way.
 #[derive(Debug)]
 pub(super) struct Operation {
-    pub(super) kind: Kind,
+    pub(super) kind: OperationKind,
     pub(super) shards: ShardSet,
     /// What the shards have read for it.
     pub(super) read: ReadSet,
@@ -140,7 +142,7 @@ impl Coordinator {
     pub(super) fn begin(
         &mut self,
         ctx: &mut StepContext,
-        kind: Kind,
+        kind: OperationKind,
         shards: ShardSet,
         asks: Vec<ReadKey>,
         out: &mut Outbox,

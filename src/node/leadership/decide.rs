@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::access::may_write;
-use super::coordinator::{AlarmChange, Kind, Operation, Physical};
+use super::coordinator::{AlarmChange, Operation, OperationKind, Physical};
 use super::{Leadership, Outbox};
 use crate::auth::leases_of;
 use crate::base::batch::{Placed, ShardSet};
@@ -20,7 +20,7 @@ use crate::node::access::Guard;
 use crate::node::mail::{DependsOn, OperationId, Origin, Release, ToShard};
 use crate::node::member_log::MemberState;
 use crate::orderer::{LogOrder, Prepared, Proposal};
-use crate::shard::eval::{self, Stop, Write};
+use crate::shard::eval::{self, EvalStop, Write};
 use crate::wire::auth::{AuthAnswer, Caller};
 use crate::wire::call::{Answer, Reply, Request};
 
@@ -40,19 +40,19 @@ impl Leadership {
             return self.conclude(ctx, id, operation.shards, decided, out);
         }
         let decided = match &operation.kind {
-            Kind::Write(origin, request, guard) => {
+            OperationKind::Write(origin, request, guard) => {
                 self.decide_write(state, ctx, (*origin, guard), request, &operation, out)
             }
-            Kind::Access(origin, caller, request) => {
+            OperationKind::Access(origin, caller, request) => {
                 Ok(self.decide_access(state, ctx, *origin, caller, request))
             }
-            Kind::Revoke(asked, ids) => {
+            OperationKind::Revoke(asked, ids) => {
                 self.decide_revoke(state, ctx, asked.as_ref(), ids, &operation)
             }
-            Kind::Compact(origin, at, physical) => {
+            OperationKind::Compact(origin, at, physical) => {
                 Ok(self.decide_compact(state, ctx, *origin, *at, *physical, operation.rests))
             }
-            Kind::Alarm(origin, change) => {
+            OperationKind::Alarm(origin, change) => {
                 Ok(self.decide_alarm(state, ctx, *origin, *change, operation.rests))
             }
         };
@@ -134,12 +134,12 @@ impl Leadership {
         let rests = rests.get();
         let plan = match plan {
             Ok(plan) => plan,
-            Err(Stop::Missing) => return Err(eval::Missing),
-            Err(Stop::Refused(Reject::NoSpace)) if !conditions.no_space => {
+            Err(EvalStop::Missing) => return Err(eval::Missing),
+            Err(EvalStop::Refused(Reject::NoSpace)) if !conditions.no_space => {
                 self.refuse_for_space(state, ctx, origin, out);
                 return Ok(Decided::default());
             }
-            Err(Stop::Refused(reject)) => {
+            Err(EvalStop::Refused(reject)) => {
                 return Ok(Decided::unchanged(origin, Err(reject), rests));
             }
         };

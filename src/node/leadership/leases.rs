@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::coordinator::Kind;
+use super::coordinator::OperationKind;
 use super::{Leadership, Outbox};
 use crate::base::effect::Effect;
 use crate::base::limits::{LEASE_TTL_MAX_S, LEASE_WAITING_MAX};
@@ -24,7 +24,7 @@ const LEASE_EXPIRIES_PER_PASS: usize = 500;
 
 /// A call that waits until the end of a lease is committed.
 #[derive(Debug)]
-enum Waiting {
+enum LeaseWaiter {
     Renewal(Origin),
     /// A grant of the same ID.
     Grant(Origin, pb::LeaseGrantRequest),
@@ -36,7 +36,7 @@ pub(super) struct LeaseDecisions {
     granting: BTreeSet<LeaseId>,
     ending: BTreeSet<LeaseId>,
     /// Calls that wait for the end of a lease, and how many there are.
-    waiting: BTreeMap<LeaseId, Vec<Waiting>>,
+    waiting: BTreeMap<LeaseId, Vec<LeaseWaiter>>,
     waiting_count: usize,
     /// A pass of expiries has begun and is not decided.
     pub(super) is_expiring: bool,
@@ -74,10 +74,10 @@ impl LeaseDecisions {
     pub(super) fn abandon(self) -> impl Iterator<Item = Submission> {
         self.waiting.into_iter().flat_map(|(id, waiting)| {
             waiting.into_iter().map(move |waiting| match waiting {
-                Waiting::Renewal(origin) => {
+                LeaseWaiter::Renewal(origin) => {
                     Submission::Coordinate(origin, Request::LeaseKeepAlive(id))
                 }
-                Waiting::Grant(origin, request) => {
+                LeaseWaiter::Grant(origin, request) => {
                     Submission::Coordinate(origin, Request::LeaseGrant(request))
                 }
             })
@@ -97,7 +97,12 @@ impl Leadership {
         const COST_BYTES: u64 = 64;
         // Whether the ID is free is known when the end of its lease is committed.
         if self.leases.ending.contains(&LeaseId(request.id)) {
-            return self.await_end(ctx, LeaseId(request.id), Waiting::Grant(origin, request), out);
+            return self.await_end(
+                ctx,
+                LeaseId(request.id),
+                LeaseWaiter::Grant(origin, request),
+                out,
+            );
         }
         let conditions = self.conditions(ctx);
         let is_full = conditions.quota_left.is_some_and(|left| left <= COST_BYTES);
@@ -159,7 +164,7 @@ impl Leadership {
     ) {
         let asks = ids.iter().map(|id| ReadKey::LeaseRecords(*id)).collect();
         let shards = ctx.topology.router().all();
-        self.coordinator.begin(ctx, Kind::Revoke(origin, ids), shards, asks, out);
+        self.coordinator.begin(ctx, OperationKind::Revoke(origin, ids), shards, asks, out);
     }
 
     /// Ends leases that are due: many under one latch, each at its own revision.
@@ -226,7 +231,7 @@ impl Leadership {
             Renewal::Missing | Renewal::NotLeading => {
                 self.answer_renewal(ctx, origin, (id, 0), out);
             }
-            Renewal::Going => self.await_end(ctx, id, Waiting::Renewal(origin), out),
+            Renewal::Going => self.await_end(ctx, id, LeaseWaiter::Renewal(origin), out),
         }
     }
 
@@ -234,11 +239,11 @@ impl Leadership {
         &mut self,
         ctx: &mut StepContext,
         id: LeaseId,
-        waiting: Waiting,
+        waiting: LeaseWaiter,
         out: &mut Outbox,
     ) {
         if self.leases.waiting_count >= LEASE_WAITING_MAX {
-            let (Waiting::Renewal(origin) | Waiting::Grant(origin, _)) = waiting;
+            let (LeaseWaiter::Renewal(origin) | LeaseWaiter::Grant(origin, _)) = waiting;
             return ctx.answer(origin, Err(Reject::TooManyRequests), out);
         }
         self.leases.waiting_count += 1;
@@ -258,8 +263,8 @@ impl Leadership {
         self.leases.waiting_count -= waited.len();
         for waiting in waited {
             match waiting {
-                Waiting::Renewal(origin) => self.answer_renewal(ctx, origin, (id, 0), out),
-                Waiting::Grant(origin, request) => self.grant(state, ctx, origin, request, out),
+                LeaseWaiter::Renewal(origin) => self.answer_renewal(ctx, origin, (id, 0), out),
+                LeaseWaiter::Grant(origin, request) => self.grant(state, ctx, origin, request, out),
             }
         }
     }

@@ -11,7 +11,7 @@ use sha1::{Digest, Sha1};
 use super::{Leadership, Outbox};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::effect::Effect;
-use crate::base::members::{Member, MemberChange, Members, Role};
+use crate::base::members::{Member, MemberChange, MemberRole, Members};
 use crate::base::reject::Reject;
 use crate::node::StepContext;
 use crate::node::mail::{DependsOn, Origin, Submission};
@@ -177,11 +177,11 @@ impl Leadership {
         if changes.is_empty() {
             let mut all = state.members.iter();
             let is_ready = |(id, member): &(u64, &Member)| {
-                member.role == Role::Joining && state.in_sync.contains(id)
+                member.role == MemberRole::Joining && state.in_sync.contains(id)
             };
             let ready = all.find(is_ready).map(|(id, member)| MemberChange {
                 id,
-                member: Some(Member { role: Role::Voter, ..member.clone() }),
+                member: Some(Member { role: MemberRole::Voter, ..member.clone() }),
             });
             changes.extend(ready);
         }
@@ -211,7 +211,7 @@ fn decide(
     let members = &state.members;
     let rules = ctx.config.membership;
     let quorum = |voters: usize| voters / 2 + 1;
-    let votes = |member: &Member| member.role != Role::Learner;
+    let votes = |member: &Member| member.role != MemberRole::Learner;
     let voters: Vec<u64> =
         members.iter().filter(|(_, member)| votes(member)).map(|(id, _)| id).collect();
     let is_started = |id: &u64| members.get(*id).is_some_and(|member| !member.name.is_empty());
@@ -240,7 +240,7 @@ fn decide(
             if members.get(id).is_some() || members.is_removed(id) {
                 return Err(Reject::MemberExists);
             }
-            let role = if is_learner { Role::Learner } else { Role::Joining };
+            let role = if is_learner { MemberRole::Learner } else { MemberRole::Joining };
             let member = Member { role, peer_urls, ..Member::default() };
             Ok(MemberChange { id, member: Some(member) })
         }
@@ -280,7 +280,10 @@ fn decide(
             if rules.is_strict && started.len() + 1 < quorum(voters.len() + 1) {
                 return Err(Reject::MemberNotEnoughStarted);
             }
-            Ok(MemberChange { id, member: Some(Member { role: Role::Voter, ..member.clone() }) })
+            Ok(MemberChange {
+                id,
+                member: Some(Member { role: MemberRole::Voter, ..member.clone() }),
+            })
         }
     }
 }

@@ -31,11 +31,11 @@ use crate::base::limits::OPERATIONS_MAX;
 use crate::base::reject::Reject;
 use crate::base::{Revision, Term, Tick};
 use crate::compactor::Compactor;
-use crate::orderer::{Output, Proposal, Proposals};
+use crate::orderer::{OrdererOutput, Proposal, Proposals};
 use crate::shard::eval::{Conditions, ReadKey, ReadValue};
 use crate::wire::call::{Reply, Request};
 
-use coordinator::{Coordinator, Kind, Physical};
+use coordinator::{Coordinator, OperationKind, Physical};
 use leases::LeaseDecisions;
 use members::MemberDecisions;
 
@@ -100,7 +100,12 @@ impl Leadership {
     }
 
     /// The term has ended.
-    pub(super) fn abandon(self, ctx: &mut StepContext, group: &mut Output, out: &mut Outbox) {
+    pub(super) fn abandon(
+        self,
+        ctx: &mut StepContext,
+        group: &mut OrdererOutput,
+        out: &mut Outbox,
+    ) {
         let (answers, credit) = self.leave(ctx, group, out).abandon();
         group.refuse(answers);
         group.credit += credit;
@@ -111,7 +116,7 @@ impl Leadership {
     pub(super) fn leave(
         self,
         ctx: &mut StepContext,
-        group: &mut Output,
+        group: &mut OrdererOutput,
         out: &mut Outbox,
     ) -> Proposals {
         let lost = |origin: Origin| origin.prepared(Err(Reject::LeaderChanged));
@@ -160,7 +165,7 @@ impl Leadership {
         match request {
             Request::Put(_) | Request::DeleteRange(_) | Request::Txn(_) => {
                 let shards = super::shards::shards_named(&request, ctx.topology.router());
-                let kind = Kind::Write(origin, request, None);
+                let kind = OperationKind::Write(origin, request, None);
                 self.coordinator.begin(ctx, kind, shards, Vec::new(), out);
             }
             Request::Compact(request) => {
@@ -190,7 +195,7 @@ impl Leadership {
         out: &mut Outbox,
     ) {
         let shards = ctx.topology.router().all();
-        let kind = Kind::Compact(origin, at, physical);
+        let kind = OperationKind::Compact(origin, at, physical);
         self.coordinator.begin(ctx, kind, shards, Vec::new(), out);
     }
 

@@ -26,7 +26,7 @@ use crate::orderer::{Message, MessageKind};
 
 /// Whether this member takes part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+enum AdmissionState {
     /// It does.
     Member,
     /// It has neither entries nor votes, and has heard of nobody who has entries.
@@ -39,7 +39,7 @@ enum Standing {
 
 #[derive(Debug)]
 pub(super) struct Admission {
-    standing: Standing,
+    standing: AdmissionState,
     /// Whether the data directory says that this member is lost.
     is_marked: bool,
     /// Members that ask this one, each with the entry that a quorum of the others has to have.
@@ -52,21 +52,21 @@ impl Admission {
         let is_fresh = boot.recovered.last().index == RaftIndex(0) && !boot.is_used;
         let is_lost = boot.is_lost && !is_forced && !is_planted(Canary::LostMemberVotes);
         let standing = match (is_lost, is_fresh) {
-            (true, _) => Standing::Asks,
-            (false, true) => Standing::Fresh,
-            (false, false) => Standing::Member,
+            (true, _) => AdmissionState::Asks,
+            (false, true) => AdmissionState::Fresh,
+            (false, false) => AdmissionState::Member,
         };
         Admission { standing, is_marked: boot.is_lost, asking: BTreeMap::new() }
     }
 
     /// Whether this member neither votes nor asks for votes.
     pub(super) fn is_lost(&self) -> bool {
-        matches!(self.standing, Standing::Asks | Standing::CatchesUp(_))
+        matches!(self.standing, AdmissionState::Asks | AdmissionState::CatchesUp(_))
     }
 
     /// Whether this member hears and says nothing of raft's.
     pub(super) fn is_silent(&self) -> bool {
-        self.standing == Standing::Asks
+        self.standing == AdmissionState::Asks
     }
 
     /// Whether raft may see a message.
@@ -80,7 +80,7 @@ impl Admission {
     /// This member turns out to be lost.
     pub(super) fn lose(&mut self) {
         if !is_planted(Canary::LostMemberVotes) {
-            self.standing = Standing::Asks;
+            self.standing = AdmissionState::Asks;
         }
     }
 
@@ -98,9 +98,9 @@ impl Admission {
 impl MemberLog {
     /// A member says who it is, before anything else that it says in its present life.
     pub(in crate::node) fn greeted(&mut self, greeting: Greeting) {
-        let is_fresh = self.admission.standing == Standing::Fresh;
+        let is_fresh = self.admission.standing == AdmissionState::Fresh;
         if is_fresh && (self.orderer.has_voted() || self.last_index() > RaftIndex(0)) {
-            self.admission.standing = Standing::Member;
+            self.admission.standing = AdmissionState::Member;
         } else if is_fresh && greeting.has_entries {
             self.admission.lose();
         }
@@ -151,10 +151,10 @@ impl MemberLog {
     /// Admits members that the group no longer depends on, and notes whether this one is lost.
     pub(super) fn advance_admission(&mut self, out: &mut Outbox) {
         let admission = &mut self.admission;
-        if let Standing::CatchesUp(barrier) = admission.standing
+        if let AdmissionState::CatchesUp(barrier) = admission.standing
             && barrier <= self.orderer.handed_out()
         {
-            admission.standing = Standing::Member;
+            admission.standing = AdmissionState::Member;
         }
         if admission.is_marked != admission.is_lost() {
             admission.is_marked = admission.is_lost();
@@ -169,7 +169,7 @@ impl MemberLog {
     /// The leader of a term admits this member.
     pub(super) fn admitted(&mut self, leader: u64, term: Term, barrier: RaftIndex) {
         if self.admission.is_silent() {
-            self.admission.standing = Standing::CatchesUp(barrier);
+            self.admission.standing = AdmissionState::CatchesUp(barrier);
             self.orderer.join(term, leader, &mut self.group);
         }
     }

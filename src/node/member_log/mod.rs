@@ -41,9 +41,9 @@ use crate::base::{CoreId, RaftIndex, Term, Tick};
 use crate::lease::LeaseMetrics;
 use crate::node::leadership::Leadership;
 use crate::node::mail::{Mail, Origin, ToCore};
-use crate::node::members::{Callers, ForwardedCalls, PeerMessage};
+use crate::node::members::{ForwardedCalls, PeerCallers, PeerMessage};
 use crate::node::{Boot, NodeConfig, Outbox, StepContext, Topology, election_ms};
-use crate::orderer::{Base, Committed, GroupConfig, Orderer, Output, Prepared};
+use crate::orderer::{Base, Committed, GroupConfig, Orderer, OrdererOutput, Prepared};
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::wal::{ChainPoint, Wal};
 use crate::wire::call::{Answer, Request, StatusAnswer};
@@ -60,7 +60,7 @@ use logins::SharedLogin;
 pub use metrics::{Applied, MemberMetrics};
 use pruning::Pruning;
 use rounds::Rounds;
-pub(in crate::node) use state::{Kept, MemberState};
+pub(in crate::node) use state::{MemberState, SnapshotMeta};
 
 /// Why a member cannot start from what it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +78,7 @@ impl std::fmt::Display for BootError {
 
 /// A committed batch whose answers wait until it is visible.
 #[derive(Debug)]
-struct Awaiting {
+struct PublishedBatch {
     position: RingIndex,
     answers: Vec<Prepared>,
     credit: usize,
@@ -91,11 +91,11 @@ struct Awaiting {
 pub struct MemberLog {
     orderer: Orderer,
     /// What the group has brought about and is not dealt with.
-    group: Output,
+    group: OrdererOutput,
     wal: Wal,
     /// What the newest log write carries beside its entries.
     hard_state: HardState,
-    awaiting: VecDeque<Awaiting>,
+    awaiting: VecDeque<PublishedBatch>,
     published: RingIndex,
     state: MemberState,
     pruning: Pruning,
@@ -103,7 +103,7 @@ pub struct MemberLog {
     admission: Admission,
     /// Calls of this member that another one evaluates.
     forwarded: ForwardedCalls,
-    callers: Callers,
+    callers: PeerCallers,
     checkpoints: Checkpoints,
     lending: Lending,
     log_space: LogSpace,
@@ -179,7 +179,7 @@ impl MemberLog {
         let wal = Wal::open(boot.layout, &boot.recovered, now, &mut out.disk);
         Ok(MemberLog {
             orderer,
-            group: Output::default(),
+            group: OrdererOutput::default(),
             wal,
             hard_state,
             awaiting: VecDeque::new(),
@@ -189,7 +189,7 @@ impl MemberLog {
             rounds: Rounds::default(),
             admission,
             forwarded: ForwardedCalls::default(),
-            callers: Callers::default(),
+            callers: PeerCallers::default(),
             checkpoints,
             lending: Lending::default(),
             log_space: LogSpace::new(now),
@@ -468,7 +468,7 @@ impl MemberLog {
             }
             self.state.metrics.batches.one();
             let position = self.published;
-            self.awaiting.push_back(Awaiting { position, answers, credit, applied });
+            self.awaiting.push_back(PublishedBatch { position, answers, credit, applied });
             for core in ctx.topology.all_cores().filter(|core| *core != ctx.core) {
                 let concerned = ctx.topology.shards_on(core).iter().any(|s| shards.contains(s));
                 if concerned || ctx.shared.wants_committed(core) {
@@ -661,7 +661,7 @@ impl MemberLog {
     }
 
     /// What a snapshot has beside the records.
-    pub(in crate::node) fn kept(&self) -> Kept {
+    pub(in crate::node) fn kept(&self) -> SnapshotMeta {
         self.state.kept(self.checkpoints.newest())
     }
 }

@@ -53,7 +53,7 @@ pub(in crate::node) struct MemberState {
 
 /// What a snapshot has beside the records.
 #[derive(Clone, Debug)]
-pub(in crate::node) struct Kept {
+pub(in crate::node) struct SnapshotMeta {
     /// Leases and their TTLs.
     pub(in crate::node) leases: Vec<(LeaseId, i64)>,
     /// Alarms by member.
@@ -193,8 +193,8 @@ impl MemberState {
         }
     }
 
-    pub(super) fn kept(&self, applied: (RaftIndex, Term)) -> Kept {
-        Kept {
+    pub(super) fn kept(&self, applied: (RaftIndex, Term)) -> SnapshotMeta {
+        SnapshotMeta {
             leases: self.leases.iter().collect(),
             alarms: self.alarms.iter().copied().collect(),
             applied,

@@ -15,14 +15,14 @@ pub(super) mod tests;
 
 use std::collections::VecDeque;
 
-use super::offline::{Memory, Progress, Work};
-use super::{Boot, Input, Whose};
+use super::offline::{Memory, OfflineProgress, OfflineWork};
+use super::{Boot, Input, Ownership};
 use crate::base::{RaftIndex, ShardId};
 use crate::router::Router;
-use crate::shard::pages::Identity;
+use crate::shard::pages::FileIdentity;
 use crate::shard::reshard::Rewrite;
 
-pub use crate::shard::reshard::{Failed, Op, Side, Written};
+pub use crate::shard::reshard::{ReshardError, ReshardOp, ReshardTotals, Side};
 
 use settle::Settle;
 pub use settle::log_end;
@@ -34,19 +34,19 @@ pub struct Reshard {
     settle: Option<Settle>,
     /// They are written for the new shards.
     rewrite: Option<Rewrite>,
-    whose: Whose,
+    whose: Ownership,
     shards: u16,
     in_flight: usize,
 }
 
-impl Work for Reshard {
-    type Failed = Failed;
+impl OfflineWork for Reshard {
+    type Failed = ReshardError;
 
     fn step(
         &mut self,
         inputs: &mut VecDeque<(Side, Input)>,
-        out: &mut Vec<Op>,
-    ) -> Result<bool, Failed> {
+        out: &mut Vec<ReshardOp>,
+    ) -> Result<bool, ReshardError> {
         let before = out.len();
         while let Some((side, input)) = inputs.pop_front() {
             self.in_flight -= 1;
@@ -63,9 +63,12 @@ impl Work for Reshard {
     }
 
     /// The total is not known while the log's end is applied.
-    fn progress(&self) -> Progress {
+    fn progress(&self) -> OfflineProgress {
         let rewrite = self.rewrite.as_ref();
-        Progress { bytes: self.written().bytes, bytes_total: rewrite.map(Rewrite::bytes_total) }
+        OfflineProgress {
+            bytes: self.written().bytes,
+            bytes_total: rewrite.map(Rewrite::bytes_total),
+        }
     }
 }
 
@@ -73,8 +76,13 @@ impl Reshard {
     /// Begins with what a start of this member begins with. The new page files are made already.
     ///
     /// # Errors
-    /// [`Failed`]: the log or a page file is none of this member's format.
-    pub fn new(boot: Boot, whose: Whose, shards: u16, memory: Memory) -> Result<Reshard, Failed> {
+    /// [`ReshardError`]: the log or a page file is none of this member's format.
+    pub fn new(
+        boot: Boot,
+        whose: Ownership,
+        shards: u16,
+        memory: Memory,
+    ) -> Result<Reshard, ReshardError> {
         let settings = memory.settings(whose.hash_seed);
         let router = Router::new(whose.hash_seed, whose.shards);
         let settle = Some(Settle::new(boot, whose.member, router, settings)?);
@@ -83,7 +91,7 @@ impl Reshard {
 
     /// What was written so far.
     #[must_use]
-    pub fn written(&self) -> Written {
+    pub fn written(&self) -> ReshardTotals {
         self.rewrite.as_ref().map(Rewrite::written).unwrap_or_default()
     }
 
@@ -97,7 +105,7 @@ impl Reshard {
         }
     }
 
-    fn work(&mut self, out: &mut Vec<Op>) -> Result<bool, Failed> {
+    fn work(&mut self, out: &mut Vec<ReshardOp>) -> Result<bool, ReshardError> {
         if let Some(settle) = &mut self.settle {
             if settle.work(out)? {
                 return Ok(true);
@@ -114,14 +122,19 @@ impl Reshard {
         self.rewrite.as_mut().expect("what follows the first part").work(out)
     }
 
-    fn identities(&self) -> impl Iterator<Item = Identity> + use<> {
-        let (Whose { store: data_dir, cluster, member, hash_seed, .. }, shards) =
+    fn identities(&self) -> impl Iterator<Item = FileIdentity> + use<> {
+        let (Ownership { store: data_dir, cluster, member, hash_seed, .. }, shards) =
             (self.whose, self.shards);
         let shard = (0..shards).map(ShardId);
-        shard.map(move |shard| Identity { data_dir, cluster, member, shard, shards, hash_seed })
+        shard.map(move |shard| FileIdentity { data_dir, cluster, member, shard, shards, hash_seed })
     }
 
-    fn input(&mut self, side: Side, input: Input, out: &mut Vec<Op>) -> Result<(), Failed> {
+    fn input(
+        &mut self,
+        side: Side,
+        input: Input,
+        out: &mut Vec<ReshardOp>,
+    ) -> Result<(), ReshardError> {
         match (side, input) {
             (Side::Old, Input::PageRead(shard, token, result)) => match &mut self.settle {
                 Some(settle) => settle.on_read(shard, token, result, out),

@@ -10,12 +10,12 @@ use crate::base::log::HardState;
 use crate::base::{RaftIndex, Revision, ShardId};
 use crate::node::boot::{Boot, Covered};
 use crate::node::offline::OfflineShard;
-use crate::orderer::{Base, Committed, GroupConfig, Orderer, Output};
+use crate::orderer::{Base, Committed, GroupConfig, Orderer, OrdererOutput};
 use crate::router::Router;
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::pages::{FileId, PageFile};
-use crate::shard::reshard::{Failed, Op, Side};
-use crate::shard::store::{Settings, Store};
+use crate::shard::reshard::{ReshardError, ReshardOp, Side};
+use crate::shard::store::{Store, StoreSettings};
 use crate::shard::wal::ChainPoint;
 
 /// One shard of the old store.
@@ -45,13 +45,13 @@ impl Settle {
         boot: Boot,
         member: u64,
         router: Router,
-        settings: Settings,
-    ) -> Result<Settle, Failed> {
+        settings: StoreSettings,
+    ) -> Result<Settle, ReshardError> {
         let mut shards = Vec::new();
         for (id, start) in (0..).map(ShardId).zip(&boot.starts) {
             let leases = start.leases().collect();
             let store = Store::open(start.superblock, start.file_bytes, leases, settings);
-            let store = store.map_err(|what| Failed::Root { file: FileId(id), what })?;
+            let store = store.map_err(|what| ReshardError::Root { file: FileId(id), what })?;
             let stopped = OfflineShard::new(id, Side::Old, store);
             shards.push(Shard { stopped, covered: start.covered() });
         }
@@ -62,7 +62,7 @@ impl Settle {
         let end = batches.back().map_or(oldest.applied.index, |batch| batch.index);
         let ahead = shards.iter().find(|shard| shard.stopped.store.checkpointed() > end);
         if let Some(shard) = ahead {
-            return Err(Failed::Apart { file: FileId(shard.stopped.id) });
+            return Err(ReshardError::Apart { file: FileId(shard.stopped.id) });
         }
         Ok(Settle {
             shards,
@@ -76,7 +76,7 @@ impl Settle {
     }
 
     /// A slice of the work. True if there is more of it now.
-    pub(super) fn work(&mut self, out: &mut Vec<Op>) -> Result<bool, Failed> {
+    pub(super) fn work(&mut self, out: &mut Vec<ReshardOp>) -> Result<bool, ReshardError> {
         let mut more = false;
         for shard in self.shards.iter_mut().filter(|_| self.has_begun) {
             more |= shard.stopped.work(out)?;
@@ -140,8 +140,8 @@ impl Settle {
         shard: ShardId,
         token: Token,
         result: Result<Bytes, DiskFault>,
-        out: &mut Vec<Op>,
-    ) -> Result<(), Failed> {
+        out: &mut Vec<ReshardOp>,
+    ) -> Result<(), ReshardError> {
         self.shards[usize::from(shard.0)].stopped.on_read(token, result, out)
     }
 
@@ -150,8 +150,8 @@ impl Settle {
         shard: ShardId,
         token: Token,
         result: Result<(), DiskFault>,
-        out: &mut Vec<Op>,
-    ) -> Result<(), Failed> {
+        out: &mut Vec<ReshardOp>,
+    ) -> Result<(), ReshardError> {
         self.shards[usize::from(shard.0)].stopped.on_done(token, result, out)
     }
 }
@@ -171,8 +171,12 @@ impl Shard {
 /// nothing, here as at a start.
 ///
 /// # Errors
-/// [`Failed`]: its entries are no effects of this format.
-pub fn log_end(boot: Boot, member: u64, router: Router) -> Result<VecDeque<Arc<Batch>>, Failed> {
+/// [`ReshardError`]: its entries are no effects of this format.
+pub fn log_end(
+    boot: Boot,
+    member: u64,
+    router: Router,
+) -> Result<VecDeque<Arc<Batch>>, ReshardError> {
     let ChainPoint { index, term, .. } = boot.oldest().state.applied;
     let base = Base { index, term, revision: boot.oldest().state.revision };
     let group = GroupConfig {
@@ -189,9 +193,9 @@ pub fn log_end(boot: Boot, member: u64, router: Router) -> Result<VecDeque<Arc<B
     let commit = boot.recovered.last().index;
     let hard_state = HardState { commit, ..boot.recovered.hard_state };
     let place = move |key: &[u8]| router.shard_of(key);
-    let mut orderer =
-        Orderer::recover(&group, hard_state, base, boot.entries, place).map_err(Failed::Log)?;
-    let mut out = Output::default();
+    let mut orderer = Orderer::recover(&group, hard_state, base, boot.entries, place)
+        .map_err(ReshardError::Log)?;
+    let mut out = OrdererOutput::default();
     orderer.replay(&mut out);
     Ok(out.committed.into_iter().map(|Committed { batch, .. }| batch).collect())
 }

@@ -7,29 +7,31 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use prost::Message;
 
-use super::Failed;
+use super::ReshardError;
 use crate::base::prng::Prng;
 use crate::base::range::KeyRange;
 use crate::base::{LeaseId, Revision, ShardId};
 use crate::node::boot::{Boot, Refused};
 use crate::router::Router;
-use crate::shard::pages::{Codec, FileId, PageMedium, PageOwner, PageRef, Pages, Roots, State};
-use crate::shard::tree::{Kind, Reader, Root, lease_of, undone_key};
-use crate::sim::disk::{Disk, End};
-use crate::sim::machine::{DATA_DIR, Plan};
+use crate::shard::pages::{
+    CheckpointState, Codec, FileId, PageMedium, PageOwner, PageRef, Pages, Roots,
+};
+use crate::shard::tree::{Root, TreeKind, TreeReader, lease_of, undone_key};
+use crate::sim::disk::{CrashKind, SimLogDisk};
+use crate::sim::machine::{DATA_DIR, MachinePlan};
 use crate::sim::model::shown;
-use crate::sim::page_disk::PageDisk;
-use crate::sim::reshard::{Ended, Trouble, reshard};
+use crate::sim::page_disk::SimPageDisk;
+use crate::sim::reshard::{ReshardEnd, Trouble, reshard};
 use crate::sim::rig::Rig;
 use crate::wire::call::{Reply, Request, WatchBody};
 use crate::wire::etcdserverpb as pb;
 use crate::wire::etcdserverpb::request_op::Request as Op;
 use crate::wire::mvccpb;
 
-const KINDS: [Kind; 4] = [Kind::Current, Kind::Undo, Kind::Leased, Kind::Meta];
+const KINDS: [TreeKind; 4] = [TreeKind::Current, TreeKind::Undo, TreeKind::Leased, TreeKind::Meta];
 
-pub(in crate::node) fn plan(shards: u16) -> Plan {
-    let mut plan = Plan::new(2, shards, 1);
+pub(in crate::node) fn plan(shards: u16) -> MachinePlan {
+    let mut plan = MachinePlan::new(2, shards, 1);
     plan.node.page_cache_bytes = (8 << 20) * usize::from(shards);
     plan.node.checkpoint_behind = (700, u64::MAX);
     plan.layout.segment_bytes = 8 << 20;
@@ -155,7 +157,7 @@ pub(in crate::node) fn watched(rig: &mut Rig, start_revision: i64) -> Vec<mvccpb
 
 /// A page file as whoever reads all of it sees it.
 struct Read<'a> {
-    disk: &'a PageDisk,
+    disk: &'a SimPageDisk,
     file: FileId,
     codec: RefCell<Codec>,
 }
@@ -172,16 +174,20 @@ impl Pages for Read<'_> {
 }
 
 /// Every entry of a tree of a store, with its shard; and that the tree is higher than a page.
-fn entries(disk: &PageDisk, states: &[State], kind: Kind) -> (Vec<(Bytes, Bytes, ShardId)>, bool) {
+fn entries(
+    disk: &SimPageDisk,
+    states: &[CheckpointState],
+    kind: TreeKind,
+) -> (Vec<(Bytes, Bytes, ShardId)>, bool) {
     let mut all = Vec::new();
     let mut is_high = false;
     for (shard, state) in (0..).map(ShardId).zip(states) {
         let Roots { current, undo, leased, meta } = state.roots;
         let root = match kind {
-            Kind::Current => current,
-            Kind::Undo => undo,
-            Kind::Leased => leased,
-            Kind::Meta => meta,
+            TreeKind::Current => current,
+            TreeKind::Undo => undo,
+            TreeKind::Leased => leased,
+            TreeKind::Meta => meta,
         };
         let root = root.map(|root| Root::from_stored(&root).expect("a root"));
         is_high |= root.is_some_and(|root| root.height > 0);
@@ -190,30 +196,39 @@ fn entries(disk: &PageDisk, states: &[State], kind: Kind) -> (Vec<(Bytes, Bytes,
             crate::shard::tree::FORM,
         ));
         let pages = Read { disk, file: FileId(shard), codec };
-        let walked = Reader::new(kind, root, &pages).walk(&KeyRange::all(), None, &mut |entry| {
-            let key = Bytes::copy_from_slice(entry.key());
-            all.push((key, Bytes::copy_from_slice(entry.value()), shard));
-            ControlFlow::Continue(())
-        });
+        let walked =
+            TreeReader::new(kind, root, &pages).walk(&KeyRange::all(), None, &mut |entry| {
+                let key = Bytes::copy_from_slice(entry.key());
+                all.push((key, Bytes::copy_from_slice(entry.value()), shard));
+                ControlFlow::Continue(())
+            });
         walked.expect("all pages are there");
     }
     all.sort();
     (all, is_high)
 }
 
-fn states(plan: &Plan, disk: &Disk, pages: &PageDisk) -> Result<Vec<State>, Refused> {
+fn states(
+    plan: &MachinePlan,
+    disk: &SimLogDisk,
+    pages: &SimPageDisk,
+) -> Result<Vec<CheckpointState>, Refused> {
     let boot = Boot::recover(disk, pages, &plan.whose(true), plan.layout)?;
     assert!(boot.entries.is_empty(), "the log was not applied to its end");
     Ok(boot.starts.iter().map(|start| start.superblock.state).collect())
 }
 
 /// Whether two stores hold the same, each entry where it belongs.
-fn assert_same(old: (&Plan, &PageDisk), new: (&Plan, &PageDisk), disk: &Disk) -> bool {
+fn assert_same(
+    old: (&MachinePlan, &SimPageDisk),
+    new: (&MachinePlan, &SimPageDisk),
+    disk: &SimLogDisk,
+) -> bool {
     let old_states = states(old.0, disk, old.1).expect("the old store");
     let new_states = states(new.0, disk, new.1).expect("the new store");
     let roots = Roots::default();
     for state in old_states.iter().chain(&new_states) {
-        assert_eq!(State { roots, ..*state }, State { roots, ..old_states[0] });
+        assert_eq!(CheckpointState { roots, ..*state }, CheckpointState { roots, ..old_states[0] });
     }
     let mut is_high = true;
     for kind in KINDS {
@@ -226,22 +241,29 @@ fn assert_same(old: (&Plan, &PageDisk), new: (&Plan, &PageDisk), disk: &Disk) ->
         let router = Router::new(new.0.whose(true).hash_seed, new.0.shards);
         for (key, value, shard) in &is {
             let owner = match kind {
-                Kind::Current => router.shard_of(key),
-                Kind::Undo => router.shard_of(undone_key(value).expect("an entry")),
-                Kind::Leased => router.shard_of(lease_of(key).expect("an entry").1.expect("a key")),
-                Kind::Meta => ShardId(0),
+                TreeKind::Current => router.shard_of(key),
+                TreeKind::Undo => router.shard_of(undone_key(value).expect("an entry")),
+                TreeKind::Leased => {
+                    router.shard_of(lease_of(key).expect("an entry").1.expect("a key"))
+                }
+                TreeKind::Meta => ShardId(0),
             };
             assert_eq!(*shard, owner, "{kind:?} {}", key.escape_ascii());
         }
-        is_high &= high || matches!(kind, Kind::Leased | Kind::Meta);
+        is_high &= high || matches!(kind, TreeKind::Leased | TreeKind::Meta);
         assert!(!is.is_empty(), "{kind:?} is empty");
     }
     is_high
 }
 
-fn write_anew(rig: &mut Rig, from: &Plan, shards: u16, prng: &mut Prng) -> (Plan, PageDisk) {
-    rig.pages.crash(End::Killed, prng);
-    rig.disk.crash(End::PowerCut, prng);
+fn write_anew(
+    rig: &mut Rig,
+    from: &MachinePlan,
+    shards: u16,
+    prng: &mut Prng,
+) -> (MachinePlan, SimPageDisk) {
+    rig.pages.crash(CrashKind::Killed, prng);
+    rig.disk.crash(CrashKind::PowerCut, prng);
     let disks = (&rig.disk, &mut rig.pages);
     let new = reshard(from, disks, shards, Trouble::default(), prng).expect("a new store");
     let mut plan = from.clone();
@@ -309,8 +331,8 @@ fn rot_is_noticed_and_what_is_whole_stays() {
         let mut prng = Prng::new(seed);
         let mut rig = lived(2, 9, 40);
         let from = plan(2);
-        rig.pages.crash(End::Killed, &mut prng);
-        rig.disk.crash(End::PowerCut, &mut prng);
+        rig.pages.crash(CrashKind::Killed, &mut prng);
+        rig.disk.crash(CrashKind::PowerCut, &mut prng);
         assert!(rig.pages.rot(&mut prng));
         if Boot::recover(&rig.disk, &rig.pages, &from.whose(true), from.layout).is_err() {
             noticed += 1;
@@ -325,7 +347,7 @@ fn rot_is_noticed_and_what_is_whole_stays() {
                 assert_same((&from, &rig.pages), (&to, &new), &rig.disk);
                 unseen += 1;
             }
-            Err(Ended::Failed(Failed::Fault { .. })) => noticed += 1,
+            Err(ReshardEnd::Failed(ReshardError::Fault { .. })) => noticed += 1,
             Err(other) => panic!("seed {seed}: {other:?}"),
         }
     }

@@ -12,7 +12,7 @@ use crate::base::effect::AlarmKind;
 use crate::base::{RaftIndex, Revision, Sub, Term};
 use crate::frontend::ETCD_STORAGE_VERSION;
 use crate::node::etcd_access;
-use crate::node::member_log::Kept;
+use crate::node::member_log::SnapshotMeta;
 use crate::shard::mvcc::hash::bucket_key;
 use crate::wire::etcdserverpb as pb;
 
@@ -46,7 +46,7 @@ impl Bucket {
 /// All that is in the file but the records, as it was noted.
 #[derive(Debug)]
 pub struct Contents {
-    pub(super) kept: Kept,
+    pub(super) kept: SnapshotMeta,
     pub(super) directory: Arc<Directory>,
     pub(super) members: Vec<pb::Member>,
     pub(super) compact: Revision,
@@ -62,7 +62,7 @@ impl Contents {
 
 /// A lease as etcd keeps it. What is left of its time is not kept: it begins anew, as here.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Lease {
+struct SnapshotLease {
     #[prost(int64, tag = "1")]
     id: i64,
     #[prost(int64, tag = "2")]
@@ -71,7 +71,7 @@ struct Lease {
 
 /// A member as etcd keeps it.
 #[derive(Serialize)]
-struct Member<'a> {
+struct SnapshotMember<'a> {
     id: u64,
     #[serde(rename = "peerURLs")]
     peer_urls: &'a [String],
@@ -122,9 +122,9 @@ impl Contents {
     }
 }
 
-fn leases(kept: &Kept) -> Vec<(Bytes, Bytes)> {
+fn leases(kept: &SnapshotMeta) -> Vec<(Bytes, Bytes)> {
     let leases = kept.leases.iter().map(|(id, ttl_s)| {
-        let value = Lease { id: id.0, ttl_s: *ttl_s }.encode_to_vec();
+        let value = SnapshotLease { id: id.0, ttl_s: *ttl_s }.encode_to_vec();
         (Bytes::copy_from_slice(&id.0.to_be_bytes()), value.into())
     });
     sorted(leases.collect())
@@ -141,7 +141,7 @@ fn alarm((member_id, kind): &(u64, AlarmKind)) -> (Bytes, Bytes) {
 }
 
 fn member(member: &pb::Member) -> (Bytes, Bytes) {
-    let value = Member {
+    let value = SnapshotMember {
         id: member.id,
         peer_urls: &member.peer_ur_ls,
         name: &member.name,
@@ -179,7 +179,7 @@ mod tests {
             client_ur_ls: vec!["http://127.0.0.1:23791".to_owned()],
             is_learner: false,
         };
-        let kept = Kept {
+        let kept = SnapshotMeta {
             leases: vec![(LeaseId(0x390d_a284_af5d_4d04), 100), (LeaseId(5), 9)],
             alarms: vec![(id, AlarmKind::NoSpace)],
             applied: (RaftIndex(9), Term(2)),

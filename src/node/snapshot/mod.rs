@@ -101,7 +101,7 @@ struct Gathering {
     held: Revision,
     /// Shards that are not done with, the current one first.
     shards: VecDeque<ShardId>,
-    next: Next,
+    next: SnapshotStep,
     /// Records that wait for the keeper.
     ready: Vec<Arc<Record>>,
     contents: Box<Contents>,
@@ -109,7 +109,7 @@ struct Gathering {
 
 /// What is read next of a shard.
 #[derive(Clone, Debug)]
-enum Next {
+enum SnapshotStep {
     /// Keys behind this one that are live at the compact revision.
     Live(Option<Bytes>),
     /// Changes behind this revision.
@@ -117,24 +117,28 @@ enum Next {
 }
 
 impl Gathering {
-    fn first(compact: Revision) -> Next {
+    fn first(compact: Revision) -> SnapshotStep {
         // Without a compaction history begins with the first change.
-        if compact > Revision(0) { Next::Live(None) } else { Next::History(Revision(0)) }
+        if compact > Revision(0) {
+            SnapshotStep::Live(None)
+        } else {
+            SnapshotStep::History(Revision(0))
+        }
     }
 
     fn take(&mut self, share: ReadShare) {
         let is_shard_done = match share {
             ReadShare::Live(records, is_ended) => {
                 self.next = match records.last() {
-                    Some(last) if !is_ended => Next::Live(Some(last.key_bytes())),
-                    _ => Next::History(self.compact),
+                    Some(last) if !is_ended => SnapshotStep::Live(Some(last.key_bytes())),
+                    _ => SnapshotStep::History(self.compact),
                 };
                 self.ready = records;
                 false
             }
             ReadShare::History(window) => {
                 self.ready = window.changes.into_iter().map(|change| change.record).collect();
-                self.next = Next::History(window.reached);
+                self.next = SnapshotStep::History(window.reached);
                 window.reached >= self.at
             }
             other => unreachable!("a snapshot was answered with {other:?}"),
@@ -324,8 +328,8 @@ impl Saving {
             let number = reader.number();
             self.reading = Some(number);
             let what = match gathering.next.clone() {
-                Next::Live(after) => ReadWhat::Live { at: gathering.compact, after },
-                Next::History(after) => ReadWhat::History { after, upto: gathering.at },
+                SnapshotStep::Live(after) => ReadWhat::Live { at: gathering.compact, after },
+                SnapshotStep::History(after) => ReadWhat::History { after, upto: gathering.at },
             };
             let (at, position) = (gathering.at, gathering.position);
             let id = ReadId { core: ctx.core, number };

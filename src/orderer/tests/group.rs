@@ -10,7 +10,7 @@ use super::{answer, calls, put};
 struct Member {
     orderer: Orderer,
     proposals: Proposals,
-    out: Output,
+    out: OrdererOutput,
     /// Writes that are not done: the last entry of each, and the hard state that it carries.
     writing: VecDeque<(RaftIndex, HardState)>,
     durable: (RaftIndex, HardState),
@@ -38,8 +38,8 @@ impl Group {
                 Orderer::recover(&config, HardState::default(), Base::START, Vec::new(), place);
             let member = Member {
                 orderer: orderer.expect("an empty log"),
-                proposals: Proposals::new(Revision::EMPTY, Sizes::default()),
-                out: Output::default(),
+                proposals: Proposals::new(Revision::EMPTY, EntrySizes::default()),
+                out: OrdererOutput::default(),
                 writing: VecDeque::new(),
                 durable: (RaftIndex(0), HardState::default()),
             };

@@ -14,9 +14,9 @@ use crate::base::reject::{AuthReject, Reject};
 use crate::base::secret::Secret;
 use crate::log;
 use crate::node::{Input, PasswordWork, SharedToken};
-use crate::runtime::auth::tokens::Tokens;
+use crate::runtime::auth::tokens::TokenProvider;
 use crate::runtime::clock::Clock;
-use crate::runtime::core::bell::Answer;
+use crate::runtime::core::bell::Promise;
 use crate::runtime::core::event_loop::EventLoop;
 use crate::runtime::core::fair_queue::FairQueue;
 use crate::runtime::core::reactor::{self, Reactor};
@@ -32,11 +32,11 @@ const PASSWORDS_WAITING_MAX: usize = 64;
 pub(in crate::runtime) struct Logins {
     clock: Clock,
     bcrypt_cost: u32,
-    tokens: Tokens,
+    tokens: TokenProvider,
 }
 
 impl Logins {
-    pub(in crate::runtime) fn new(clock: Clock, bcrypt_cost: u32, tokens: Tokens) -> Logins {
+    pub(in crate::runtime) fn new(clock: Clock, bcrypt_cost: u32, tokens: TokenProvider) -> Logins {
         Logins { clock, bcrypt_cost, tokens }
     }
 
@@ -115,26 +115,26 @@ pub(in crate::runtime) fn random() -> Result<u128, Reject> {
 /// Where a client calls from, as far as places are shared: its address, or its network of IPv6.
 /// All Unix sockets are one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::runtime) struct Peer(u64);
+pub(in crate::runtime) struct ClientNetwork(u64);
 
-impl Peer {
-    pub(in crate::runtime) fn of(stream: &TcpStream) -> Peer {
+impl ClientNetwork {
+    pub(in crate::runtime) fn of(stream: &TcpStream) -> ClientNetwork {
         match stream.peer_addr().map(|address| address.ip().to_canonical()) {
-            Ok(IpAddr::V4(address)) => Peer(u32::from(address).into()),
-            Ok(IpAddr::V6(address)) => Peer((u128::from(address) >> 64) as u64),
-            Err(_) => Peer::default(),
+            Ok(IpAddr::V4(address)) => ClientNetwork(u32::from(address).into()),
+            Ok(IpAddr::V6(address)) => ClientNetwork((u128::from(address) >> 64) as u64),
+            Err(_) => ClientNetwork::default(),
         }
     }
 }
 
 /// Peers of a core's connections, by slot, with their addresses.
-pub(in crate::runtime) type Peers = Rc<RefCell<BTreeMap<u32, (Peer, Option<SocketAddr>)>>>;
+pub(in crate::runtime) type Peers = Rc<RefCell<BTreeMap<u32, (ClientNetwork, Option<SocketAddr>)>>>;
 
 /// Where all cores bring their passwords: threads of their own, which come behind everything else
 /// that the machine has to do.
 pub(in crate::runtime) struct PasswordHasher {
     logins: Logins,
-    queue: Mutex<FairQueue<Peer, HashJob>>,
+    queue: Mutex<FairQueue<ClientNetwork, HashJob>>,
     called: Condvar,
 }
 
@@ -142,7 +142,7 @@ pub(in crate::runtime) struct PasswordHasher {
 struct HashJob {
     work: PasswordWork,
     index: u64,
-    ticket: Arc<Answer<Result<AuthRequest, Reject>>>,
+    ticket: Arc<Promise<Result<AuthRequest, Reject>>>,
 }
 
 impl PasswordHasher {
@@ -177,7 +177,7 @@ impl PasswordHasher {
         }
     }
 
-    fn enter(&self, peer: Peer, job: HashJob) {
+    fn enter(&self, peer: ClientNetwork, job: HashJob) {
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         let refused = queue.enter(peer, job);
         drop(queue);
@@ -214,7 +214,7 @@ impl Passwords {
     pub(in crate::runtime) fn take(&self, event_loop: &Rc<EventLoop>, work: PasswordWork) {
         let (call, caller) = (work.call, work.caller.clone());
         let peer = self.peers.borrow().get(&call.connection).map(|(peer, _)| *peer);
-        let ticket = Answer::new(Reactor::current().bell());
+        let ticket = Promise::new(Reactor::current().bell());
         let job = HashJob { work, index: event_loop.index(), ticket: Arc::clone(&ticket) };
         self.hasher.enter(peer.unwrap_or_default(), job);
         let event_loop = Rc::clone(event_loop);
@@ -235,7 +235,7 @@ mod tests {
 
     #[test]
     fn a_password_fits_its_own_hash_and_no_other() {
-        let logins = Logins::new(Clock::new(), 4, Tokens::simple(300));
+        let logins = Logins::new(Clock::new(), 4, TokenProvider::simple(300));
         let long = "x".repeat(PASSWORD_BYTES_MAX);
         for plain in ["", "r", "päss", &long] {
             let secret = |text: &str| Secret::new(text.as_bytes().to_vec());

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::auth::KeyFile;
 use crate::auth::jwt::{Jwt, Verified};
-use crate::auth::tokens::Tokens as Remembered;
+use crate::auth::tokens::SimpleTokens;
 use crate::base::Tick;
 use crate::base::reject::Reject;
 use crate::base::secret::Secret;
@@ -17,8 +17,8 @@ use crate::runtime::net::tls::read_file;
 use crate::wire::auth::Proof;
 
 /// Gives tokens out, and says whose they are.
-pub(in crate::runtime) enum Tokens {
-    Simple(Mutex<Remembered>),
+pub(in crate::runtime) enum TokenProvider {
+    Simple(Mutex<SimpleTokens>),
     Signed(Box<Jwt>, Mutex<Verified>),
 }
 
@@ -30,17 +30,17 @@ fn unix_s() -> u64 {
     Clock::unix_ms() / 1_000
 }
 
-impl Tokens {
+impl TokenProvider {
     /// Those that are remembered.
-    pub(in crate::runtime) fn simple(ttl_s: u64) -> Tokens {
-        Tokens::Simple(Mutex::new(Remembered::new(ttl_s.saturating_mul(1_000))))
+    pub(in crate::runtime) fn simple(ttl_s: u64) -> TokenProvider {
+        TokenProvider::Simple(Mutex::new(SimpleTokens::new(ttl_s.saturating_mul(1_000))))
     }
 
     /// As the configuration asks for them; reads the keys.
-    pub(in crate::runtime) fn load(config: &config::Tokens) -> Result<Tokens, String> {
+    pub(in crate::runtime) fn load(config: &config::TokenConfig) -> Result<TokenProvider, String> {
         let signed = match config {
-            config::Tokens::Simple { ttl_s } => return Ok(Tokens::simple(*ttl_s)),
-            config::Tokens::Signed(signed) => signed,
+            config::TokenConfig::Simple { ttl_s } => return Ok(TokenProvider::simple(*ttl_s)),
+            config::TokenConfig::Signed(signed) => signed,
         };
         let key = |option: &str, path: &Path| {
             let bytes = read_file(&format!("{option}= in --auth-token"), path)?;
@@ -51,17 +51,17 @@ impl Tokens {
             signed.private_key.as_deref().map(|path| key("priv-key", path)).transpose()?;
         let jwt = Jwt::new(&signed.method, public.as_ref(), private.as_ref(), signed.ttl_s)
             .map_err(|why| format!("--auth-token: {why}"))?;
-        Ok(Tokens::Signed(Box::new(jwt), Mutex::default()))
+        Ok(TokenProvider::Signed(Box::new(jwt), Mutex::default()))
     }
 
     /// Whose token it is, and what that proves; `None`: nobody's.
     pub(in crate::runtime) fn find(&self, token: &Secret, now: Tick) -> Option<(Arc<str>, Proof)> {
         let (jwt, verified) = match self {
-            Tokens::Simple(held) => {
+            TokenProvider::Simple(held) => {
                 let (user, revision) = lock(held).find(token, now)?;
                 return Some((user, Proof::Token(revision)));
             }
-            Tokens::Signed(jwt, verified) => (jwt, verified),
+            TokenProvider::Signed(jwt, verified) => (jwt, verified),
         };
         let now_s = unix_s();
         let known = lock(verified).find(token, now_s);
@@ -78,7 +78,7 @@ impl Tokens {
 
     /// Remembers a simple token of another member.
     pub(in crate::runtime) fn learn(&self, shared: SharedToken, now: Tick) {
-        if let Tokens::Simple(held) = self {
+        if let TokenProvider::Simple(held) = self {
             lock(held).remember(shared.token, shared.user, shared.revision, now);
         }
     }
@@ -92,11 +92,11 @@ impl Tokens {
         now: Tick,
     ) -> Result<Secret, Reject> {
         match self {
-            Tokens::Simple(held) => {
+            TokenProvider::Simple(held) => {
                 let random = (random()?, index);
                 Ok(lock(held).give(Arc::from(user), revision, random, now))
             }
-            Tokens::Signed(jwt, _) => jwt.sign(user, revision, unix_s()),
+            TokenProvider::Signed(jwt, _) => jwt.sign(user, revision, unix_s()),
         }
     }
 }

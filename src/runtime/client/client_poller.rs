@@ -26,26 +26,26 @@ const WRITTEN_BYTES_MAX: usize = 1 << 20;
 
 /// Where a server listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Address {
-    place: endpoint::Address,
+pub struct ServerAddress {
+    place: endpoint::ResolvedAddress,
     /// What a certificate is compared with.
     name: String,
 }
 
-impl Address {
+impl ServerAddress {
     /// Finds the first address of a server.
     ///
     /// # Errors
     /// A sentence.
-    pub fn resolve(endpoint: &Endpoint) -> Result<Address, String> {
+    pub fn resolve(endpoint: &Endpoint) -> Result<ServerAddress, String> {
         let place = endpoint.resolve()?.swap_remove(0);
-        Ok(Address { place, name: endpoint.authority().to_owned() })
+        Ok(ServerAddress { place, name: endpoint.authority().to_owned() })
     }
 
     fn connect(&self) -> io::Result<TcpStream> {
         match &self.place {
-            endpoint::Address::Tcp(address) => TcpStream::connect(*address),
-            endpoint::Address::Unix(path) => {
+            endpoint::ResolvedAddress::Tcp(address) => TcpStream::connect(*address),
+            endpoint::ResolvedAddress::Unix(path) => {
                 let stream = endpoint::unix(path)?;
                 stream.set_nonblocking(true)?;
                 Ok(TcpStream::from_std(stream))
@@ -69,14 +69,14 @@ pub trait Handler {
     fn output(&mut self, link: usize) -> &mut Vec<u8>;
 
     /// Called once per wake-up, behind everything that arrived: time passed.
-    fn turn(&mut self, now: Tick, asks: &mut Actions);
+    fn turn(&mut self, now: Tick, asks: &mut PollActions);
 }
 
 /// What a handler wants done.
 #[derive(Debug, Default)]
-pub struct Actions {
+pub struct PollActions {
     /// Links to connect; what they were connected to is closed.
-    pub connect: Vec<(usize, Address)>,
+    pub connect: Vec<(usize, ServerAddress)>,
     /// Links to close. Nothing is told of them any more.
     pub close: Vec<usize>,
     /// Links whose output grew without anything having arrived on them.
@@ -88,7 +88,7 @@ pub struct Actions {
 }
 
 #[derive(Debug, Default)]
-struct Link {
+struct PolledSocket {
     stream: Option<TcpStream>,
     tls: Option<Box<ClientConnection>>,
     is_connected: bool,
@@ -104,7 +104,7 @@ pub struct ClientPoller {
     poll: Poll,
     timer: Timer,
     clock: Clock,
-    links: Vec<Link>,
+    links: Vec<PolledSocket>,
     buffer: Vec<u8>,
     /// How connections are encrypted, if they are.
     tls: Option<Arc<ClientConfig>>,
@@ -135,7 +135,7 @@ impl ClientPoller {
     /// When polling itself fails.
     pub fn run(&mut self, handler: &mut impl Handler) -> io::Result<()> {
         let mut events = Events::with_capacity(EVENTS_PER_TURN);
-        let mut asks = Actions::default();
+        let mut asks = PollActions::default();
         let mut armed = None;
         loop {
             let now = self.clock.now();
@@ -282,20 +282,20 @@ impl ClientPoller {
     }
 
     fn lose(&mut self, handler: &mut impl Handler, link: usize, why: String) {
-        self.links[link] = Link::default();
+        self.links[link] = PolledSocket::default();
         handler.lost(self.clock.now(), link, why);
     }
 
-    fn carry_out(&mut self, handler: &mut impl Handler, asks: &mut Actions) {
+    fn carry_out(&mut self, handler: &mut impl Handler, asks: &mut PollActions) {
         for link in asks.close.drain(..) {
             if let Some(found) = self.links.get_mut(link) {
                 // Dropping a socket closes it and takes it out of the poll.
-                *found = Link::default();
+                *found = PolledSocket::default();
             }
         }
         for (link, address) in asks.connect.drain(..) {
             if self.links.len() <= link {
-                self.links.resize_with(link + 1, Link::default);
+                self.links.resize_with(link + 1, PolledSocket::default);
             }
             if let Err(error) = self.connect(link, &address) {
                 self.lose(handler, link, format!("cannot connect: {error}"));
@@ -308,7 +308,7 @@ impl ClientPoller {
         }
     }
 
-    fn connect(&mut self, link: usize, address: &Address) -> io::Result<()> {
+    fn connect(&mut self, link: usize, address: &ServerAddress) -> io::Result<()> {
         let tls = self.tls.as_ref().map(|config| {
             let name = tls::client::server_name(&address.name)?;
             let tls = ClientConnection::new(Arc::clone(config), name).map_err(io::Error::other)?;
@@ -321,7 +321,7 @@ impl ClientPoller {
         let mut stream = address.connect()?;
         let interest = Interest::READABLE | Interest::WRITABLE;
         self.poll.registry().register(&mut stream, Token(link), interest)?;
-        self.links[link] = Link { stream: Some(stream), tls, ..Link::default() };
+        self.links[link] = PolledSocket { stream: Some(stream), tls, ..PolledSocket::default() };
         Ok(())
     }
 }
@@ -349,7 +349,7 @@ mod tests {
     /// Sends `left` bytes and counts what comes back.
     #[derive(Default)]
     struct Echo {
-        address: Option<Address>,
+        address: Option<ServerAddress>,
         out: Vec<u8>,
         expected: usize,
         received: usize,
@@ -376,7 +376,7 @@ mod tests {
             &mut self.out
         }
 
-        fn turn(&mut self, now: Tick, asks: &mut Actions) {
+        fn turn(&mut self, now: Tick, asks: &mut PollActions) {
             self.turns.push(now);
             asks.connect.extend(self.address.take().map(|address| (0, address)));
             let is_waiting = self.wake_ms > 0 && self.turns.len() < 2;
@@ -387,8 +387,8 @@ mod tests {
         }
     }
 
-    fn resolve(address: &str) -> Option<Address> {
-        Endpoint::parse(address, None).and_then(|endpoint| Address::resolve(&endpoint)).ok()
+    fn resolve(address: &str) -> Option<ServerAddress> {
+        Endpoint::parse(address, None).and_then(|endpoint| ServerAddress::resolve(&endpoint)).ok()
     }
 
     #[test]

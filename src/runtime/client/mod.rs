@@ -23,8 +23,10 @@ use std::time::Duration;
 use rustls::{ClientConfig, ClientConnection};
 
 use crate::runtime::endpoint::Endpoint;
-use crate::runtime::net::tls::{self, Peer};
-use crate::wire::client::{Connection, Event, Refusal, Status, StreamId, Windows};
+use crate::runtime::net::tls::{self, TlsSide};
+use crate::wire::client::{
+    CallStatus, ClientEvent, ClientHttp2, FlowWindows, SendRefusal, StreamId,
+};
 
 const READ_BYTES: usize = 256 << 10;
 /// Of the first bytes that a server sends, so many tell what it speaks.
@@ -57,7 +59,7 @@ pub struct Unreached {
 
 /// A connection. Clones share it.
 #[derive(Clone)]
-pub struct Client(Arc<Shared>);
+pub struct Client(Arc<ClientShared>);
 
 /// Without what waits to be sent, of which some may be secret.
 impl fmt::Debug for Client {
@@ -66,15 +68,15 @@ impl fmt::Debug for Client {
     }
 }
 
-struct Shared {
+struct ClientShared {
     socket: TcpStream,
-    state: Mutex<State>,
+    state: Mutex<ClientState>,
 }
 
-struct State {
-    connection: Connection,
+struct ClientState {
+    connection: ClientHttp2,
     tls: Option<ClientConnection>,
-    calls: BTreeMap<u64, SyncSender<Told>>,
+    calls: BTreeMap<u64, SyncSender<CallEvent>>,
     next_tag: u64,
     /// Why the connection is gone.
     lost: Option<String>,
@@ -82,9 +84,9 @@ struct State {
 }
 
 #[derive(Debug)]
-enum Told {
+enum CallEvent {
     Message(Vec<u8>),
-    End(Status),
+    End(CallStatus),
 }
 
 impl Client {
@@ -100,17 +102,17 @@ impl Client {
         let authority = endpoint.authority();
         let unreached = |why| Unreached { why, is_refused: false };
         let socket = dial(endpoint, patience.dial).map_err(unreached)?;
-        let mut connection = Connection::new(authority, Windows::default());
+        let mut connection = ClientHttp2::new(authority, FlowWindows::default());
         if tls.is_some() {
             connection.use_https();
         }
         let _ = socket.set_read_timeout(Some(patience.dial));
         let tls = tls.map(|config| greet(&socket, authority, config, connection.output()));
         let tls = tls.transpose().map_err(|error| Unreached {
-            why: format!("no TLS with {endpoint}: {}", tls::reason_of_io(&error, Peer::Server)),
+            why: format!("no TLS with {endpoint}: {}", tls::reason_of_io(&error, TlsSide::Server)),
             is_refused: error.kind() == io::ErrorKind::InvalidData,
         })?;
-        let state = State {
+        let state = ClientState {
             connection,
             tls,
             calls: BTreeMap::new(),
@@ -118,7 +120,7 @@ impl Client {
             lost: None,
             reader: None,
         };
-        let client = Client(Arc::new(Shared { socket, state: Mutex::new(state) }));
+        let client = Client(Arc::new(ClientShared { socket, state: Mutex::new(state) }));
         let reader = client.clone();
         let thread = thread::Builder::new().name("client".to_owned());
         let started = thread.spawn(move || reader.0.read(patience));
@@ -141,17 +143,21 @@ impl Client {
     ///
     /// # Errors
     /// Why the connection does not take it.
-    pub fn open(&self, path: &'static str, metadata: &[(&str, &str)]) -> Result<Call, Status> {
+    pub fn open(
+        &self,
+        path: &'static str,
+        metadata: &[(&str, &str)],
+    ) -> Result<ClientCall, CallStatus> {
         let mut state = self.0.lock();
         if let Some(why) = &state.lost {
-            return Err(Status::new(Status::UNAVAILABLE, why.clone()));
+            return Err(CallStatus::new(CallStatus::UNAVAILABLE, why.clone()));
         }
         let tag = state.next_tag;
         let stream = state.connection.open(path, metadata, tag).map_err(refused)?;
         let (sender, told) = sync_channel(MESSAGES_WAITING_MAX);
         state.next_tag += 1;
         state.calls.insert(tag, sender);
-        Ok(Call { sender: CallSender { client: self.clone(), stream }, tag, told })
+        Ok(ClientCall { sender: CallSender { client: self.clone(), stream }, tag, told })
     }
 
     /// A call of one message each way.
@@ -164,11 +170,11 @@ impl Client {
         metadata: &[(&str, &str)],
         message: &[u8],
         patience: Option<Duration>,
-    ) -> Result<Vec<u8>, Status> {
+    ) -> Result<Vec<u8>, CallStatus> {
         let call = self.open(path, metadata)?;
         call.send(message, true)?;
         let answer = call.next(patience)?;
-        let none = || Status::new(Status::INTERNAL, "the answer has no message");
+        let none = || CallStatus::new(CallStatus::INTERNAL, "the answer has no message");
         let answer = answer.ok_or_else(none)?;
         // The status follows at once, and may be another than success.
         call.next(patience)?;
@@ -178,10 +184,10 @@ impl Client {
 
 /// A call under way. Dropping it gives it up.
 #[derive(Debug)]
-pub struct Call {
+pub struct ClientCall {
     sender: CallSender,
     tag: u64,
-    told: Receiver<Told>,
+    told: Receiver<CallEvent>,
 }
 
 /// Sends a call's messages, from any thread.
@@ -196,7 +202,7 @@ impl CallSender {
     ///
     /// # Errors
     /// When the call is over.
-    pub fn send(&self, message: &[u8], is_last: bool) -> Result<(), Status> {
+    pub fn send(&self, message: &[u8], is_last: bool) -> Result<(), CallStatus> {
         let mut state = self.client.0.lock();
         state.connection.send(self.stream, message, is_last).map_err(refused)?;
         self.client.0.flush(&mut state);
@@ -204,7 +210,7 @@ impl CallSender {
     }
 }
 
-impl Call {
+impl ClientCall {
     /// What sends its messages.
     #[must_use]
     pub fn sender(&self) -> CallSender {
@@ -215,7 +221,7 @@ impl Call {
     ///
     /// # Errors
     /// When the call is over.
-    pub fn send(&self, message: &[u8], is_last: bool) -> Result<(), Status> {
+    pub fn send(&self, message: &[u8], is_last: bool) -> Result<(), CallStatus> {
         self.sender.send(message, is_last)
     }
 
@@ -223,16 +229,16 @@ impl Call {
     ///
     /// # Errors
     /// The status it ended with, or that it took too long.
-    pub fn next(&self, patience: Option<Duration>) -> Result<Option<Vec<u8>>, Status> {
+    pub fn next(&self, patience: Option<Duration>) -> Result<Option<Vec<u8>>, CallStatus> {
         let told = match patience {
             Some(patience) => self.told.recv_timeout(patience),
             None => self.told.recv().map_err(RecvTimeoutError::from),
         };
         let patience = patience.unwrap_or_default();
         match told {
-            Ok(Told::Message(message)) => Ok(Some(message)),
-            Ok(Told::End(status)) if status.is_ok() => Ok(None),
-            Ok(Told::End(status)) => Err(status),
+            Ok(CallEvent::Message(message)) => Ok(Some(message)),
+            Ok(CallEvent::End(status)) if status.is_ok() => Ok(None),
+            Ok(CallEvent::End(status)) => Err(status),
             Err(RecvTimeoutError::Timeout) => {
                 let is_ready = self.sender.client.0.lock().connection.is_ready();
                 let why = if is_ready {
@@ -242,16 +248,16 @@ impl Call {
                 };
                 let why =
                     format!("context deadline exceeded: the server {why} within {patience:?}");
-                Err(Status::new(Status::DEADLINE_EXCEEDED, why))
+                Err(CallStatus::new(CallStatus::DEADLINE_EXCEEDED, why))
             }
             Err(RecvTimeoutError::Disconnected) => {
-                Err(Status::new(Status::UNAVAILABLE, "the call is over"))
+                Err(CallStatus::new(CallStatus::UNAVAILABLE, "the call is over"))
             }
         }
     }
 }
 
-impl Drop for Call {
+impl Drop for ClientCall {
     fn drop(&mut self) {
         let CallSender { client, stream } = &self.sender;
         let mut state = client.0.lock();
@@ -262,13 +268,13 @@ impl Drop for Call {
     }
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl ClientShared {
+    fn lock(&self) -> MutexGuard<'_, ClientState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Writes what waits. A failure shows where the connection is read.
-    fn flush(&self, state: &mut State) {
+    fn flush(&self, state: &mut ClientState) {
         let (out, mut socket) = (state.connection.output(), &self.socket);
         let written = match &mut state.tls {
             None => socket.write_all(out),
@@ -327,7 +333,8 @@ impl Shared {
         let calls = std::mem::take(&mut state.calls);
         drop(state);
         for call in calls.into_values() {
-            let _ = call.send(Told::End(Status::new(Status::UNAVAILABLE, why.clone())));
+            let _ =
+                call.send(CallEvent::End(CallStatus::new(CallStatus::UNAVAILABLE, why.clone())));
         }
     }
 
@@ -343,7 +350,7 @@ impl Shared {
     }
 
     /// Takes what was read. What came of it is told once the lock is free.
-    fn received(&self, bytes: &[u8]) -> Result<Vec<(SyncSender<Told>, Told)>, String> {
+    fn received(&self, bytes: &[u8]) -> Result<Vec<(SyncSender<CallEvent>, CallEvent)>, String> {
         let mut state = self.lock();
         let mut all = Vec::new();
         let mut plain = Vec::new();
@@ -359,14 +366,14 @@ impl Shared {
         }
         let done = loop {
             match state.connection.receive(&mut bytes) {
-                Ok(Some(Event::Message(tag, body))) => {
+                Ok(Some(ClientEvent::Message(tag, body))) => {
                     if let Some(call) = state.calls.get(&tag) {
-                        all.push((call.clone(), Told::Message(body.into_vec())));
+                        all.push((call.clone(), CallEvent::Message(body.into_vec())));
                     }
                 }
-                Ok(Some(Event::End(tag, status))) => {
+                Ok(Some(ClientEvent::End(tag, status))) => {
                     let call = state.calls.remove(&tag);
-                    all.extend(call.map(|call| (call, Told::End(status))));
+                    all.extend(call.map(|call| (call, CallEvent::End(status))));
                 }
                 Ok(None) => break Ok(all),
                 Err(broken) => break Err(broken.to_string()),
@@ -389,11 +396,15 @@ fn guess(greeting: &[u8]) -> &'static str {
     "the server does not speak gRPC: is this its port for clients?"
 }
 
-fn refused(refusal: Refusal) -> Status {
+fn refused(refusal: SendRefusal) -> CallStatus {
     match refusal {
-        Refusal::Busy => Status::new(Status::RESOURCE_EXHAUSTED, "the connection is full"),
-        Refusal::Closing => Status::new(Status::UNAVAILABLE, "the server takes no more calls"),
-        Refusal::Over => Status::new(Status::UNAVAILABLE, "the call is over"),
+        SendRefusal::Busy => {
+            CallStatus::new(CallStatus::RESOURCE_EXHAUSTED, "the connection is full")
+        }
+        SendRefusal::Closing => {
+            CallStatus::new(CallStatus::UNAVAILABLE, "the server takes no more calls")
+        }
+        SendRefusal::Over => CallStatus::new(CallStatus::UNAVAILABLE, "the call is over"),
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use crate::runtime::endpoint::Endpoint;
-use crate::runtime::net::tls::{self, Peer};
+use crate::runtime::net::tls::{self, TlsSide};
 
 /// Longest that connecting, and each read, may take.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,7 +30,7 @@ pub fn get(
         |what: &str| format!("{scheme}://{}{path} was not read: {what}", endpoint.authority());
     let socket = endpoint.connect(TIMEOUT).map_err(|why| failed(&why))?;
     let page = fetch(socket, endpoint.authority(), path, tls);
-    let page = page.map_err(|error| failed(&tls::reason_of_io(&error, Peer::Server)))?;
+    let page = page.map_err(|error| failed(&tls::reason_of_io(&error, TlsSide::Server)))?;
     let text = String::from_utf8(page).map_err(|_| failed("it is no text"))?;
     let (head, body) = text.split_once("\r\n\r\n").ok_or_else(|| failed("it has no end"))?;
     let status = head.split_whitespace().nth(1).unwrap_or("nothing");

@@ -82,16 +82,16 @@ fn eventfd() -> io::Result<File> {
 
 /// What another thread has for one task of a core.
 #[derive(Debug)]
-pub(in crate::runtime) struct Answer<T> {
+pub(in crate::runtime) struct Promise<T> {
     value: Mutex<Option<T>>,
     task: AtomicWaker,
     bell: Arc<Bell>,
 }
 
-impl<T> Answer<T> {
-    pub(in crate::runtime) fn new(bell: &Arc<Bell>) -> Arc<Answer<T>> {
+impl<T> Promise<T> {
+    pub(in crate::runtime) fn new(bell: &Arc<Bell>) -> Arc<Promise<T>> {
         let (value, task) = Default::default();
-        Arc::new(Answer { value, task, bell: Arc::clone(bell) })
+        Arc::new(Promise { value, task, bell: Arc::clone(bell) })
     }
 
     /// For the thread.
@@ -120,7 +120,7 @@ mod tests {
     /// The other order loses an answer that comes in between. No stress test hits so short a time.
     #[test]
     fn a_task_leaves_its_waker_before_it_looks_for_the_answer() {
-        let answer = Answer::<()>::new(&Arc::default());
+        let answer = Promise::<()>::new(&Arc::default());
         std::thread::scope(|scope| {
             let _keeps_it_from_looking = answer.value.lock();
             // A waker that is taken while it is being left is not seen, so each try has a task.

@@ -23,7 +23,7 @@ use crate::runtime::core::reactor::Reactor;
 use crate::runtime::log::{duration, time_before};
 use crate::runtime::peers::Links;
 use crate::runtime::process::metrics::ApplyMetrics;
-use crate::runtime::storage::disk::Disk;
+use crate::runtime::storage::disk::LogDisk;
 use crate::runtime::storage::page_disk::PageDisk;
 use crate::runtime::storage::snapshot_writer::SnapshotWriter;
 use crate::wire::auth::{Caller, Credentials};
@@ -57,7 +57,7 @@ pub(in crate::runtime) struct EventLoop {
     shared: Arc<Shared>,
     clock: Clock,
     applies: Arc<ApplyMetrics>,
-    disk: RefCell<Option<Disk>>,
+    disk: RefCell<Option<LogDisk>>,
     pages: RefCell<Option<PageDisk>>,
     /// Who keeps the scratch files of snapshots, on the orderer's core.
     snapshot_writer: RefCell<Option<SnapshotWriter>>,
@@ -117,7 +117,7 @@ impl EventLoop {
     }
 
     /// The log's disk, on the orderer's core.
-    pub(in crate::runtime) fn set_disk(&self, disk: Disk) {
+    pub(in crate::runtime) fn set_disk(&self, disk: LogDisk) {
         *self.disk.borrow_mut() = Some(disk);
     }
 

@@ -14,16 +14,16 @@ use crate::runtime::core::bell::Bell;
 use crate::runtime::core::reactor::Reactor;
 use crate::runtime::process::locked::{EXECUTOR_RING_DEPTH, IO_MEMORY_BYTES, REMEDY};
 use crate::runtime::process::probe::Grant;
-use crate::runtime::process::signals::{self, End};
+use crate::runtime::process::signals::{self, ProcessEnd};
 
 /// How often the executor looks at what it waits for itself: threads that have done a rare
 /// operation, which have told the core in another way.
 const EXECUTOR_LOOK: Duration = Duration::from_secs(1);
 
 /// A core's thread.
-pub(in crate::runtime) type Executor = ExecutorJoinHandle<End>;
+pub(in crate::runtime) type Executor = ExecutorJoinHandle<ProcessEnd>;
 /// Hears that a core has all that it needs, or why it cannot run.
-pub(in crate::runtime) type Told = Sender<Result<(), String>>;
+pub(in crate::runtime) type ReadySender = Sender<Result<(), String>>;
 
 /// Where a member's threads run.
 pub(in crate::runtime) struct Processors {
@@ -59,12 +59,12 @@ pub(in crate::runtime) struct Starting {
 }
 
 /// Starts a core's executor. Its work says when it has all that it needs.
-pub(in crate::runtime) fn start<F: Future<Output = End> + 'static>(
+pub(in crate::runtime) fn start<F: Future<Output = ProcessEnd> + 'static>(
     core: CoreId,
     grant: Grant,
     processors: &Processors,
     (clock, bell): (Clock, Arc<Bell>),
-    work: impl FnOnce(Told) -> F + Send + 'static,
+    work: impl FnOnce(ReadySender) -> F + Send + 'static,
 ) -> Result<Starting, String> {
     let processor = processors.pinned.get(usize::from(core.0));
     let placement = processor.map_or(Placement::Unbound, |cpu| Placement::Fixed(*cpu));
@@ -81,7 +81,7 @@ pub(in crate::runtime) fn start<F: Future<Output = End> + 'static>(
                 Ok(reactor) => reactor.run(async { work(told).await }).await,
                 Err(error) => {
                     let _ = told.send(Err(not_started(core, error)));
-                    End::Code(1)
+                    ProcessEnd::Code(1)
                 }
             }
         })

@@ -164,11 +164,11 @@ mod tests {
     use crate::base::prng::Prng;
     use crate::node::ToCore;
     use crate::runtime::clock::Clock;
-    use crate::runtime::core::bell::Answer;
-    use crate::runtime::core::executor::{self, Processors, Told};
+    use crate::runtime::core::bell::Promise;
+    use crate::runtime::core::executor::{self, Processors, ReadySender};
     use crate::runtime::core::reactor::Reactor;
     use crate::runtime::process::probe::Grant;
-    use crate::runtime::process::signals::End;
+    use crate::runtime::process::signals::ProcessEnd;
 
     const CORES: u16 = 6;
     const RUN_MS: u64 = 1_500;
@@ -181,11 +181,11 @@ mod tests {
         for core in (0..CORES).map(CoreId) {
             let (boxes, done) = (Arc::clone(&boxes), done.clone());
             let parts = (Clock::new(), Arc::clone(boxes.bell(core)));
-            let work = move |told: Told| async move {
+            let work = move |told: ReadySender| async move {
                 told.send(Ok(())).expect("the test waits");
                 work(core, boxes).await;
                 done.send(()).expect("the test waits");
-                End::Code(0)
+                ProcessEnd::Code(0)
             };
             let starting = executor::start(core, Grant::full(CORES), &processors, parts, work);
             starting.and_then(executor::Starting::wait).expect("an executor");
@@ -236,11 +236,11 @@ mod tests {
     fn no_task_sleeps_while_it_has_an_answer() {
         on_all_cores(|core, boxes| async move {
             let (clock, mut prng) = (Clock::new(), Prng::new(core.0.into()));
-            let (ask, asked) = channel::<Arc<Answer<()>>>();
+            let (ask, asked) = channel::<Arc<Promise<()>>>();
             std::thread::spawn(move || asked.iter().for_each(|answer| answer.give(())));
             let end = clock.now().plus_ms(RUN_MS);
             while clock.now() < end {
-                let answer = Answer::new(boxes.bell(core));
+                let answer = Promise::new(boxes.bell(core));
                 ask.send(Arc::clone(&answer)).expect("the thread runs");
                 linger(&mut prng);
                 answer.given().await;

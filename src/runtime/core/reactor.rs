@@ -24,7 +24,7 @@ use io_uring::types::{Fd, Timespec};
 use io_uring::{IoUring, opcode, squeue};
 use slab::Slab;
 
-use super::bell::{Answer, Bell};
+use super::bell::{Bell, Promise};
 use super::timers::TimerQueue;
 use crate::base::Tick;
 use crate::runtime::clock::Clock;
@@ -443,7 +443,7 @@ pub(in crate::runtime) async fn until(at: Tick) {
 pub(in crate::runtime) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
-    let done = Answer::new(&Reactor::current().bell);
+    let done = Promise::new(&Reactor::current().bell);
     let answer = Arc::clone(&done);
     let work = move || answer.give(work());
     // The executor hears of the end much later.

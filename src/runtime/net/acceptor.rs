@@ -26,8 +26,8 @@ use crate::log;
 use crate::runtime::clock::Clock;
 use crate::runtime::core::mailbox::{Arrival, Serves};
 use crate::runtime::net::listener::Listener;
-use crate::runtime::net::tls::origin::{self, Claim, LookUps};
-use crate::runtime::net::tls::{Credentials, Peer, Secure, Speaks, common_name, reason};
+use crate::runtime::net::tls::origin::{self, AddressClaim, LookUps};
+use crate::runtime::net::tls::{PortTls, Secure, Speaks, TlsSide, common_name, reason};
 
 /// A TLS handshake has to be done within this.
 const HANDSHAKE_TIMEOUT_MS: u64 = 10_000;
@@ -67,7 +67,7 @@ impl Acceptor {
     /// may be under way.
     pub(in crate::runtime) fn new(
         listeners: Vec<Listener>,
-        credentials: Option<Credentials>,
+        credentials: Option<PortTls>,
         pending_max: usize,
         clock: Clock,
         calls: (Give, Alert),
@@ -78,7 +78,7 @@ impl Acceptor {
     fn on(
         poll: Poll,
         listeners: Vec<Listener>,
-        credentials: Option<Credentials>,
+        credentials: Option<PortTls>,
         pending_max: usize,
         clock: Clock,
         (give, alert): (Give, Alert),
@@ -134,7 +134,7 @@ impl Drop for Acceptor {
 }
 
 /// A connection that has not come through yet.
-struct Pending {
+struct PendingConnection {
     stream: TcpStream,
     from: String,
     /// Which socket it came to.
@@ -143,13 +143,13 @@ struct Pending {
     /// None until the client has said something.
     tls: Option<Box<ServerConnection>>,
     /// Hands are shaken, and DNS has yet to confirm this.
-    claim: Option<Claim>,
+    claim: Option<AddressClaim>,
     /// It was refused then and may read why.
     refused: Option<Tick>,
 }
 
 /// What a step of a handshake came to.
-enum Step {
+enum HandshakeStep {
     /// The client has to say more.
     Waits,
     /// It speaks no TLS, and need not.
@@ -166,9 +166,9 @@ struct AcceptorThread {
     poll: Poll,
     is_shut: Arc<AtomicBool>,
     listeners: Vec<Listener>,
-    credentials: Option<Credentials>,
+    credentials: Option<PortTls>,
     /// By age.
-    pending: BTreeMap<usize, Pending>,
+    pending: BTreeMap<usize, PendingConnection>,
     pending_max: usize,
     look_ups: LookUps,
     next: usize,
@@ -270,8 +270,15 @@ impl AcceptorThread {
             return;
         }
         let came = self.clock.now();
-        let pending =
-            Pending { stream, from, listener, came, tls: None, claim: None, refused: None };
+        let pending = PendingConnection {
+            stream,
+            from,
+            listener,
+            came,
+            tls: None,
+            claim: None,
+            refused: None,
+        };
         self.pending.insert(token, pending);
     }
 
@@ -280,33 +287,37 @@ impl AcceptorThread {
         let Some(mut pending) = self.pending.remove(&token) else { return };
         let listener = &self.listeners[pending.listener];
         match pending.step(listener, self.credentials.as_mut()) {
-            Step::Waits => {
+            HandshakeStep::Waits => {
                 self.pending.insert(token, pending);
             }
-            Step::Gone => {}
-            Step::Plain => self.pass(pending),
-            Step::Done => match self.check_address(&pending) {
+            HandshakeStep::Gone => {}
+            HandshakeStep::Plain => self.pass(pending),
+            HandshakeStep::Done => match self.check_address(&pending) {
                 Ok(None) => self.pass(pending),
                 Ok(claim) => {
-                    self.pending.insert(token, Pending { claim, ..pending });
+                    self.pending.insert(token, PendingConnection { claim, ..pending });
                 }
                 Err(why) => self.refuse(token, pending, &why),
             },
-            Step::Refused(why) => self.refuse(token, pending, &why),
+            HandshakeStep::Refused(why) => self.refuse(token, pending, &why),
         }
     }
 
-    fn refuse(&mut self, token: usize, pending: Pending, why: &str) {
+    fn refuse(&mut self, token: usize, pending: PendingConnection, why: &str) {
         let now = self.clock.now();
         self.refusals.log(now, &pending, self.listeners[pending.listener].serves, why);
         // Closed at once, the client would often lose the alert that says why.
         let _ = pending.stream.shutdown(Shutdown::Write);
-        self.pending.insert(token, Pending { claim: None, refused: Some(now), ..pending });
+        self.pending
+            .insert(token, PendingConnection { claim: None, refused: Some(now), ..pending });
     }
 
     /// Compares a caller's certificate with its address. A claim is left for DNS to confirm.
-    fn check_address(&mut self, pending: &Pending) -> Result<Option<Claim>, String> {
-        let is_wanted = self.credentials.as_ref().is_some_and(Credentials::checks_address);
+    fn check_address(
+        &mut self,
+        pending: &PendingConnection,
+    ) -> Result<Option<AddressClaim>, String> {
+        let is_wanted = self.credentials.as_ref().is_some_and(PortTls::checks_address);
         let claim = match (&pending.tls, pending.from.parse::<SocketAddr>()) {
             // A caller at a Unix socket has no address.
             (Some(tls), Ok(from)) if is_wanted => origin::check(tls, from.ip())?,
@@ -332,13 +343,13 @@ impl AcceptorThread {
     }
 
     /// Gives a connection to a core.
-    fn pass(&mut self, pending: Pending) {
+    fn pass(&mut self, pending: PendingConnection) {
         let fd = pending.stream.as_raw_fd();
         if let Err(error) = self.poll.registry().deregister(&mut SourceFd(&fd)) {
             log!(Warn, "cannot hand a connection over", "error" => error);
             return;
         }
-        let names_users = self.credentials.as_ref().is_some_and(Credentials::names_users);
+        let names_users = self.credentials.as_ref().is_some_and(PortTls::names_users);
         let secure = pending.tls.map(|tls| {
             let common_name = names_users.then(|| common_name(&tls)).flatten();
             Box::new(Secure { tls: (*tls).into(), common_name })
@@ -360,25 +371,29 @@ impl AcceptorThread {
     }
 }
 
-impl Pending {
-    fn step(&mut self, listener: &Listener, credentials: Option<&mut Credentials>) -> Step {
+impl PendingConnection {
+    fn step(&mut self, listener: &Listener, credentials: Option<&mut PortTls>) -> HandshakeStep {
         if self.refused.is_some() {
             return self.see_off();
         }
         if self.claim.is_some() {
-            return Step::Waits;
+            return HandshakeStep::Waits;
         }
         if self.tls.is_none() {
             let mut first = [0];
             match self.stream.peek(&mut first) {
-                Ok(0) => return Step::Gone,
-                Ok(_) if first[0] != HANDSHAKE && listener.is_plain() => return Step::Plain,
+                Ok(0) => return HandshakeStep::Gone,
+                Ok(_) if first[0] != HANDSHAKE && listener.is_plain() => {
+                    return HandshakeStep::Plain;
+                }
                 Ok(_) => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Step::Waits,
-                Err(_) => return Step::Gone,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    return HandshakeStep::Waits;
+                }
+                Err(_) => return HandshakeStep::Gone,
             }
             if first[0] != HANDSHAKE {
-                return Step::Refused(
+                return HandshakeStep::Refused(
                     "the client speaks no TLS; it has to call https:// here".to_owned(),
                 );
             }
@@ -387,51 +402,55 @@ impl Pending {
             let begin = |config| ServerConnection::new(config).map_err(|error| error.to_string());
             match credentials.current(speaks).and_then(begin) {
                 Ok(tls) => self.tls = Some(Box::new(tls)),
-                Err(why) => return Step::Refused(why),
+                Err(why) => return HandshakeStep::Refused(why),
             }
         }
         let tls = self.tls.as_mut().expect("it was just made");
-        let peer = if listener.serves == Serves::Peers { Peer::Member } else { Peer::Client };
+        let peer = if listener.serves == Serves::Peers { TlsSide::Member } else { TlsSide::Client };
         shake(tls, &mut self.stream, peer)
     }
 
     /// Reads on, so that the client gets to read the alert, until it hangs up.
-    fn see_off(&mut self) -> Step {
+    fn see_off(&mut self) -> HandshakeStep {
         let mut bytes = [0; 1 << 10];
         // Who sends more than this does not read the alert, and others wait to be accepted.
         for _ in 0..1_024 {
             match io::Read::read(&mut self.stream, &mut bytes) {
                 Ok(1..) => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Step::Waits,
-                _ => return Step::Gone,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    return HandshakeStep::Waits;
+                }
+                _ => return HandshakeStep::Gone,
             }
         }
-        Step::Gone
+        HandshakeStep::Gone
     }
 }
 
 /// Goes on with a handshake until it is done or waits for the client.
-fn shake(tls: &mut ServerConnection, stream: &mut TcpStream, peer: Peer) -> Step {
+fn shake(tls: &mut ServerConnection, stream: &mut TcpStream, peer: TlsSide) -> HandshakeStep {
     loop {
         while tls.wants_write() {
             match tls.write_tls(stream) {
                 Ok(1..) => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Step::Waits,
-                _ => return Step::Gone,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    return HandshakeStep::Waits;
+                }
+                _ => return HandshakeStep::Gone,
             }
         }
         if !tls.is_handshaking() {
-            return Step::Done;
+            return HandshakeStep::Done;
         }
         match tls.read_tls(stream) {
             Ok(1..) => {}
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Step::Waits,
-            _ => return Step::Gone,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return HandshakeStep::Waits,
+            _ => return HandshakeStep::Gone,
         }
         if let Err(error) = tls.process_new_packets() {
             // The alert; a client that does not take it is not waited for.
             let _ = tls.write_tls(stream);
-            return Step::Refused(reason(&error, peer));
+            return HandshakeStep::Refused(reason(&error, peer));
         }
     }
 }
@@ -445,7 +464,7 @@ struct Refusals {
 }
 
 impl Refusals {
-    fn log(&mut self, now: Tick, pending: &Pending, serves: Serves, why: &str) {
+    fn log(&mut self, now: Tick, pending: &PendingConnection, serves: Serves, why: &str) {
         if self.since.is_none_or(|since| since.plus_ms(1_000) <= now) {
             if self.unlogged > 0 {
                 log!(Warn, "rejected more connections than are logged one by one",

@@ -16,7 +16,7 @@ use crate::frontend::http;
 use crate::frontend::http_call::HttpHandler;
 use crate::frontend::port::FrontendContext;
 use crate::frontend::sniff::{PREFACE, Protocol, sniff};
-use crate::runtime::auth::logins::{Peer, Peers};
+use crate::runtime::auth::logins::{ClientNetwork, Peers};
 use crate::runtime::core::mailbox::{Arrival, Serves};
 use crate::runtime::core::reactor;
 use crate::runtime::net::pipe::SocketPipe;
@@ -25,14 +25,14 @@ use crate::runtime::peers::Links;
 
 /// Bounds of a connection's first moments.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::runtime) struct Limits {
+pub(in crate::runtime) struct ConnectionLimits {
     /// Time until the protocol is known.
     pub(in crate::runtime) first_bytes_ms: u64,
 }
 
-impl Default for Limits {
-    fn default() -> Limits {
-        Limits { first_bytes_ms: PREFACE_TIMEOUT_MS }
+impl Default for ConnectionLimits {
+    fn default() -> ConnectionLimits {
+        ConnectionLimits { first_bytes_ms: PREFACE_TIMEOUT_MS }
     }
 }
 
@@ -64,7 +64,7 @@ pub(in crate::runtime) struct ConnectionServer {
     core: CoreId,
     frontend: Rc<FrontendContext>,
     loads: Arc<Vec<AtomicU32>>,
-    limits: Limits,
+    limits: ConnectionLimits,
     sites: Sites,
     /// Connections to other members, on the core that has them.
     links: Option<Rc<Links>>,
@@ -80,7 +80,7 @@ impl ConnectionServer {
         core: CoreId,
         frontend: &Rc<FrontendContext>,
         loads: &Arc<Vec<AtomicU32>>,
-        limits: Limits,
+        limits: ConnectionLimits,
         sites: Sites,
         (peers, links): (Peers, Option<Rc<Links>>),
     ) -> ConnectionServer {
@@ -102,7 +102,7 @@ impl ConnectionServer {
     pub(in crate::runtime) fn take(&self, arrival: Arrival) {
         let Arrival { stream, serves, secure } = arrival;
         let links = self.links.as_ref().filter(|_| serves == Serves::Peers).cloned();
-        let peer = (Peer::of(&stream), stream.peer_addr().ok());
+        let peer = (ClientNetwork::of(&stream), stream.peer_addr().ok());
         let http = self.sites.of(serves, secure.is_some());
         let pings = match secure.is_some() && serves != Serves::Grpc {
             true => Pings::Unlimited,
@@ -112,7 +112,7 @@ impl ConnectionServer {
             Some(secure) => (secure.common_name, Some(Session::new(secure.tls, &self.scratch))),
             None => (None, None),
         };
-        let client = conn::Client { common_name, pings };
+        let client = conn::ClientInfo { common_name, pings };
         let pipe = SocketPipe::new(stream, session);
         let slot = self.free.borrow_mut().pop().unwrap_or_else(|| {
             let mut used = self.used.borrow_mut();
@@ -140,8 +140,8 @@ async fn serve(
     (frontend, links): (Rc<FrontendContext>, Option<Rc<Links>>),
     slot: u32,
     serves: Serves,
-    limits: Limits,
-    client: conn::Client,
+    limits: ConnectionLimits,
+    client: conn::ClientInfo,
     http: Option<Rc<dyn HttpHandler>>,
 ) {
     let told = reactor::within(limits.first_bytes_ms, tell(&mut pipe)).await;

@@ -20,7 +20,7 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
 /// Time between two such questions. After nine without an answer the connection ends.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
-enum Socket {
+enum ListenSocket {
     Tcp(TcpListener),
     /// Its file goes when the socket does.
     Unix(UnixListener, PathBuf),
@@ -28,7 +28,7 @@ enum Socket {
 
 /// One bound socket. URLs that differ in `http` and `https` alone share it.
 pub(in crate::runtime) struct Listener {
-    socket: Socket,
+    socket: ListenSocket,
     pub(in crate::runtime) serves: Serves,
     pub(in crate::runtime) urls: Vec<Url>,
 }
@@ -77,18 +77,18 @@ fn remedy(error: &io::Error) -> &'static str {
     }
 }
 
-fn bind_unix(url: &Url) -> io::Result<Socket> {
+fn bind_unix(url: &Url) -> io::Result<ListenSocket> {
     let path = PathBuf::from(url.host());
     remove_socket(&path)?;
     let listener = UnixListener::bind(&path)?;
     listener.set_nonblocking(true)?;
-    Ok(Socket::Unix(listener, path))
+    Ok(ListenSocket::Unix(listener, path))
 }
 
 /// Binds a URL's address as a listener in Go does: all addresses of the machine are those of both
 /// families. `all` are the flag's URLs: where they name IPv6 addresses one by one, these have
 /// sockets of their own.
-fn bind(url: &Url, all: &[Url], shares_ports: bool) -> io::Result<Socket> {
+fn bind(url: &Url, all: &[Url], shares_ports: bool) -> io::Result<ListenSocket> {
     let found = (url.host(), url.port()).to_socket_addrs()?;
     let address = preferred(found).ok_or(io::ErrorKind::AddrNotAvailable)?;
     let is_taken = |other: &Url| {
@@ -112,7 +112,7 @@ fn preferred(found: impl Iterator<Item = SocketAddr>) -> Option<SocketAddr> {
     found.min_by_key(|address| !address.is_ipv4())
 }
 
-fn listen(address: SocketAddr, shares_ports: bool) -> io::Result<Socket> {
+fn listen(address: SocketAddr, shares_ports: bool) -> io::Result<ListenSocket> {
     let domain = Domain::for_address(address);
     let socket = socket2::Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
     if address.is_ipv6() {
@@ -127,7 +127,7 @@ fn listen(address: SocketAddr, shares_ports: bool) -> io::Result<Socket> {
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG_MAX)?;
-    Ok(Socket::Tcp(socket.into()))
+    Ok(ListenSocket::Tcp(socket.into()))
 }
 
 /// Removes what an earlier process left. Anything but a socket is somebody's and stays.
@@ -142,7 +142,7 @@ impl Listener {
     /// Takes the next connection, and says where it comes from.
     pub(in crate::runtime) fn accept(&self) -> io::Result<(TcpStream, String)> {
         let (stream, from) = match &self.socket {
-            Socket::Tcp(listener) => {
+            ListenSocket::Tcp(listener) => {
                 let (stream, from) = listener.accept()?;
                 // Without it, a small answer waits for the acknowledgement of the one before. One
                 // that fails is gone, which the next read will say.
@@ -150,7 +150,7 @@ impl Listener {
                 (stream, SocketAddr::new(from.ip().to_canonical(), from.port()).to_string())
             }
             // From here on nobody asks which kind of stream it is.
-            Socket::Unix(listener, _) => {
+            ListenSocket::Unix(listener, _) => {
                 (TcpStream::from(OwnedFd::from(listener.accept()?.0)), "@".to_owned())
             }
         };
@@ -172,15 +172,15 @@ impl Listener {
 impl AsRawFd for Listener {
     fn as_raw_fd(&self) -> RawFd {
         match &self.socket {
-            Socket::Tcp(listener) => listener.as_raw_fd(),
-            Socket::Unix(listener, _) => listener.as_raw_fd(),
+            ListenSocket::Tcp(listener) => listener.as_raw_fd(),
+            ListenSocket::Unix(listener, _) => listener.as_raw_fd(),
         }
     }
 }
 
 impl Drop for Listener {
     fn drop(&mut self) {
-        if let Socket::Unix(_, path) = &self.socket {
+        if let ListenSocket::Unix(_, path) = &self.socket {
             // Whoever removed it before has done the same.
             let _ = std::fs::remove_file(path);
         }
@@ -200,7 +200,7 @@ mod tests {
         let urls = Url::parse_list(url).expect("URLs");
         let mut opened = open("listen-client-urls", &urls, Serves::Clients, shares_ports)?;
         let listener = opened.pop().expect("a socket");
-        let Socket::Tcp(socket) = &listener.socket else { unreachable!("no Unix socket") };
+        let ListenSocket::Tcp(socket) = &listener.socket else { unreachable!("no Unix socket") };
         let port = socket.local_addr().expect("an address").port();
         Ok((listener, port))
     }

@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 use sha2::{Digest, Sha256};
 
 use crate::base::Revision;
-use crate::bolt::read::Source;
+use crate::bolt::read::BoltSource;
 use crate::config::offline_memtable_by_rule;
-use crate::node::import::{self, EtcdFile, Import, Imported, KvHash, Status, Unfit};
-use crate::node::offline::{Memory, Progress};
-use crate::runtime::offline::{self, Pace, Told};
+use crate::node::import::{self, EtcdFile, FileHash, FileStatus, Import, ImportError, Imported};
+use crate::node::offline::{Memory, OfflineProgress};
+use crate::runtime::offline::{self, OfflineEvent, ProgressReporter};
 use crate::runtime::process::memory;
 use crate::runtime::process::probe;
-use crate::runtime::storage::datadir::{DataDir, Location, NewMember};
+use crate::runtime::storage::datadir::{DataDir, DataLocation, NewMember};
 use crate::runtime::storage::recovery;
 use crate::shard::wal::Layout;
 
@@ -30,7 +30,7 @@ const SECTOR_BYTES: u64 = 512;
 
 /// Where a store comes from.
 #[derive(Clone, Copy, Debug)]
-pub enum Origin<'a> {
+pub enum ImportSource<'a> {
     /// A snapshot.
     Snapshot {
         /// The file.
@@ -44,7 +44,7 @@ pub enum Origin<'a> {
 
 /// What was done.
 #[derive(Clone, Debug)]
-pub struct Report {
+pub struct ImportReport {
     /// What is in the new store.
     pub imported: Imported,
     /// Shards of it.
@@ -57,7 +57,7 @@ pub struct Report {
 #[derive(Debug)]
 struct Bytes(File);
 
-impl Source for Bytes {
+impl BoltSource for Bytes {
     fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, String> {
         let mut bytes = vec![0; len];
         self.0.read_exact_at(&mut bytes, offset).map_err(|why| why.to_string())?;
@@ -70,7 +70,7 @@ impl Source for Bytes {
 ///
 /// # Errors
 /// A sentence that names the file.
-pub fn status(path: &Path) -> Result<Status, String> {
+pub fn status(path: &Path) -> Result<FileStatus, String> {
     read(path, import::status)
 }
 
@@ -78,16 +78,17 @@ pub fn status(path: &Path) -> Result<Status, String> {
 ///
 /// # Errors
 /// A sentence that names the file.
-pub fn hash_kv(path: &Path, at: Option<Revision>) -> Result<KvHash, String> {
+pub fn hash_kv(path: &Path, at: Option<Revision>) -> Result<FileHash, String> {
     read(path, |file| import::hash_kv(file, at))
 }
 
 fn read<T>(
     path: &Path,
-    read: impl FnOnce(&EtcdFile<Bytes>) -> Result<T, Unfit>,
+    read: impl FnOnce(&EtcdFile<Bytes>) -> Result<T, ImportError>,
 ) -> Result<T, String> {
-    let mut untold = |_: Told<'_>| {};
-    let file = open_snapshot(path, Hash::IfThere, &mut Pace::new(u64::MAX, &mut untold))?;
+    let mut untold = |_: OfflineEvent<'_>| {};
+    let file =
+        open_snapshot(path, Hash::IfThere, &mut ProgressReporter::new(u64::MAX, &mut untold))?;
     read(&file).map_err(|unfit| format!("{}: {unfit}", path.display()))
 }
 
@@ -97,19 +98,19 @@ fn read<T>(
 /// # Errors
 /// A sentence. No member starts from what is there then.
 pub fn import(
-    origin: Origin<'_>,
-    (location, member): (Location<'_>, NewMember),
+    origin: ImportSource<'_>,
+    (location, member): (DataLocation<'_>, NewMember),
     bump: Option<u64>,
     interval_ms: u64,
-    told: &mut dyn FnMut(Told<'_>),
-) -> Result<Report, String> {
-    let mut pace = Pace::new(interval_ms, told);
+    told: &mut dyn FnMut(OfflineEvent<'_>),
+) -> Result<ImportReport, String> {
+    let mut pace = ProgressReporter::new(interval_ms, told);
     let (path, file) = match origin {
-        Origin::Snapshot { path, skips_hash } => {
+        ImportSource::Snapshot { path, skips_hash } => {
             let hash = if skips_hash { Hash::Ignored } else { Hash::Needed };
             (path.to_owned(), open_snapshot(path, hash, &mut pace)?)
         }
-        Origin::DataDir(_) if !member.founders.is_empty() => {
+        ImportSource::DataDir(_) if !member.founders.is_empty() => {
             return Err(
                 "--initial-cluster names several members, and the stores of stopped etcds \
                         may differ: import one alone and add the others, or restore one snapshot \
@@ -117,7 +118,7 @@ pub fn import(
                     .to_owned(),
             );
         }
-        Origin::DataDir(dir) => open_data_dir(dir)?,
+        ImportSource::DataDir(dir) => open_data_dir(dir)?,
     };
     let birth = if member.founders.is_empty() { 0 } else { birth(&path, bump, &mut pace)? };
     let grant = probe::probe(probe::Cores::Exactly(1))?;
@@ -127,7 +128,7 @@ pub fn import(
     data_dir.warnings.iter().for_each(|note| pace.note(note));
     let filled = fill(&data_dir, file, bump, grant, &mut pace);
     match filled.and_then(|imported| data_dir.seal().map(|()| imported)) {
-        Ok(imported) => Ok(Report { imported, shards, ns: pace.ns() }),
+        Ok(imported) => Ok(ImportReport { imported, shards, ns: pace.ns() }),
         Err(why) => Err(data_dir.discard(format!("{}: {why}", path.display()))),
     }
 }
@@ -138,7 +139,7 @@ fn fill(
     file: EtcdFile<Bytes>,
     bump: Option<u64>,
     grant: probe::Grant,
-    pace: &mut Pace<'_>,
+    pace: &mut ProgressReporter<'_>,
 ) -> Result<Imported, String> {
     let whose = recovery::whose(data_dir);
     let memtable_bytes =
@@ -175,7 +176,11 @@ enum Hash {
     Ignored,
 }
 
-fn open_snapshot(path: &Path, hash: Hash, pace: &mut Pace<'_>) -> Result<EtcdFile<Bytes>, String> {
+fn open_snapshot(
+    path: &Path,
+    hash: Hash,
+    pace: &mut ProgressReporter<'_>,
+) -> Result<EtcdFile<Bytes>, String> {
     let wrong = |why: String| format!("{}: {why}", path.display());
     let (file, len) = open(path)?;
     let has_hash = len % SECTOR_BYTES == TRAILER_BYTES;
@@ -194,7 +199,7 @@ fn open_snapshot(path: &Path, hash: Hash, pace: &mut Pace<'_>) -> Result<EtcdFil
 }
 
 /// A number that members have in common if they were restored from one file in the same way.
-fn birth(path: &Path, bump: Option<u64>, pace: &mut Pace<'_>) -> Result<u64, String> {
+fn birth(path: &Path, bump: Option<u64>, pace: &mut ProgressReporter<'_>) -> Result<u64, String> {
     let (file, len) = open(path)?;
     let hash = hash_of(&file, len, pace).map_err(|why| format!("{}: {why}", path.display()))?;
     let sum = hash.chain_update(bump.unwrap_or(0).to_le_bytes()).finalize();
@@ -202,20 +207,20 @@ fn birth(path: &Path, bump: Option<u64>, pace: &mut Pace<'_>) -> Result<u64, Str
 }
 
 /// Hashes the first bytes of a file.
-fn hash_of(file: &File, end: u64, pace: &mut Pace<'_>) -> std::io::Result<Sha256> {
+fn hash_of(file: &File, end: u64, pace: &mut ProgressReporter<'_>) -> std::io::Result<Sha256> {
     let (mut hash, mut bytes, mut at) = (Sha256::new(), vec![0; IMPORT_HASH_BYTES], 0);
     while at < end {
         let len = usize::try_from(end - at).unwrap_or(usize::MAX).min(bytes.len());
         file.read_exact_at(&mut bytes[..len], at)?;
         hash.update(&bytes[..len]);
         at += len as u64;
-        pace.tell(Progress { bytes: at, bytes_total: None });
+        pace.tell(OfflineProgress { bytes: at, bytes_total: None });
     }
     Ok(hash)
 }
 
 /// Compares the checksum after the pages with that of the pages.
-fn check_hash(file: &File, pages: u64, pace: &mut Pace<'_>) -> Result<(), String> {
+fn check_hash(file: &File, pages: u64, pace: &mut ProgressReporter<'_>) -> Result<(), String> {
     let failed = |why: std::io::Error| format!("it cannot be read: {why}");
     let hash = hash_of(file, pages, pace).map_err(failed)?;
     let mut expected = [0; TRAILER_BYTES as usize];

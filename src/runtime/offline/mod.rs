@@ -18,21 +18,21 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use crate::base::{ShardId, Tick};
-use crate::node::offline::{Progress, Work};
+use crate::node::offline::{OfflineProgress, OfflineWork};
 use crate::runtime::clock::Clock;
 use crate::runtime::core::executor;
 use crate::runtime::core::reactor::Reactor;
 use crate::runtime::process::probe::Grant;
 use crate::runtime::storage::page_disk::{PageDisk, PageMetrics};
-use crate::shard::reshard::{Op, Side};
+use crate::shard::reshard::{ReshardOp, Side};
 
 /// What is told on the way.
 #[derive(Debug)]
-pub enum Told<'a> {
+pub enum OfflineEvent<'a> {
     /// What a person should know, in a sentence.
     Note(&'a str),
     /// How far it is, and how long it took so far, in nanoseconds.
-    Progress(Progress, u64),
+    Progress(OfflineProgress, u64),
 }
 
 /// A folder of page files, and how many there are.
@@ -42,22 +42,22 @@ pub(in crate::runtime) type Folder<'f> = (&'f Path, u16);
 ///
 /// # Errors
 /// A sentence.
-pub(in crate::runtime) fn run<W: Work>(
+pub(in crate::runtime) fn run<W: OfflineWork>(
     work: W,
     (old, new): (Option<Folder<'_>>, Folder<'_>),
     grant: Grant,
-    pace: &mut Pace<'_>,
+    pace: &mut ProgressReporter<'_>,
 ) -> Result<W, String> {
     executor::run_alone(pace.clock, grant.ring_depth, drive(work, (old, new), pace))?
 }
 
-async fn drive<W: Work>(
+async fn drive<W: OfflineWork>(
     mut work: W,
     (old, new): (Option<Folder<'_>>, Folder<'_>),
-    pace: &mut Pace<'_>,
+    pace: &mut ProgressReporter<'_>,
 ) -> Result<W, String> {
     let failed = |error: io::Error| format!("cannot open a store: {error}");
-    let bell = Rc::new(Bell::default());
+    let bell = Rc::new(OfflineBell::default());
     let woken = Rc::clone(&bell);
     Reactor::current().set_driver(Rc::new(move || woken.ring()));
     let mut old = old.map(|old| disk(old, pace.clock)).transpose().map_err(failed)?;
@@ -65,7 +65,7 @@ async fn drive<W: Work>(
     let (mut inputs, mut out) = (VecDeque::new(), Vec::new());
     loop {
         let more = work.step(&mut inputs, &mut out).map_err(|failed| failed.to_string())?;
-        for Op { side, shard, op } in out.drain(..) {
+        for ReshardOp { side, shard, op } in out.drain(..) {
             match side {
                 Side::Old => old.as_mut().expect("there is an old store").begin(shard, op),
                 Side::New => new.begin(shard, op),
@@ -91,12 +91,12 @@ fn disk((dir, shards): Folder<'_>, clock: Clock) -> io::Result<PageDisk> {
 
 /// Rings when an operation has ended.
 #[derive(Default)]
-struct Bell {
+struct OfflineBell {
     is_rung: Cell<bool>,
     waker: RefCell<Option<Waker>>,
 }
 
-impl Bell {
+impl OfflineBell {
     fn ring(&self) {
         self.is_rung.set(true);
         if let Some(waker) = self.waker.borrow().as_ref() {
@@ -114,24 +114,27 @@ impl Bell {
 }
 
 /// When progress is told, and to whom.
-pub(in crate::runtime) struct Pace<'p> {
+pub(in crate::runtime) struct ProgressReporter<'p> {
     clock: Clock,
     start: Tick,
     interval_ms: u64,
     due: Tick,
-    told: &'p mut dyn FnMut(Told<'_>),
+    told: &'p mut dyn FnMut(OfflineEvent<'_>),
 }
 
-impl<'p> Pace<'p> {
+impl<'p> ProgressReporter<'p> {
     /// Tells about every `interval_ms`, from now on.
-    pub(in crate::runtime) fn new(interval_ms: u64, told: &'p mut dyn FnMut(Told<'_>)) -> Pace<'p> {
+    pub(in crate::runtime) fn new(
+        interval_ms: u64,
+        told: &'p mut dyn FnMut(OfflineEvent<'_>),
+    ) -> ProgressReporter<'p> {
         let clock = Clock::new();
         let start = clock.now();
-        Pace { clock, start, interval_ms, due: start, told }
+        ProgressReporter { clock, start, interval_ms, due: start, told }
     }
 
     pub(in crate::runtime) fn note(&mut self, text: &str) {
-        (self.told)(Told::Note(text));
+        (self.told)(OfflineEvent::Note(text));
     }
 
     /// Nanoseconds since the beginning.
@@ -139,11 +142,11 @@ impl<'p> Pace<'p> {
         self.clock.now().since(self.start)
     }
 
-    pub(in crate::runtime) fn tell(&mut self, progress: Progress) {
+    pub(in crate::runtime) fn tell(&mut self, progress: OfflineProgress) {
         let now = self.clock.now();
         if now >= self.due {
             self.due = now.plus_ms(self.interval_ms);
-            (self.told)(Told::Progress(progress, now.since(self.start)));
+            (self.told)(OfflineEvent::Progress(progress, now.since(self.start)));
         }
     }
 }

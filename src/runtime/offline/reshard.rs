@@ -5,10 +5,10 @@ use std::io;
 use std::path::Path;
 
 use crate::config::offline_memtable_by_rule;
-use crate::node::Whose;
+use crate::node::Ownership;
 use crate::node::offline::Memory;
-use crate::node::reshard::{Reshard, Written};
-use crate::runtime::offline::{self, Pace, Told};
+use crate::node::reshard::{Reshard, ReshardTotals};
+use crate::runtime::offline::{self, OfflineEvent, ProgressReporter};
 use crate::runtime::process::memory;
 use crate::runtime::process::probe::{self, Grant};
 use crate::runtime::storage::datadir::{DataDir, Staged};
@@ -21,11 +21,11 @@ const RESHARD_CACHE_BYTES: usize = 16 << 20;
 
 /// What was done.
 #[derive(Clone, Copy, Debug)]
-pub struct Report {
+pub struct ReshardReport {
     /// Shards before.
     pub before: u16,
     /// Keys, changes and their bytes.
-    pub written: Written,
+    pub written: ReshardTotals,
     /// Bytes of the page files before and now.
     pub file_bytes: (u64, u64),
     /// Time that it took, in nanoseconds.
@@ -41,9 +41,9 @@ pub fn reshard(
     root: &Path,
     shards: u16,
     interval_ms: u64,
-    told: &mut dyn FnMut(Told<'_>),
-) -> Result<Option<Report>, String> {
-    let mut pace = Pace::new(interval_ms, told);
+    told: &mut dyn FnMut(OfflineEvent<'_>),
+) -> Result<Option<ReshardReport>, String> {
+    let mut pace = ProgressReporter::new(interval_ms, told);
     let mut data_dir = DataDir::open(root, || {
         Err(format!("{} holds no store: --data-dir names the server's", root.display()))
     })?;
@@ -62,17 +62,17 @@ pub fn reshard(
     let file_bytes = (bytes(&data_dir.shards())?, bytes(&staged.path)?);
     let adopted = data_dir.adopt(staged);
     adopted.map_err(|why| format!("{why}; the next run or start finishes this or undoes it"))?;
-    Ok(Some(Report { before: whose.shards, written, file_bytes, ns: pace.ns() }))
+    Ok(Some(ReshardReport { before: whose.shards, written, file_bytes, ns: pace.ns() }))
 }
 
 /// Writes the new page files, durably, and looks at them as a start will.
 fn write(
     data_dir: &DataDir,
-    whose: &Whose,
+    whose: &Ownership,
     staged: &Staged,
     grant: Grant,
-    pace: &mut Pace<'_>,
-) -> Result<Written, String> {
+    pace: &mut ProgressReporter<'_>,
+) -> Result<ReshardTotals, String> {
     let boot = recovery::recover(data_dir, data_dir.shards(), whose, layout(whose.shards))?;
     let memtable_bytes =
         offline_memtable_by_rule(memory::allowed_bytes()) / u64::from(whose.shards);
@@ -82,7 +82,7 @@ fn write(
     let old = data_dir.shards();
     let folders = (Some((&*old, whose.shards)), (&*staged.path, staged.shards));
     let work = offline::run(work, folders, grant, pace)?;
-    let new = Whose { shards: staged.shards, ..*whose };
+    let new = Ownership { shards: staged.shards, ..*whose };
     let boot = recovery::recover(data_dir, staged.path.clone(), &new, layout(new.shards))?;
     let applied = boot.oldest().state.applied.index;
     if applied != work.applied() {

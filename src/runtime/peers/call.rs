@@ -7,7 +7,7 @@ use std::time::Duration;
 use prost::Message as _;
 use rustls::{Connection, StreamOwned};
 
-use super::dialer::Address;
+use super::dialer::PeerAddress;
 use super::greeting::failed;
 use crate::base::limits::PEER_GREETING_MS;
 use crate::peers::{Hello, Preamble};
@@ -17,14 +17,17 @@ use crate::runtime::net::tls::Secure;
 const SILENCE_MS: u64 = 120_000;
 
 /// Both directions of a connection.
-pub(super) trait Pipe: Read + Write {}
-impl<T: Read + Write> Pipe for T {}
+pub(super) trait BlockingPipe: Read + Write {}
+impl<T: Read + Write> BlockingPipe for T {}
 
 /// Dials a member and says who calls. The member's answer, and the connection.
 ///
 /// # Errors
 /// A sentence.
-pub(super) fn call(address: &Address, own: &Hello) -> Result<(Hello, Box<dyn Pipe>), String> {
+pub(super) fn call(
+    address: &PeerAddress,
+    own: &Hello,
+) -> Result<(Hello, Box<dyn BlockingPipe>), String> {
     let (stream, secure) = address.dial()?;
     let socket = stream.try_clone().map_err(failed)?;
     let mut pipe = blocking(stream, secure)?;
@@ -43,7 +46,7 @@ fn set_timeouts(stream: &TcpStream, ms: u64) -> Result<(), String> {
 pub(super) fn blocking(
     stream: TcpStream,
     secure: Option<Box<Secure>>,
-) -> Result<Box<dyn Pipe>, String> {
+) -> Result<Box<dyn BlockingPipe>, String> {
     stream.set_nonblocking(false).map_err(failed)?;
     set_timeouts(&stream, PEER_GREETING_MS)?;
     Ok(match secure.map(|secure| secure.tls) {
@@ -53,7 +56,7 @@ pub(super) fn blocking(
     })
 }
 
-pub(super) fn read_hello(pipe: &mut dyn Pipe) -> Result<Hello, String> {
+pub(super) fn read_hello(pipe: &mut dyn BlockingPipe) -> Result<Hello, String> {
     let mut head = [0; Preamble::BYTES];
     pipe.read_exact(&mut head).map_err(failed)?;
     let preamble = Preamble::decode(&head).map_err(|malformed| malformed.0.to_owned())?;

@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
-use super::call::{Pipe, call};
+use super::call::{BlockingPipe, call};
 use super::greeting::{Setup, check};
 use crate::base::limits::SHARDS_MAX;
 use crate::base::{RaftIndex, ShardId, Tick};
 use crate::log;
 use crate::node::copy::{CopiedFile, CopyError, copy_pages, point_of_copy};
-use crate::peers::{Frames, Hello, Said, Store, encode};
+use crate::peers::{FrameDecoder, Hello, PeerFrame, Store, encode};
 use crate::runtime::clock::Clock;
 use crate::runtime::process::notify;
 use crate::runtime::storage::datadir::{CopiedStore, CopyFolder, DataDir};
@@ -167,8 +167,8 @@ impl Copier<'_> {
         for other in hello.members.into_iter().filter(|other| other.id != greeting.from) {
             self.sources.entry(other.id).or_insert(other.peer_ur_ls);
         }
-        let mut loan = Loan { pipe, frames: Frames::new(member, greeting.from) };
-        let Said::Store(store) = loan.next()? else { return Err(theirs("it sends no store")) };
+        let mut loan = Loan { pipe, frames: FrameDecoder::new(member, greeting.from) };
+        let PeerFrame::Store(store) = loan.next()? else { return Err(theirs("it sends no store")) };
         let superblocks = self.superblocks(&store)?;
         self.progress.bytes = store.bytes;
         let until = self.progress.clock.now().plus_ms(LAST_PASS_MS);
@@ -221,12 +221,12 @@ impl Copier<'_> {
 
 /// The connection to the member that holds a checkpoint.
 struct Loan {
-    pipe: Box<dyn Pipe>,
-    frames: Frames,
+    pipe: Box<dyn BlockingPipe>,
+    frames: FrameDecoder,
 }
 
 impl Loan {
-    fn next(&mut self) -> Result<Said, CopyError> {
+    fn next(&mut self) -> Result<PeerFrame, CopyError> {
         loop {
             if let Some(said) = self.frames.take().map_err(|malformed| theirs(malformed.0))? {
                 return Ok(said);
@@ -263,7 +263,7 @@ impl CopiedFile for ShardCopy<'_> {
 
     fn fetch(&mut self, extents: &[Extent]) -> Result<(), CopyError> {
         let (mut frame, pipe) = (BytesMut::new(), &mut self.loan.pipe);
-        encode(Said::Wanted(self.shard, extents.to_vec()), &mut frame);
+        encode(PeerFrame::Wanted(self.shard, extents.to_vec()), &mut frame);
         pipe.write_all(&frame).and_then(|()| pipe.flush()).map_err(theirs)?;
         // While the other member reads, the pages before go to the disk. So no sync is long.
         self.file.sync_data().map_err(own)?;
@@ -272,7 +272,7 @@ impl CopiedFile for ShardCopy<'_> {
             let (mut at, end) = (extent.offset(), extent.offset() + extent.bytes());
             while at < end {
                 if bytes.is_empty() {
-                    let Said::Pages(more) = self.loan.next()? else {
+                    let PeerFrame::Pages(more) = self.loan.next()? else {
                         return Err(theirs("it sends no pages"));
                     };
                     bytes = more;

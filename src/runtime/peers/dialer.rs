@@ -20,7 +20,7 @@ use crate::node::Topology;
 use crate::peers::Channel;
 use crate::runtime::core::mailbox::{Arrival, Mailboxes, Serves};
 use crate::runtime::net::listener::is_secure;
-use crate::runtime::net::tls::{Peer, Secure, client, reason_of_io};
+use crate::runtime::net::tls::{Secure, TlsSide, client, reason_of_io};
 
 /// Time for one address of a member to answer.
 const PEER_DIAL_MS: u64 = 2_000;
@@ -28,7 +28,7 @@ const PEER_DIAL_MS: u64 = 2_000;
 const PEER_REDIAL_MS: (u64, u64) = (50, 1_000);
 
 /// A member, where it is reached, and how.
-pub(super) struct Address {
+pub(super) struct PeerAddress {
     pub(super) member: u64,
     pub(super) urls: Vec<Url>,
     pub(super) tls: Option<Tls>,
@@ -47,7 +47,7 @@ pub(super) fn local_address(config: &Config) -> Option<IpAddr> {
 
 /// Makes connections to a member.
 pub(super) struct Dialer {
-    pub(super) address: Address,
+    pub(super) address: PeerAddress,
     pub(super) mailboxes: Arc<Mailboxes>,
     /// Gone with the member: then nobody dials it any more.
     pub(super) member: Weak<()>,
@@ -92,7 +92,7 @@ impl Dialer {
     }
 }
 
-impl Address {
+impl PeerAddress {
     /// Tries all addresses.
     pub(super) fn dial(&self) -> Result<(TcpStream, Option<Box<Secure>>), String> {
         let mut faults = Vec::new();
@@ -152,7 +152,8 @@ impl Address {
             let wait = Some(Duration::from_millis(PEER_GREETING_MS));
             stream.set_read_timeout(wait).and(stream.set_write_timeout(wait)).map_err(plain)?;
             while tls.is_handshaking() || tls.wants_write() {
-                tls.complete_io(&mut stream).map_err(|error| reason_of_io(&error, Peer::Member))?;
+                tls.complete_io(&mut stream)
+                    .map_err(|error| reason_of_io(&error, TlsSide::Member))?;
             }
             secure = Some(Box::new(Secure { tls: tls.into(), common_name: None }));
         }

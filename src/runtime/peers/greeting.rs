@@ -7,11 +7,11 @@ use std::path::PathBuf;
 use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::dialer::Address;
+use super::dialer::PeerAddress;
 use crate::config::{Tls, Url};
 use crate::peers::{Hello, Preamble};
 use crate::runtime::net::pipe::SocketPipe;
-use crate::runtime::net::tls::{Peer, reason_of_io};
+use crate::runtime::net::tls::{TlsSide, reason_of_io};
 use crate::runtime::process::metrics::PeerMetrics;
 
 /// What connections to other members are made with.
@@ -30,9 +30,9 @@ pub(in crate::runtime) struct Setup {
 
 impl Setup {
     /// How a member is dialed.
-    pub(super) fn address(&self, member: u64, urls: &[String]) -> Result<Address, String> {
+    pub(super) fn address(&self, member: u64, urls: &[String]) -> Result<PeerAddress, String> {
         let urls = urls.iter().map(|url| Url::parse(url)).collect::<Result<_, _>>()?;
-        Ok(Address {
+        Ok(PeerAddress {
             member,
             urls,
             tls: self.tls.clone(),
@@ -60,7 +60,7 @@ pub(super) async fn read_hello(pipe: &mut SocketPipe) -> Result<Hello, String> {
 pub(super) fn failed(error: io::Error) -> String {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => "it hangs up; its log may say why".to_owned(),
-        _ => reason_of_io(&error, Peer::Member),
+        _ => reason_of_io(&error, TlsSide::Member),
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use super::call::{blocking, call, read_hello};
-use super::dialer::{Address, local_address};
+use super::dialer::{PeerAddress, local_address};
 use crate::config::{Config, Founder, Url};
 use crate::log;
 use crate::peers::Hello;
@@ -12,7 +12,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::core::mailbox::{Arrival, Serves};
 use crate::runtime::net::acceptor::Acceptor;
 use crate::runtime::net::listener::{self, is_secure};
-use crate::runtime::net::tls::Credentials;
+use crate::runtime::net::tls::PortTls;
 use crate::runtime::storage::datadir::NewMember;
 use crate::wire::etcdserverpb::Member;
 
@@ -37,7 +37,7 @@ pub fn recall(config: &Config) -> Option<NewMember> {
     let (urls, clock) = (&config.listen_peer, Clock::new());
     let port =
         listener::open("listen-peer-urls", urls, Serves::Peers, config.socket_reuse_port).ok()?;
-    let tls = config.peer_tls.as_ref().map(|tls| Credentials::load(tls, &config.data_dir));
+    let tls = config.peer_tls.as_ref().map(|tls| PortTls::load(tls, &config.data_dir));
     let (give, arrivals) = sync_channel(CALLERS_MAX);
     let give = Box::new(move |arrival| drop(give.try_send(arrival)));
     let acceptor =
@@ -84,7 +84,7 @@ pub fn join(config: &Config) -> Result<NewMember, String> {
     for url in listed.iter().filter(|url| !own.contains(&url.as_str())) {
         let (tls, data_dir) = (config.peer_tls.clone(), config.data_dir.clone());
         let local = local_address(config);
-        let address = Address { member: 0, urls: vec![(*url).clone()], tls, data_dir, local };
+        let address = PeerAddress { member: 0, urls: vec![(*url).clone()], tls, data_dir, local };
         match call(&address, &hello) {
             Ok((answer, _)) if !answer.members.is_empty() => {
                 return found(config, answer.cluster, &answer.members);

@@ -14,7 +14,7 @@ use crate::base::ShardId;
 use crate::frontend::http::metrics::PeerMeters;
 use crate::log;
 use crate::node::Input;
-use crate::peers::{Frames, Hello, Said, Store, encode};
+use crate::peers::{FrameDecoder, Hello, PeerFrame, Store, encode};
 use crate::runtime::clock::Clock;
 use crate::runtime::core::reactor;
 use crate::runtime::net::pipe::SocketPipe;
@@ -30,7 +30,7 @@ const PIECE_MS: u64 = 2;
 /// Time for a member to take one piece, or to ask for more. Then its checkpoint is held no longer.
 const SILENCE_MS: u64 = 60_000;
 
-type Held = Option<Vec<HeldPages>>;
+type HeldCheckpoint = Option<Vec<HeldPages>>;
 
 /// The copies that other members make.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ pub(super) struct Lender {
     clock: Clock,
     newest: Cell<u64>,
     /// Those that wait for a checkpoint.
-    waiting: RefCell<BTreeMap<u64, LocalSender<Held>>>,
+    waiting: RefCell<BTreeMap<u64, LocalSender<HeldCheckpoint>>>,
 }
 
 impl Lender {
@@ -49,7 +49,7 @@ impl Lender {
     }
 
     /// The member holds a checkpoint, or does not lend any now.
-    pub(super) fn lent(&self, copy: u64, held: Held) {
+    pub(super) fn lent(&self, copy: u64, held: HeldCheckpoint) {
         if let Some(waiting) = self.waiting.borrow_mut().remove(&copy) {
             let _ = waiting.try_send(held);
         }
@@ -72,7 +72,7 @@ impl Lender {
         let (to, began) = (format!("{:x}", hello.from), self.clock.now());
         log!(Info, "sending the store to a member", "remote-peer-id" => to.as_str());
         meters.copies_sent.under_way.add(1);
-        let sent = self.serve(&held, Frames::new(hello.from, hello.to), &mut pipe).await;
+        let sent = self.serve(&held, FrameDecoder::new(hello.from, hello.to), &mut pipe).await;
         meters.copies_sent.under_way.add(-1);
         meters.copies_sent.end(sent.is_ok().then(|| self.clock.now().since(began)));
         match sent {
@@ -90,12 +90,12 @@ impl Lender {
     async fn serve(
         &self,
         held: &[HeldPages],
-        mut frames: Frames,
+        mut frames: FrameDecoder,
         pipe: &mut SocketPipe,
     ) -> io::Result<u64> {
         let superblocks = held.iter().map(|one| Bytes::copy_from_slice(&one.superblock.encode()));
         let bytes = held.iter().map(|one| one.units * UNIT_BYTES).sum();
-        send(pipe, Said::Store(Store { superblocks: superblocks.collect(), bytes })).await?;
+        send(pipe, PeerFrame::Store(Store { superblocks: superblocks.collect(), bytes })).await?;
         let mut sent = 0;
         loop {
             let said = frames.take().map_err(|malformed| io::Error::other(malformed.0))?;
@@ -105,7 +105,7 @@ impl Lender {
                     .is_some_and(|(end, one)| end <= one.superblock.file_units)
             };
             match said {
-                Some(Said::Wanted(shard, extents))
+                Some(PeerFrame::Wanted(shard, extents))
                     if extents.iter().all(|one| is_held(shard, one)) =>
                 {
                     sent += self.send_pages(shard, extents, pipe).await?;
@@ -152,7 +152,7 @@ impl Lender {
                 }
                 io::Result::Ok(Bytes::from(bytes))
             });
-            send(pipe, Said::Pages(read.await?)).await?;
+            send(pipe, PeerFrame::Pages(read.await?)).await?;
             sent += u64::from(units) * UNIT_BYTES;
             reactor::until(next).await;
         }
@@ -160,7 +160,7 @@ impl Lender {
     }
 }
 
-async fn send(pipe: &mut SocketPipe, said: Said) -> io::Result<()> {
+async fn send(pipe: &mut SocketPipe, said: PeerFrame) -> io::Result<()> {
     let mut frame = BytesMut::new();
     encode(said, &mut frame);
     patiently(pipe.write_all(&frame)).await?;

@@ -14,7 +14,7 @@ use crate::base::Tick;
 use crate::frontend::http::metrics::PeerMeters;
 use crate::log;
 use crate::node::PeerMessage;
-use crate::peers::{Channel, Frames, Hello, Said, encode};
+use crate::peers::{Channel, FrameDecoder, Hello, PeerFrame, encode};
 use crate::runtime::clock::Clock;
 use crate::runtime::net::pipe::SocketPipe;
 
@@ -78,7 +78,7 @@ impl Link {
     }
 
     /// Adds a frame. Those of one turn leave together.
-    pub(super) fn push(&self, said: Said) {
+    pub(super) fn push(&self, said: PeerFrame) {
         encode(said, &mut self.waiting.borrow_mut());
         self.wake();
     }
@@ -116,7 +116,7 @@ impl Link {
     }
 
     async fn hear(&self, mut reader: ReadHalf<SocketPipe>, take: impl Fn(PeerMessage)) {
-        let mut frames = Frames::new(self.members.0, self.members.1);
+        let mut frames = FrameDecoder::new(self.members.0, self.members.1);
         loop {
             match reader.read_buf(frames.buffer()).await {
                 Ok(0) => return,
@@ -134,20 +134,20 @@ impl Link {
 
     fn take_frames(
         &self,
-        frames: &mut Frames,
+        frames: &mut FrameDecoder,
         take: impl Fn(PeerMessage),
     ) -> Result<(), &'static str> {
         while let Some(said) = frames.take().map_err(|malformed| malformed.0)? {
             match said {
-                Said::Message(message) => take(message),
-                Said::Ping(number) if self.waiting() <= WAITING_BYTES_MAX => {
-                    self.push(Said::Pong(number))
+                PeerFrame::Message(message) => take(message),
+                PeerFrame::Ping(number) if self.waiting() <= WAITING_BYTES_MAX => {
+                    self.push(PeerFrame::Pong(number))
                 }
-                Said::Pong(sent) if self.channel == Channel::Talk => {
+                PeerFrame::Pong(sent) if self.channel == Channel::Talk => {
                     self.meters.round_trip.observe_ns(self.heard.get().0.saturating_sub(sent));
                 }
-                Said::Ping(_) | Said::Pong(_) => {}
-                Said::Store(_) | Said::Wanted(..) | Said::Pages(_) => {
+                PeerFrame::Ping(_) | PeerFrame::Pong(_) => {}
+                PeerFrame::Store(_) | PeerFrame::Wanted(..) | PeerFrame::Pages(_) => {
                     return Err("a part of a store");
                 }
             }

@@ -15,7 +15,7 @@ use crate::base::members::Members;
 use crate::frontend::http::metrics::PeerMeters;
 use crate::log;
 use crate::node::{Greeting, Input, PeerMessage, described};
-use crate::peers::{Channel, Hello, Said};
+use crate::peers::{Channel, Hello, PeerFrame};
 use crate::runtime::clock::Clock;
 use crate::runtime::core::event_loop::{EventLoop, Leaving};
 use crate::runtime::core::mailbox::{Arrival, Mailboxes};
@@ -169,7 +169,7 @@ impl Links {
             // A member that takes so little gets no answers either: its calls end.
             Some(link) if link.waiting() > PEER_FRAME_BYTES_MAX => link.end(),
             Some(link) if link.waiting() <= WAITING_BYTES_MAX || !is_repeated => {
-                link.push(Said::Message(message));
+                link.push(PeerFrame::Message(message));
             }
             _ => other.meters.sent_failures.one(),
         }
@@ -202,7 +202,7 @@ impl Links {
                     if link.heard.get().plus_ms(SILENCE_MS) < now {
                         link.end();
                     } else if link.is_dialed || !other.has_dialed(link.channel) {
-                        link.push(Said::Ping(now.0));
+                        link.push(PeerFrame::Ping(now.0));
                     }
                 }
                 if other.route(Channel::Talk).is_none() {

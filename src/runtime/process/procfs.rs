@@ -9,7 +9,7 @@ const LISTEN: &str = "0A";
 
 /// One look at a process. Counts are since its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Sample {
+pub struct ProcSample {
     /// CPU time, user and system, of all threads that it has or had.
     pub cpu_ns: u64,
     /// Resident memory.
@@ -28,7 +28,7 @@ pub struct Sample {
 ///
 /// # Errors
 /// A sentence, if there is none or it cannot be looked at.
-pub fn sample(pid: u32) -> Result<Sample, String> {
+pub fn sample(pid: u32) -> Result<ProcSample, String> {
     let read = |name: &str| {
         fs::read_to_string(format!("/proc/{pid}/{name}"))
             .map_err(|error| format!("process {pid} cannot be looked at: {error}"))
@@ -38,7 +38,7 @@ pub fn sample(pid: u32) -> Result<Sample, String> {
     let rss_bytes = kilobytes(&read("status")?, "VmRSS:").unwrap_or(0);
     // Not for other users' processes.
     let io = read("io").unwrap_or_default();
-    Ok(Sample {
+    Ok(ProcSample {
         cpu_ns: cpu_clock_ns(pid).unwrap_or(stat.cpu_ticks * 1_000_000_000 / TICKS_PER_SECOND),
         rss_bytes,
         read_bytes: number(&io, "read_bytes:"),
@@ -52,7 +52,7 @@ pub fn sample(pid: u32) -> Result<Sample, String> {
 ///
 /// # Errors
 /// A sentence, if `/proc` is not there.
-pub fn own() -> Result<Sample, String> {
+pub fn own() -> Result<ProcSample, String> {
     sample(std::process::id())
 }
 

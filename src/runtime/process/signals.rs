@@ -8,12 +8,12 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::Arc;
 
-use crate::runtime::core::bell::{Answer, Bell};
+use crate::runtime::core::bell::{Bell, Promise};
 use crate::runtime::process::cgroup;
 
 /// How the process is to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum ProcessEnd {
     /// With this code.
     Code(i32),
     /// By the signal that it was told to stop with.
@@ -25,13 +25,13 @@ pub enum End {
 /// This variable is set in a process that has started itself again.
 pub(in crate::runtime) const RESTARTED: &str = "RINGBOLT_RESTARTED_IN_PLACE";
 
-impl End {
+impl ProcessEnd {
     /// Of two ends the one that tells more: a fault, then a signal.
     #[must_use]
-    pub fn worse(self, other: End) -> End {
+    pub fn worse(self, other: ProcessEnd) -> ProcessEnd {
         match (self, other) {
-            (End::Code(0), other) => other,
-            (End::Signal(_), End::Code(code)) if code != 0 => other,
+            (ProcessEnd::Code(0), other) => other,
+            (ProcessEnd::Signal(_), ProcessEnd::Code(code)) if code != 0 => other,
             (first, _) => first,
         }
     }
@@ -40,8 +40,8 @@ impl End {
     /// so that one exits with 0.
     pub fn exit(self) -> ! {
         match self {
-            End::Code(code) => std::process::exit(code),
-            End::Again => {
+            ProcessEnd::Code(code) => std::process::exit(code),
+            ProcessEnd::Again => {
                 let mut args = std::env::args_os();
                 let mut program = Command::new("/proc/self/exe");
                 program.arg0(args.next().unwrap_or_default()).args(args).env(RESTARTED, "1");
@@ -50,7 +50,7 @@ impl End {
                 crate::log!(Fatal, "cannot start again in place", "error" => why.to_string());
                 std::process::exit(1)
             }
-            End::Signal(signal) => {
+            ProcessEnd::Signal(signal) => {
                 if std::process::id() != 1 {
                     // SAFETY: the calls take numbers and a set that lives through them; the
                     // process does nothing else any more.
@@ -138,7 +138,7 @@ pub(in crate::runtime) fn block() -> io::Result<()> {
 
 /// The next stop signal, for a task of the core with this bell.
 pub(in crate::runtime) async fn next(bell: Arc<Bell>) -> i32 {
-    let signal = Answer::new(&bell);
+    let signal = Promise::new(&bell);
     let heard = Arc::clone(&signal);
     match on_signal(move |signal| heard.give(signal)) {
         Ok(()) => signal.given().await,
@@ -270,8 +270,8 @@ mod tests {
 
     #[test]
     fn a_fault_tells_more_than_a_signal() {
-        assert_eq!(End::Code(0).worse(End::Signal(15)), End::Signal(15));
-        assert_eq!(End::Signal(15).worse(End::Code(74)), End::Code(74));
-        assert_eq!(End::Signal(15).worse(End::Code(0)), End::Signal(15));
+        assert_eq!(ProcessEnd::Code(0).worse(ProcessEnd::Signal(15)), ProcessEnd::Signal(15));
+        assert_eq!(ProcessEnd::Signal(15).worse(ProcessEnd::Code(74)), ProcessEnd::Code(74));
+        assert_eq!(ProcessEnd::Signal(15).worse(ProcessEnd::Code(0)), ProcessEnd::Signal(15));
     }
 }

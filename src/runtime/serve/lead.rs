@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::Start;
+use super::ServerContext;
 use super::store::note_damage;
 use crate::config::{Config, Scheme};
 use crate::log;
@@ -41,11 +41,14 @@ impl Ports {
 }
 
 /// A core without the orderer: it serves until the process stops.
-pub(super) async fn follow(start: &Start, event_loop: &Rc<EventLoop>) -> signals::End {
+pub(super) async fn follow(
+    start: &ServerContext,
+    event_loop: &Rc<EventLoop>,
+) -> signals::ProcessEnd {
     let mut stopping = false;
     loop {
         if start.mailboxes.is_ended() {
-            return signals::End::Code(0);
+            return signals::ProcessEnd::Code(0);
         }
         if start.mailboxes.is_stopping() && !stopping {
             stopping = true;
@@ -64,11 +67,11 @@ pub(super) async fn follow(start: &Start, event_loop: &Rc<EventLoop>) -> signals
 
 /// The orderer's core: opens the member, accepts, waits for the end.
 pub(super) async fn lead(
-    start: &Arc<Start>,
+    start: &Arc<ServerContext>,
     event_loop: &Rc<EventLoop>,
     ports: Ports,
     config: &Config,
-) -> signals::End {
+) -> signals::ProcessEnd {
     let signal = Rc::new(Cell::new(None));
     let (signaled, woken) = (Rc::clone(&signal), Rc::clone(event_loop));
     let next = signals::next(Arc::clone(start.mailboxes.bell(Topology::ORDERER)));
@@ -85,22 +88,22 @@ pub(super) async fn lead(
         }
         if let Some(why) = ports.all().find_map(Acceptor::failure) {
             log!(Fatal, "the member stops", "error" => why);
-            return signals::End::Code(EXIT_FAULT);
+            return signals::ProcessEnd::Code(EXIT_FAULT);
         }
         if start.mailboxes.is_ended() {
             // Another core has said why.
-            return signals::End::Code(0);
+            return signals::ProcessEnd::Code(0);
         }
         if let Some(signal) = signal.get() {
             log!(Info, "received signal; shutting down", "signal" => signals::name(signal));
             drop(ports);
             stop(start, event_loop).await;
-            return signals::End::Signal(signal);
+            return signals::ProcessEnd::Signal(signal);
         }
         if let Some(why) = event_loop.leaving() {
             drop(ports);
             let end = leave(start, event_loop, config, why).await;
-            return signal.get().map_or(end, signals::End::Signal);
+            return signal.get().map_or(end, signals::ProcessEnd::Signal);
         }
         if is_serving {
             event_loop.noticed().await;
@@ -118,7 +121,7 @@ pub(super) async fn lead(
             log!(Fatal, "cannot note that the data directory is in use",
                 "error" => error.to_string());
             start.mailboxes.end();
-            return signals::End::Code(1);
+            return signals::ProcessEnd::Code(1);
         } else {
             is_serving = true;
             ports.all().for_each(Acceptor::open);
@@ -131,13 +134,13 @@ pub(super) async fn lead(
 }
 
 /// Ends a member that cannot go on. If another member's store helps, it starts again to copy one.
-fn halt(start: &Start, event_loop: &EventLoop, why: String) -> signals::End {
+fn halt(start: &ServerContext, event_loop: &EventLoop, why: String) -> signals::ProcessEnd {
     start.mailboxes.end();
     let can_heal = event_loop.leaving() == Some(Leaving::Damaged) && start.shared.has_others();
     let healed = if can_heal { note_damage(&start.data_dir, &why) } else { Err(why) };
-    let Err(why) = healed else { return signals::End::Again };
+    let Err(why) = healed else { return signals::ProcessEnd::Again };
     log!(Fatal, "the member stops", "error" => why);
-    signals::End::Code(EXIT_FAULT)
+    signals::ProcessEnd::Code(EXIT_FAULT)
 }
 
 /// Tools wait for these texts.
@@ -149,24 +152,24 @@ pub(super) fn log_removal() {
 
 /// Ends the member, or its present life: the next one copies a store.
 async fn leave(
-    start: &Start,
+    start: &ServerContext,
     event_loop: &Rc<EventLoop>,
     config: &Config,
     why: Leaving,
-) -> signals::End {
+) -> signals::ProcessEnd {
     if why == Leaving::Differs {
         stop(start, event_loop).await;
-        return signals::End::Code(1);
+        return signals::ProcessEnd::Code(1);
     }
     if why == Leaving::Removed {
         log_removal();
         stop(start, event_loop).await;
-        return signals::End::Code(0);
+        return signals::ProcessEnd::Code(0);
     }
     if let Err(why) = mark_behind(&config.data_dir) {
         log!(Fatal, "the member stops", "error" => why);
         start.mailboxes.end();
-        return signals::End::Code(1);
+        return signals::ProcessEnd::Code(1);
     }
     log!(
         Info,
@@ -174,10 +177,10 @@ async fn leave(
                 place to copy a store"
     );
     stop(start, event_loop).await;
-    signals::End::Again
+    signals::ProcessEnd::Again
 }
 
-fn announce(start: &Start, config: &Config) {
+fn announce(start: &ServerContext, config: &Config) {
     for url in &config.listen_metrics {
         log!(Info, "serving metrics", "address" => url.as_str());
     }
@@ -205,7 +208,7 @@ fn announce(start: &Start, config: &Config) {
 }
 
 /// Lets another member lead, the log witness everything, and answers leave.
-async fn stop(start: &Start, event_loop: &Rc<EventLoop>) {
+async fn stop(start: &ServerContext, event_loop: &Rc<EventLoop>) {
     let log_says =
         |ask: fn(&MemberLog) -> bool| event_loop.look(|core| core.member_log().is_some_and(ask));
     if log_says(MemberLog::can_hand_over) {

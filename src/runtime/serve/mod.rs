@@ -21,19 +21,19 @@ use self::settings::start;
 use crate::base::CoreId;
 use crate::base::shared::Shared;
 use crate::config::Config;
-use crate::frontend::http::Callers;
-use crate::frontend::settings::Settings;
+use crate::frontend::http::GatewayAccess;
+use crate::frontend::settings::FrontendSettings;
 use crate::log;
 use crate::node::{Boot, NodeConfig, ShardStart, Topology};
 use crate::router::Router;
 use crate::runtime::auth::logins::{Logins, PasswordHasher};
-use crate::runtime::auth::tokens::Tokens;
+use crate::runtime::auth::tokens::TokenProvider;
 use crate::runtime::clock::Clock;
 use crate::runtime::core::executor::{self, Executor, Processors, Starting};
 use crate::runtime::core::mailbox::{Arrival, Mailboxes, Serves};
 use crate::runtime::net::acceptor::{Acceptor, Give};
 use crate::runtime::net::listener::{self, Listener};
-use crate::runtime::net::tls::Credentials;
+use crate::runtime::net::tls::PortTls;
 use crate::runtime::peers::{PeerPort, give_orderer, peer_setup};
 use crate::runtime::process::metrics::{PeerMetrics, ProcessMetrics};
 use crate::runtime::process::probe::Grant;
@@ -48,7 +48,7 @@ const HANDSHAKES_PER_CORE: usize = 256;
 const ORDERER_LOAD: u32 = 2;
 
 /// What every executor thread is started with.
-struct Start {
+struct ServerContext {
     topology: Arc<Topology>,
     shared: Arc<Shared>,
     mailboxes: Arc<Mailboxes>,
@@ -58,13 +58,13 @@ struct Start {
     /// The folder of their page files.
     shards_dir: PathBuf,
     data_dir: PathBuf,
-    settings: Settings,
+    settings: FrontendSettings,
     clock: Clock,
     /// Open connections per core.
     loads: Arc<Vec<AtomicU32>>,
     metrics: Arc<ProcessMetrics>,
     cors: Option<Vec<String>>,
-    callers: Callers,
+    callers: GatewayAccess,
     host_whitelist: Option<Vec<String>>,
     connections_max: usize,
     passwords: Arc<PasswordHasher>,
@@ -88,7 +88,7 @@ pub fn serve(
     mut config: Config,
     data_dir: &mut DataDir,
     grant: Grant,
-) -> Result<signals::End, String> {
+) -> Result<signals::ProcessEnd, String> {
     let cores = grant.cores;
     let processors = Processors::new(cores, config.cores.is_some());
     let connections = rlimits::connections_max(cores)?;
@@ -97,13 +97,13 @@ pub fn serve(
     let peer_metrics = PeerMetrics::default();
     let Some(boot) = store::open(&config, data_dir, &peer_metrics)? else {
         log_removal();
-        return Ok(signals::End::Code(0));
+        return Ok(signals::ProcessEnd::Code(0));
     };
     let identity = &data_dir.identity;
     let router = Router::new(identity.key_hash_seed, identity.member.shards);
     let topology = Arc::new(Topology::new(cores, router));
     let credentials = credentials(&config, data_dir)?;
-    let tokens = Tokens::load(&config.tokens)?;
+    let tokens = TokenProvider::load(&config.tokens)?;
     let listeners = listeners(&config)?;
     signals::block().map_err(|error| format!("cannot wait for signals: {error}"))?;
     memory::give_back()
@@ -135,7 +135,7 @@ pub fn serve(
         Err(_) => (None, peers),
     };
     let first = First { boot, wal_dir: data_dir.wal(), ports, config, snapshot_writer, peers };
-    let mut end = signals::End::Code(0);
+    let mut end = signals::ProcessEnd::Code(0);
     for thread in start_cores(&start, first, grant, &processors)? {
         let one = thread.join().map_err(|error| format!("an executor failed: {error}"))?;
         end = end.worse(one);
@@ -147,7 +147,7 @@ pub fn serve(
 /// Starts the executors of all cores. The orderer's is the last, since it lets clients in: a member
 /// serves on all of its cores or not at all.
 fn start_cores(
-    start: &Arc<Start>,
+    start: &Arc<ServerContext>,
     first: First,
     grant: Grant,
     processors: &Processors,
@@ -183,9 +183,9 @@ fn start_cores(
 
 /// Starts a thread that accepts connections.
 fn accept(
-    start: &Start,
+    start: &ServerContext,
     listeners: Vec<Listener>,
-    credentials: Option<Credentials>,
+    credentials: Option<PortTls>,
     give: Give,
 ) -> Result<Acceptor, String> {
     let ended = Arc::clone(&start.mailboxes);
@@ -196,8 +196,8 @@ fn accept(
 }
 
 /// The TLS of clients, of metrics and of members.
-fn credentials(config: &Config, data_dir: &DataDir) -> Result<[Option<Credentials>; 3], String> {
-    let load = |tls| Credentials::load(tls, &data_dir.root);
+fn credentials(config: &Config, data_dir: &DataDir) -> Result<[Option<PortTls>; 3], String> {
+    let load = |tls| PortTls::load(tls, &data_dir.root);
     let peers = config.peer_tls.as_ref().map(load).transpose()?;
     let clients = config.client_tls.as_ref();
     let metrics = clients.filter(|_| config.listen_metrics.iter().any(listener::is_secure));
@@ -216,7 +216,7 @@ fn listeners(config: &Config) -> Result<[Vec<Listener>; 3], String> {
 }
 
 /// Gives each connection to the least loaded core that serves.
-fn give(start: &Arc<Start>) -> Give {
+fn give(start: &Arc<ServerContext>) -> Give {
     let start = Arc::clone(start);
     Box::new(move |arrival: Arrival| {
         let open: u32 = start.loads.iter().map(|l| l.load(Ordering::Relaxed)).sum();

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::lead::{Ports, follow, lead};
-use super::{First, Start};
+use super::{First, ServerContext};
 use crate::base::CoreId;
 use crate::config::{Config, WalSync};
 use crate::frontend::http::{PeerSite, Scope, Site};
@@ -14,34 +14,34 @@ use crate::frontend::port::FrontendContext;
 use crate::node::{Core, MemberLog, Outbox};
 use crate::runtime::auth::logins::{Passwords, Peers};
 use crate::runtime::core::event_loop::EventLoop;
-use crate::runtime::core::executor::{Told, not_started};
+use crate::runtime::core::executor::{ReadySender, not_started};
 use crate::runtime::core::mailbox::Serves;
 use crate::runtime::core::reactor;
 use crate::runtime::log::time_before;
 use crate::runtime::net::acceptor::Acceptor;
-use crate::runtime::net::connection::{ConnectionServer, Limits, Sites};
+use crate::runtime::net::connection::{ConnectionLimits, ConnectionServer, Sites};
 use crate::runtime::process::metrics::Scraper;
 use crate::runtime::process::signals;
-use crate::runtime::storage::disk::Disk;
+use crate::runtime::storage::disk::LogDisk;
 use crate::runtime::storage::page_disk::PageDisk;
 
 /// One executor's whole life. `told` hears when it is ready, or why it is not.
 pub(super) async fn run_core(
     core: CoreId,
-    start: Arc<Start>,
+    start: Arc<ServerContext>,
     first: Option<First>,
-    told: Told,
-) -> signals::End {
+    told: ReadySender,
+) -> signals::ProcessEnd {
     let running = match set_up(core, &start, first) {
         Ok(running) => running,
         Err(why) => {
             let _ = told.send(Err(why));
-            return signals::End::Code(1);
+            return signals::ProcessEnd::Code(1);
         }
     };
     // The main thread waits for it.
     let _ = told.send(Ok(()));
-    let Running { event_loop, frontend, drive, leads, peers } = running;
+    let RunningCore { event_loop, frontend, drive, leads, peers } = running;
     let end = match leads {
         Some((ports, config)) => lead(&start, &event_loop, ports, &config).await,
         None => follow(&start, &event_loop).await,
@@ -53,7 +53,7 @@ pub(super) async fn run_core(
 }
 
 /// A core that runs.
-struct Running {
+struct RunningCore {
     event_loop: Rc<EventLoop>,
     frontend: Rc<FrontendContext>,
     drive: glommio::Task<()>,
@@ -64,7 +64,11 @@ struct Running {
 }
 
 /// Makes everything that a core works with, and starts it.
-fn set_up(core: CoreId, start: &Arc<Start>, first: Option<First>) -> Result<Running, String> {
+fn set_up(
+    core: CoreId,
+    start: &Arc<ServerContext>,
+    first: Option<First>,
+) -> Result<RunningCore, String> {
     let mut out = Outbox::default();
     let (mut member_log, mut log, mut leads) = (None, None, None);
     let (mut snapshot_writer, mut peer_port) = (None, None);
@@ -98,7 +102,7 @@ fn set_up(core: CoreId, start: &Arc<Start>, first: Option<First>) -> Result<Runn
     publish_metrics(start, core, &event_loop);
     let opened = peer_port.map(|port| port.open(&event_loop, start.clock, &start.mailboxes));
     let (links, peers) = opened.unzip();
-    let (limits, known) = (Limits::default(), (addresses, links.clone()));
+    let (limits, known) = (ConnectionLimits::default(), (addresses, links.clone()));
     let server = ConnectionServer::new(core, &frontend, &start.loads, limits, sites(start), known);
     let drive = reactor::spawn(Rc::clone(&event_loop).drive(move |arrival| {
         match (arrival.serves, &links) {
@@ -109,11 +113,11 @@ fn set_up(core: CoreId, start: &Arc<Start>, first: Option<First>) -> Result<Runn
         }
     }));
     attach_disks(&event_loop, core, start, log).map_err(|error| not_started(core, error))?;
-    Ok(Running { event_loop, frontend, drive, leads, peers })
+    Ok(RunningCore { event_loop, frontend, drive, leads, peers })
 }
 
 /// Lets scrapes see what a core counts.
-fn publish_metrics(start: &Start, core: CoreId, event_loop: &EventLoop) {
+fn publish_metrics(start: &ServerContext, core: CoreId, event_loop: &EventLoop) {
     event_loop.look(|node| {
         let known = (node.watch_metrics(), node.metrics());
         let counted = &start.metrics.cores[usize::from(core.0)].node;
@@ -126,7 +130,7 @@ fn publish_metrics(start: &Start, core: CoreId, event_loop: &EventLoop) {
 }
 
 /// Who answers plain HTTP on this core.
-fn sites(start: &Start) -> Sites {
+fn sites(start: &ServerContext) -> Sites {
     let site = |scope| {
         let source = Scraper::new(&start.metrics, &start.shared, start.clock);
         Rc::new(Site::new(scope, source, Arc::clone(&start.metrics.health)))
@@ -150,12 +154,12 @@ fn sites(start: &Start) -> Sites {
 fn attach_disks(
     event_loop: &Rc<EventLoop>,
     core: CoreId,
-    start: &Start,
+    start: &ServerContext,
     log: Option<(PathBuf, WalSync)>,
 ) -> io::Result<()> {
     if let Some((dir, sync)) = log {
         let metrics = Arc::clone(&start.metrics.disk);
-        event_loop.set_disk(Disk::new(dir, sync, start.clock, metrics));
+        event_loop.set_disk(LogDisk::new(dir, sync, start.clock, metrics));
     }
     let shards = start.topology.shards_on(core);
     if !shards.is_empty() {

@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, OnceLock};
 
-use super::Start;
+use super::ServerContext;
 use crate::base::limits::{
     CACHE_PAGES_MIN, CHECKPOINT_LOG_BYTES, READ_SLICE_RECORDS, REQUEST_OVERHEAD_BYTES,
     WATCH_STREAM_BYTES_MAX, request_timeout_ms,
@@ -11,9 +11,9 @@ use crate::base::limits::{
 use crate::base::members::{Member, Members};
 use crate::base::shared::Shared;
 use crate::compactor::Mode;
-use crate::config::{AutoCompaction, Config, Tokens, memtable_by_rule, page_cache_by_rule};
-use crate::frontend::http::Callers;
-use crate::frontend::settings::Settings;
+use crate::config::{AutoCompaction, Config, TokenConfig, memtable_by_rule, page_cache_by_rule};
+use crate::frontend::http::GatewayAccess;
+use crate::frontend::settings::FrontendSettings;
 use crate::log;
 use crate::node::{Boot, HashCheckSettings, NodeConfig, Topology};
 use crate::runtime::auth::logins::PasswordHasher;
@@ -38,10 +38,10 @@ pub(super) fn start(
     boot: &Boot,
     connections_max: usize,
     (clock, passwords, peers): (Clock, Arc<PasswordHasher>, PeerMetrics),
-) -> Start {
+) -> ServerContext {
     let identity = &data_dir.identity;
     let cores = u16::try_from(topology.all_cores().count()).expect("cores are few");
-    Start {
+    ServerContext {
         shared: Arc::new(Shared::new(cores, topology.router().shards())),
         mailboxes: Arc::new(Mailboxes::new(cores)),
         node: Arc::new(node_config(config, data_dir)),
@@ -66,9 +66,9 @@ pub(super) fn start(
         }),
         cors: config.cors.clone(),
         callers: match (config.has_gateway, config.pages_may_call) {
-            (false, _) => Callers::Nobody,
-            (true, false) => Callers::Programs,
-            (true, true) => Callers::Pages,
+            (false, _) => GatewayAccess::Nobody,
+            (true, false) => GatewayAccess::Programs,
+            (true, true) => GatewayAccess::Pages,
         },
         host_whitelist: config.host_whitelist.clone(),
         connections_max,
@@ -100,7 +100,7 @@ fn node_config(config: &Config, data_dir: &DataDir) -> NodeConfig {
     NodeConfig {
         member: member.member_id,
         founders,
-        entry_sizes: crate::orderer::Sizes::default(),
+        entry_sizes: crate::orderer::EntrySizes::default(),
         quota_bytes: config.quota_bytes,
         membership: config.membership,
         hash_checks: HashCheckSettings {
@@ -108,7 +108,7 @@ fn node_config(config: &Config, data_dir: &DataDir) -> NodeConfig {
             period_ms: config.corrupt_check_ms,
             compaction_period_ms: config.compact_hash_check_ms,
         },
-        shares_tokens: matches!(config.tokens, Tokens::Simple { .. }),
+        shares_tokens: matches!(config.tokens, TokenConfig::Simple { .. }),
         tick_ms: config.heartbeat_ms,
         election_ticks: usize::try_from(ticks).unwrap_or(10),
         compaction: match config.auto_compaction {
@@ -129,15 +129,15 @@ fn node_config(config: &Config, data_dir: &DataDir) -> NodeConfig {
             rest_ms: Some(config.page_scrub_interval_ms).filter(|ms| *ms > 0),
             bytes_per_s: SCRUB_BYTES_PER_S,
         },
-        page_sizes: crate::shard::Sizes::default(),
+        page_sizes: crate::shard::PageSizes::default(),
         seed: signals::random_seed(),
     }
 }
 
-fn settings(config: &Config, data_dir: &DataDir) -> Settings {
+fn settings(config: &Config, data_dir: &DataDir) -> FrontendSettings {
     let never = u64::MAX / 2_000_000;
     let or_never = |ms: u64| if ms == 0 { never } else { ms };
-    Settings {
+    FrontendSettings {
         cluster_id: data_dir.identity.member.cluster_id,
         member_id: data_dir.identity.member.member_id,
         request_bytes_max: config.max_request_bytes,
@@ -150,6 +150,6 @@ fn settings(config: &Config, data_dir: &DataDir) -> Settings {
         election_timeout_ms: config.election_ms,
         warn_apply_ns: config.warn_apply_ns,
         warn_unary_ns: config.warn_unary_ns,
-        ..Settings::default()
+        ..FrontendSettings::default()
     }
 }

@@ -12,7 +12,7 @@ use crate::runtime::storage::datadir::{DataDir, mark_damaged};
 use crate::runtime::storage::page_files::PageDir;
 use crate::runtime::storage::recovery::{refusal, whose};
 use crate::runtime::storage::segments::SegmentDir;
-use crate::shard::wal::{Layout, Verdict};
+use crate::shard::wal::{Layout, LogVerdict};
 
 /// What the member starts from. `None`: it was removed from its cluster.
 pub(super) fn open(
@@ -63,7 +63,7 @@ fn recover(config: &Config, data_dir: &DataDir) -> Result<Boot, Refused> {
     let (log, files) = (SegmentDir::new(data_dir.wal()), PageDir::new(data_dir.shards()));
     let boot = Boot::recover(&log, &files, &whose(data_dir), layout)?;
     match &boot.recovered.verdict {
-        Verdict::Clean => log!(Info, "the log is intact", "entries" => boot.entries.len()),
+        LogVerdict::Clean => log!(Info, "the log is intact", "entries" => boot.entries.len()),
         torn => log!(
             Warn,
             "the end of the log was torn by a crash and is discarded: nothing of it was \

@@ -21,10 +21,10 @@ use crate::config::WalSync;
 use crate::runtime::clock::Clock;
 use crate::runtime::storage::direct::Aligned;
 use crate::runtime::storage::file;
-use crate::runtime::storage::ring::{Ended, Ring};
+use crate::runtime::storage::ring::{Completions, Ring};
 use crate::runtime::storage::segments::{errno_fault, fault, sync_dir};
 use crate::shard::disk::{DiskFault, Token};
-use crate::shard::wal::{Action, DiskOp, SegmentId};
+use crate::shard::wal::{LogAction, LogOp, SegmentId};
 
 /// The sync behind a write has the write's token with this bit.
 const SYNC_BIT: u64 = 1 << 55;
@@ -50,7 +50,7 @@ impl Default for DiskMetrics {
 }
 
 /// A write that the kernel has.
-struct InFlight {
+struct KernelWrite {
     /// The kernel reads these until the completion.
     blocks: Blocks,
     result: Option<Result<(), DiskFault>>,
@@ -59,53 +59,53 @@ struct InFlight {
 }
 
 /// The log's disk.
-pub(in crate::runtime) struct Disk {
+pub(in crate::runtime) struct LogDisk {
     dir: PathBuf,
     sync: WalSync,
     ring: Ring,
     /// Segments open for durable writes.
     open: HashMap<SegmentId, File>,
-    in_flight: HashMap<u64, InFlight>,
-    ended: Ended<u64>,
+    in_flight: HashMap<u64, KernelWrite>,
+    ended: Completions<u64>,
     clock: Clock,
     metrics: Arc<DiskMetrics>,
 }
 
-impl Disk {
+impl LogDisk {
     /// A disk over the `wal` folder, for the core that calls.
     pub(in crate::runtime) fn new(
         dir: PathBuf,
         sync: WalSync,
         clock: Clock,
         metrics: Arc<DiskMetrics>,
-    ) -> Disk {
-        let (ring, ended) = (Ring::new(), Ended::new());
+    ) -> LogDisk {
+        let (ring, ended) = (Ring::new(), Completions::new());
         let (open, in_flight) = (HashMap::new(), HashMap::new());
-        Disk { dir, sync, ring, open, in_flight, ended, clock, metrics }
+        LogDisk { dir, sync, ring, open, in_flight, ended, clock, metrics }
     }
 
     /// Begins an operation.
-    pub(in crate::runtime) fn begin(&mut self, op: DiskOp) {
-        let DiskOp { token: Token(token), segment, action } = op;
+    pub(in crate::runtime) fn begin(&mut self, op: LogOp) {
+        let LogOp { token: Token(token), segment, action } = op;
         match action {
-            Action::Write { offset, blocks } => self.write(token, segment, offset, blocks),
-            Action::Create { len } => {
+            LogAction::Write { offset, blocks } => self.write(token, segment, offset, blocks),
+            LogAction::Create { len } => {
                 self.slowly(token, segment, move |path| create(&path, len));
             }
-            Action::Zero { offset, len, may_promise } => {
+            LogAction::Zero { offset, len, may_promise } => {
                 self.slowly(token, segment, move |path| match may_promise {
                     true => promise(&path, offset, len),
                     false => zero(&path, offset, len),
                 });
             }
-            Action::Sync => {
+            LogAction::Sync => {
                 let dir = self.dir.clone();
                 self.slowly(token, segment, move |path| {
                     File::open(path)?.sync_all()?;
                     sync_dir(&dir)
                 });
             }
-            Action::Rename { to } => {
+            LogAction::Rename { to } => {
                 let dir = self.dir.clone();
                 self.open.remove(&segment);
                 self.slowly(token, segment, move |path| {
@@ -113,7 +113,7 @@ impl Disk {
                     sync_dir(&dir)
                 });
             }
-            Action::Delete => {
+            LogAction::Delete => {
                 let dir = self.dir.clone();
                 self.open.remove(&segment);
                 self.slowly(token, segment, move |path| {
@@ -194,7 +194,7 @@ impl Disk {
             // them would hold up this thread, and with it every read of its core.
             entries.push(entry.flags(Flags::ASYNC));
         }
-        let write = InFlight { blocks, result: None, awaits_sync, begun: self.clock.now() };
+        let write = KernelWrite { blocks, result: None, awaits_sync, begun: self.clock.now() };
         self.in_flight.insert(token, write);
         // SAFETY: the blocks' memory is on the heap and stays where it is while `in_flight`
         // holds it, which is until the completion; the file stays in `open` as long as the
@@ -233,7 +233,7 @@ impl Disk {
     }
 }
 
-impl Drop for Disk {
+impl Drop for LogDisk {
     fn drop(&mut self) {
         // The kernel may still read what writes are made of: that memory is nobody's any more.
         std::mem::forget(std::mem::take(&mut self.in_flight));

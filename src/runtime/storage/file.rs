@@ -74,18 +74,18 @@ fn empty(file: &File) -> io::Result<()> {
 /// A file that gets its name once it is whole and durable. Until then it has `.part` behind it, and
 /// goes if it is dropped. It replaces plain files only: root could replace a device.
 #[derive(Debug)]
-pub struct Draft {
+pub struct TempFile {
     file: File,
     path: String,
     has_name: bool,
 }
 
-impl Draft {
+impl TempFile {
     /// Begins a file that only its owner may read.
     ///
     /// # Errors
     /// A sentence.
-    pub fn create(path: &str) -> Result<Draft, String> {
+    pub fn create(path: &str) -> Result<TempFile, String> {
         let part = part(path);
         refuse_special(path)?;
         refuse_special(&part)?;
@@ -99,7 +99,7 @@ impl Draft {
             return Err(format!("another command is writing {path}: wait for it, or name another"));
         }
         file.set_len(0).map_err(failed)?;
-        Ok(Draft { file, path: path.to_owned(), has_name: false })
+        Ok(TempFile { file, path: path.to_owned(), has_name: false })
     }
 
     /// Writes the next bytes.
@@ -129,7 +129,7 @@ impl Draft {
     }
 }
 
-impl Drop for Draft {
+impl Drop for TempFile {
     fn drop(&mut self) {
         // Once it has its name, what has the other one belongs to another command.
         if !self.has_name {
@@ -179,18 +179,18 @@ mod tests {
         fs::write(&path, b"\xff").expect("a file");
         let error = read(&path).expect_err("no text");
         assert!(error.starts_with(&format!("cannot read {path}: ")), "{error}");
-        let mut draft = Draft::create(&path).expect("a draft");
+        let mut draft = TempFile::create(&path).expect("a draft");
         draft.write(b"whole").expect("written");
         assert_eq!(fs::read(&path).expect("the old file"), b"\xff");
         draft.finish().expect("finished");
         assert_eq!(read(&path), Ok("whole".to_owned()));
-        drop(Draft::create(&path).expect("a draft"));
+        drop(TempFile::create(&path).expect("a draft"));
         assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 1, "no draft is left");
-        let (first, mut second) = (Draft::create(&path), Draft::create(&path));
+        let (first, mut second) = (TempFile::create(&path), TempFile::create(&path));
         let why = second.as_ref().expect_err("it is being written");
         assert!(why.starts_with(&format!("another command is writing {path}")), "{why}");
         drop(first);
-        second = Draft::create(&path);
+        second = TempFile::create(&path);
         drop(second.expect("its turn"));
         let below = format!("{path}/below");
         let error = write(&below, "").expect_err("a file is no folder");
@@ -221,7 +221,7 @@ mod tests {
             ("new", "new.part", "a link: name the file that it leads to"),
         ];
         for (name, named, expect) in cases {
-            let why = Draft::create(&at(name)).expect_err(name);
+            let why = TempFile::create(&at(name)).expect_err(name);
             assert_eq!(why, format!("cannot write {}: it is {expect}", at(named)));
         }
         assert_eq!(read(&at("target")), Ok("kept".to_owned()));

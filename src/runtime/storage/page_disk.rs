@@ -21,10 +21,10 @@ use crate::node::Input;
 use crate::runtime::clock::Clock;
 use crate::runtime::storage::direct::{Aligned, may_go_on};
 use crate::runtime::storage::page_files::PageDir;
-use crate::runtime::storage::ring::{Ended, Ring};
+use crate::runtime::storage::ring::{Completions, Ring};
 use crate::runtime::storage::segments::errno_fault;
 use crate::shard::disk::{DiskFault, Token};
-use crate::shard::pages::{Action, DiskOp, FileId, UNIT_BYTES};
+use crate::shard::pages::{FileId, PageAction, PageOp, UNIT_BYTES};
 
 /// The longest step by which a page file grows. Until a checkpoint has ended it may be so much
 /// longer than it needs.
@@ -52,16 +52,16 @@ impl Default for PageMetrics {
 }
 
 /// An operation on the ring, or on its way there.
-struct Op {
+struct RingOp {
     shard: ShardId,
     token: Token,
     offset: u64,
-    work: Work,
+    work: RingWork,
     begun: Tick,
 }
 
 /// What it does; of a transfer also how many bytes are through.
-enum Work {
+enum RingWork {
     /// The kernel writes to this memory until the completion.
     Read(Aligned, usize),
     /// The kernel reads these until the completion.
@@ -87,10 +87,10 @@ pub(in crate::runtime) struct PageDisk {
     /// Operations that the ring has at most.
     depth: usize,
     /// By their number on the ring: tokens are a page file's own.
-    in_flight: HashMap<u64, Op>,
+    in_flight: HashMap<u64, RingOp>,
     begun: u64,
-    waiting: VecDeque<Op>,
-    ended: Ended<(ShardId, Token)>,
+    waiting: VecDeque<RingOp>,
+    ended: Completions<(ShardId, Token)>,
     clock: Clock,
     metrics: Arc<PageMetrics>,
 }
@@ -121,26 +121,26 @@ impl PageDisk {
             in_flight: HashMap::new(),
             begun: 0,
             waiting: VecDeque::new(),
-            ended: Ended::new(),
+            ended: Completions::new(),
             clock,
             metrics,
         })
     }
 
     /// Begins an operation.
-    pub(in crate::runtime) fn begin(&mut self, shard: ShardId, op: DiskOp) {
-        let DiskOp { token, action } = op;
+    pub(in crate::runtime) fn begin(&mut self, shard: ShardId, op: PageOp) {
+        let PageOp { token, action } = op;
         let (offset, work) = match action {
-            Action::Read { extent } => {
+            PageAction::Read { extent } => {
                 let len = usize::try_from(extent.bytes()).expect("a page fits memory");
-                (extent.offset(), Work::Read(Aligned::new(len), 0))
+                (extent.offset(), RingWork::Read(Aligned::new(len), 0))
             }
-            Action::Write { unit, blocks } => {
-                (u64::from(unit) * UNIT_BYTES, Work::Write(blocks, 0))
+            PageAction::Write { unit, blocks } => {
+                (u64::from(unit) * UNIT_BYTES, RingWork::Write(blocks, 0))
             }
-            Action::Sync => (0, Work::Sync),
-            Action::Punch { extent } => (extent.offset(), Work::Punch(extent.bytes())),
-            Action::Cut { units } => {
+            PageAction::Sync => (0, RingWork::Sync),
+            PageAction::Punch { extent } => (extent.offset(), RingWork::Punch(extent.bytes())),
+            PageAction::Cut { units } => {
                 let len = u64::from(units) * UNIT_BYTES;
                 let cut = self.file(shard);
                 cut.len = cut.len.min(len);
@@ -151,7 +151,7 @@ impl PageDisk {
                 });
             }
         };
-        self.waiting.push_back(Op { shard, token, offset, work, begun: self.clock.now() });
+        self.waiting.push_back(RingOp { shard, token, offset, work, begun: self.clock.now() });
         self.start_waiting();
     }
 
@@ -182,7 +182,7 @@ impl PageDisk {
         }
     }
 
-    fn start(&mut self, mut op: Op) {
+    fn start(&mut self, mut op: RingOp) {
         self.begun += 1;
         let file = self.file(op.shard);
         let fd = Fd(file.file.as_raw_fd());
@@ -209,17 +209,17 @@ impl PageDisk {
                 return None;
             }
         };
-        let Op { shard, token, work, begun, .. } = op;
+        let RingOp { shard, token, work, begun, .. } = op;
         match work {
-            Work::Read(mut memory, through) => {
+            RingWork::Read(mut memory, through) => {
                 self.metrics.read_bytes.add(through as u64);
                 memory.truncate(through);
                 let bytes = outcome.map(|()| Bytes::from_owner(memory));
                 return Some(Input::PageRead(shard, token, bytes));
             }
-            Work::Write(_, through) => self.metrics.written_bytes.add(through as u64),
-            Work::Sync => self.metrics.sync.observe_ns(self.clock.now().since(begun)),
-            Work::Punch(_) => {}
+            RingWork::Write(_, through) => self.metrics.written_bytes.add(through as u64),
+            RingWork::Sync => self.metrics.sync.observe_ns(self.clock.now().since(begun)),
+            RingWork::Punch(_) => {}
         }
         Some(Input::PageDone(shard, token, outcome))
     }
@@ -232,8 +232,8 @@ impl Growing {
     ///
     /// The step is an eighth of the file, so that little of a small disk waits unused. The write
     /// follows whatever comes of it: of a full disk, it is the write that tells.
-    fn step(&mut self, op: &Op) -> Option<squeue::Entry> {
-        let Work::Write(blocks, _) = &op.work else { return None };
+    fn step(&mut self, op: &RingOp) -> Option<squeue::Entry> {
+        let RingWork::Write(blocks, _) = &op.work else { return None };
         let end = op.offset + blocks.padded_len() as u64;
         if end <= self.len {
             return None;
@@ -253,42 +253,44 @@ impl Drop for PageDisk {
 }
 
 /// What the kernel is to do next of an operation.
-fn entry(fd: Fd, op: &mut Op) -> squeue::Entry {
+fn entry(fd: Fd, op: &mut RingOp) -> squeue::Entry {
     let length = |bytes: usize| u32::try_from(bytes).expect("a page is bounded");
     match &mut op.work {
-        Work::Read(memory, through) => {
+        RingWork::Read(memory, through) => {
             let offset = op.offset + *through as u64;
             let rest = memory.rest(*through);
             opcode::Read::new(fd, rest.as_mut_ptr(), length(rest.len())).offset(offset).build()
         }
-        Work::Write(blocks, through) => {
+        RingWork::Write(blocks, through) => {
             let offset = op.offset + *through as u64;
             let rest = blocks.as_ptr().wrapping_add(*through);
             let len = length(blocks.padded_len() - *through);
             opcode::Write::new(fd, rest, len).offset(offset).build()
         }
-        Work::Sync => opcode::Fsync::new(fd).flags(FsyncFlags::DATASYNC).build(),
-        Work::Punch(bytes) => {
+        RingWork::Sync => opcode::Fsync::new(fd).flags(FsyncFlags::DATASYNC).build(),
+        RingWork::Punch(bytes) => {
             let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
             opcode::Fallocate::new(fd, *bytes).offset(op.offset).mode(mode).build()
         }
     }
 }
 
-impl Op {
+impl RingOp {
     /// Takes the kernel's result. `None`: there is more to do.
     fn advance(&mut self, result: i32) -> Option<Result<(), DiskFault>> {
         let Ok(bytes) = usize::try_from(result) else {
             // A filesystem that gives nothing back may keep it. A full one may lack the block in
             // which it would note the hole.
             let may_keep = [-libc::EOPNOTSUPP, -libc::ENOSPC].contains(&result);
-            let is_kept = matches!(self.work, Work::Punch(_)) && may_keep;
+            let is_kept = matches!(self.work, RingWork::Punch(_)) && may_keep;
             return Some(if is_kept { Ok(()) } else { Err(errno_fault(-result)) });
         };
         let (through, len, at_the_end) = match &mut self.work {
-            Work::Sync | Work::Punch(_) => return Some(Ok(())),
-            Work::Read(memory, through) => (through, memory.len(), Ok(())),
-            Work::Write(blocks, through) => (through, blocks.padded_len(), Err(DiskFault::Short)),
+            RingWork::Sync | RingWork::Punch(_) => return Some(Ok(())),
+            RingWork::Read(memory, through) => (through, memory.len(), Ok(())),
+            RingWork::Write(blocks, through) => {
+                (through, blocks.padded_len(), Err(DiskFault::Short))
+            }
         };
         *through += bytes;
         // What cut a transfer short, such as a full disk, is told when the rest is asked for.
@@ -314,19 +316,19 @@ mod tests {
         blocks
     }
 
-    fn read(unit: u32, units: u32) -> Action {
-        Action::Read { extent: Extent { unit, units } }
+    fn read(unit: u32, units: u32) -> PageAction {
+        PageAction::Read { extent: Extent { unit, units } }
     }
 
     /// Carries the actions out side by side; what reads brought, by action.
     async fn carry_out(
         disk: &mut PageDisk,
         shard: ShardId,
-        actions: Vec<Action>,
+        actions: Vec<PageAction>,
     ) -> Vec<Option<Bytes>> {
         let mut answers: Vec<Option<Option<Bytes>>> = actions.iter().map(|_| None).collect();
         for (at, action) in (0..).zip(actions) {
-            disk.begin(shard, DiskOp { token: Token(at), action });
+            disk.begin(shard, PageOp { token: Token(at), action });
         }
         while answers.iter().any(Option::is_none) {
             reactor::sleep(1).await;
@@ -355,9 +357,10 @@ mod tests {
         for shard in shards {
             // More at once than the ring takes.
             let unit = |at: u32| vec![at as u8 ^ shard.0 as u8; UNIT];
-            let writes = (0..300).map(|at| Action::Write { unit: at, blocks: blocks(&unit(at)) });
+            let writes =
+                (0..300).map(|at| PageAction::Write { unit: at, blocks: blocks(&unit(at)) });
             carry_out(&mut disk, shard, writes.collect()).await;
-            carry_out(&mut disk, shard, vec![Action::Sync]).await;
+            carry_out(&mut disk, shard, vec![PageAction::Sync]).await;
             let reads = (0..300).map(|at| read(at, 1)).collect();
             for (at, bytes) in (0..).zip(carry_out(&mut disk, shard, reads).await) {
                 assert_eq!(bytes.expect("bytes"), unit(at));
@@ -369,12 +372,12 @@ mod tests {
         let shard = ShardId(3);
         let units = length(3) / UNIT_BYTES;
         assert!((300..=338).contains(&units), "made longer in steps: {units}");
-        carry_out(&mut disk, shard, vec![Action::Cut { units: 300 }]).await;
+        carry_out(&mut disk, shard, vec![PageAction::Cut { units: 300 }]).await;
         let ends = vec![read(298, 8), read(300, 1), read(400, 2)];
         let ends = carry_out(&mut disk, shard, ends).await;
         let lengths: Vec<usize> = ends.iter().flatten().map(Bytes::len).collect();
         assert_eq!(lengths, [2 * UNIT, 0, 0], "reads end with the file");
-        let punch = Action::Punch { extent: Extent { unit: 20, units: 10 } };
+        let punch = PageAction::Punch { extent: Extent { unit: 20, units: 10 } };
         carry_out(&mut disk, shard, vec![punch]).await;
         assert_eq!(length(3), 300 * UNIT_BYTES);
         let hole = carry_out(&mut disk, shard, vec![read(19, 12)]).await.remove(0);
@@ -382,10 +385,10 @@ mod tests {
         let (before, after) = (hole[0], hole[11 * UNIT]);
         assert_eq!((before, after), (19 ^ 3, 30 ^ 3));
         assert!(hole[UNIT..11 * UNIT].iter().all(|byte| *byte == 0));
-        carry_out(&mut disk, shard, vec![Action::Cut { units: 4 }]).await;
+        carry_out(&mut disk, shard, vec![PageAction::Cut { units: 4 }]).await;
         assert_eq!(length(3), 4 * UNIT_BYTES);
         // It grows again from where it was cut.
-        let again = vec![Action::Write { unit: 4, blocks: blocks(&[5; UNIT]) }, read(2, 3)];
+        let again = vec![PageAction::Write { unit: 4, blocks: blocks(&[5; UNIT]) }, read(2, 3)];
         let mut again = carry_out(&mut disk, shard, again).await;
         assert!(again.remove(1).is_some() && length(3) == 6 * UNIT_BYTES);
     }
@@ -407,20 +410,20 @@ mod tests {
     fn a_short_transfer_goes_on_until_it_is_told_why_it_was() {
         let op = |work| {
             let (shard, token, offset, begun) = (ShardId(0), Token(1), 0, Tick(1));
-            Op { shard, token, offset, work, begun }
+            RingOp { shard, token, offset, work, begun }
         };
         let unit = i32::try_from(UNIT).expect("small");
-        let write = || op(Work::Write(blocks(&[1; 3 * UNIT]), 0));
-        let read = || op(Work::Read(Aligned::new(3 * UNIT), 0));
-        let cases: [(Op, &[i32], Result<(), DiskFault>); 8] = [
+        let write = || op(RingWork::Write(blocks(&[1; 3 * UNIT]), 0));
+        let read = || op(RingWork::Read(Aligned::new(3 * UNIT), 0));
+        let cases: [(RingOp, &[i32], Result<(), DiskFault>); 8] = [
             (write(), &[3 * unit], Ok(())),
             (write(), &[unit, 2 * unit], Ok(())),
             (write(), &[2 * unit, -libc::ENOSPC], Err(DiskFault::NoSpace)),
             (write(), &[unit, 0], Err(DiskFault::Short)),
             (read(), &[unit, unit, 0], Ok(())),
             (read(), &[unit, -libc::EIO], Err(DiskFault::Os(libc::EIO))),
-            (op(Work::Punch(1)), &[-libc::EOPNOTSUPP], Ok(())),
-            (op(Work::Sync), &[-libc::EDQUOT], Err(DiskFault::NoSpace)),
+            (op(RingWork::Punch(1)), &[-libc::EOPNOTSUPP], Ok(())),
+            (op(RingWork::Sync), &[-libc::EDQUOT], Err(DiskFault::NoSpace)),
         ];
         for (mut op, results, expect) in cases {
             let (last, before) = results.split_last().expect("a result");

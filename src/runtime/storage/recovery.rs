@@ -2,16 +2,16 @@
 
 use std::path::PathBuf;
 
-use crate::node::{Boot, Refused, Whose};
+use crate::node::{Boot, Ownership, Refused};
 use crate::runtime::storage::datadir::DataDir;
 use crate::runtime::storage::page_files::PageDir;
 use crate::runtime::storage::segments::SegmentDir;
 use crate::shard::wal::Layout;
 
 /// Whose its files have to be.
-pub(in crate::runtime) fn whose(data_dir: &DataDir) -> Whose {
+pub(in crate::runtime) fn whose(data_dir: &DataDir) -> Ownership {
     let identity = &data_dir.identity;
-    Whose {
+    Ownership {
         data_dir: identity.data_dir_id,
         store: identity.store_id(),
         cluster: identity.member.cluster_id,
@@ -26,7 +26,7 @@ pub(in crate::runtime) fn whose(data_dir: &DataDir) -> Whose {
 pub(in crate::runtime) fn recover(
     data_dir: &DataDir,
     shards: PathBuf,
-    whose: &Whose,
+    whose: &Ownership,
     layout: Layout,
 ) -> Result<Boot, String> {
     let (log, files) = (SegmentDir::new(data_dir.wal()), PageDir::new(shards));

@@ -45,17 +45,17 @@ impl Ring {
 }
 
 /// An operation, and what became of it.
-type Outcome<Key> = (Key, Result<(), DiskFault>);
+type Completion<Key> = (Key, Result<(), DiskFault>);
 
 /// Operations that have ended and wait for their disk to be asked.
-pub(in crate::runtime) struct Ended<Key> {
-    list: Rc<RefCell<Vec<Outcome<Key>>>>,
+pub(in crate::runtime) struct Completions<Key> {
+    list: Rc<RefCell<Vec<Completion<Key>>>>,
     reactor: Rc<Reactor>,
 }
 
-impl<Key: 'static> Ended<Key> {
-    pub(in crate::runtime) fn new() -> Ended<Key> {
-        Ended { list: Rc::default(), reactor: Reactor::current() }
+impl<Key: 'static> Completions<Key> {
+    pub(in crate::runtime) fn new() -> Completions<Key> {
+        Completions { list: Rc::default(), reactor: Reactor::current() }
     }
 
     pub(in crate::runtime) fn put(&self, key: Key, result: Result<(), DiskFault>) {
@@ -69,7 +69,7 @@ impl<Key: 'static> Ended<Key> {
         key: Key,
         work: impl FnOnce() -> io::Result<()> + Send + 'static,
     ) {
-        let ended = Ended { list: Rc::clone(&self.list), reactor: Rc::clone(&self.reactor) };
+        let ended = Completions { list: Rc::clone(&self.list), reactor: Rc::clone(&self.reactor) };
         reactor::spawn(async move {
             let result = reactor::blocking(work).await;
             ended.put(key, result.map_err(fault));
@@ -77,7 +77,7 @@ impl<Key: 'static> Ended<Key> {
         .detach();
     }
 
-    pub(in crate::runtime) fn take(&self) -> Vec<Outcome<Key>> {
+    pub(in crate::runtime) fn take(&self) -> Vec<Completion<Key>> {
         self.list.take()
     }
 }

@@ -22,12 +22,12 @@ const READ_AHEAD_BYTES: usize = 1 << 20;
 #[derive(Debug)]
 pub(in crate::runtime) struct SegmentDir {
     path: PathBuf,
-    ahead: RefCell<BTreeMap<SegmentId, Ahead>>,
+    ahead: RefCell<BTreeMap<SegmentId, SegmentReadAhead>>,
 }
 
 /// So many bytes from the begin of a segment.
 #[derive(Debug)]
-struct Ahead {
+struct SegmentReadAhead {
     len: usize,
     reader: JoinHandle<io::Result<Aligned>>,
 }
@@ -47,7 +47,7 @@ impl SegmentDir {
     fn read_ahead(&self, segment: SegmentId, len: usize) {
         let Ok(file) = self.open(segment) else { return };
         let reader = thread::Builder::new().spawn(move || direct::read(&file, 0, len));
-        let ahead = reader.map(|reader| Ahead { len, reader });
+        let ahead = reader.map(|reader| SegmentReadAhead { len, reader });
         self.ahead.borrow_mut().extend(ahead.into_iter().map(|ahead| (segment, ahead)));
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Missing, Plan, Taken, View, deleted_by, range_ask};
+use super::{ChosenOps, Missing, View, WritePlan, deleted_by, range_ask};
 use crate::base::change::Change;
 use crate::base::record::{PutFields, Record};
 use crate::base::{LeaseId, Revision, Sub};
@@ -17,7 +17,7 @@ use crate::wire::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 
 /// What a write became.
 #[derive(Debug)]
-pub struct Outcome {
+pub struct WriteOutcome {
     /// The changes, by sub, each with what it replaced; empty if it writes nothing.
     pub changes: Vec<Change>,
     /// What the client is told.
@@ -30,11 +30,11 @@ pub struct Outcome {
 /// # Panics
 /// If the view lacks what it had for the plan.
 #[must_use]
-pub fn materialise(view: &impl View, plan: &Plan<'_>, revision: Revision) -> Outcome {
+pub fn materialise(view: &impl View, plan: &WritePlan<'_>, revision: Revision) -> WriteOutcome {
     let base = if plan.writes { revision.before() } else { revision };
-    let reads_own = matches!(&plan.op, Taken::Txn { ops, .. } if !is_single(ops));
+    let reads_own = matches!(&plan.op, ChosenOps::Txn { ops, .. } if !is_single(ops));
     let newest = BTreeMap::new();
-    let mut run = Run { view, base, revision, reads_own, newest, changes: Vec::new() };
+    let mut run = Materialiser { view, base, revision, reads_own, newest, changes: Vec::new() };
     let answer = match run.op(&plan.op) {
         OpAnswer::Range(range) => Answer::Range(range),
         OpAnswer::Put(put) => Answer::Put(put),
@@ -42,15 +42,15 @@ pub fn materialise(view: &impl View, plan: &Plan<'_>, revision: Revision) -> Out
         OpAnswer::Txn(txn) => Answer::Txn(txn),
     };
     assert_eq!(plan.writes, !run.changes.is_empty(), "a plan was wrong about writing");
-    Outcome { changes: run.changes, answer }
+    WriteOutcome { changes: run.changes, answer }
 }
 
 /// Whether a branch is one plain operation: nothing reads what it wrote.
-fn is_single(ops: &[Taken<'_>]) -> bool {
-    matches!(ops, [] | [Taken::Range(_) | Taken::Put(_) | Taken::Delete(_)])
+fn is_single(ops: &[ChosenOps<'_>]) -> bool {
+    matches!(ops, [] | [ChosenOps::Range(_) | ChosenOps::Put(_) | ChosenOps::Delete(_)])
 }
 
-struct Run<'v, V> {
+struct Materialiser<'v, V> {
     view: &'v V,
     base: Revision,
     revision: Revision,
@@ -62,13 +62,13 @@ struct Run<'v, V> {
     changes: Vec<Change>,
 }
 
-impl<V: View> Run<'_, V> {
-    fn op(&mut self, op: &Taken<'_>) -> OpAnswer {
+impl<V: View> Materialiser<'_, V> {
+    fn op(&mut self, op: &ChosenOps<'_>) -> OpAnswer {
         match op {
-            Taken::Range(request) => OpAnswer::Range(self.range(request)),
-            Taken::Put(request) => OpAnswer::Put(self.put(request)),
-            Taken::Delete(request) => OpAnswer::DeleteRange(self.delete(request)),
-            Taken::Txn { succeeded, ops } => {
+            ChosenOps::Range(request) => OpAnswer::Range(self.range(request)),
+            ChosenOps::Put(request) => OpAnswer::Put(self.put(request)),
+            ChosenOps::Delete(request) => OpAnswer::DeleteRange(self.delete(request)),
+            ChosenOps::Txn { succeeded, ops } => {
                 let ops = ops.iter().map(|op| self.op(op)).collect();
                 OpAnswer::Txn(TxnAnswer { revision: self.header(), succeeded: *succeeded, ops })
             }
@@ -154,7 +154,7 @@ impl<V: View> Run<'_, V> {
     }
 
     /// All live versions of a range in key order, the transaction's own changes included.
-    fn with_own(&self, ask: &ShardAsk) -> run::Run {
+    fn with_own(&self, ask: &ShardAsk) -> run::ShardRun {
         let run = found(self.view.range(ask));
         let range = &ask.range;
         let mut own = self.newest.range(range.start.clone()..);
@@ -177,7 +177,7 @@ impl<V: View> Run<'_, V> {
             }
         }
         records.extend(rest);
-        run::Run { count: records.len() as u64, records, more: false }
+        run::ShardRun { count: records.len() as u64, records, more: false }
     }
 }
 

@@ -26,12 +26,12 @@ use crate::base::record::Record;
 use crate::base::reject::Reject;
 use crate::base::{LeaseId, Revision};
 use crate::shard::mvcc::range;
-use crate::shard::mvcc::run::{Content, Run, ShardAsk};
+use crate::shard::mvcc::run::{Content, ShardAsk, ShardRun};
 use crate::shard::mvcc::source::AsOf;
 use crate::wire::etcdserverpb::request_op::Request as Op;
 use crate::wire::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
 
-pub use materialise::{Outcome, materialise};
+pub use materialise::{WriteOutcome, materialise};
 pub use read_set::{ReadKey, ReadSet, ReadValue, WithLeases};
 
 /// The view cannot say without more reading; it has noted what it lacks.
@@ -50,7 +50,7 @@ pub trait View {
     ///
     /// # Errors
     /// [`Missing`].
-    fn range(&self, ask: &ShardAsk) -> Result<Run, Missing>;
+    fn range(&self, ask: &ShardAsk) -> Result<ShardRun, Missing>;
 
     /// Whether the lease exists.
     ///
@@ -87,32 +87,32 @@ pub enum Write<'a> {
 
 /// Why there is no plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stop {
+pub enum EvalStop {
     /// The view lacks something and has noted what.
     Missing,
     /// The request is refused.
     Refused(Reject),
 }
 
-impl From<Missing> for Stop {
-    fn from(Missing: Missing) -> Stop {
-        Stop::Missing
+impl From<Missing> for EvalStop {
+    fn from(Missing: Missing) -> EvalStop {
+        EvalStop::Missing
     }
 }
 
 /// The operations that will run, chosen and checked.
 #[derive(Debug)]
-enum Taken<'a> {
+enum ChosenOps<'a> {
     Range(&'a RangeRequest),
     Put(&'a PutRequest),
     Delete(&'a DeleteRangeRequest),
-    Txn { succeeded: bool, ops: Vec<Taken<'a>> },
+    Txn { succeeded: bool, ops: Vec<ChosenOps<'a>> },
 }
 
 /// A write that will not be refused.
 #[derive(Debug)]
-pub struct Plan<'a> {
-    op: Taken<'a>,
+pub struct WritePlan<'a> {
+    op: ChosenOps<'a>,
     /// Whether it changes anything, and so takes a revision.
     pub writes: bool,
 }
@@ -121,39 +121,40 @@ pub struct Plan<'a> {
 /// will read, so that a view that had it all for the plan has it all for the rest.
 ///
 /// # Errors
-/// [`Stop::Refused`] leaves no trace. [`Stop::Missing`]: give the view what it lacks, call again.
+/// [`EvalStop::Refused`] leaves no trace. [`EvalStop::Missing`]: give the view what it lacks, call
+/// again.
 pub fn plan<'a>(
     view: &impl View,
     conditions: &Conditions,
     write: Write<'a>,
-) -> Result<Plan<'a>, Stop> {
+) -> Result<WritePlan<'a>, EvalStop> {
     if conditions.corrupt {
-        return Err(Stop::Refused(Reject::Corrupt));
+        return Err(EvalStop::Refused(Reject::Corrupt));
     }
     let cost = cost(write);
     if cost > 0 && (conditions.no_space || conditions.quota_left.is_some_and(|left| left <= cost)) {
-        return Err(Stop::Refused(Reject::NoSpace));
+        return Err(EvalStop::Refused(Reject::NoSpace));
     }
     let op = match write {
-        Write::Put(put) => Taken::Put(put),
-        Write::Delete(delete) => Taken::Delete(delete),
+        Write::Put(put) => ChosenOps::Put(put),
+        Write::Delete(delete) => ChosenOps::Delete(delete),
         Write::Txn(txn) => choose(view, txn)?,
     };
     let (missing, writes) = (false, false);
-    let mut check = Check { view, conditions, writes, missing, deleted: Vec::new() };
+    let mut check = WriteCheck { view, conditions, writes, missing, deleted: Vec::new() };
     let checked = check.op(&op);
     // What is missing may be refused before what is refused here.
     if check.missing {
-        return Err(Stop::Missing);
+        return Err(EvalStop::Missing);
     }
     checked?;
     let writes = check.writes;
-    Ok(Plan { op, writes })
+    Ok(WritePlan { op, writes })
 }
 
 /// Chooses the branches of a transaction and of those nested in it: all compares see the state
 /// before any of its changes.
-fn choose<'a>(view: &impl View, txn: &'a TxnRequest) -> Result<Taken<'a>, Stop> {
+fn choose<'a>(view: &impl View, txn: &'a TxnRequest) -> Result<ChosenOps<'a>, EvalStop> {
     let mut missing = false;
     let mut succeeded = true;
     for compare in &txn.compare {
@@ -164,23 +165,23 @@ fn choose<'a>(view: &impl View, txn: &'a TxnRequest) -> Result<Taken<'a>, Stop> 
         }
     }
     if missing {
-        return Err(Stop::Missing);
+        return Err(EvalStop::Missing);
     }
     let branch = if succeeded { &txn.success } else { &txn.failure };
     let mut ops = Vec::with_capacity(branch.len());
     for op in branch {
         ops.push(match &op.request {
-            Some(Op::RequestRange(range)) => Taken::Range(range),
-            Some(Op::RequestPut(put)) => Taken::Put(put),
-            Some(Op::RequestDeleteRange(delete)) => Taken::Delete(delete),
+            Some(Op::RequestRange(range)) => ChosenOps::Range(range),
+            Some(Op::RequestPut(put)) => ChosenOps::Put(put),
+            Some(Op::RequestDeleteRange(delete)) => ChosenOps::Delete(delete),
             Some(Op::RequestTxn(nested)) => choose(view, nested)?,
-            None => return Err(Stop::Refused(Reject::KeyNotFound)),
+            None => return Err(EvalStop::Refused(Reject::KeyNotFound)),
         });
     }
-    Ok(Taken::Txn { succeeded, ops })
+    Ok(ChosenOps::Txn { succeeded, ops })
 }
 
-struct Check<'v, V> {
+struct WriteCheck<'v, V> {
     view: &'v V,
     conditions: &'v Conditions,
     writes: bool,
@@ -189,12 +190,12 @@ struct Check<'v, V> {
     deleted: Vec<KeyRange>,
 }
 
-impl<V: View> Check<'_, V> {
-    fn op(&mut self, op: &Taken<'_>) -> Result<(), Stop> {
+impl<V: View> WriteCheck<'_, V> {
+    fn op(&mut self, op: &ChosenOps<'_>) -> Result<(), EvalStop> {
         match op {
-            Taken::Range(range) => self.range(range),
-            Taken::Put(put) => self.put(put),
-            Taken::Delete(delete) => {
+            ChosenOps::Range(range) => self.range(range),
+            ChosenOps::Put(put) => self.put(put),
+            ChosenOps::Delete(delete) => {
                 let ask = deleted_by(delete);
                 if let Some(run) = self.noted(self.view.range(&ask)) {
                     self.writes |= run.count > 0;
@@ -202,18 +203,18 @@ impl<V: View> Check<'_, V> {
                 self.deleted.push(ask.range);
                 Ok(())
             }
-            Taken::Txn { ops, .. } => ops.iter().try_for_each(|op| self.op(op)),
+            ChosenOps::Txn { ops, .. } => ops.iter().try_for_each(|op| self.op(op)),
         }
     }
 
-    fn range(&mut self, request: &RangeRequest) -> Result<(), Stop> {
+    fn range(&mut self, request: &RangeRequest) -> Result<(), EvalStop> {
         let at = Revision(request.revision);
         if at > self.conditions.current {
-            return Err(Stop::Refused(Reject::FutureRevision));
+            return Err(EvalStop::Refused(Reject::FutureRevision));
         }
         // Etcd compares a negative revision here too, where a plain Range takes it for none.
         if at.0 != 0 && at < self.conditions.compact {
-            return Err(Stop::Refused(Reject::Compacted));
+            return Err(EvalStop::Refused(Reject::Compacted));
         }
         let ask = range_ask(request);
         self.noted(self.view.range(&ask));
@@ -224,7 +225,7 @@ impl<V: View> Check<'_, V> {
         Ok(())
     }
 
-    fn put(&mut self, put: &PutRequest) -> Result<(), Stop> {
+    fn put(&mut self, put: &PutRequest) -> Result<(), EvalStop> {
         self.writes = true;
         let lease = LeaseId(put.lease);
         let no_lease =
@@ -235,10 +236,10 @@ impl<V: View> Check<'_, V> {
         let deleted = || self.deleted.iter().any(|range| range.contains(&put.key));
         let no_key = keeps && (matches!(newest, Some(None)) || deleted());
         if no_lease {
-            return Err(Stop::Refused(Reject::LeaseNotFound));
+            return Err(EvalStop::Refused(Reject::LeaseNotFound));
         }
         if no_key {
-            return Err(Stop::Refused(Reject::KeyNotFound));
+            return Err(EvalStop::Refused(Reject::KeyNotFound));
         }
         Ok(())
     }

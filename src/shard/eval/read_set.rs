@@ -8,9 +8,9 @@ use bytes::Bytes;
 
 use super::{Missing, View};
 use crate::base::LeaseId;
-use crate::base::answers::Held;
+use crate::base::answers::Reservation;
 use crate::base::record::Record;
-use crate::shard::mvcc::run::{Run, ShardAsk};
+use crate::shard::mvcc::run::{ShardAsk, ShardRun};
 
 /// One thing to read.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,7 +31,7 @@ pub enum ReadValue {
     /// To `Key`.
     Key(Option<Arc<Record>>),
     /// To `Range` and `LeaseRecords`: the shard's share.
-    Run(Run),
+    Run(ShardRun),
     /// To `LeaseKeys`: the shard's share, ascending.
     Keys(Vec<Bytes>),
 }
@@ -41,7 +41,7 @@ pub enum ReadValue {
 pub struct ReadSet {
     known: BTreeMap<ReadKey, ReadValue>,
     missing: RefCell<Vec<ReadKey>>,
-    held: Vec<Arc<Held>>,
+    held: Vec<Arc<Reservation>>,
 }
 
 impl ReadSet {
@@ -70,7 +70,7 @@ impl ReadSet {
     }
 
     /// Keeps a share of the account of answers for what was given.
-    pub fn hold(&mut self, held: Arc<Held>) {
+    pub fn hold(&mut self, held: Arc<Reservation>) {
         self.held.push(held);
     }
 
@@ -133,7 +133,7 @@ impl<L: Fn(LeaseId) -> bool> View for WithLeases<'_, L> {
         }
     }
 
-    fn range(&self, ask: &ShardAsk) -> Result<Run, Missing> {
+    fn range(&self, ask: &ShardAsk) -> Result<ShardRun, Missing> {
         match self.gathered.known(ReadKey::Range(ask.clone()))? {
             ReadValue::Run(run) => Ok(run.clone()),
             other => unreachable!("a range was answered with {other:?}"),
@@ -146,10 +146,10 @@ impl<L: Fn(LeaseId) -> bool> View for WithLeases<'_, L> {
 }
 
 /// The runs of two shards as one, in key order.
-fn merge(left: Run, right: Run) -> Run {
+fn merge(left: ShardRun, right: ShardRun) -> ShardRun {
     let mut records = left.records;
     records.extend(right.records);
     // The sort finds the sorted runs and merges them.
     records.sort_by(|a, b| a.key().cmp(b.key()));
-    Run { records, more: left.more | right.more, count: left.count + right.count }
+    ShardRun { records, more: left.more | right.more, count: left.count + right.count }
 }

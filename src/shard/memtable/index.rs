@@ -8,26 +8,26 @@
 
 use std::cmp::Ordering;
 
-use super::keys::{Keys, Slot};
-use crate::base::record::Turn;
+use super::keys::{KeySlot, KeyTable};
+use crate::base::record::KeyTransition;
 
 /// Keys of one chunk; one more splits it.
 const CHUNK_KEYS: usize = 512;
 /// Set in a slot whose key is not live behind the layer's last change.
-const DEAD: Slot = 1 << 31;
+const DEAD: KeySlot = 1 << 31;
 /// Set in a slot whose key was not live before the layer's first change.
-const BORN: Slot = 1 << 30;
+const BORN: KeySlot = 1 << 30;
 /// The slot itself.
-const SLOT: Slot = BORN - 1;
+const SLOT: KeySlot = BORN - 1;
 
 /// A position in key order: chunk, and place in it. Good until the index changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Cursor {
+pub(super) struct IndexCursor {
     chunk: usize,
     at: usize,
 }
 
-pub(super) struct Index {
+pub(super) struct KeyIndex {
     /// A key belongs to the last chunk whose fence is not above it. The first fence is empty.
     fences: Vec<Box<[u8]>>,
     #[expect(clippy::vec_box, reason = "a chunk put in between moves pointers, not chunks")]
@@ -43,12 +43,12 @@ struct Chunk {
     common: Box<[u8]>,
     /// The eight bytes behind it, of each key.
     heads: Vec<u64>,
-    slots: Vec<Slot>,
+    slots: Vec<KeySlot>,
 }
 
-impl Index {
-    pub(super) fn new() -> Index {
-        Index {
+impl KeyIndex {
+    pub(super) fn new() -> KeyIndex {
+        KeyIndex {
             fences: vec![Box::default()],
             chunks: vec![Box::default()],
             net: vec![0],
@@ -63,23 +63,29 @@ impl Index {
 
     /// Puts in a key that is not there, with its first change: whether it made the key or deleted
     /// it.
-    pub(super) fn insert(&mut self, keys: &Keys, key: &[u8], slot: Slot, turn: Turn) {
+    pub(super) fn insert(
+        &mut self,
+        keys: &KeyTable,
+        key: &[u8],
+        slot: KeySlot,
+        turn: KeyTransition,
+    ) {
         let mut at = self.chunk_of(key);
         if self.chunks[at].slots.len() == CHUNK_KEYS {
             self.split(keys, at, key);
             at = self.chunk_of(key);
         }
         let flagged = match turn {
-            Turn::Created => slot | BORN,
-            Turn::Updated => slot,
-            Turn::Deleted => slot | DEAD,
+            KeyTransition::Created => slot | BORN,
+            KeyTransition::Updated => slot,
+            KeyTransition::Deleted => slot | DEAD,
         };
         self.chunks[at].insert(keys, key, flagged);
         self.add(at, net_of(flagged));
     }
 
     /// Notes that a key became live or ceased to be.
-    pub(super) fn set_live(&mut self, keys: &Keys, key: &[u8], is_live: bool) {
+    pub(super) fn set_live(&mut self, keys: &KeyTable, key: &[u8], is_live: bool) {
         let at = self.chunk_of(key);
         let chunk = &mut self.chunks[at];
         let place = chunk.search(keys, key).expect("a key that changes is in the index");
@@ -95,51 +101,55 @@ impl Index {
     }
 
     /// The first place whose key is at or above `key`.
-    pub(super) fn lower_bound(&self, keys: &Keys, key: &[u8]) -> Cursor {
+    pub(super) fn lower_bound(&self, keys: &KeyTable, key: &[u8]) -> IndexCursor {
         let chunk = self.chunk_of(key);
         let at = match self.chunks[chunk].search(keys, key) {
             Ok(at) | Err(at) => at,
         };
-        Cursor { chunk, at }
+        IndexCursor { chunk, at }
     }
 
     /// The place behind the last key.
-    pub(super) fn end(&self) -> Cursor {
-        Cursor { chunk: self.chunks.len(), at: 0 }
+    pub(super) fn end(&self) -> IndexCursor {
+        IndexCursor { chunk: self.chunks.len(), at: 0 }
     }
 
     /// The slot at `place`, which moves on by one.
-    pub(super) fn next(&self, place: &mut Cursor) -> Option<Slot> {
+    pub(super) fn next(&self, place: &mut IndexCursor) -> Option<KeySlot> {
         self.next_before(place, self.end())
     }
 
     /// The slot at `place`, which moves on by one, while it stands before `end`.
-    pub(super) fn next_before(&self, place: &mut Cursor, end: Cursor) -> Option<Slot> {
+    pub(super) fn next_before(&self, place: &mut IndexCursor, end: IndexCursor) -> Option<KeySlot> {
         while *place < end {
             if let Some(slot) = self.chunks[place.chunk].slots.get(place.at) {
                 place.at += 1;
                 return Some(slot & SLOT);
             }
-            *place = Cursor { chunk: place.chunk + 1, at: 0 };
+            *place = IndexCursor { chunk: place.chunk + 1, at: 0 };
         }
         None
     }
 
     /// The slot before `place`, which moves back by one, while that is not before `start`.
-    pub(super) fn previous_from(&self, place: &mut Cursor, start: Cursor) -> Option<Slot> {
+    pub(super) fn previous_from(
+        &self,
+        place: &mut IndexCursor,
+        start: IndexCursor,
+    ) -> Option<KeySlot> {
         while *place > start {
             if let Some(at) = place.at.checked_sub(1) {
                 place.at = at;
                 return Some(self.chunks[place.chunk].slots[at] & SLOT);
             }
             let chunk = place.chunk.checked_sub(1)?;
-            *place = Cursor { chunk, at: self.chunks[chunk].slots.len() };
+            *place = IndexCursor { chunk, at: self.chunks[chunk].slots.len() };
         }
         None
     }
 
     /// What the layer adds to the number of live keys before `place`.
-    pub(super) fn net_before(&self, place: Cursor) -> i64 {
+    pub(super) fn net_before(&self, place: IndexCursor) -> i64 {
         let within = self.chunks.get(place.chunk).map_or(0, |chunk| {
             chunk.slots[..place.at].iter().map(|slot| i64::from(net_of(*slot))).sum()
         });
@@ -147,7 +157,7 @@ impl Index {
     }
 
     /// About how many keys lie between two places, live or not.
-    pub(super) fn keys_between(&self, from: Cursor, to: Cursor) -> usize {
+    pub(super) fn keys_between(&self, from: IndexCursor, to: IndexCursor) -> usize {
         match to.chunk.checked_sub(from.chunk) {
             None => 0,
             Some(0) => to.at.saturating_sub(from.at),
@@ -159,7 +169,7 @@ impl Index {
         self.fences.partition_point(|fence| **fence <= *key) - 1
     }
 
-    fn split(&mut self, keys: &Keys, at: usize, key: &[u8]) {
+    fn split(&mut self, keys: &KeyTable, at: usize, key: &[u8]) {
         let chunk = &mut self.chunks[at];
         // Keys that arrive in ascending order leave full chunks behind.
         let appends = chunk.search(keys, key) == Err(chunk.slots.len());
@@ -183,7 +193,7 @@ impl Index {
 
 impl Chunk {
     /// Where `key` is, or where it would be.
-    fn search(&self, keys: &Keys, key: &[u8]) -> Result<usize, usize> {
+    fn search(&self, keys: &KeyTable, key: &[u8]) -> Result<usize, usize> {
         let skip = self.common.len();
         match key.get(..skip).unwrap_or(key).cmp(&self.common) {
             // A key that ends within the common bytes compares below them, too.
@@ -199,7 +209,7 @@ impl Chunk {
         found.map(|at| at + low).map_err(|at| at + low)
     }
 
-    fn insert(&mut self, keys: &Keys, key: &[u8], slot: Slot) {
+    fn insert(&mut self, keys: &KeyTable, key: &[u8], slot: KeySlot) {
         let at = match self.search(keys, key) {
             Ok(_) => panic!("a key was put into the index twice"),
             Err(at) => at,
@@ -214,13 +224,13 @@ impl Chunk {
     }
 
     /// Measures anew if the keys have so much more in common that heads would not tell.
-    fn narrow(&mut self, keys: &Keys) {
+    fn narrow(&mut self, keys: &KeyTable) {
         if self.common(keys).len() >= self.common.len() + 4 {
             self.measure(keys);
         }
     }
 
-    fn common<'a>(&self, keys: &'a Keys) -> &'a [u8] {
+    fn common<'a>(&self, keys: &'a KeyTable) -> &'a [u8] {
         match (self.slots.first(), self.slots.last()) {
             (Some(first), Some(last)) => {
                 let (first, last) = (keys.key(first & SLOT), keys.key(last & SLOT));
@@ -230,7 +240,7 @@ impl Chunk {
         }
     }
 
-    fn measure(&mut self, keys: &Keys) {
+    fn measure(&mut self, keys: &KeyTable) {
         self.common = self.common(keys).into();
         let skip = self.common.len();
         let heads = self.slots.iter().map(|slot| head_of(&keys.key(slot & SLOT)[skip..]));
@@ -243,7 +253,7 @@ impl Chunk {
 }
 
 /// What a key adds to the number of live ones.
-fn net_of(flagged: Slot) -> i32 {
+fn net_of(flagged: KeySlot) -> i32 {
     i32::from(flagged & BORN != 0) - i32::from(flagged & DEAD != 0)
 }
 
@@ -323,7 +333,11 @@ mod tests {
         key
     }
 
-    fn check_all(keys: &Keys, index: &Index, plain: &BTreeMap<Vec<u8>, (Slot, bool, bool)>) {
+    fn check_all(
+        keys: &KeyTable,
+        index: &KeyIndex,
+        plain: &BTreeMap<Vec<u8>, (KeySlot, bool, bool)>,
+    ) {
         let mut place = index.lower_bound(keys, b"");
         let mut net = 0;
         for (key, (slot, is_born, is_dead)) in plain {
@@ -345,18 +359,23 @@ mod tests {
     fn order_counts_and_lookups_follow_a_plain_map() {
         for seed in 0..4 {
             let mut prng = Prng::new(seed);
-            let (mut keys, mut index) = (Keys::new(seed), Index::new());
-            let mut plain: BTreeMap<Vec<u8>, (Slot, bool, bool)> = BTreeMap::new();
+            let (mut keys, mut index) = (KeyTable::new(seed), KeyIndex::new());
+            let mut plain: BTreeMap<Vec<u8>, (KeySlot, bool, bool)> = BTreeMap::new();
             for step in 0..12_000 {
                 let key = any_key(&mut prng);
                 match plain.get_mut(&key) {
                     None => {
-                        let turn = [Turn::Created, Turn::Updated, Turn::Deleted];
+                        let turn = [
+                            KeyTransition::Created,
+                            KeyTransition::Updated,
+                            KeyTransition::Deleted,
+                        ];
                         let turn = turn[prng.below(3) as usize];
                         let record = Record::tombstone(&key, Revision(1), Sub(0));
                         let slot = keys.insert(Arc::new(record));
                         index.insert(&keys, &key, slot, turn);
-                        let (is_born, is_dead) = (turn == Turn::Created, turn == Turn::Deleted);
+                        let (is_born, is_dead) =
+                            (turn == KeyTransition::Created, turn == KeyTransition::Deleted);
                         plain.insert(key, (slot, is_born, is_dead));
                     }
                     Some((_, _, is_dead)) => {
@@ -373,12 +392,12 @@ mod tests {
 
     #[test]
     fn ascending_keys_leave_full_chunks() {
-        let (mut keys, mut index) = (Keys::new(1), Index::new());
+        let (mut keys, mut index) = (KeyTable::new(1), KeyIndex::new());
         for number in 0..CHUNK_KEYS * 10 {
             let key = format!("/registry/pods/{number:09}");
             let record = Record::tombstone(key.as_bytes(), Revision(1), Sub(0));
             let slot = keys.insert(Arc::new(record));
-            index.insert(&keys, key.as_bytes(), slot, Turn::Created);
+            index.insert(&keys, key.as_bytes(), slot, KeyTransition::Created);
         }
         assert_eq!(index.chunks(), 10);
     }

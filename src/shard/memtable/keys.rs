@@ -9,7 +9,7 @@ use super::versions::Versions;
 use crate::base::record::Record;
 
 /// Where a key's versions are.
-pub(super) type Slot = u32;
+pub(super) type KeySlot = u32;
 
 /// Slots of one memory block: growing never copies what is there.
 const BLOCK_SLOTS: usize = 4096;
@@ -19,18 +19,18 @@ const TABLES: usize = 1024;
 const SLOTS_MAX: usize = 1 << 30;
 
 /// A slot with the half of its key's hash that places it within its table.
-type Hashed = (u32, Slot);
+type HashedSlot = (u32, KeySlot);
 
-pub(super) struct Keys {
+pub(super) struct KeyTable {
     blocks: Vec<Vec<Versions>>,
-    tables: Vec<HashTable<Hashed>>,
+    tables: Vec<HashTable<HashedSlot>>,
     seed: u64,
 }
 
-impl Keys {
-    pub(super) fn new(seed: u64) -> Keys {
+impl KeyTable {
+    pub(super) fn new(seed: u64) -> KeyTable {
         let tables = (0..TABLES).map(|_| HashTable::new()).collect();
-        Keys { blocks: Vec::new(), tables, seed }
+        KeyTable { blocks: Vec::new(), tables, seed }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -38,19 +38,19 @@ impl Keys {
         self.blocks.len().saturating_sub(1) * BLOCK_SLOTS + last
     }
 
-    pub(super) fn versions(&self, slot: Slot) -> &Versions {
+    pub(super) fn versions(&self, slot: KeySlot) -> &Versions {
         &self.blocks[slot as usize / BLOCK_SLOTS][slot as usize % BLOCK_SLOTS]
     }
 
-    pub(super) fn versions_mut(&mut self, slot: Slot) -> &mut Versions {
+    pub(super) fn versions_mut(&mut self, slot: KeySlot) -> &mut Versions {
         &mut self.blocks[slot as usize / BLOCK_SLOTS][slot as usize % BLOCK_SLOTS]
     }
 
-    pub(super) fn key(&self, slot: Slot) -> &[u8] {
+    pub(super) fn key(&self, slot: KeySlot) -> &[u8] {
         self.versions(slot).last().expect("a slot in use has a version").key()
     }
 
-    pub(super) fn find(&self, key: &[u8]) -> Option<Slot> {
+    pub(super) fn find(&self, key: &[u8]) -> Option<KeySlot> {
         let (table, hash) = self.place(key);
         let found = self.tables[table].find(u64::from(hash) << 32 | u64::from(hash), |entry| {
             entry.0 == hash && self.key(entry.1) == key
@@ -59,7 +59,7 @@ impl Keys {
     }
 
     /// Gives the key of `record`, which has no slot, one that holds the record.
-    pub(super) fn insert(&mut self, record: Arc<Record>) -> Slot {
+    pub(super) fn insert(&mut self, record: Arc<Record>) -> KeySlot {
         let (table, hash) = self.place(record.key());
         let slot = self.grow();
         self.versions_mut(slot).push(record);
@@ -80,7 +80,7 @@ impl Keys {
         self.blocks.is_empty()
     }
 
-    fn grow(&mut self) -> Slot {
+    fn grow(&mut self) -> KeySlot {
         if self.blocks.last().is_none_or(|block| block.len() == BLOCK_SLOTS) {
             self.blocks.push(Vec::with_capacity(BLOCK_SLOTS));
         }
@@ -89,7 +89,7 @@ impl Keys {
         let slot = full + block.len();
         assert!(slot < SLOTS_MAX, "a shard holds more keys than slots can name");
         block.push(Versions::none());
-        slot as Slot
+        slot as KeySlot
     }
 
     /// The table that a key belongs to, and the hash that places it there. Keyed, because

@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::keys::Slot;
+use super::keys::KeySlot;
 use crate::base::LeaseId;
 
 #[derive(Debug, Default)]
 pub(super) struct Leases {
-    attached: BTreeMap<LeaseId, BTreeSet<Slot>>,
+    attached: BTreeMap<LeaseId, BTreeSet<KeySlot>>,
 }
 
 impl Leases {
     /// Moves a key from the lease of its last change in the layer, if there was one, to that of
     /// its next.
-    pub(super) fn attach(&mut self, slot: Slot, before: LeaseId, after: LeaseId) {
+    pub(super) fn attach(&mut self, slot: KeySlot, before: LeaseId, after: LeaseId) {
         if before == after {
             return;
         }
@@ -28,7 +28,7 @@ impl Leases {
         }
     }
 
-    pub(super) fn slots(&self, id: LeaseId) -> impl Iterator<Item = Slot> {
+    pub(super) fn slots(&self, id: LeaseId) -> impl Iterator<Item = KeySlot> {
         self.attached.get(&id).into_iter().flatten().copied()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::keys::Slot;
+use super::keys::KeySlot;
 use crate::base::record::Record;
 use crate::base::{ChangeId, Revision, Sub};
 
@@ -10,16 +10,16 @@ use crate::base::{ChangeId, Revision, Sub};
 const BLOCK_CHANGES: usize = 4096;
 
 #[derive(Debug)]
-pub(super) struct Logged {
+pub(super) struct LoggedRecord {
     pub(super) record: Arc<Record>,
-    pub(super) slot: Slot,
+    pub(super) slot: KeySlot,
 }
 
 /// A layer's changes, oldest first, in blocks.
 #[derive(Debug, Default)]
 pub(super) struct ChangeLog {
     /// None is empty; all but the last are full.
-    blocks: Vec<Vec<Logged>>,
+    blocks: Vec<Vec<LoggedRecord>>,
     len: usize,
 }
 
@@ -28,7 +28,7 @@ impl ChangeLog {
         self.len
     }
 
-    pub(super) fn push(&mut self, logged: Logged) {
+    pub(super) fn push(&mut self, logged: LoggedRecord) {
         if self.blocks.last().is_none_or(|block| block.len() == BLOCK_CHANGES) {
             self.blocks.push(Vec::with_capacity(BLOCK_CHANGES));
         }
@@ -48,12 +48,12 @@ impl ChangeLog {
         self.blocks.is_empty()
     }
 
-    fn get(&self, at: usize) -> Option<&Logged> {
+    fn get(&self, at: usize) -> Option<&LoggedRecord> {
         self.blocks.get(at / BLOCK_CHANGES)?.get(at % BLOCK_CHANGES)
     }
 
     /// The changes from position `from` on.
-    pub(super) fn iter_from(&self, from: usize) -> impl Iterator<Item = &Logged> {
+    pub(super) fn iter_from(&self, from: usize) -> impl Iterator<Item = &LoggedRecord> {
         let block = (from / BLOCK_CHANGES).min(self.blocks.len());
         let mut skip = from % BLOCK_CHANGES;
         self.blocks[block..].iter().flat_map(move |block| {
@@ -90,7 +90,7 @@ mod tests {
         let mut log = ChangeLog::default();
         for next in 0..9_000 {
             let record = Arc::new(Record::tombstone(b"k", Revision(next), Sub(0)));
-            log.push(Logged { record, slot: 0 });
+            log.push(LoggedRecord { record, slot: 0 });
         }
         for at in [0, 1, 3, 4095, 4096, 4097, 8000, 8192, 8999, 9000, 12_288, 20_000] {
             let expected = (at < 9_000).then_some(at as i64);

@@ -22,19 +22,19 @@ use bytes::Bytes;
 
 pub use self::versions::Versions;
 
-use self::index::{Cursor, Index};
-use self::keys::Keys;
+use self::index::{IndexCursor, KeyIndex};
+use self::keys::KeyTable;
 use self::leases::Leases;
-use self::log::{ChangeLog, Logged};
+use self::log::{ChangeLog, LoggedRecord};
 use crate::base::limits::RECORD_OVERHEAD_BYTES;
 use crate::base::range::{Direction, KeyRange, RangeEnd};
-use crate::base::record::{Record, Turn};
+use crate::base::record::{KeyTransition, Record};
 use crate::base::{ChangeId, LeaseId, Revision, Sub};
 
 /// A layer.
 pub struct Memtable {
-    keys: Keys,
-    index: Index,
+    keys: KeyTable,
+    index: KeyIndex,
     log: ChangeLog,
     leases: Leases,
     newest: ChangeId,
@@ -52,8 +52,8 @@ impl Memtable {
     #[must_use]
     pub fn new(seed: u64) -> Memtable {
         Memtable {
-            keys: Keys::new(seed),
-            index: Index::new(),
+            keys: KeyTable::new(seed),
+            index: KeyIndex::new(),
             log: ChangeLog::default(),
             leases: Leases::default(),
             newest: (Revision(0), Sub(0)),
@@ -71,17 +71,17 @@ impl Memtable {
             let slot = self.keys.insert(Arc::clone(&record));
             self.index.insert(&self.keys, record.key(), slot, turn);
             self.leases.attach(slot, LeaseId::NONE, record.lease);
-            self.log.push(Logged { record, slot });
+            self.log.push(LoggedRecord { record, slot });
             return;
         };
         let last = self.keys.versions(slot).last().expect("a slot in use has a version");
         assert!(follows(last, &record), "{record:?} does not follow {last:?}");
-        if turn != Turn::Updated {
-            self.index.set_live(&self.keys, record.key(), turn == Turn::Created);
+        if turn != KeyTransition::Updated {
+            self.index.set_live(&self.keys, record.key(), turn == KeyTransition::Created);
         }
         self.leases.attach(slot, last.lease, record.lease);
         self.keys.versions_mut(slot).push(Arc::clone(&record));
-        self.log.push(Logged { record, slot });
+        self.log.push(LoggedRecord { record, slot });
     }
 
     /// Whether a change that nobody evaluated here can come next.
@@ -219,7 +219,7 @@ impl Memtable {
         log_is_gone && self.keys.dismantle(count)
     }
 
-    fn places(&self, range: &KeyRange) -> (Cursor, Cursor) {
+    fn places(&self, range: &KeyRange) -> (IndexCursor, IndexCursor) {
         if range.is_empty() {
             return (self.index.end(), self.index.end());
         }
@@ -241,11 +241,11 @@ impl Memtable {
 
 /// What a change adds to the number of live keys.
 #[must_use]
-pub fn net_of(turn: Turn) -> i64 {
+pub fn net_of(turn: KeyTransition) -> i64 {
     match turn {
-        Turn::Created => 1,
-        Turn::Updated => 0,
-        Turn::Deleted => -1,
+        KeyTransition::Created => 1,
+        KeyTransition::Updated => 0,
+        KeyTransition::Deleted => -1,
     }
 }
 
@@ -258,9 +258,9 @@ pub fn size_of_version(record: &Record) -> u64 {
 /// Whether a key's next change can follow its last.
 fn follows(last: &Record, next: &Record) -> bool {
     match next.turn() {
-        Turn::Deleted => !last.is_tombstone(),
-        Turn::Created => last.is_tombstone() && next.create == next.revision,
-        Turn::Updated => (next.create, next.version) == (last.create, last.version + 1),
+        KeyTransition::Deleted => !last.is_tombstone(),
+        KeyTransition::Created => last.is_tombstone() && next.create == next.revision,
+        KeyTransition::Updated => (next.create, next.version) == (last.create, last.version + 1),
     }
 }
 

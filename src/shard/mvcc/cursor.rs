@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::source::{AsOf, Source, Stop, Walk};
+use super::source::{AsOf, ReadStop, VersionSource, Walk};
 use crate::base::range::{Direction, KeyRange};
 use crate::base::record::Record;
 
@@ -25,7 +25,7 @@ impl Budget {
 
 /// How a step ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum CursorStep {
     /// The range is read to its end.
     Ended,
     /// The budget is used up.
@@ -60,13 +60,14 @@ impl RangeCursor {
     /// Hands records to `take` until the range or the budget ends, or `take` refuses one.
     ///
     /// # Errors
-    /// [`Stop`] when a page is missing or damaged; the next step goes on where this one came to.
+    /// [`ReadStop`] when a page is missing or damaged; the next step goes on where this one came
+    /// to.
     pub fn step(
         &mut self,
-        source: &dyn Source,
+        source: &dyn VersionSource,
         budget: Budget,
         mut take: impl FnMut(&Arc<Record>) -> ControlFlow<()>,
-    ) -> Result<Step, Stop> {
+    ) -> Result<CursorStep, ReadStop> {
         let Budget { keys: mut keys_left, bytes: mut bytes_left } = budget;
         // The last key that is done with, while the walk goes on; `None` before the first.
         let mut reached: Option<Vec<u8>> = None;
@@ -94,9 +95,9 @@ impl RangeCursor {
             self.after = Some(Bytes::from(reached));
         }
         Ok(match walk? {
-            Walk::Ended => Step::Ended,
-            Walk::Broken if is_full => Step::Full,
-            Walk::Broken => Step::Paused,
+            Walk::Ended => CursorStep::Ended,
+            Walk::Broken if is_full => CursorStep::Full,
+            Walk::Broken => CursorStep::Paused,
         })
     }
 }

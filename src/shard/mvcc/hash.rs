@@ -26,7 +26,7 @@ pub struct HashOf {
 
 /// One version in a hash: its place in the order, and the sum and length of its bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Hashed {
+pub struct HashedVersion {
     /// Revision and sub: no two versions have the same.
     pub at: ChangeId,
     /// CRC-32C of bucket key and value.
@@ -35,30 +35,30 @@ pub struct Hashed {
     pub len: u32,
 }
 
-impl Hashed {
+impl HashedVersion {
     /// Of a version.
     #[must_use]
-    pub fn of(record: &Record) -> Hashed {
+    pub fn of(record: &Record) -> HashedVersion {
         let (key, key_len) = bucket_key(record.at(), record.is_tombstone());
         let value = record.hashed_value();
         let crc = crc32c::crc32c_append(crc32c::crc32c(&key[..key_len]), value);
         let len = u32::try_from(key_len + value.len()).expect("a record is far below 4 GiB");
-        Hashed { at: record.at(), crc, len }
+        HashedVersion { at: record.at(), crc, len }
     }
 
     /// Of a live version of which the checksum and length of its `KeyValue` are known.
     #[must_use]
-    pub fn of_sum(at: ChangeId, kv_crc: u32, kv_len: u32) -> Hashed {
+    pub fn of_sum(at: ChangeId, kv_crc: u32, kv_len: u32) -> HashedVersion {
         let (key, key_len) = bucket_key(at, false);
         let crc = combine(crc32c::crc32c(&key[..key_len]), kv_crc, kv_len);
-        Hashed { at, crc, len: kv_len.saturating_add(key_len as u32) }
+        HashedVersion { at, crc, len: kv_len.saturating_add(key_len as u32) }
     }
 }
 
 /// Sums the shards' lists up, in slices.
 #[derive(Debug)]
 pub struct HashSum {
-    lists: Vec<std::vec::IntoIter<Hashed>>,
+    lists: Vec<std::vec::IntoIter<HashedVersion>>,
     /// The next version of each list that has one.
     next: BinaryHeap<Reverse<(ChangeId, usize)>>,
     crc: u32,
@@ -67,7 +67,7 @@ pub struct HashSum {
 impl HashSum {
     /// Begins a sum over lists that are each in order.
     #[must_use]
-    pub fn new(lists: Vec<Vec<Hashed>>) -> HashSum {
+    pub fn new(lists: Vec<Vec<HashedVersion>>) -> HashSum {
         let lists: Vec<_> = lists.into_iter().map(Vec::into_iter).collect();
         let heads = lists.iter().enumerate();
         let next = heads
@@ -81,7 +81,7 @@ impl HashSum {
         for _ in 0..versions {
             let Some(Reverse((_, list))) = self.next.pop() else { return Some(self.crc) };
             let rest = &mut self.lists[list];
-            let Hashed { crc, len, .. } =
+            let HashedVersion { crc, len, .. } =
                 rest.next().expect("a list that is named next has a version");
             if let Some(following) = rest.as_slice().first() {
                 self.next.push(Reverse((following.at, list)));

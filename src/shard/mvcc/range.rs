@@ -13,10 +13,10 @@
 use std::sync::Arc;
 
 use super::remaining::Remaining;
-use super::run::{Content, Filter, Run, ShardAsk, Sorting};
+use super::run::{Content, Filter, ShardAsk, ShardRun, Sorting};
 use super::source::AsOf;
 use crate::base::Revision;
-use crate::base::answers::Held;
+use crate::base::answers::Reservation;
 use crate::base::range::{Direction, KeyRange};
 use crate::base::record::Record;
 use crate::base::reject::Reject;
@@ -115,10 +115,10 @@ pub fn ask(request: &RangeRequest, as_of: AsOf) -> ShardAsk {
 
 /// One Range on its way: what was asked of the shards and what came back.
 #[derive(Debug)]
-pub struct Gather {
+pub struct RangeGather {
     request: RangeRequest,
     as_of: AsOf,
-    runs: Vec<Run>,
+    runs: Vec<ShardRun>,
     /// The count of the range, if it need not be asked for.
     known: Option<u64>,
     /// Keys that are gathered at once, if keys alone are wanted, in their order.
@@ -126,18 +126,18 @@ pub struct Gather {
     /// What was gathered before.
     encoded: EncodedKeys,
     /// What the account of answers holds for the runs.
-    held: Vec<Arc<Held>>,
+    held: Vec<Arc<Reservation>>,
 }
 
-impl Gather {
+impl RangeGather {
     /// A request, checked by [`validate`], to be read at `as_of` from `shards` shards.
     #[must_use]
-    pub fn new(request: RangeRequest, as_of: AsOf, shards: usize) -> Gather {
+    pub fn new(request: RangeRequest, as_of: AsOf, shards: usize) -> RangeGather {
         assert!(validate(&request).is_ok(), "a range request was planned unchecked");
-        let runs = vec![Run::default(); shards];
+        let runs = vec![ShardRun::default(); shards];
         let encoded = EncodedKeys::default();
         let (known, piece_keys, held) = (None, None, Vec::new());
-        Gather { request, as_of, runs, known, piece_keys, encoded, held }
+        RangeGather { request, as_of, runs, known, piece_keys, encoded, held }
     }
 
     /// Whether the client could be answered page by page.
@@ -147,21 +147,21 @@ impl Gather {
     }
 
     /// Keeps a share of the account of answers for what was gathered.
-    pub fn hold(&mut self, held: Arc<Held>) {
+    pub fn hold(&mut self, held: Arc<Reservation>) {
         self.held.push(held);
     }
 
     /// A list of keys is read in pieces of so many, each of which is encoded before the next is
     /// asked for: a record takes four times as much memory.
     #[must_use]
-    pub fn in_pieces_of(self, keys: usize) -> Gather {
-        Gather { piece_keys: Some(keys), ..self }
+    pub fn in_pieces_of(self, keys: usize) -> RangeGather {
+        RangeGather { piece_keys: Some(keys), ..self }
     }
 
     /// So many live keys are in the range, if that is known.
     #[must_use]
-    pub fn knowing(self, known: Option<u64>) -> Gather {
-        Gather { known, ..self }
+    pub fn knowing(self, known: Option<u64>) -> RangeGather {
+        RangeGather { known, ..self }
     }
 
     /// What every shard is asked first.
@@ -188,7 +188,7 @@ impl Gather {
     }
 
     /// Takes in what shard number `shard` answered.
-    pub fn add(&mut self, shard: usize, run: Run) {
+    pub fn add(&mut self, shard: usize, run: ShardRun) {
         let held = &mut self.runs[shard];
         held.records.extend(run.records);
         held.more = run.more;
@@ -206,7 +206,7 @@ impl Gather {
         let last_keys = cut_off.filter_map(|run| run.records.last()).map(|last| last.key_bytes());
         let Some(known) = last_keys.min_by(|a, b| in_order(a, b)) else { return Vec::new() };
         let is_known = |record: &Arc<Record>| in_order(record.key(), &known).is_le();
-        let known_of = |run: &Run| run.records.partition_point(is_known);
+        let known_of = |run: &ShardRun| run.records.partition_point(is_known);
         let mut have: usize = self.runs.iter().map(known_of).sum();
         let mut left = whole.limit.map_or(usize::MAX, |wanted| wanted - self.encoded.keys);
         if have >= left {
@@ -227,7 +227,7 @@ impl Gather {
         }
         let wanted = piece_keys.map_or(left, |keys| left.min(keys)).max(have + 1);
         let share = share(wanted - have, self.runs.len());
-        let again = |(shard, run): (usize, &Run)| {
+        let again = |(shard, run): (usize, &ShardRun)| {
             let ahead = run.records.len() - known_of(run);
             let limit = share.checked_sub(ahead).filter(|limit| *limit > 0 && run.more)?;
             let last = run.records.last().map(|last| last.key_bytes());
@@ -241,7 +241,7 @@ impl Gather {
     /// is noted.
     #[must_use]
     pub fn finish(self, revision: Revision, remaining: &mut Remaining) -> RangeAnswer {
-        let Gather { mut request, as_of, runs, known, encoded, .. } = self;
+        let RangeGather { mut request, as_of, runs, known, encoded, .. } = self;
         if request.limit > 0 {
             request.limit -= encoded.keys as i64;
         }
@@ -268,12 +268,12 @@ fn share(wanted: usize, shards: usize) -> usize {
 /// The answer to `request` from the shards' complete runs, or from versions that were neither
 /// filtered nor cut.
 #[must_use]
-pub fn assemble(request: &RangeRequest, revision: Revision, runs: Vec<Run>) -> RangeAnswer {
+pub fn assemble(request: &RangeRequest, revision: Revision, runs: Vec<ShardRun>) -> RangeAnswer {
     let count = runs.iter().map(|run| run.count).sum();
     if request.count_only {
         return RangeAnswer { revision, count, ..RangeAnswer::default() };
     }
-    let mut records: Vec<Arc<Record>> = match <[Run; 1]>::try_from(runs) {
+    let mut records: Vec<Arc<Record>> = match <[ShardRun; 1]>::try_from(runs) {
         Ok([run]) => run.records,
         Err(runs) => runs.into_iter().flat_map(|run| run.records).collect(),
     };

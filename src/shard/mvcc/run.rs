@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::cursor::{Budget, RangeCursor, Step};
-use super::source::{AsOf, CountState, Counted, Source, Stop};
+use super::cursor::{Budget, CursorStep, RangeCursor};
+use super::source::{AsOf, CountState, PartialCount, ReadStop, VersionSource};
 use crate::base::Revision;
 use crate::base::range::{Direction, KeyRange};
 use crate::base::record::Record;
@@ -138,7 +138,7 @@ impl ShardAsk {
 
 /// What one shard answers.
 #[derive(Clone, Debug, Default)]
-pub struct Run {
+pub struct ShardRun {
     /// Live versions in the order in which they were asked for.
     pub records: Vec<Arc<Record>>,
     /// Whether the limit left out any that follow these.
@@ -149,9 +149,9 @@ pub struct Run {
 
 /// How a slice of a shard's part ended.
 #[derive(Debug)]
-pub enum Progress {
+pub enum SliceProgress {
     /// The run is complete.
-    Done(Run),
+    Done(ShardRun),
     /// The budget is used up.
     Paused,
 }
@@ -162,8 +162,8 @@ pub struct ShardRange {
     ask: ShardAsk,
     cursor: RangeCursor,
     counting: Counting,
-    stage: Stage,
-    run: Run,
+    stage: RunStage,
+    run: ShardRun,
     /// Bytes of the versions in the run.
     bytes: usize,
     /// The last of the best so far: what comes behind it is none of them.
@@ -182,7 +182,7 @@ enum Counting {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum RunStage {
     /// Takes records up to the limit.
     Take,
     /// Counts what lies behind the limit by visiting it.
@@ -195,7 +195,7 @@ enum Stage {
 impl ShardRange {
     /// Begins what was asked.
     #[must_use]
-    pub fn new(ask: ShardAsk, source: &dyn Source) -> ShardRange {
+    pub fn new(ask: ShardAsk, source: &dyn VersionSource) -> ShardRange {
         let goes_on = ask.after.is_some();
         assert!(!goes_on || !ask.count, "a count was asked for from the middle of a range");
         let takes = ask.content != Content::Count;
@@ -210,10 +210,10 @@ impl ShardRange {
         if let Some(after) = &ask.after {
             cursor = cursor.after(after.clone());
         }
-        let (stage, run, last_best) = (Stage::Take, Run::default(), None);
+        let (stage, run, last_best) = (RunStage::Take, ShardRun::default(), None);
         let mut begun = ShardRange { ask, cursor, counting, stage, run, bytes: 0, last_best };
         if !takes {
-            begun.stage = begun.stage_behind(Stage::Take);
+            begun.stage = begun.stage_behind(RunStage::Take);
         }
         begun
     }
@@ -221,18 +221,18 @@ impl ShardRange {
     /// All of what was asked at once: for callers that bound the work otherwise.
     ///
     /// # Errors
-    /// [`Stop`] when a page is missing or damaged.
-    pub fn run(ask: ShardAsk, source: &dyn Source) -> Result<Run, Stop> {
+    /// [`ReadStop`] when a page is missing or damaged.
+    pub fn run(ask: ShardAsk, source: &dyn VersionSource) -> Result<ShardRun, ReadStop> {
         ShardRange::new(ask, source).finish(source)
     }
 
     /// The rest of it at once.
     ///
     /// # Errors
-    /// [`Stop`] when a page is missing or damaged; the next call goes on from there.
-    pub fn finish(&mut self, source: &dyn Source) -> Result<Run, Stop> {
+    /// [`ReadStop`] when a page is missing or damaged; the next call goes on from there.
+    pub fn finish(&mut self, source: &dyn VersionSource) -> Result<ShardRun, ReadStop> {
         loop {
-            if let Progress::Done(run) = self.step(source, Budget::UNBOUNDED)? {
+            if let SliceProgress::Done(run) = self.step(source, Budget::UNBOUNDED)? {
                 return Ok(run);
             }
         }
@@ -247,48 +247,52 @@ impl ShardRange {
     /// Goes on for one slice.
     ///
     /// # Errors
-    /// [`Stop`] when a page is missing or damaged; the next slice goes on from there.
-    pub fn step(&mut self, source: &dyn Source, budget: Budget) -> Result<Progress, Stop> {
+    /// [`ReadStop`] when a page is missing or damaged; the next slice goes on from there.
+    pub fn step(
+        &mut self,
+        source: &dyn VersionSource,
+        budget: Budget,
+    ) -> Result<SliceProgress, ReadStop> {
         let bytes = if self.ask.content == Content::Values { budget.bytes } else { usize::MAX };
         let budget = Budget { bytes, ..budget };
         loop {
             let step = match self.stage {
-                Stage::Take => match self.ask.best_by {
+                RunStage::Take => match self.ask.best_by {
                     Some(sorting) => self.take_best(source, budget, sorting)?,
                     None => self.take(source, budget)?,
                 },
-                Stage::Pass => self.pass(source, budget)?,
-                Stage::Count(state) => self.count(source, budget, state)?,
-                Stage::Done => return Ok(Progress::Done(std::mem::take(&mut self.run))),
+                RunStage::Pass => self.pass(source, budget)?,
+                RunStage::Count(state) => self.count(source, budget, state)?,
+                RunStage::Done => return Ok(SliceProgress::Done(std::mem::take(&mut self.run))),
             };
             match step {
-                Step::Ended => self.stage = self.stage_behind(Stage::Pass),
-                Step::Full => self.stage = self.stage_behind(Stage::Take),
-                Step::Paused => return Ok(Progress::Paused),
+                CursorStep::Ended => self.stage = self.stage_behind(RunStage::Pass),
+                CursorStep::Full => self.stage = self.stage_behind(RunStage::Take),
+                CursorStep::Paused => return Ok(SliceProgress::Paused),
             }
         }
     }
 
     /// What follows when a stage's own work is done; a walk that reached the end of the range
     /// has done the work of `Pass`, too.
-    fn stage_behind(&self, stage: Stage) -> Stage {
+    fn stage_behind(&self, stage: RunStage) -> RunStage {
         match (stage, self.counting) {
-            (Stage::Take, Counting::Walking) => Stage::Pass,
-            _ if self.stage_counts() => Stage::Done,
-            (_, Counting::Apart) => Stage::Count(match self.ask.as_of {
+            (RunStage::Take, Counting::Walking) => RunStage::Pass,
+            _ if self.stage_counts() => RunStage::Done,
+            (_, Counting::Apart) => RunStage::Count(match self.ask.as_of {
                 AsOf::Newest => CountState::new(Revision::EMPTY),
                 AsOf::At(revision) => CountState::new(revision),
             }),
-            _ => Stage::Done,
+            _ => RunStage::Done,
         }
     }
 
     fn stage_counts(&self) -> bool {
-        matches!(self.stage, Stage::Count(_))
+        matches!(self.stage, RunStage::Count(_))
     }
 
     /// Takes what comes first, up to the limit.
-    fn take(&mut self, source: &dyn Source, budget: Budget) -> Result<Step, Stop> {
+    fn take(&mut self, source: &dyn VersionSource, budget: Budget) -> Result<CursorStep, ReadStop> {
         let ShardRange { ask, cursor, counting, run, .. } = self;
         let limit = ask.limit.unwrap_or(usize::MAX);
         let first = run.records.len();
@@ -319,10 +323,10 @@ impl ShardRange {
     /// Looks at everything and keeps what is best, up to the limit.
     fn take_best(
         &mut self,
-        source: &dyn Source,
+        source: &dyn VersionSource,
         budget: Budget,
         sorting: Sorting,
-    ) -> Result<Step, Stop> {
+    ) -> Result<CursorStep, ReadStop> {
         let ShardRange { ask, cursor, counting, run, last_best, .. } = self;
         let limit = ask.limit.unwrap_or(usize::MAX);
         let step = cursor.step(source, budget, |record| {
@@ -340,14 +344,14 @@ impl ShardRange {
             ControlFlow::Continue(())
         })?;
         self.bytes = bytes_of(&run.records);
-        if step == Step::Ended {
+        if step == CursorStep::Ended {
             keep_best(&mut run.records, limit, sorting);
             run.records.sort_unstable_by(|a, b| ask.direction.compare(a.key(), b.key()));
         }
         Ok(step)
     }
 
-    fn pass(&mut self, source: &dyn Source, budget: Budget) -> Result<Step, Stop> {
+    fn pass(&mut self, source: &dyn VersionSource, budget: Budget) -> Result<CursorStep, ReadStop> {
         let run = &mut self.run;
         let budget = Budget { bytes: usize::MAX, ..budget };
         self.cursor.step(source, budget, |_| {
@@ -358,19 +362,19 @@ impl ShardRange {
 
     fn count(
         &mut self,
-        source: &dyn Source,
+        source: &dyn VersionSource,
         budget: Budget,
         state: CountState,
-    ) -> Result<Step, Stop> {
+    ) -> Result<CursorStep, ReadStop> {
         let counted = source.count_slice(&self.ask.range, self.ask.as_of, state, budget.keys)?;
         Ok(match counted {
-            Counted::Total(count) => {
+            PartialCount::Total(count) => {
                 self.run.count = count;
-                Step::Ended
+                CursorStep::Ended
             }
-            Counted::Partly(state) => {
-                self.stage = Stage::Count(state);
-                Step::Paused
+            PartialCount::Partly(state) => {
+                self.stage = RunStage::Count(state);
+                CursorStep::Paused
             }
         })
     }

@@ -7,7 +7,7 @@ use crate::base::range::{Direction, KeyRange};
 use crate::base::record::Record;
 use crate::base::{ChangeId, Revision, Sub};
 
-pub use crate::shard::tree::{Stop, Walk};
+pub use crate::shard::tree::{ReadStop, Walk};
 
 /// The state that a read sees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,7 +20,7 @@ pub enum AsOf {
 
 /// Part of a count that may take several slices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Counted {
+pub enum PartialCount {
     /// The whole count.
     Total(u64),
     /// Go on from here.
@@ -45,35 +45,35 @@ impl CountState {
 }
 
 /// Sees each key of a walk with its live version, if it has one.
-pub type Visitor<'a> = dyn FnMut(&[u8], Option<&Arc<Record>>) -> ControlFlow<()> + 'a;
+pub type VersionVisitor<'a> = dyn FnMut(&[u8], Option<&Arc<Record>>) -> ControlFlow<()> + 'a;
 
 /// Versions by key.
-pub trait Source {
+pub trait VersionSource {
     /// Visits the keys of `range` in this direction, those without a live version too: all, or
     /// those that follow `after`. A version may share the memory of the page that it is read from.
     ///
     /// # Errors
-    /// [`Stop`] when a page is missing or damaged. What was visited before stays true.
+    /// [`ReadStop`] when a page is missing or damaged. What was visited before stays true.
     fn walk(
         &self,
         range: &KeyRange,
         direction: Direction,
         after: Option<&[u8]>,
         as_of: AsOf,
-        visit: &mut Visitor<'_>,
-    ) -> Result<Walk, Stop>;
+        visit: &mut VersionVisitor<'_>,
+    ) -> Result<Walk, ReadStop>;
 
     /// Counts the live keys of `range`, looking at about `budget` changes.
     ///
     /// # Errors
-    /// [`Stop`]: nothing was counted in this slice.
+    /// [`ReadStop`]: nothing was counted in this slice.
     fn count_slice(
         &self,
         range: &KeyRange,
         as_of: AsOf,
         from: CountState,
         budget: usize,
-    ) -> Result<Counted, Stop>;
+    ) -> Result<PartialCount, ReadStop>;
 
     /// Whether counting as of a revision costs more than walking the range would.
     fn counts_slower_than_walking(&self, range: &KeyRange, as_of: AsOf) -> bool;

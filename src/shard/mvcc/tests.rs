@@ -11,12 +11,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::cursor::{Budget, RangeCursor, Step};
+use super::cursor::{Budget, CursorStep, RangeCursor};
 use super::hash::{HashOf, HashSum};
-use super::range::{Gather, revision_of, validate};
+use super::range::{RangeGather, revision_of, validate};
 use super::remaining::Remaining;
-use super::run::{Content, Progress, Run, ShardAsk, ShardRange};
-use super::source::{AsOf, CountState, Counted, Source, Stop, Visitor, Walk};
+use super::run::{Content, ShardAsk, ShardRange, ShardRun, SliceProgress};
+use super::source::{
+    AsOf, CountState, PartialCount, ReadStop, VersionSource, VersionVisitor, Walk,
+};
 use crate::base::change::Change;
 use crate::base::prng::Prng;
 use crate::base::range::{Direction, KeyRange};
@@ -73,19 +75,19 @@ struct Store {
 
 /// A source that misses pages at random.
 struct Faulty<'a> {
-    below: &'a dyn Source,
+    below: &'a dyn VersionSource,
     prng: RefCell<Prng>,
 }
 
-impl Source for Faulty<'_> {
+impl VersionSource for Faulty<'_> {
     fn walk(
         &self,
         range: &KeyRange,
         direction: Direction,
         after: Option<&[u8]>,
         as_of: AsOf,
-        visit: &mut Visitor<'_>,
-    ) -> Result<Walk, Stop> {
+        visit: &mut VersionVisitor<'_>,
+    ) -> Result<Walk, ReadStop> {
         let mut prng = self.prng.borrow_mut();
         let mut left = if prng.percent(40) { prng.below(5) } else { u64::MAX };
         let mut is_missing = false;
@@ -98,7 +100,7 @@ impl Source for Faulty<'_> {
             visit(key, live)
         });
         // No page: whoever asks for more only tries again.
-        if is_missing { Err(Stop::Wanted(Vec::new())) } else { walk }
+        if is_missing { Err(ReadStop::Wanted(Vec::new())) } else { walk }
     }
 
     fn count_slice(
@@ -107,7 +109,7 @@ impl Source for Faulty<'_> {
         as_of: AsOf,
         from: CountState,
         budget: usize,
-    ) -> Result<Counted, Stop> {
+    ) -> Result<PartialCount, ReadStop> {
         self.below.count_slice(range, as_of, from, budget)
     }
 
@@ -240,7 +242,7 @@ impl Store {
     }
 
     /// One shard's part, in slices; history goes on between them if it may.
-    fn run(&mut self, shard: usize, ask: ShardAsk, goes_on: bool) -> Run {
+    fn run(&mut self, shard: usize, ask: ShardAsk, goes_on: bool) -> ShardRun {
         let is_newest = ask.as_of == AsOf::Newest;
         let overlay = self.overlay(shard);
         let mut part: Option<ShardRange> = None;
@@ -249,12 +251,12 @@ impl Store {
             let prng = RefCell::new(Prng::new(self.prng.next_u64()));
             let store = &self.shards[shard].store;
             let overlaid = Overlaid { store, overlay: &overlay };
-            let below: &dyn Source = if is_newest { &overlaid } else { store };
+            let below: &dyn VersionSource = if is_newest { &overlaid } else { store };
             let source = Faulty { below, prng };
             let part = part.get_or_insert_with(|| ShardRange::new(ask.clone(), &source));
             match part.step(&source, budget) {
-                Ok(Progress::Done(run)) => return run,
-                Ok(Progress::Paused) => {}
+                Ok(SliceProgress::Done(run)) => return run,
+                Ok(SliceProgress::Paused) => {}
                 Err(stop) => self.shards[shard].bring(stop),
             }
             if goes_on {
@@ -269,7 +271,7 @@ impl Store {
 
     fn gather(&mut self, request: &pb::RangeRequest, as_of: AsOf, goes_on: bool) -> RangeAnswer {
         let shards = self.shards.len();
-        let mut gather = Gather::new(request.clone(), as_of, shards);
+        let mut gather = RangeGather::new(request.clone(), as_of, shards);
         if let AsOf::At(at) = as_of {
             gather = gather.knowing(self.remaining.of(at, request));
         }
@@ -533,14 +535,14 @@ fn a_cursor_goes_on_behind_a_key_that_is_gone() {
         keys.push(record.key_bytes());
         ControlFlow::Continue(())
     };
-    assert_eq!(cursor.step(&shard.store, two, &mut take), Ok(Step::Paused));
+    assert_eq!(cursor.step(&shard.store, two, &mut take), Ok(CursorStep::Paused));
     shard.store.apply(Arc::new(Record::tombstone(b"b", Revision(6), Sub(0))));
     put(&mut shard, b"e", 7);
     shard.store.compact(Revision(7));
     shard.store.cut(Revision(7));
     shard.checkpoint(Revision(7));
     let rest = shard.read(|store| cursor.step(store, Budget::UNBOUNDED, &mut take));
-    assert_eq!(rest, Step::Ended);
+    assert_eq!(rest, CursorStep::Ended);
     assert_eq!(keys, [b"a", b"b", b"c", b"d", b"e"].map(|key| Bytes::from_static(key)));
     assert_eq!(shard.store.live_keys(), 4);
 }
@@ -554,7 +556,7 @@ fn a_page_of_a_list_asks_each_shard_for_little_more_than_its_share() {
         ..pb::RangeRequest::default()
     };
     let limit_of = |request: &pb::RangeRequest, shards| {
-        Gather::new(request.clone(), AsOf::Newest, shards).first_ask().limit
+        RangeGather::new(request.clone(), AsOf::Newest, shards).first_ask().limit
     };
     assert_eq!(limit_of(&request, 1), Some(501));
     assert_eq!(limit_of(&request, 8), Some(63 + 3 * 7 + 1));
@@ -588,7 +590,7 @@ fn shards_of_unequal_share_are_asked_again() {
             sort_order: if is_descending { 2 } else { 0 },
             ..pb::RangeRequest::default()
         };
-        let mut gather = Gather::new(request, AsOf::Newest, shards.len());
+        let mut gather = RangeGather::new(request, AsOf::Newest, shards.len());
         let first = gather.first_ask();
         let mut asks: Vec<_> = (0..shards.len()).map(|shard| (shard, first.clone())).collect();
         while !asks.is_empty() {

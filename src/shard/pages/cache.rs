@@ -19,7 +19,7 @@ const SMALL_SHARE: usize = 10;
 const GONE_MAX: usize = 64;
 
 #[derive(Debug)]
-struct Slot {
+struct CacheSlot {
     at: PageRef,
     bytes: Bytes,
     /// Tells its place in a queue from those of earlier pages of that unit.
@@ -35,7 +35,7 @@ pub(super) struct Cache {
     pages_min: usize,
     bytes: usize,
     small_bytes: usize,
-    by_unit: BTreeMap<u32, Slot>,
+    by_unit: BTreeMap<u32, CacheSlot>,
     /// Unit and entry, oldest first. Places of pages that are gone are passed over.
     small: VecDeque<(u32, u64)>,
     large: VecDeque<(u32, u64)>,
@@ -89,7 +89,7 @@ impl Cache {
         self.small_bytes += bytes.len();
         self.small.push_back((at.unit, entry));
         let is_used = Cell::new(false);
-        self.by_unit.insert(at.unit, Slot { at, bytes, entry, is_large: false, is_used });
+        self.by_unit.insert(at.unit, CacheSlot { at, bytes, entry, is_large: false, is_used });
     }
 
     /// Forgets what stood at a unit.

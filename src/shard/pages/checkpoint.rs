@@ -16,15 +16,15 @@ use bytes::Bytes;
 use crate::base::block::Blocks;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::limits::{PAGE_QUEUE_BYTES_MAX, PAGE_WRITES_IN_FLIGHT_MAX};
-use crate::shard::disk::{DiskFault, Token, Tokens};
+use crate::shard::disk::{DiskFault, Token, TokenCounter};
 
-use super::disk::{Action, DiskOp};
+use super::disk::{PageAction, PageOp};
 use super::extent::{Extent, PageRef};
 use super::superblock::Superblock;
 
 /// How far a checkpoint has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum FileStage {
     Idle,
     /// Takes pages.
     Pages,
@@ -43,7 +43,7 @@ pub(super) enum Stage {
 
 /// What an operation in flight does.
 #[derive(Debug)]
-enum Work {
+enum CheckpointWork {
     Page(PageRef),
     Sync,
     Superblock,
@@ -52,7 +52,7 @@ enum Work {
 
 /// What became of an operation.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Ended {
+pub(super) enum CheckpointEvent {
     Worked,
     /// This page can be read from the disk from now on. Its bytes, if they are kept.
     Written(PageRef, Option<Bytes>),
@@ -63,28 +63,28 @@ pub(super) enum Ended {
 
 /// What failed: as a noun, and where.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Failed {
+pub(super) struct FailedOperation {
     pub(super) what: &'static str,
     pub(super) at: Option<Extent>,
     pub(super) cause: DiskFault,
 }
 
 #[derive(Debug)]
-pub(super) struct Checkpoint {
-    stage: Stage,
+pub(super) struct FileCheckpoint {
+    stage: FileStage,
     queue: VecDeque<(PageRef, Blocks)>,
     queued_bytes: usize,
     /// Pages that are not on the disk yet, expanded, by their first unit; whether they are kept.
     unwritten: BTreeMap<u32, (PageRef, Bytes, bool)>,
-    in_flight: BTreeMap<Token, Work>,
+    in_flight: BTreeMap<Token, CheckpointWork>,
     next: Option<Box<Superblock>>,
-    trim: Option<(Extent, Action)>,
+    trim: Option<(Extent, PageAction)>,
 }
 
-impl Checkpoint {
-    pub(super) fn new() -> Checkpoint {
-        Checkpoint {
-            stage: Stage::Idle,
+impl FileCheckpoint {
+    pub(super) fn new() -> FileCheckpoint {
+        FileCheckpoint {
+            stage: FileStage::Idle,
             queue: VecDeque::new(),
             queued_bytes: 0,
             unwritten: BTreeMap::new(),
@@ -94,13 +94,13 @@ impl Checkpoint {
         }
     }
 
-    pub(super) fn stage(&self) -> Stage {
+    pub(super) fn stage(&self) -> FileStage {
         self.stage
     }
 
     pub(super) fn begin(&mut self) {
-        assert_eq!(self.stage, Stage::Idle, "a checkpoint began within another one");
-        self.stage = Stage::Pages;
+        assert_eq!(self.stage, FileStage::Idle, "a checkpoint began within another one");
+        self.stage = FileStage::Pages;
     }
 
     /// Whether more pages may come before some of those that wait are written.
@@ -110,10 +110,10 @@ impl Checkpoint {
 
     pub(super) fn put(&mut self, at: PageRef, (logical, is_kept): (Bytes, bool), blocks: Blocks) {
         self.unwritten.insert(at.unit, (at, logical, is_kept));
-        if self.stage == Stage::Abandoning {
+        if self.stage == FileStage::Abandoning {
             return;
         }
-        assert_eq!(self.stage, Stage::Pages, "a page was written outside a checkpoint");
+        assert_eq!(self.stage, FileStage::Pages, "a page was written outside a checkpoint");
         self.queued_bytes += blocks.padded_len();
         self.queue.push_back((at, blocks));
     }
@@ -126,69 +126,79 @@ impl Checkpoint {
 
     /// No more pages come: `next` is written when all of them are durable.
     pub(super) fn seal(&mut self, next: Superblock) {
-        if self.stage != Stage::Abandoning {
-            assert_eq!(self.stage, Stage::Pages, "a checkpoint was sealed that is not under way");
+        if self.stage != FileStage::Abandoning {
+            assert_eq!(
+                self.stage,
+                FileStage::Pages,
+                "a checkpoint was sealed that is not under way"
+            );
             self.next = Some(Box::new(next));
-            self.stage = Stage::Draining;
+            self.stage = FileStage::Draining;
         }
     }
 
     /// Everything that was given up is free: the checkpoint is over.
     pub(super) fn end(&mut self) {
-        assert_eq!(self.stage, Stage::Clearing, "a checkpoint ended that was not cleared");
-        self.stage = Stage::Idle;
+        assert_eq!(self.stage, FileStage::Clearing, "a checkpoint ended that was not cleared");
+        self.stage = FileStage::Idle;
     }
 
     /// Gives a piece of free space back, and has the filesystem note it: what it notes together it
     /// may pass on to the disk at once.
-    pub(super) fn trim(&mut self, extent: Extent, action: Action) {
-        assert_eq!(self.stage, Stage::Idle, "space was given back within a checkpoint");
+    pub(super) fn trim(&mut self, extent: Extent, action: PageAction) {
+        assert_eq!(self.stage, FileStage::Idle, "space was given back within a checkpoint");
         self.trim = Some((extent, action));
-        self.stage = Stage::Trimming;
+        self.stage = FileStage::Trimming;
     }
 
     /// Starts what may start.
-    pub(super) fn submit_pending(&mut self, tokens: &mut Tokens, out: &mut Vec<DiskOp>) {
+    pub(super) fn submit_pending(&mut self, tokens: &mut TokenCounter, out: &mut Vec<PageOp>) {
         match self.stage {
-            Stage::Pages => self.start_writes(tokens, out),
-            Stage::Draining => {
+            FileStage::Pages => self.start_writes(tokens, out),
+            FileStage::Draining => {
                 self.start_writes(tokens, out);
                 if self.in_flight.is_empty() && is_planted(Canary::SuperblockBeforePages) {
                     self.write_superblock(tokens, out);
                 } else if self.in_flight.is_empty() {
-                    self.stage = Stage::SyncingPages;
-                    self.start(Work::Sync, Action::Sync, tokens, out);
+                    self.stage = FileStage::SyncingPages;
+                    self.start(CheckpointWork::Sync, PageAction::Sync, tokens, out);
                 }
             }
-            Stage::Trimming => {
+            FileStage::Trimming => {
                 if let Some((extent, action)) = self.trim.take() {
-                    self.start(Work::Trim(extent), action, tokens, out);
+                    self.start(CheckpointWork::Trim(extent), action, tokens, out);
                 }
             }
             _ => {}
         }
     }
 
-    fn start_writes(&mut self, tokens: &mut Tokens, out: &mut Vec<DiskOp>) {
+    fn start_writes(&mut self, tokens: &mut TokenCounter, out: &mut Vec<PageOp>) {
         while self.in_flight.len() < PAGE_WRITES_IN_FLIGHT_MAX {
             let Some((at, blocks)) = self.queue.pop_front() else { return };
             self.queued_bytes -= blocks.padded_len();
-            let action = Action::Write { unit: at.unit, blocks };
-            self.start(Work::Page(at), action, tokens, out);
+            let action = PageAction::Write { unit: at.unit, blocks };
+            self.start(CheckpointWork::Page(at), action, tokens, out);
         }
     }
 
-    fn write_superblock(&mut self, tokens: &mut Tokens, out: &mut Vec<DiskOp>) {
+    fn write_superblock(&mut self, tokens: &mut TokenCounter, out: &mut Vec<PageOp>) {
         let next = self.next.as_ref().expect("a sealed checkpoint has a superblock");
-        let action = Action::Write { unit: next.unit(), blocks: next.blocks() };
-        self.stage = Stage::WritingSuperblock;
-        self.start(Work::Superblock, action, tokens, out);
+        let action = PageAction::Write { unit: next.unit(), blocks: next.blocks() };
+        self.stage = FileStage::WritingSuperblock;
+        self.start(CheckpointWork::Superblock, action, tokens, out);
     }
 
-    fn start(&mut self, work: Work, action: Action, tokens: &mut Tokens, out: &mut Vec<DiskOp>) {
+    fn start(
+        &mut self,
+        work: CheckpointWork,
+        action: PageAction,
+        tokens: &mut TokenCounter,
+        out: &mut Vec<PageOp>,
+    ) {
         let token = tokens.take();
         self.in_flight.insert(token, work);
-        out.push(DiskOp { token, action });
+        out.push(PageOp { token, action });
     }
 
     /// Takes the answer to an operation. `None`: the token is not of this checkpoint.
@@ -196,63 +206,65 @@ impl Checkpoint {
         &mut self,
         token: Token,
         result: Result<(), DiskFault>,
-        tokens: &mut Tokens,
-        out: &mut Vec<DiskOp>,
-    ) -> Option<Result<Ended, Failed>> {
+        tokens: &mut TokenCounter,
+        out: &mut Vec<PageOp>,
+    ) -> Option<Result<CheckpointEvent, FailedOperation>> {
         let work = self.in_flight.remove(&token)?;
         if let Err(cause) = result {
             let (what, at) = match work {
-                Work::Page(_) if cause == DiskFault::NoSpace => return Some(Ok(self.abandon())),
-                Work::Page(at) => ("write of a page", Some(at.extent())),
-                Work::Sync => ("sync", None),
-                Work::Superblock => ("write of a superblock", None),
-                Work::Trim(at) => ("return of free space", Some(at)),
+                CheckpointWork::Page(_) if cause == DiskFault::NoSpace => {
+                    return Some(Ok(self.abandon()));
+                }
+                CheckpointWork::Page(at) => ("write of a page", Some(at.extent())),
+                CheckpointWork::Sync => ("sync", None),
+                CheckpointWork::Superblock => ("write of a superblock", None),
+                CheckpointWork::Trim(at) => ("return of free space", Some(at)),
             };
-            return Some(Err(Failed { what, at, cause }));
+            return Some(Err(FailedOperation { what, at, cause }));
         }
         let ended = match work {
-            Work::Page(_) if self.stage == Stage::Abandoning => self.abandon(),
-            Work::Page(at) => {
+            CheckpointWork::Page(_) if self.stage == FileStage::Abandoning => self.abandon(),
+            CheckpointWork::Page(at) => {
                 let (_, bytes, is_kept) =
                     self.unwritten.remove(&at.unit).expect("a page in flight");
-                Ended::Written(at, is_kept.then_some(bytes))
+                CheckpointEvent::Written(at, is_kept.then_some(bytes))
             }
-            Work::Sync if self.stage == Stage::SyncingPages => {
+            CheckpointWork::Sync if self.stage == FileStage::SyncingPages => {
                 self.write_superblock(tokens, out);
-                Ended::Worked
+                CheckpointEvent::Worked
             }
-            Work::Superblock => {
-                self.stage = Stage::SyncingSuperblock;
-                self.start(Work::Sync, Action::Sync, tokens, out);
-                Ended::Worked
+            CheckpointWork::Superblock => {
+                self.stage = FileStage::SyncingSuperblock;
+                self.start(CheckpointWork::Sync, PageAction::Sync, tokens, out);
+                CheckpointEvent::Worked
             }
-            Work::Trim(_) => {
-                self.start(Work::Sync, Action::Sync, tokens, out);
-                Ended::Worked
+            CheckpointWork::Trim(_) => {
+                self.start(CheckpointWork::Sync, PageAction::Sync, tokens, out);
+                CheckpointEvent::Worked
             }
-            Work::Sync if self.stage == Stage::Trimming => {
-                self.stage = Stage::Idle;
-                Ended::Worked
+            CheckpointWork::Sync if self.stage == FileStage::Trimming => {
+                self.stage = FileStage::Idle;
+                CheckpointEvent::Worked
             }
-            Work::Sync => {
-                self.stage = Stage::Clearing;
+            CheckpointWork::Sync => {
+                self.stage = FileStage::Clearing;
                 let next = self.next.take();
-                Ended::Durable(next.expect("a sealed checkpoint has a superblock"))
+                CheckpointEvent::Durable(next.expect("a sealed checkpoint has a superblock"))
             }
         };
         Some(Ok(ended))
     }
 
-    fn abandon(&mut self) -> Ended {
-        self.stage = Stage::Abandoning;
+    fn abandon(&mut self) -> CheckpointEvent {
+        self.stage = FileStage::Abandoning;
         self.queue.clear();
         self.queued_bytes = 0;
         self.next = None;
         if !self.in_flight.is_empty() {
-            return Ended::Worked;
+            return CheckpointEvent::Worked;
         }
         self.unwritten.clear();
-        self.stage = Stage::Clearing;
-        Ended::Abandoned
+        self.stage = FileStage::Clearing;
+        CheckpointEvent::Abandoned
     }
 }

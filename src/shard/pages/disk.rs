@@ -8,7 +8,7 @@ use crate::shard::disk::{DiskFault, REMEDY, Token};
 
 use super::allocator::Overlap;
 use super::extent::{Extent, PageRef};
-use super::image::Damage;
+use super::image::PageDamage;
 
 /// One page file, named `shards/<shard>.pages` in the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -32,16 +32,16 @@ impl fmt::Display for FileId {
 /// the page file waits where order matters. The file exists, and its name is durable, before
 /// the first one.
 #[derive(Debug)]
-pub struct DiskOp {
+pub struct PageOp {
     /// What to answer with.
     pub token: Token,
     /// What to do.
-    pub action: Action,
+    pub action: PageAction,
 }
 
 /// What to do with the file. Offsets and lengths are multiples of 4 KiB.
 #[derive(Debug)]
-pub enum Action {
+pub enum PageAction {
     /// Read, past any cache: as many bytes as there are, fewer only at the file's end.
     Read {
         /// Where.
@@ -90,7 +90,7 @@ pub trait PageMedium {
 
 /// The page file can no longer be relied upon: the member has to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum PageFault {
     /// An operation failed. It is final: what is on the disk is unknown, and asking again could
     /// report success over lost data.
     Failed {
@@ -117,14 +117,14 @@ pub enum Fault {
         /// Which page.
         at: PageRef,
         /// What is wrong with it.
-        damage: Damage,
+        damage: PageDamage,
     },
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for PageFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Fault::Failed { file, what, at, cause } => {
+            PageFault::Failed { file, what, at, cause } => {
                 write!(f, "a {what} of {file} failed")?;
                 if let Some(extent) = at {
                     write!(f, ", {extent}")?;
@@ -135,14 +135,14 @@ impl fmt::Display for Fault {
                      disk, then start it again"
                 )
             }
-            Fault::Overlap { file, overlap } => {
+            PageFault::Overlap { file, overlap } => {
                 write!(
                     f,
                     "{file}: {overlap}; this member stops, since writing could destroy \
                  a page; {REMEDY}"
                 )
             }
-            Fault::Damaged { file, at, damage } => write!(
+            PageFault::Damaged { file, at, damage } => write!(
                 f,
                 "{file}: the page of {} is damaged: {damage}; this member stops, since it would \
                  answer from it; see to the disk; {REMEDY}",
@@ -152,4 +152,4 @@ impl fmt::Display for Fault {
     }
 }
 
-impl std::error::Error for Fault {}
+impl std::error::Error for PageFault {}

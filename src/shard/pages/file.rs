@@ -5,18 +5,18 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use crate::base::limits::{PAGE_TRIM_UNITS, PAGES_AHEAD};
-use crate::shard::Sizes;
-use crate::shard::disk::{DiskFault, Token, Tokens};
+use crate::shard::PageSizes;
+use crate::shard::disk::{DiskFault, Token, TokenCounter};
 
 use super::allocator::Allocator;
 use super::cache::Cache;
-use super::checkpoint::{Checkpoint, Ended, Failed, Stage};
-use super::disk::{Action, DiskOp, Fault, FileId};
+use super::checkpoint::{CheckpointEvent, FailedOperation, FileCheckpoint, FileStage};
+use super::disk::{FileId, PageAction, PageFault, PageOp};
 use super::extent::{Extent, PageRef, UNIT_BYTES};
 use super::holes::Holes;
 use super::image::{Codec, PageOwner};
-use super::reader::{Purpose, Reader};
-use super::superblock::{State, Superblock};
+use super::reader::{PageReader, ReadPurpose};
+use super::superblock::{CheckpointState, Superblock};
 use super::{PageForm, PageSink, Pages};
 
 /// Extents that one slice of work behind a checkpoint makes free.
@@ -24,7 +24,7 @@ const PAGE_CLEAR_SLICE: usize = 256;
 
 /// What became of an operation that is no read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Done {
+pub enum PageCompletion {
     /// A step was made.
     Worked,
     /// The checkpoint is durable: its roots are the newest. The log may be released up to it,
@@ -49,7 +49,7 @@ pub struct HeldPages {
 
 /// What became of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Read {
+pub enum ReadOutcome {
     /// The page is in the cache.
     Page(PageRef),
     /// The page that was to be checked is intact.
@@ -62,16 +62,16 @@ pub enum Read {
 #[derive(Debug)]
 pub struct PageFile {
     file: FileId,
-    sizes: Sizes,
+    sizes: PageSizes,
     codec: Codec,
-    tokens: Tokens,
+    tokens: TokenCounter,
     /// `None`: the references were not walked yet. Reads need none.
     allocator: Option<Allocator>,
     /// What was given back of what is free, in this life.
     holes: Holes,
     cache: Cache,
-    reader: Reader,
-    checkpoint: Checkpoint,
+    reader: PageReader,
+    checkpoint: FileCheckpoint,
     newest: Superblock,
     /// Units of the file on disk, at least.
     disk_units: u32,
@@ -81,7 +81,7 @@ pub struct PageFile {
     moves_from: u32,
     /// Where the file ended when pages were moved last.
     moved_at: u32,
-    fault: Option<Fault>,
+    fault: Option<PageFault>,
 }
 
 impl Pages for PageFile {
@@ -132,7 +132,7 @@ impl PageFile {
         file_bytes: u64,
         cache: (usize, usize),
         form: PageForm,
-        sizes: Sizes,
+        sizes: PageSizes,
     ) -> PageFile {
         let identity = newest.identity;
         let place = PageOwner { data_dir: identity.data_dir, shard: identity.shard };
@@ -141,12 +141,12 @@ impl PageFile {
             file: FileId(identity.shard),
             sizes,
             codec: Codec::new(place, form),
-            tokens: Tokens::default(),
+            tokens: TokenCounter::default(),
             allocator: (newest.sequence == 0).then(Allocator::new),
             holes: Holes::default(),
             cache: Cache::new(cache.0, cache.1),
-            reader: Reader::default(),
-            checkpoint: Checkpoint::new(),
+            reader: PageReader::default(),
+            checkpoint: FileCheckpoint::new(),
             newest,
             disk_units,
             has_grown: false,
@@ -160,11 +160,11 @@ impl PageFile {
     ///
     /// # Errors
     /// They overlap: the file cannot be written without destroying a page.
-    pub fn adopt(&mut self, extents: impl IntoIterator<Item = Extent>) -> Result<(), Fault> {
-        assert_eq!(self.checkpoint.stage(), Stage::Idle, "extents came within a checkpoint");
+    pub fn adopt(&mut self, extents: impl IntoIterator<Item = Extent>) -> Result<(), PageFault> {
+        assert_eq!(self.checkpoint.stage(), FileStage::Idle, "extents came within a checkpoint");
         let file = self.file;
         let rebuilt = Allocator::rebuild(extents, self.newest.file_units);
-        let rebuilt = rebuilt.map_err(|overlap| Fault::Overlap { file, overlap });
+        let rebuilt = rebuilt.map_err(|overlap| PageFault::Overlap { file, overlap });
         self.allocator = Some(rebuilt.map_err(|fault| self.fail(fault))?);
         Ok(())
     }
@@ -214,27 +214,27 @@ impl PageFile {
         &mut self,
         token: Token,
         result: Result<&[u8], DiskFault>,
-    ) -> Result<Read, Fault> {
+    ) -> Result<ReadOutcome, PageFault> {
         self.check_fault()?;
         let Some(reading) = self.reader.take(token) else {
             panic!("a read was answered with {token:?}, which is not under way");
         };
         let (file, at) = (self.file, reading.at);
         if reading.is_void {
-            return Ok(Read::Void(at));
+            return Ok(ReadOutcome::Void(at));
         }
         let bytes = result.map_err(|cause| {
             let fault =
-                Fault::Failed { file, what: "read of a page", at: Some(at.extent()), cause };
+                PageFault::Failed { file, what: "read of a page", at: Some(at.extent()), cause };
             self.fail(fault)
         })?;
         let page = self.codec.open(at, bytes);
-        let page = page.map_err(|damage| self.fail(Fault::Damaged { file, at, damage }))?;
+        let page = page.map_err(|damage| self.fail(PageFault::Damaged { file, at, damage }))?;
         Ok(match reading.purpose {
-            Purpose::Check => Read::Checked(at),
-            Purpose::Wish => {
+            ReadPurpose::Check => ReadOutcome::Checked(at),
+            ReadPurpose::Wish => {
                 self.cache.put(at, page);
-                Read::Page(at)
+                ReadOutcome::Page(at)
             }
         })
     }
@@ -244,7 +244,9 @@ impl PageFile {
     /// Whether a checkpoint may begin.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.checkpoint.stage() == Stage::Idle && self.allocator.is_some() && self.fault.is_none()
+        self.checkpoint.stage() == FileStage::Idle
+            && self.allocator.is_some()
+            && self.fault.is_none()
     }
 
     /// Begins a checkpoint: pages may be written and freed from now on. If it `may_move`, it writes
@@ -283,7 +285,7 @@ impl PageFile {
     }
 
     /// Ends the writing of pages. When all are durable the superblock with this state follows.
-    pub fn seal(&mut self, state: State) {
+    pub fn seal(&mut self, state: CheckpointState) {
         let allocator = self.allocator.as_ref().expect("a checkpoint has its allocator");
         self.checkpoint.seal(Superblock {
             identity: self.newest.identity,
@@ -305,7 +307,7 @@ impl PageFile {
             let extent = Extent { unit: units, units: self.disk_units - units };
             self.disk_units = units;
             self.holes.cut(units);
-            self.checkpoint.trim(extent, Action::Cut { units });
+            self.checkpoint.trim(extent, PageAction::Cut { units });
             return true;
         }
         let runs = allocator.free_runs(self.sizes.punch_units_min).filter(|_| may_punch);
@@ -318,13 +320,13 @@ impl PageFile {
         let units = if is_long { PAGE_TRIM_UNITS } else { piece.units };
         let extent = Extent { units, ..piece };
         self.holes.dig(extent);
-        self.checkpoint.trim(extent, Action::Punch { extent });
+        self.checkpoint.trim(extent, PageAction::Punch { extent });
         true
     }
 
     /// Starts what can be started, and clears one slice of what was freed. Called after every
     /// other call, and again while `is_clearing`.
-    pub fn submit_pending(&mut self, out: &mut Vec<DiskOp>) {
+    pub fn submit_pending(&mut self, out: &mut Vec<PageOp>) {
         if self.fault.is_some() {
             return;
         }
@@ -338,7 +340,7 @@ impl PageFile {
     /// Whether `submit_pending` has more to do without an operation ending.
     #[must_use]
     pub fn is_clearing(&self) -> bool {
-        self.checkpoint.stage() == Stage::Clearing
+        self.checkpoint.stage() == FileStage::Clearing
     }
 
     /// Takes the answer to an operation that is no read.
@@ -349,29 +351,30 @@ impl PageFile {
         &mut self,
         token: Token,
         result: Result<(), DiskFault>,
-        out: &mut Vec<DiskOp>,
-    ) -> Result<Done, Fault> {
+        out: &mut Vec<PageOp>,
+    ) -> Result<PageCompletion, PageFault> {
         self.check_fault()?;
         let Some(ended) = self.checkpoint.on_done(token, result, &mut self.tokens, out) else {
             panic!("{token:?} was answered, which is not under way");
         };
         let file = self.file;
-        let failed = |Failed { what, at, cause }| Fault::Failed { file, what, at, cause };
+        let failed =
+            |FailedOperation { what, at, cause }| PageFault::Failed { file, what, at, cause };
         let ended = ended.map_err(failed).map_err(|fault| self.fail(fault))?;
         let allocator = self.allocator.as_mut().expect("a checkpoint has its allocator");
         Ok(match ended {
-            Ended::Worked => Done::Worked,
-            Ended::Written(at, page) => {
+            CheckpointEvent::Worked => PageCompletion::Worked,
+            CheckpointEvent::Written(at, page) => {
                 page.into_iter().for_each(|bytes| self.cache.put(at, bytes));
-                Done::Worked
+                PageCompletion::Worked
             }
-            Ended::Durable(superblock) => {
+            CheckpointEvent::Durable(superblock) => {
                 self.newest = *superblock;
-                Done::Durable { written: allocator.commit() }
+                PageCompletion::Durable { written: allocator.commit() }
             }
-            Ended::Abandoned => {
+            CheckpointEvent::Abandoned => {
                 allocator.roll_back();
-                Done::NoSpace
+                PageCompletion::NoSpace
             }
         })
     }
@@ -429,15 +432,15 @@ impl PageFile {
 
     /// What made the file unusable, if anything did.
     #[must_use]
-    pub fn fault(&self) -> Option<Fault> {
+    pub fn fault(&self) -> Option<PageFault> {
         self.fault
     }
 
-    fn check_fault(&self) -> Result<(), Fault> {
+    fn check_fault(&self) -> Result<(), PageFault> {
         self.fault.map_or(Ok(()), Err)
     }
 
-    fn fail(&mut self, fault: Fault) -> Fault {
+    fn fail(&mut self, fault: PageFault) -> PageFault {
         self.fault = Some(fault);
         fault
     }

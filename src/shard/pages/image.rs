@@ -62,7 +62,7 @@ pub struct PageOwner {
 
 /// What is wrong with bytes that were to be a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Damage {
+pub enum PageDamage {
     /// Fewer bytes than the reference says.
     Short,
     /// Does not begin as a page does.
@@ -90,25 +90,27 @@ pub enum Damage {
     Contents(&'static str),
 }
 
-impl fmt::Display for Damage {
+impl fmt::Display for PageDamage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Damage::Short => write!(f, "the file ends within it"),
-            Damage::NoPage => write!(f, "what stands there is no page"),
-            Damage::Changed { sequence } => write!(
+            PageDamage::Short => write!(f, "the file ends within it"),
+            PageDamage::NoPage => write!(f, "what stands there is no page"),
+            PageDamage::Changed { sequence } => write!(
                 f,
                 "its checksum does not hold; what stands there begins as a page of checkpoint \
                  {sequence} does"
             ),
-            Damage::Misplaced { shard, unit } => {
+            PageDamage::Misplaced { shard, unit } => {
                 write!(f, "a page of shard {shard} for unit {unit} stands in its place")
             }
-            Damage::Foreign => write!(f, "a page of another data directory stands in its place"),
-            Damage::Version(version) => {
+            PageDamage::Foreign => {
+                write!(f, "a page of another data directory stands in its place")
+            }
+            PageDamage::Version(version) => {
                 write!(f, "it is of format {version} and this program reads format {VERSION} alone")
             }
-            Damage::Body => write!(f, "its checksum holds and its body cannot be expanded"),
-            Damage::Contents(what) => write!(f, "its checksum holds and it is {what}"),
+            PageDamage::Body => write!(f, "its checksum holds and its body cannot be expanded"),
+            PageDamage::Contents(what) => write!(f, "its checksum holds and it is {what}"),
         }
     }
 }
@@ -122,14 +124,14 @@ pub struct Codec {
     folded: Vec<u8>,
     scratch: Vec<u8>,
     /// A page that is packed by parts.
-    prepared: Option<(Bytes, Progress)>,
+    prepared: Option<(Bytes, PackProgress)>,
     /// Memory of pages that were written, for those to come.
     blocks: BlockPool,
 }
 
 /// How far a page is packed.
 #[derive(Clone, Copy, Debug)]
-enum Progress {
+enum PackProgress {
     /// So many of its folded bytes are compressed.
     At(usize),
     /// It is compressed, or is to be stored as it is.
@@ -144,7 +146,7 @@ impl fmt::Debug for Codec {
 
 /// A page's body, of which size and form are known and the place is not yet.
 #[derive(Debug)]
-pub struct Packed<'a> {
+pub struct PackedPage<'a> {
     form: u8,
     body: &'a [u8],
     logical: u32,
@@ -172,17 +174,17 @@ impl Codec {
     }
 
     /// Compresses a page if that saves a unit: what is left of it, if it was prepared.
-    pub fn pack<'a>(&'a mut self, logical: &'a [u8]) -> Packed<'a> {
+    pub fn pack<'a>(&'a mut self, logical: &'a [u8]) -> PackedPage<'a> {
         let len = logical.len();
         let mut progress = self.progress(logical).unwrap_or_else(|| self.begin(logical));
         let is_packed = loop {
             match progress {
-                Progress::At(from) => progress = self.go_on(from),
-                Progress::Done { is_packed } => break is_packed,
+                PackProgress::At(from) => progress = self.go_on(from),
+                PackProgress::Done { is_packed } => break is_packed,
             }
         };
         let (form, body) = if is_packed { (ZSTD, &self.scratch[..]) } else { (RAW, logical) };
-        Packed { form, body, logical: len as u32, place: self.place, blocks: &self.blocks }
+        PackedPage { form, body, logical: len as u32, place: self.place, blocks: &self.blocks }
     }
 
     /// A part of the work to pack a page, for who has others waiting: the same page until all is
@@ -190,24 +192,24 @@ impl Codec {
     pub fn prepare(&mut self, page: &Bytes) -> bool {
         let progress = match self.progress(page) {
             None => self.begin(page),
-            Some(Progress::At(from)) => self.go_on(from),
+            Some(PackProgress::At(from)) => self.go_on(from),
             Some(done) => done,
         };
         self.prepared = Some((page.clone(), progress));
-        matches!(progress, Progress::Done { .. })
+        matches!(progress, PackProgress::Done { .. })
     }
 
     /// How far this very page was prepared.
-    fn progress(&mut self, page: &[u8]) -> Option<Progress> {
+    fn progress(&mut self, page: &[u8]) -> Option<PackProgress> {
         let (known, progress) = self.prepared.take()?;
         (known.as_ptr_range() == page.as_ptr_range()).then_some(progress)
     }
 
-    fn begin(&mut self, logical: &[u8]) -> Progress {
+    fn begin(&mut self, logical: &[u8]) -> PackProgress {
         let len = logical.len();
         assert!((1..=PAGE_LOGICAL_BYTES_MAX).contains(&len), "a page of {len} B was written");
         if units(len) == 1 || self.is_noise(logical) {
-            return Progress::Done { is_packed: false };
+            return PackProgress::Done { is_packed: false };
         }
         self.folded.clear();
         self.folded.extend_from_slice(logical);
@@ -219,11 +221,11 @@ impl Codec {
         let begun = self.compressor.reset(ResetDirective::SessionOnly);
         let begun = begun.and_then(|_| self.compressor.set_pledged_src_size(Some(len as u64)));
         // zstd's failure would be a fault of its own: to store a page as it is is always right.
-        begun.map_or(Progress::Done { is_packed: false }, |_| Progress::At(0))
+        begun.map_or(PackProgress::Done { is_packed: false }, |_| PackProgress::At(0))
     }
 
     /// Compresses the next part of what is folded.
-    fn go_on(&mut self, from: usize) -> Progress {
+    fn go_on(&mut self, from: usize) -> PackProgress {
         let len = self.folded.len();
         let to = (from + PAGE_PACK_BYTES).min(len);
         let end = match to == len {
@@ -235,9 +237,9 @@ impl Codec {
         let mut output = OutBuffer::around_pos(&mut self.scratch, filled);
         let left = self.compressor.compress_stream2(&mut output, &mut input, end);
         match left {
-            Ok(0) if to < len => Progress::At(to),
-            Ok(0) => Progress::Done { is_packed: units(self.scratch.len()) < units(len) },
-            _ => Progress::Done { is_packed: false },
+            Ok(0) if to < len => PackProgress::At(to),
+            Ok(0) => PackProgress::Done { is_packed: units(self.scratch.len()) < units(len) },
+            _ => PackProgress::Done { is_packed: false },
         }
     }
 
@@ -266,60 +268,60 @@ impl Codec {
     ///
     /// # Errors
     /// What stands there is not that page.
-    pub fn open(&mut self, at: PageRef, bytes: &[u8]) -> Result<Bytes, Damage> {
-        let stored = bytes.get(..at.stored as usize).ok_or(Damage::Short)?;
+    pub fn open(&mut self, at: PageRef, bytes: &[u8]) -> Result<Bytes, PageDamage> {
+        let stored = bytes.get(..at.stored as usize).ok_or(PageDamage::Short)?;
         if crc32c::crc32c(stored) != at.checksum {
             return Err(self.diagnose(at, stored));
         }
-        let (header, body) = stored.split_at_checked(HEADER_BYTES).ok_or(Damage::Short)?;
-        let found = Header::read(header).ok_or(Damage::NoPage)?;
+        let (header, body) = stored.split_at_checked(HEADER_BYTES).ok_or(PageDamage::Short)?;
+        let found = ImageHeader::read(header).ok_or(PageDamage::NoPage)?;
         self.judge(at, &found)?;
         let logical = at.logical as usize;
         if found.logical != at.logical || logical > PAGE_LOGICAL_BYTES_MAX {
-            return Err(Damage::Body);
+            return Err(PageDamage::Body);
         }
         let expanded = match found.form {
             RAW => Bytes::copy_from_slice(body),
             ZSTD => {
                 let mut out = Vec::with_capacity(logical);
-                self.expander.decompress(&mut out, body).map_err(|_| Damage::Body)?;
+                self.expander.decompress(&mut out, body).map_err(|_| PageDamage::Body)?;
                 (self.form.decode)(&mut out);
                 Bytes::from(out)
             }
-            _ => return Err(Damage::Body),
+            _ => return Err(PageDamage::Body),
         };
         if expanded.len() != logical {
-            return Err(Damage::Body);
+            return Err(PageDamage::Body);
         }
-        (self.form.check)(&expanded).map_err(|what| Damage::Contents(what.0))?;
+        (self.form.check)(&expanded).map_err(|what| PageDamage::Contents(what.0))?;
         Ok(expanded)
     }
 
     /// Whether a header is of the place that `at` names.
-    fn judge(&self, at: PageRef, found: &Header) -> Result<(), Damage> {
+    fn judge(&self, at: PageRef, found: &ImageHeader) -> Result<(), PageDamage> {
         if found.data_dir != self.place.data_dir {
-            return Err(Damage::Foreign);
+            return Err(PageDamage::Foreign);
         }
         if (found.shard, found.unit) != (self.place.shard, at.unit) {
-            return Err(Damage::Misplaced { shard: found.shard, unit: found.unit });
+            return Err(PageDamage::Misplaced { shard: found.shard, unit: found.unit });
         }
         if found.version != VERSION {
-            return Err(Damage::Version(found.version));
+            return Err(PageDamage::Version(found.version));
         }
         Ok(())
     }
 
     /// Says of bytes whose checksum does not hold what they seem to be.
-    fn diagnose(&self, at: PageRef, stored: &[u8]) -> Damage {
-        let Some(found) = Header::read(stored) else { return Damage::NoPage };
+    fn diagnose(&self, at: PageRef, stored: &[u8]) -> PageDamage {
+        let Some(found) = ImageHeader::read(stored) else { return PageDamage::NoPage };
         match self.judge(at, &found) {
             Err(damage) => damage,
-            Ok(()) => Damage::Changed { sequence: found.sequence },
+            Ok(()) => PageDamage::Changed { sequence: found.sequence },
         }
     }
 }
 
-impl Packed<'_> {
+impl PackedPage<'_> {
     /// Units that it takes.
     #[must_use]
     pub fn units(&self) -> u32 {
@@ -331,7 +333,7 @@ impl Packed<'_> {
     pub fn seal(&self, extent: Extent, sequence: u64) -> (PageRef, Blocks) {
         let stored = HEADER_BYTES + self.body.len();
         debug_assert_eq!(extent.units, self.units());
-        let header = Header {
+        let header = ImageHeader {
             version: VERSION,
             shard: self.place.shard,
             unit: extent.unit,
@@ -354,7 +356,7 @@ impl Packed<'_> {
     }
 }
 
-struct Header {
+struct ImageHeader {
     version: u16,
     shard: ShardId,
     unit: u32,
@@ -364,7 +366,7 @@ struct Header {
     form: u8,
 }
 
-impl Header {
+impl ImageHeader {
     fn bytes(&self) -> [u8; HEADER_BYTES] {
         let mut out = [0; HEADER_BYTES];
         out[..8].copy_from_slice(&MAGIC);
@@ -379,9 +381,9 @@ impl Header {
     }
 
     /// `None`: too short, or without the magic.
-    fn read(bytes: &[u8]) -> Option<Header> {
+    fn read(bytes: &[u8]) -> Option<ImageHeader> {
         let mut rest = bytes.get(..HEADER_BYTES)?.strip_prefix(&MAGIC)?;
-        Some(Header {
+        Some(ImageHeader {
             version: rest.get_u16_le(),
             shard: ShardId(rest.get_u16_le()),
             unit: rest.get_u32_le(),

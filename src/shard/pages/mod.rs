@@ -44,14 +44,14 @@ use bytes::Bytes;
 use crate::base::record::Malformed;
 
 pub use allocator::{Allocator, Overlap};
-pub use disk::{Action, DiskOp, Fault, FileId, PageMedium};
+pub use disk::{FileId, PageAction, PageFault, PageMedium, PageOp};
 pub use extent::{BadRef, Extent, PageRef, SUPERBLOCK_UNITS, UNIT_BYTES};
-pub use file::{Done, HeldPages, PageFile, Read};
-pub use image::{Codec, Damage, HEADER_BYTES, Packed, PageOwner};
+pub use file::{HeldPages, PageCompletion, PageFile, ReadOutcome};
+pub use image::{Codec, HEADER_BYTES, PackedPage, PageDamage, PageOwner};
 pub use scrub::Scrub;
 pub use superblock::{
-    AGGREGATE_BYTES, HEAD_BYTES, Identity, Opened, Refusal, Root, Roots, State, Superblock,
-    Verdict, open,
+    AGGREGATE_BYTES, CheckpointState, FileIdentity, FileVerdict, HEAD_BYTES, Opened,
+    PageFileRefusal, Roots, StoredRoot, Superblock, open,
 };
 
 /// Bytes of the largest page that takes so many units even if it cannot be compressed.

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::base::limits::{PAGE_READS_IN_FLIGHT_MAX, PAGE_WISHES_MAX};
-use crate::shard::disk::{Token, Tokens};
+use crate::shard::disk::{Token, TokenCounter};
 
-use super::disk::{Action, DiskOp};
+use super::disk::{PageAction, PageOp};
 use super::extent::PageRef;
 
 /// Why a page is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum ReadPurpose {
     /// Somebody waits for it.
     Wish,
     /// To see whether it is intact; it does not enter the cache.
@@ -18,23 +18,23 @@ pub(super) enum Purpose {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Reading {
+pub(super) struct PageRead {
     pub(super) at: PageRef,
-    pub(super) purpose: Purpose,
+    pub(super) purpose: ReadPurpose,
     /// Its extent became free meanwhile: what was read may be anything.
     pub(super) is_void: bool,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Reader {
-    waiting: VecDeque<Reading>,
-    in_flight: BTreeMap<Token, Reading>,
+pub(super) struct PageReader {
+    waiting: VecDeque<PageRead>,
+    in_flight: BTreeMap<Token, PageRead>,
     /// Wishes that wait or are in flight.
     wished: BTreeSet<PageRef>,
     is_checking: bool,
 }
 
-impl Reader {
+impl PageReader {
     /// Asks for a page. False: too many are asked for; again when a read has ended.
     pub(super) fn request_page(&mut self, at: PageRef) -> bool {
         if self.wished.contains(&at) {
@@ -44,31 +44,31 @@ impl Reader {
             return false;
         }
         self.wished.insert(at);
-        self.waiting.push_back(Reading { at, purpose: Purpose::Wish, is_void: false });
+        self.waiting.push_back(PageRead { at, purpose: ReadPurpose::Wish, is_void: false });
         true
     }
 
     pub(super) fn check(&mut self, at: PageRef) {
         assert!(!self.is_checking, "pages are checked one at a time");
         self.is_checking = true;
-        self.waiting.push_back(Reading { at, purpose: Purpose::Check, is_void: false });
+        self.waiting.push_back(PageRead { at, purpose: ReadPurpose::Check, is_void: false });
     }
 
     pub(super) fn is_checking(&self) -> bool {
         self.is_checking
     }
 
-    pub(super) fn submit_pending(&mut self, tokens: &mut Tokens, out: &mut Vec<DiskOp>) {
+    pub(super) fn submit_pending(&mut self, tokens: &mut TokenCounter, out: &mut Vec<PageOp>) {
         while self.in_flight.len() < PAGE_READS_IN_FLIGHT_MAX {
             let Some(reading) = self.waiting.pop_front() else { return };
             let token = tokens.take();
             self.in_flight.insert(token, reading);
-            out.push(DiskOp { token, action: Action::Read { extent: reading.at.extent() } });
+            out.push(PageOp { token, action: PageAction::Read { extent: reading.at.extent() } });
         }
     }
 
     /// Takes the read that ended.
-    pub(super) fn take(&mut self, token: Token) -> Option<Reading> {
+    pub(super) fn take(&mut self, token: Token) -> Option<PageRead> {
         let reading = self.in_flight.remove(&token)?;
         self.ended(&mut { reading });
         Some(reading)
@@ -91,13 +91,13 @@ impl Reader {
     }
 
     /// Nobody waits for it any more. What it still brings is void.
-    fn ended(&mut self, reading: &mut Reading) {
+    fn ended(&mut self, reading: &mut PageRead) {
         if std::mem::replace(&mut reading.is_void, true) {
             return;
         }
         match reading.purpose {
-            Purpose::Wish => drop(self.wished.remove(&reading.at)),
-            Purpose::Check => self.is_checking = false,
+            ReadPurpose::Wish => drop(self.wished.remove(&reading.at)),
+            ReadPurpose::Check => self.is_checking = false,
         }
     }
 }

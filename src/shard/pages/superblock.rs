@@ -58,7 +58,7 @@ const SLOT_UNITS: usize = 2;
 
 /// What never changes in a file, and must be this member's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct FileIdentity {
     /// The data directory's id.
     pub data_dir: u128,
     /// The cluster.
@@ -75,7 +75,7 @@ pub struct Identity {
 
 /// A tree that is not empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Root {
+pub struct StoredRoot {
     /// Its topmost page.
     pub page: PageRef,
     /// Levels below that page.
@@ -88,18 +88,18 @@ pub struct Root {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Roots {
     /// The newest version of each key.
-    pub current: Option<Root>,
+    pub current: Option<StoredRoot>,
     /// What was replaced, by revision.
-    pub undo: Option<Root>,
+    pub undo: Option<StoredRoot>,
     /// Leases and their keys.
-    pub leased: Option<Root>,
+    pub leased: Option<StoredRoot>,
     /// The member's own matters, in shard 0 alone.
-    pub meta: Option<Root>,
+    pub meta: Option<StoredRoot>,
 }
 
 /// What a checkpoint says beside its pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct State {
+pub struct CheckpointState {
     /// The last entry that it covers.
     pub applied: ChainPoint,
     /// The store's revision as of that entry.
@@ -114,20 +114,20 @@ pub struct State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Superblock {
     /// Whose file it is.
-    pub identity: Identity,
+    pub identity: FileIdentity,
     /// Which checkpoint it ends; 0: none yet.
     pub sequence: u64,
     /// Units of the file.
     pub file_units: u32,
     /// What the shard holds.
-    pub state: State,
+    pub state: CheckpointState,
 }
 
 impl Superblock {
     /// Of a file without a checkpoint.
     #[must_use]
-    pub fn fresh(identity: Identity) -> Superblock {
-        let state = State {
+    pub fn fresh(identity: FileIdentity) -> Superblock {
+        let state = CheckpointState {
             applied: ChainPoint::start(identity.data_dir),
             revision: Revision::EMPTY,
             compact_revision: Revision(-1),
@@ -173,8 +173,8 @@ impl Superblock {
     #[must_use]
     pub fn decode(unit: &[u8]) -> Option<Superblock> {
         match decode(unit) {
-            Unit::Intact(found) => Some(*found),
-            Unit::Blank | Unit::Damaged | Unit::Version(_) => None,
+            SlotUnit::Intact(found) => Some(*found),
+            SlotUnit::Blank | SlotUnit::Damaged | SlotUnit::Version(_) => None,
         }
     }
 
@@ -229,7 +229,7 @@ fn slot_of(sequence: u64) -> usize {
 
 /// What one unit at the front of a file is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Unit {
+enum SlotUnit {
     /// All zeros, or beyond the file's end.
     Blank,
     Damaged,
@@ -239,23 +239,23 @@ enum Unit {
 }
 
 /// Reads one unit. Never panics, whatever stands there.
-fn decode(unit: &[u8]) -> Unit {
+fn decode(unit: &[u8]) -> SlotUnit {
     if unit.iter().all(|byte| *byte == 0) {
-        return Unit::Blank;
+        return SlotUnit::Blank;
     }
     let Ok(mut unit) = <[u8; BLOCK_BYTES]>::try_from(unit) else {
-        return Unit::Damaged;
+        return SlotUnit::Damaged;
     };
     let checksum = (&unit[CHECKSUM_AT..]).get_u32_le();
     unit[CHECKSUM_AT..CHECKSUM_AT + 4].fill(0);
     if unit[..8] != MAGIC || crc32c::crc32c(&unit) != checksum {
-        return Unit::Damaged;
+        return SlotUnit::Damaged;
     }
     let version = (&unit[8..]).get_u32_le();
     if version != VERSION {
-        return Unit::Version(version);
+        return SlotUnit::Version(version);
     }
-    fields(&unit[16..]).map_or(Unit::Damaged, |found| Unit::Intact(Box::new(found)))
+    fields(&unit[16..]).map_or(SlotUnit::Damaged, |found| SlotUnit::Intact(Box::new(found)))
 }
 
 /// `None`: the checksum holds and a field is impossible.
@@ -279,9 +279,9 @@ fn fields(mut rest: &[u8]) -> Option<Superblock> {
         rest.advance(ROOT_BYTES);
     }
     let [current, undo, leased, meta] = trees;
-    let identity = Identity { data_dir, cluster, member, shard, shards, hash_seed };
+    let identity = FileIdentity { data_dir, cluster, member, shard, shards, hash_seed };
     let roots = Roots { current, undo, leased, meta };
-    let state = State { applied, revision, compact_revision, roots };
+    let state = CheckpointState { applied, revision, compact_revision, roots };
     let counts = [sequence, applied.index.0, applied.term.0, applied.sequence];
     let is_possible = sequence > 0
         && file_units >= SUPERBLOCK_UNITS
@@ -292,7 +292,7 @@ fn fields(mut rest: &[u8]) -> Option<Superblock> {
 }
 
 #[expect(clippy::option_option, reason = "no tree is not the same as an impossible one")]
-fn root(bytes: &[u8], file_units: u32) -> Option<Option<Root>> {
+fn root(bytes: &[u8], file_units: u32) -> Option<Option<StoredRoot>> {
     if bytes.iter().all(|byte| *byte == 0) {
         return Some(None);
     }
@@ -300,12 +300,12 @@ fn root(bytes: &[u8], file_units: u32) -> Option<Option<Root>> {
     let (height, aggregate) = bytes[PageRef::ENCODED_BYTES..].split_first()?;
     let aggregate = aggregate.try_into().ok()?;
     let is_inside = page.extent().end() <= file_units;
-    is_inside.then_some(Some(Root { page, height: *height, aggregate }))
+    is_inside.then_some(Some(StoredRoot { page, height: *height, aggregate }))
 }
 
 /// How a file was found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum FileVerdict {
     /// No checkpoint has ended in it: the whole log has to be there.
     Fresh,
     /// Every unit of both slots is as it was written.
@@ -322,14 +322,14 @@ pub enum Verdict {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Opened {
     /// How the file was found.
-    pub verdict: Verdict,
+    pub verdict: FileVerdict,
     /// The newest that is whole.
     pub superblock: Superblock,
 }
 
 /// A member must not start from this file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum PageFileRefusal {
     /// No superblock is left.
     Damaged {
         /// The file.
@@ -362,25 +362,25 @@ pub enum Refusal {
     },
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for PageFileRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Refusal::Damaged { file } => write!(
+            PageFileRefusal::Damaged { file } => write!(
                 f,
                 "{file}: none of the superblocks in its first {HEAD_BYTES} B is intact; put the \
                  file back if it was replaced; else {NO_START}; {REMEDY}"
             ),
-            Refusal::Foreign { file, found, expected } => write!(
+            PageFileRefusal::Foreign { file, found, expected } => write!(
                 f,
                 "{file} is of {found}, not of {expected}; put the right file in its place; \
                  nothing was changed"
             ),
-            Refusal::Version { file, version } => write!(
+            PageFileRefusal::Version { file, version } => write!(
                 f,
                 "{file} is of format {version} and this program reads format {VERSION} alone; \
                  start the version that wrote it"
             ),
-            Refusal::Cut { file, bytes, expected } => write!(
+            PageFileRefusal::Cut { file, bytes, expected } => write!(
                 f,
                 "{file} ends at {bytes} B, though its pages reach up to {expected} B; put the \
                  whole file back if it was copied; else {NO_START}; {REMEDY}"
@@ -389,22 +389,26 @@ impl fmt::Display for Refusal {
     }
 }
 
-impl std::error::Error for Refusal {}
+impl std::error::Error for PageFileRefusal {}
 
 /// Chooses the superblock to start from. `head` is the front of the file, up to `HEAD_BYTES` of
 /// it, read past any cache and behind a sync; `file_bytes` the file's length.
 ///
 /// # Errors
-/// [`Refusal`] when the file is another's, cut off, or damaged beyond what a crash does.
-pub fn open(head: &[u8], file_bytes: u64, expected: &Identity) -> Result<Opened, Refusal> {
+/// [`PageFileRefusal`] when the file is another's, cut off, or damaged beyond what a crash does.
+pub fn open(
+    head: &[u8],
+    file_bytes: u64,
+    expected: &FileIdentity,
+) -> Result<Opened, PageFileRefusal> {
     let file = FileId(expected.shard);
-    let units: Vec<Unit> = (0..SUPERBLOCK_UNITS as usize)
+    let units: Vec<SlotUnit> = (0..SUPERBLOCK_UNITS as usize)
         .map(|unit| {
             let rest = head.get(unit * BLOCK_BYTES..).unwrap_or_default();
             match decode(rest.get(..BLOCK_BYTES).unwrap_or(rest)) {
                 // The next checkpoint would overwrite it.
-                Unit::Intact(found) if slot_of(found.sequence) != unit / SLOT_UNITS => {
-                    Unit::Damaged
+                SlotUnit::Intact(found) if slot_of(found.sequence) != unit / SLOT_UNITS => {
+                    SlotUnit::Damaged
                 }
                 unit => unit,
             }
@@ -413,42 +417,49 @@ pub fn open(head: &[u8], file_bytes: u64, expected: &Identity) -> Result<Opened,
     let mut newest: Option<&Superblock> = None;
     for unit in &units {
         match unit {
-            Unit::Version(version) => return Err(Refusal::Version { file, version: *version }),
-            Unit::Intact(found) => {
+            SlotUnit::Version(version) => {
+                return Err(PageFileRefusal::Version { file, version: *version });
+            }
+            SlotUnit::Intact(found) => {
                 check_identity(file, &found.identity, expected)?;
                 newest = newest.filter(|newest| newest.sequence >= found.sequence).or(Some(found));
             }
-            Unit::Blank | Unit::Damaged => {}
+            SlotUnit::Blank | SlotUnit::Damaged => {}
         }
     }
-    let slots: Vec<&[Unit]> = units.chunks(SLOT_UNITS).collect();
-    let torn = slots.iter().position(|slot| slot[0] != slot[1] || slot.contains(&Unit::Damaged));
+    let slots: Vec<&[SlotUnit]> = units.chunks(SLOT_UNITS).collect();
+    let torn =
+        slots.iter().position(|slot| slot[0] != slot[1] || slot.contains(&SlotUnit::Damaged));
     let superblock = match newest {
         Some(newest) => *newest,
         // The first checkpoint goes into slot 1 and the second into slot 0. So a slot 0 that
         // was never written says that no checkpoint but the first can have been torn.
-        None if slots[slot_of(2)].iter().all(|unit| *unit == Unit::Blank) => {
+        None if slots[slot_of(2)].iter().all(|unit| *unit == SlotUnit::Blank) => {
             Superblock::fresh(*expected)
         }
-        None => return Err(Refusal::Damaged { file }),
+        None => return Err(PageFileRefusal::Damaged { file }),
     };
     let needed = u64::from(superblock.file_units) * UNIT_BYTES;
     if superblock.sequence > 0 && file_bytes < needed {
-        return Err(Refusal::Cut { file, bytes: file_bytes, expected: needed });
+        return Err(PageFileRefusal::Cut { file, bytes: file_bytes, expected: needed });
     }
     let verdict = match torn {
-        Some(slot) => Verdict::Torn { slot },
-        None if superblock.sequence == 0 => Verdict::Fresh,
-        None => Verdict::Whole,
+        Some(slot) => FileVerdict::Torn { slot },
+        None if superblock.sequence == 0 => FileVerdict::Fresh,
+        None => FileVerdict::Whole,
     };
     Ok(Opened { verdict, superblock })
 }
 
-fn check_identity(file: FileId, found: &Identity, expected: &Identity) -> Result<(), Refusal> {
+fn check_identity(
+    file: FileId,
+    found: &FileIdentity,
+    expected: &FileIdentity,
+) -> Result<(), PageFileRefusal> {
     // The data-dir id is never shown: it is the one thing that no client may know.
-    let names = |of: &Identity| {
+    let names = |of: &FileIdentity| {
         let is_ours = of.data_dir == expected.data_dir;
-        let Identity { cluster, member, shard, shards, hash_seed, .. } = of;
+        let FileIdentity { cluster, member, shard, shards, hash_seed, .. } = of;
         [
             if is_ours { "this data directory" } else { "another data directory" }.to_owned(),
             format!("cluster {cluster:x}"),
@@ -460,7 +471,7 @@ fn check_identity(file: FileId, found: &Identity, expected: &Identity) -> Result
     };
     let mut pairs = names(found).into_iter().zip(names(expected));
     match pairs.find(|(found, expected)| found != expected) {
-        Some((found, expected)) => Err(Refusal::Foreign { file, found, expected }),
+        Some((found, expected)) => Err(PageFileRefusal::Foreign { file, found, expected }),
         None => Ok(()),
     }
 }

@@ -16,14 +16,14 @@ use super::*;
 use crate::base::block::Blocks;
 use crate::base::prng::Prng;
 use crate::base::{RaftIndex, Revision, ShardId, Term, Tick};
-use crate::shard::Sizes;
+use crate::shard::PageSizes;
 use crate::shard::disk::DiskFault;
 use crate::shard::wal::ChainPoint;
 
 const SECTOR_BYTES: usize = 512;
 const UNIT: usize = UNIT_BYTES as usize;
 
-const IDENTITY: Identity = Identity {
+const IDENTITY: FileIdentity = FileIdentity {
     data_dir: 0x00c0_ffee_0000_0000_dead_0000_0000_beef,
     cluster: 0xc1,
     member: 0x3e,
@@ -54,16 +54,16 @@ fn content(seed: u64, len: usize) -> Vec<u8> {
     bytes
 }
 
-fn state(revision: i64, root: Option<PageRef>) -> State {
+fn state(revision: i64, root: Option<PageRef>) -> CheckpointState {
     let applied = ChainPoint {
         index: RaftIndex(revision as u64),
         term: Term(1),
         checksum: revision as u32,
         sequence: revision as u64 + 5,
     };
-    let root = root.map(|page| Root { page, height: 1, aggregate: [7; AGGREGATE_BYTES] });
+    let root = root.map(|page| StoredRoot { page, height: 1, aggregate: [7; AGGREGATE_BYTES] });
     let roots = Roots { current: root, ..Roots::default() };
-    State { applied, revision: Revision(revision), compact_revision: Revision(1), roots }
+    CheckpointState { applied, revision: Revision(revision), compact_revision: Revision(1), roots }
 }
 
 // --- the disk -----------------------------------------------------------------------------------
@@ -77,14 +77,14 @@ enum Change {
 }
 
 impl Change {
-    fn of(action: &Action) -> Option<Change> {
+    fn of(action: &PageAction) -> Option<Change> {
         Some(match action {
-            Action::Read { .. } | Action::Sync => return None,
-            Action::Write { unit, blocks } => {
+            PageAction::Read { .. } | PageAction::Sync => return None,
+            PageAction::Write { unit, blocks } => {
                 Change::Write { offset: *unit as usize * UNIT, bytes: flat(blocks) }
             }
-            Action::Cut { units } => Change::Cut { bytes: *units as usize * UNIT },
-            Action::Punch { extent } => {
+            PageAction::Cut { units } => Change::Cut { bytes: *units as usize * UNIT },
+            PageAction::Punch { extent } => {
                 Change::Punch { offset: extent.offset() as usize, bytes: extent.bytes() as usize }
             }
         })
@@ -130,7 +130,7 @@ impl MemoryDisk {
         self.bytes.get(from..end).unwrap_or_default()
     }
 
-    fn write(&mut self, action: &Action) {
+    fn write(&mut self, action: &PageAction) {
         let change = Change::of(action).expect("an action that changes the file");
         change.apply(&mut self.bytes, |_| true);
         self.unsynced.push(change);
@@ -144,7 +144,7 @@ impl MemoryDisk {
     }
 
     /// What was not synced, and what was in flight, lands in part.
-    fn crash(&mut self, in_flight: &[DiskOp], prng: &mut Prng) {
+    fn crash(&mut self, in_flight: &[PageOp], prng: &mut Prng) {
         let begun = in_flight.iter().filter_map(|op| Change::of(&op.action));
         for change in self.unsynced.drain(..).chain(begun) {
             match prng.below(4) {
@@ -167,9 +167,9 @@ struct Rig {
     file: PageFile,
     disk: MemoryDisk,
     /// In flight; for a sync, the changes that it makes durable.
-    pending: Vec<(DiskOp, usize)>,
-    done: Vec<Done>,
-    reads: Vec<Read>,
+    pending: Vec<(PageOp, usize)>,
+    done: Vec<PageCompletion>,
+    reads: Vec<ReadOutcome>,
     cache_bytes: usize,
     form: PageForm,
 }
@@ -184,11 +184,15 @@ impl Rig {
         Rig::open(MemoryDisk::default(), cache_bytes).expect("an empty file is a fresh one")
     }
 
-    fn open(disk: MemoryDisk, cache_bytes: usize) -> Result<Rig, Refusal> {
+    fn open(disk: MemoryDisk, cache_bytes: usize) -> Result<Rig, PageFileRefusal> {
         Rig::open_with(disk, cache_bytes, PLAIN)
     }
 
-    fn open_with(disk: MemoryDisk, cache_bytes: usize, form: PageForm) -> Result<Rig, Refusal> {
+    fn open_with(
+        disk: MemoryDisk,
+        cache_bytes: usize,
+        form: PageForm,
+    ) -> Result<Rig, PageFileRefusal> {
         let head = &disk.bytes[..disk.bytes.len().min(HEAD_BYTES)];
         let opened = open(head, disk.bytes.len() as u64, &IDENTITY)?;
         let cache = (cache_bytes, 0);
@@ -197,7 +201,7 @@ impl Rig {
             disk.bytes.len() as u64,
             cache,
             form,
-            Sizes::default(),
+            PageSizes::default(),
         );
         let (done, reads) = (Vec::new(), Vec::new());
         Ok(Rig { file, disk, pending: Vec::new(), done, reads, cache_bytes, form })
@@ -209,21 +213,21 @@ impl Rig {
         self.note(out);
     }
 
-    fn note(&mut self, ops: Vec<DiskOp>) {
+    fn note(&mut self, ops: Vec<PageOp>) {
         let ended = self.disk.unsynced.len();
         self.pending.extend(ops.into_iter().map(|op| (op, ended)));
     }
 
     /// Ends one operation well.
-    fn finish(&mut self, at: usize) -> Result<(), Fault> {
+    fn finish(&mut self, at: usize) -> Result<(), PageFault> {
         self.finish_with(at, Ok(()))
     }
 
-    fn finish_with(&mut self, at: usize, result: Result<(), DiskFault>) -> Result<(), Fault> {
-        let (DiskOp { token, action }, synced) = self.pending.remove(at);
+    fn finish_with(&mut self, at: usize, result: Result<(), DiskFault>) -> Result<(), PageFault> {
+        let (PageOp { token, action }, synced) = self.pending.remove(at);
         let mut out = Vec::new();
         match action {
-            Action::Read { extent } => {
+            PageAction::Read { extent } => {
                 let bytes = result.map(|()| self.disk.read(extent).to_vec());
                 let read = self.file.on_read(token, bytes.as_deref().map_err(|fault| *fault))?;
                 self.reads.push(read);
@@ -231,7 +235,7 @@ impl Rig {
             action => {
                 match (&action, result) {
                     (_, Err(_)) => {}
-                    (Action::Sync, Ok(())) => {
+                    (PageAction::Sync, Ok(())) => {
                         self.disk.sync(synced);
                         self.pending.iter_mut().for_each(|(_, n)| *n = n.saturating_sub(synced));
                     }
@@ -259,14 +263,14 @@ impl Rig {
     }
 
     /// The page, read if it must be.
-    fn load(&mut self, at: PageRef) -> Result<Bytes, Fault> {
+    fn load(&mut self, at: PageRef) -> Result<Bytes, PageFault> {
         if let Some(page) = self.file.page(at) {
             return Ok(page);
         }
         assert!(self.file.request_page(at), "few pages are wished for");
         self.submit_pending();
         while let Some(read) =
-            self.pending.iter().position(|(op, _)| matches!(op.action, Action::Read { .. }))
+            self.pending.iter().position(|(op, _)| matches!(op.action, PageAction::Read { .. }))
         {
             self.finish(read)?;
             if let Some(page) = self.file.page(at) {
@@ -288,9 +292,9 @@ impl Rig {
         written
     }
 
-    fn crash(self, prng: &mut Prng) -> Result<Rig, Refusal> {
+    fn crash(self, prng: &mut Prng) -> Result<Rig, PageFileRefusal> {
         let mut disk = self.disk;
-        let in_flight: Vec<DiskOp> = self.pending.into_iter().map(|(op, _)| op).collect();
+        let in_flight: Vec<PageOp> = self.pending.into_iter().map(|(op, _)| op).collect();
         disk.crash(&in_flight, prng);
         Rig::open_with(disk, self.cache_bytes, self.form)
     }

@@ -5,12 +5,12 @@ use std::fmt;
 use super::Side;
 use crate::base::record::Malformed;
 use crate::shard::disk::REMEDY;
-use crate::shard::pages::{Fault, FileId};
-use crate::shard::tree::{Damaged, Kind};
+use crate::shard::pages::{FileId, PageFault};
+use crate::shard::tree::{Damaged, TreeKind};
 
 /// Why a store is not written for another number of shards. What is there stays as it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Failed {
+pub enum ReshardError {
     /// No space was left for a page.
     NoSpace {
         /// In which store.
@@ -23,7 +23,7 @@ pub enum Failed {
         /// Of which store.
         side: Side,
         /// Why.
-        fault: Fault,
+        fault: PageFault,
     },
     /// The log's entries are intact and yet no effects of this format.
     Log(Malformed),
@@ -46,7 +46,7 @@ pub enum Failed {
         /// In which file.
         file: FileId,
         /// In which tree.
-        kind: Kind,
+        kind: TreeKind,
         /// What is wrong with it.
         what: Malformed,
     },
@@ -55,7 +55,7 @@ pub enum Failed {
         /// In which file.
         file: FileId,
         /// In which tree.
-        kind: Kind,
+        kind: TreeKind,
     },
     /// A file is not as of an entry of the log that the others are of.
     Apart {
@@ -65,40 +65,42 @@ pub enum Failed {
     /// What was read is not what the old roots say.
     Sums {
         /// In which tree.
-        kind: Kind,
+        kind: TreeKind,
     },
 }
 
-impl fmt::Display for Failed {
+impl fmt::Display for ReshardError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Failed::NoSpace { side, file } => {
+            ReshardError::NoSpace { side, file } => {
                 write!(
                     f,
                     "no space is left for {}: free some, then run this again",
                     of(*side, file)
                 )
             }
-            Failed::Fault { side, fault } => fault_text(f, *side, fault),
-            Failed::Log(Malformed(what)) => {
+            ReshardError::Fault { side, fault } => fault_text(f, *side, fault),
+            ReshardError::Log(Malformed(what)) => {
                 write!(f, "the log holds {what}: it was written by another version of ringbolt")
             }
-            Failed::Root { file, what: Malformed(what) } => {
+            ReshardError::Root { file, what: Malformed(what) } => {
                 write!(f, "{file} is damaged: {what}; {REMEDY}")
             }
-            Failed::Tree { file, what } => write!(f, "{file}: {what}; see to the disk; {REMEDY}"),
-            Failed::Entry { file, kind, what: Malformed(what) } => {
+            ReshardError::Tree { file, what } => {
+                write!(f, "{file}: {what}; see to the disk; {REMEDY}")
+            }
+            ReshardError::Entry { file, kind, what: Malformed(what) } => {
                 write!(f, "{file} is damaged: the tree {} holds {what}; {REMEDY}", name(*kind))
             }
-            Failed::Order { file, kind } => write!(
+            ReshardError::Order { file, kind } => write!(
                 f,
                 "{file} is damaged: the tree {} holds an entry twice or out of order; {REMEDY}",
                 name(*kind)
             ),
-            Failed::Apart { file } => {
+            ReshardError::Apart { file } => {
                 write!(f, "{file} is of an entry of the log that the others are not of; {REMEDY}")
             }
-            Failed::Sums { kind } => write!(
+            ReshardError::Sums { kind } => write!(
                 f,
                 "what the trees {} hold is not what their roots say; {REMEDY}",
                 name(*kind)
@@ -107,7 +109,7 @@ impl fmt::Display for Failed {
     }
 }
 
-impl std::error::Error for Failed {}
+impl std::error::Error for ReshardError {}
 
 /// A page file of a store, in a sentence.
 fn of(side: Side, file: &FileId) -> String {
@@ -117,27 +119,29 @@ fn of(side: Side, file: &FileId) -> String {
     }
 }
 
-fn name(kind: Kind) -> &'static str {
+fn name(kind: TreeKind) -> &'static str {
     match kind {
-        Kind::Current => "current",
-        Kind::Undo => "undo",
-        Kind::Leased => "leased",
-        Kind::Meta => "meta",
+        TreeKind::Current => "current",
+        TreeKind::Undo => "undo",
+        TreeKind::Leased => "leased",
+        TreeKind::Meta => "meta",
     }
 }
 
 /// As a member says it, but that no member stops.
-fn fault_text(f: &mut fmt::Formatter<'_>, side: Side, fault: &Fault) -> fmt::Result {
+fn fault_text(f: &mut fmt::Formatter<'_>, side: Side, fault: &PageFault) -> fmt::Result {
     match fault {
-        Fault::Failed { file, what, at, cause } => {
+        PageFault::Failed { file, what, at, cause } => {
             write!(f, "a {what} of {} failed", of(side, file))?;
             if let Some(extent) = at {
                 write!(f, ", {extent}")?;
             }
             write!(f, ": {cause}; see to the disk, then run this again")
         }
-        Fault::Overlap { file, overlap } => write!(f, "{}: {overlap}; {REMEDY}", of(side, file)),
-        Fault::Damaged { file, at, damage } => {
+        PageFault::Overlap { file, overlap } => {
+            write!(f, "{}: {overlap}; {REMEDY}", of(side, file))
+        }
+        PageFault::Damaged { file, at, damage } => {
             let (of, extent) = (of(side, file), at.extent());
             write!(f, "{of}: the page of {extent} is damaged: {damage}; see to the disk; {REMEDY}")
         }

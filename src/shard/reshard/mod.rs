@@ -30,14 +30,14 @@ use crate::base::limits::CHECKPOINT_SLICE_BYTES;
 use crate::base::record::{Malformed, Record};
 use crate::base::{RaftIndex, ShardId};
 use crate::shard::disk::{DiskFault, Token};
-use crate::shard::pages::{DiskOp, FileId, Identity, PageFile, Roots, State};
+use crate::shard::pages::{CheckpointState, FileId, FileIdentity, PageFile, PageOp, Roots};
 use crate::shard::store::meta;
-use crate::shard::tree::{Aggregate, Kind, lease_of, undo_place, undone_key};
+use crate::shard::tree::{Aggregate, TreeKind, lease_of, undo_place, undone_key};
 
-pub use failed::Failed;
+pub use failed::ReshardError;
 
-use sink::Sink;
-use source::Source;
+use sink::ShardSink;
+use source::ShardSource;
 
 /// Which of two stores a page file belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,13 +50,13 @@ pub enum Side {
 
 /// An operation of a page file of either store.
 #[derive(Debug)]
-pub struct Op {
+pub struct ReshardOp {
     /// Of which store.
     pub side: Side,
     /// Of which of its shards.
     pub shard: ShardId,
     /// What to do.
-    pub op: DiskOp,
+    pub op: PageOp,
 }
 
 /// Names the shard that owns a key.
@@ -64,7 +64,7 @@ pub type Owner = Box<dyn Fn(&[u8]) -> ShardId>;
 
 /// What was written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Written {
+pub struct ReshardTotals {
     /// Live keys.
     pub keys: u64,
     /// Changes that can be undone.
@@ -74,13 +74,13 @@ pub struct Written {
 }
 
 /// The trees, in the order in which they are written.
-const KINDS: [Kind; 4] = [Kind::Current, Kind::Undo, Kind::Leased, Kind::Meta];
+const KINDS: [TreeKind; 4] = [TreeKind::Current, TreeKind::Undo, TreeKind::Leased, TreeKind::Meta];
 
 /// What an entry costs beside its bytes, so that empty ones count.
 const ENTRY_COST_BYTES: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum ReshardStage {
     /// The tree of this number is written.
     Tree(usize),
     /// Superblocks are on their way.
@@ -90,13 +90,13 @@ enum Stage {
 /// A rewriting under way.
 pub struct Rewrite {
     owner: Owner,
-    sources: Vec<Source>,
-    sinks: Vec<Sink>,
-    stage: Stage,
+    sources: Vec<ShardSource>,
+    sinks: Vec<ShardSink>,
+    stage: ReshardStage,
     /// The key dealt out last, of this tree.
     last: Option<Bytes>,
-    state: State,
-    written: Written,
+    state: CheckpointState,
+    written: ReshardTotals,
     bytes_total: u64,
 }
 
@@ -112,22 +112,22 @@ impl Rewrite {
     /// space of its superblocks.
     ///
     /// # Errors
-    /// [`Failed`]: the old files do not fit each other.
+    /// [`ReshardError`]: the old files do not fit each other.
     pub fn new(
         files: Vec<PageFile>,
-        new: impl Iterator<Item = Identity>,
+        new: impl Iterator<Item = FileIdentity>,
         owner: Owner,
-    ) -> Result<Rewrite, Failed> {
+    ) -> Result<Rewrite, ReshardError> {
         let state = files.first().expect("a member has a shard").newest().state;
-        let sources = files.into_iter().map(|file| Source::new(file, &state));
+        let sources = files.into_iter().map(|file| ShardSource::new(file, &state));
         let mut rewrite = Rewrite {
             owner,
             sources: sources.collect::<Result<_, _>>()?,
-            sinks: new.map(Sink::new).collect(),
-            stage: Stage::Tree(0),
+            sinks: new.map(ShardSink::new).collect(),
+            stage: ReshardStage::Tree(0),
             last: None,
             state,
-            written: Written::default(),
+            written: ReshardTotals::default(),
             bytes_total: 0,
         };
         rewrite.bytes_total = KINDS.iter().map(|kind| rewrite.old_sum(*kind).bytes).sum();
@@ -138,23 +138,23 @@ impl Rewrite {
     /// A slice of the work. True if there is more of it now; else an operation has to end first.
     ///
     /// # Errors
-    /// [`Failed`]: the new files come to nothing.
-    pub fn work(&mut self, out: &mut Vec<Op>) -> Result<bool, Failed> {
-        let Stage::Tree(at) = self.stage else { return Ok(false) };
+    /// [`ReshardError`]: the new files come to nothing.
+    pub fn work(&mut self, out: &mut Vec<ReshardOp>) -> Result<bool, ReshardError> {
+        let ReshardStage::Tree(at) = self.stage else { return Ok(false) };
         let kind = KINDS[at];
         let mut worked = self.deal(kind, out)?;
         for sink in &mut self.sinks {
             worked |= sink.step(out);
         }
-        if self.sinks.iter().all(Sink::is_through) {
+        if self.sinks.iter().all(ShardSink::is_through) {
             self.end_tree(kind)?;
             match KINDS.get(at + 1) {
                 Some(next) => {
-                    self.stage = Stage::Tree(at + 1);
+                    self.stage = ReshardStage::Tree(at + 1);
                     self.begin_tree(*next);
                 }
                 None => {
-                    self.stage = Stage::Sealed;
+                    self.stage = ReshardStage::Sealed;
                     self.sinks.iter_mut().for_each(|sink| sink.seal(self.state, out));
                 }
             }
@@ -166,35 +166,35 @@ impl Rewrite {
     /// Takes what a read of a page file brought.
     ///
     /// # Errors
-    /// [`Failed`]: it failed, or the page is damaged.
+    /// [`ReshardError`]: it failed, or the page is damaged.
     pub fn on_read(
         &mut self,
         shard: ShardId,
         token: Token,
         result: Result<Bytes, DiskFault>,
-        out: &mut Vec<Op>,
-    ) -> Result<(), Failed> {
+        out: &mut Vec<ReshardOp>,
+    ) -> Result<(), ReshardError> {
         self.sources[usize::from(shard.0)].on_read(token, result, out)
     }
 
     /// Takes the answer to any other operation.
     ///
     /// # Errors
-    /// [`Failed`]: it failed.
+    /// [`ReshardError`]: it failed.
     pub fn on_done(
         &mut self,
         shard: ShardId,
         token: Token,
         result: Result<(), DiskFault>,
-        out: &mut Vec<Op>,
-    ) -> Result<(), Failed> {
+        out: &mut Vec<ReshardOp>,
+    ) -> Result<(), ReshardError> {
         self.sinks[usize::from(shard.0)].on_done(token, result, out)
     }
 
     /// Whether all of the new store is durable.
     #[must_use]
     pub fn is_done(&self) -> bool {
-        self.sinks.iter().all(Sink::is_durable)
+        self.sinks.iter().all(ShardSink::is_durable)
     }
 
     /// The last entry of the log that the store holds.
@@ -205,11 +205,11 @@ impl Rewrite {
 
     /// What was dealt out so far.
     #[must_use]
-    pub fn written(&self) -> Written {
+    pub fn written(&self) -> ReshardTotals {
         self.written
     }
 
-    /// What [`Written::bytes`] comes to in the end.
+    /// What [`ReshardTotals::bytes`] comes to in the end.
     #[must_use]
     pub fn bytes_total(&self) -> u64 {
         self.bytes_total
@@ -217,27 +217,27 @@ impl Rewrite {
 
     // --- within -----------------------------------------------------------------------------
 
-    fn begin_tree(&mut self, kind: Kind) {
+    fn begin_tree(&mut self, kind: TreeKind) {
         self.last = None;
-        self.sources.iter_mut().for_each(Source::begin_tree);
+        self.sources.iter_mut().for_each(ShardSource::begin_tree);
         self.sinks.iter_mut().for_each(|sink| sink.begin_tree(kind));
     }
 
     /// Deals out entries, least first, as far as all sources have one and all sinks have room.
-    fn deal(&mut self, kind: Kind, out: &mut Vec<Op>) -> Result<bool, Failed> {
+    fn deal(&mut self, kind: TreeKind, out: &mut Vec<ReshardOp>) -> Result<bool, ReshardError> {
         let mut cost = 0;
-        while cost < CHECKPOINT_SLICE_BYTES && self.sinks.iter().all(Sink::has_room) {
+        while cost < CHECKPOINT_SLICE_BYTES && self.sinks.iter().all(ShardSink::has_room) {
             for source in &mut self.sources {
                 source.fill(kind, out)?;
             }
             // Of a source without an entry nobody knows whether it has the least one.
-            if self.sources.iter().any(Source::is_waiting) {
+            if self.sources.iter().any(ShardSource::is_waiting) {
                 break;
             }
             let sources = self.sources.iter().enumerate();
             let next = sources.filter_map(|(at, source)| Some((source.next_key()?, at))).min();
             let Some((_, at)) = next else {
-                self.sinks.iter_mut().for_each(Sink::end_feed);
+                self.sinks.iter_mut().for_each(ShardSink::end_feed);
                 break;
             };
             cost += self.deal_one(kind, at)?;
@@ -245,15 +245,15 @@ impl Rewrite {
         Ok(cost > 0)
     }
 
-    fn deal_one(&mut self, kind: Kind, from: usize) -> Result<usize, Failed> {
+    fn deal_one(&mut self, kind: TreeKind, from: usize) -> Result<usize, ReshardError> {
         let source = &mut self.sources[from];
         let file = source.file();
         let (key, value) = source.take().expect("a source that has an entry");
         if self.last.as_ref().is_some_and(|last| *last >= key) {
-            return Err(Failed::Order { file, kind });
+            return Err(ReshardError::Order { file, kind });
         }
         let owner = self.owner_of(kind, &key, &value);
-        let (owner, bytes) = owner.map_err(|what| Failed::Entry { file, kind, what })?;
+        let (owner, bytes) = owner.map_err(|what| ReshardError::Entry { file, kind, what })?;
         self.last = Some(key.clone());
         self.written.bytes += bytes as u64;
         let cost = key.len() + value.len() + ENTRY_COST_BYTES;
@@ -265,25 +265,25 @@ impl Rewrite {
     /// The shard that an entry goes to, and what it counts as.
     fn owner_of(
         &self,
-        kind: Kind,
+        kind: TreeKind,
         key: &[u8],
         value: &[u8],
     ) -> Result<(ShardId, usize), Malformed> {
         Ok(match kind {
-            Kind::Current => {
+            TreeKind::Current => {
                 let head = Record::head(value)?;
                 ((self.owner)(key), if head.is_tombstone { 0 } else { head.kv_len })
             }
-            Kind::Undo => {
+            TreeKind::Undo => {
                 undo_place(key)?;
                 ((self.owner)(undone_key(value)?), value.len())
             }
-            Kind::Leased => {
+            TreeKind::Leased => {
                 let (_, key) = lease_of(key)?;
                 ((self.owner)(key.ok_or(Malformed("a lease without a key"))?), value.len())
             }
             // What is the member's own stands in the first shard.
-            Kind::Meta => {
+            TreeKind::Meta => {
                 meta::decode(key, value)?;
                 (ShardId(0), value.len())
             }
@@ -291,20 +291,20 @@ impl Rewrite {
     }
 
     /// Compares what was written with what was there.
-    fn end_tree(&mut self, kind: Kind) -> Result<(), Failed> {
+    fn end_tree(&mut self, kind: TreeKind) -> Result<(), ReshardError> {
         let sum = sum(self.sinks.iter().map(|sink| sink.sum(kind)));
         if sum != self.old_sum(kind) {
-            return Err(Failed::Sums { kind });
+            return Err(ReshardError::Sums { kind });
         }
         match kind {
-            Kind::Current => self.written.keys = sum.live,
-            Kind::Undo => self.written.changes = sum.live,
-            Kind::Leased | Kind::Meta => {}
+            TreeKind::Current => self.written.keys = sum.live,
+            TreeKind::Undo => self.written.changes = sum.live,
+            TreeKind::Leased | TreeKind::Meta => {}
         }
         Ok(())
     }
 
-    fn old_sum(&self, kind: Kind) -> Aggregate {
+    fn old_sum(&self, kind: TreeKind) -> Aggregate {
         sum(self.sources.iter().map(|source| source.sum(kind)))
     }
 }
@@ -317,16 +317,16 @@ fn sum(parts: impl Iterator<Item = Aggregate>) -> Aggregate {
 }
 
 /// Where the roots of a superblock keep one tree's.
-fn root_of(roots: &mut Roots, kind: Kind) -> &mut Option<crate::shard::pages::Root> {
+fn root_of(roots: &mut Roots, kind: TreeKind) -> &mut Option<crate::shard::pages::StoredRoot> {
     match kind {
-        Kind::Current => &mut roots.current,
-        Kind::Undo => &mut roots.undo,
-        Kind::Leased => &mut roots.leased,
-        Kind::Meta => &mut roots.meta,
+        TreeKind::Current => &mut roots.current,
+        TreeKind::Undo => &mut roots.undo,
+        TreeKind::Leased => &mut roots.leased,
+        TreeKind::Meta => &mut roots.meta,
     }
 }
 
 /// Operations of one page file, as they leave here.
-fn tagged(side: Side, file: FileId, ops: Vec<DiskOp>) -> impl Iterator<Item = Op> {
-    ops.into_iter().map(move |op| Op { side, shard: file.0, op })
+fn tagged(side: Side, file: FileId, ops: Vec<PageOp>) -> impl Iterator<Item = ReshardOp> {
+    ops.into_iter().map(move |op| ReshardOp { side, shard: file.0, op })
 }

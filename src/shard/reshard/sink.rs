@@ -6,18 +6,22 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use super::{Failed, Op, Side, root_of, tagged};
+use super::{ReshardError, ReshardOp, Side, root_of, tagged};
 use crate::base::Revision;
 use crate::base::limits::{CHECKPOINT_SLICE_BYTES, PAGE_WRITES_IN_FLIGHT_MAX};
-use crate::shard::Sizes;
+use crate::shard::PageSizes;
 use crate::shard::disk::{DiskFault, Token};
-use crate::shard::pages::{Done, FileId, HEAD_BYTES, Identity, PageFile, Roots, State, Superblock};
-use crate::shard::tree::{self, Aggregate, Change, Kind, Merge, Root, Step, Value};
+use crate::shard::pages::{
+    CheckpointState, FileId, FileIdentity, HEAD_BYTES, PageCompletion, PageFile, Roots, Superblock,
+};
+use crate::shard::tree::{
+    self, Aggregate, LeafValue, MergeStep, Root, TreeChange, TreeKind, TreeMerge,
+};
 
 /// What waits to be built, of one tree.
 #[derive(Debug, Default)]
 struct Queue {
-    changes: VecDeque<Change>,
+    changes: VecDeque<TreeChange>,
     bytes: usize,
     /// No further one comes.
     is_ended: bool,
@@ -30,8 +34,8 @@ impl Queue {
     }
 }
 
-fn bytes_of(change: &Change) -> usize {
-    change.key.len() + change.value.as_ref().map_or(0, Value::len)
+fn bytes_of(change: &TreeChange) -> usize {
+    change.key.len() + change.value.as_ref().map_or(0, LeafValue::len)
 }
 
 /// The queue as a merge sees it. A merge takes an end for the end: it must not find the queue
@@ -39,9 +43,9 @@ fn bytes_of(change: &Change) -> usize {
 struct Feed(Rc<RefCell<Queue>>);
 
 impl Iterator for Feed {
-    type Item = Change;
+    type Item = TreeChange;
 
-    fn next(&mut self) -> Option<Change> {
+    fn next(&mut self) -> Option<TreeChange> {
         let mut queue = self.0.borrow_mut();
         let next = queue.changes.pop_front();
         assert!(next.is_some() || queue.is_ended, "a merge took more than it was to move");
@@ -51,25 +55,25 @@ impl Iterator for Feed {
 }
 
 #[derive(Debug)]
-pub(super) struct Sink {
+pub(super) struct ShardSink {
     file: PageFile,
     queue: Rc<RefCell<Queue>>,
     /// The tree that is built; none: it is through.
-    merge: Option<(Kind, Merge<Feed>)>,
+    merge: Option<(TreeKind, TreeMerge<Feed>)>,
     roots: Roots,
     in_flight: usize,
     is_durable: bool,
 }
 
-impl Sink {
+impl ShardSink {
     /// A file that holds nothing yet.
-    pub(super) fn new(identity: Identity) -> Sink {
+    pub(super) fn new(identity: FileIdentity) -> ShardSink {
         // A merge into an empty tree reads no page, so none has to be kept.
         let fresh = Superblock::fresh(identity);
         let mut file =
-            PageFile::open(fresh, HEAD_BYTES as u64, (0, 0), tree::FORM, Sizes::default());
+            PageFile::open(fresh, HEAD_BYTES as u64, (0, 0), tree::FORM, PageSizes::default());
         file.begin(false);
-        Sink {
+        ShardSink {
             file,
             queue: Rc::default(),
             merge: None,
@@ -79,12 +83,14 @@ impl Sink {
         }
     }
 
-    pub(super) fn begin_tree(&mut self, kind: Kind) {
+    pub(super) fn begin_tree(&mut self, kind: TreeKind) {
         self.queue = Rc::default();
         let feed = Feed(Rc::clone(&self.queue));
         // Nothing is left out: a compaction that is to come drops what it drops.
-        self.merge =
-            Some((kind, Merge::new((kind, Sizes::default()), None, Revision(i64::MIN), feed)));
+        self.merge = Some((
+            kind,
+            TreeMerge::new((kind, PageSizes::default()), None, Revision(i64::MIN), feed),
+        ));
     }
 
     /// Whether more may be fed. While it has none there is enough for a step.
@@ -94,7 +100,7 @@ impl Sink {
 
     /// Takes the next entry.
     pub(super) fn feed(&mut self, key: Bytes, value: Bytes) {
-        let change = Change { key, value: Some(value.into()) };
+        let change = TreeChange { key, value: Some(value.into()) };
         let mut queue = self.queue.borrow_mut();
         queue.bytes += bytes_of(&change);
         queue.changes.push_back(change);
@@ -111,7 +117,7 @@ impl Sink {
     }
 
     /// Goes on with the tree, if what waits is enough and the disk keeps up. True if it did.
-    pub(super) fn step(&mut self, out: &mut Vec<Op>) -> bool {
+    pub(super) fn step(&mut self, out: &mut Vec<ReshardOp>) -> bool {
         let Some((kind, merge)) = &mut self.merge else { return false };
         let is_enough = {
             let queue = self.queue.borrow();
@@ -127,12 +133,12 @@ impl Sink {
             &mut |change, _| change.value.clone(),
             CHECKPOINT_SLICE_BYTES,
         ) {
-            Ok(Step::Paused) => {}
-            Ok(Step::Done(root)) => {
+            Ok(MergeStep::Paused) => {}
+            Ok(MergeStep::Done(root)) => {
                 *root_of(&mut self.roots, kind) = root.map(|root| root.stored());
                 self.merge = None;
             }
-            read @ (Ok(Step::Wanted(_)) | Err(_)) => {
+            read @ (Ok(MergeStep::Wanted(_)) | Err(_)) => {
                 unreachable!("a merge into an empty tree reads no page: {read:?}")
             }
         }
@@ -141,15 +147,15 @@ impl Sink {
     }
 
     /// What the tree that was built holds.
-    pub(super) fn sum(&self, kind: Kind) -> Aggregate {
+    pub(super) fn sum(&self, kind: TreeKind) -> Aggregate {
         let stored = *root_of(&mut { self.roots }, kind);
         let root = stored.map(|root| Root::from_stored(&root).expect("own encoding"));
         root.map_or(Aggregate::EMPTY, |root| root.total)
     }
 
     /// All trees are built: the superblock follows, of this state but for its roots.
-    pub(super) fn seal(&mut self, state: State, out: &mut Vec<Op>) {
-        self.file.seal(State { roots: self.roots, ..state });
+    pub(super) fn seal(&mut self, state: CheckpointState, out: &mut Vec<ReshardOp>) {
+        self.file.seal(CheckpointState { roots: self.roots, ..state });
         self.submit_pending(out);
     }
 
@@ -161,15 +167,17 @@ impl Sink {
         &mut self,
         token: Token,
         result: Result<(), DiskFault>,
-        out: &mut Vec<Op>,
-    ) -> Result<(), Failed> {
+        out: &mut Vec<ReshardOp>,
+    ) -> Result<(), ReshardError> {
         self.in_flight -= 1;
         let mut ops = Vec::new();
         let done = self.file.on_done(token, result, &mut ops);
-        match done.map_err(|fault| Failed::Fault { side: Side::New, fault })? {
-            Done::Worked => {}
-            Done::Durable { .. } => self.is_durable = true,
-            Done::NoSpace => return Err(Failed::NoSpace { side: Side::New, file: self.name() }),
+        match done.map_err(|fault| ReshardError::Fault { side: Side::New, fault })? {
+            PageCompletion::Worked => {}
+            PageCompletion::Durable { .. } => self.is_durable = true,
+            PageCompletion::NoSpace => {
+                return Err(ReshardError::NoSpace { side: Side::New, file: self.name() });
+            }
         }
         self.send(ops, out);
         self.submit_pending(out);
@@ -180,13 +188,13 @@ impl Sink {
         FileId(self.file.newest().identity.shard)
     }
 
-    fn submit_pending(&mut self, out: &mut Vec<Op>) {
+    fn submit_pending(&mut self, out: &mut Vec<ReshardOp>) {
         let mut ops = Vec::new();
         self.file.submit_pending(&mut ops);
         self.send(ops, out);
     }
 
-    fn send(&mut self, ops: Vec<crate::shard::pages::DiskOp>, out: &mut Vec<Op>) {
+    fn send(&mut self, ops: Vec<crate::shard::pages::PageOp>, out: &mut Vec<ReshardOp>) {
         self.in_flight += ops.len();
         out.extend(tagged(Side::New, self.name(), ops));
     }

@@ -4,8 +4,8 @@
 use super::{Store, Trees};
 use crate::base::limits::ADOPT_SLICE_PAGES;
 use crate::base::record::Malformed;
-use crate::shard::mvcc::source::Stop;
-use crate::shard::pages::{Extent, Fault, PageRef, Pages};
+use crate::shard::mvcc::source::ReadStop;
+use crate::shard::pages::{Extent, PageFault, PageRef, Pages};
 use crate::shard::tree::{self, Damaged};
 
 #[derive(Debug)]
@@ -25,12 +25,12 @@ impl AllocatorScan {
     }
 
     /// Looks at some branches. True when none is left.
-    pub(super) fn step(&mut self, pages: &dyn Pages) -> Result<bool, Stop> {
+    pub(super) fn step(&mut self, pages: &dyn Pages) -> Result<bool, ReadStop> {
         for _ in 0..ADOPT_SLICE_PAGES {
             let Some((at, level)) = self.open.last().copied() else { return Ok(true) };
             if level > 0 {
-                let page = pages.page(at).ok_or_else(|| Stop::Wanted(vec![at]))?;
-                let damaged = |Malformed(what)| Stop::Damaged(Damaged { page: at, what });
+                let page = pages.page(at).ok_or_else(|| ReadStop::Wanted(vec![at]))?;
+                let damaged = |Malformed(what)| ReadStop::Damaged(Damaged { page: at, what });
                 let below = tree::references(&page).map_err(damaged)?;
                 self.open.pop();
                 self.open.extend(below.into_iter().map(|below| (below, level - 1)));
@@ -52,13 +52,13 @@ impl AllocatorScan {
 #[derive(Debug)]
 pub enum WorkError {
     /// A page is missing or damaged.
-    Stop(Stop),
+    Stop(ReadStop),
     /// The file cannot be relied upon.
-    Fault(Fault),
+    Fault(PageFault),
 }
 
-impl From<Stop> for WorkError {
-    fn from(stop: Stop) -> WorkError {
+impl From<ReadStop> for WorkError {
+    fn from(stop: ReadStop) -> WorkError {
         WorkError::Stop(stop)
     }
 }

@@ -9,21 +9,21 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::allocator_scan::WorkError;
-use super::throttle::Progress;
+use super::throttle::CheckpointProgress;
 use super::undo_builder::UndoBuilder;
 use super::{Frozen, Length, MetaChanges, Store, Trees};
 use crate::base::limits::PAGE_TRIM_REST_MS;
 use crate::base::{RaftIndex, Revision, Tick};
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::memtable::Memtable;
-use crate::shard::mvcc::source::Stop;
-use crate::shard::pages::{DiskOp, Done, Fault, HeldPages, Roots, State};
-use crate::shard::tree::{self, Change, Kind, Merge, Value};
+use crate::shard::mvcc::source::ReadStop;
+use crate::shard::pages::{CheckpointState, HeldPages, PageCompletion, PageFault, PageOp, Roots};
+use crate::shard::tree::{self, LeafValue, TreeChange, TreeKind, TreeMerge};
 use crate::shard::wal::ChainPoint;
 
 /// How a checkpoint ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ended {
+pub enum CheckpointEnd {
     /// Its roots are the newest.
     Durable {
         /// The log is needed only behind this entry, as far as this shard is concerned.
@@ -37,41 +37,41 @@ pub enum Ended {
     NoSpace,
 }
 
-type Changes = Box<dyn Iterator<Item = Change>>;
+type CheckpointChanges = Box<dyn Iterator<Item = TreeChange>>;
 
 #[derive(Debug)]
-pub(super) struct Checkpoint {
+pub(super) struct StoreCheckpoint {
     point: ChainPoint,
-    stage: Stage,
+    stage: CheckpointStage,
     /// As far as it has come.
     trees: Trees,
     gathered: UndoBuilder,
     cut: Revision,
     /// What `undo` and the layer held together.
     versions: u64,
-    progress: Progress,
+    progress: CheckpointProgress,
 }
 
 #[derive(Debug)]
-enum Stage {
+enum CheckpointStage {
     /// Waits for the file, or for another try.
     Due {
         is_held: bool,
     },
-    Merging(Kind, Box<Merge<Changes>>),
+    Merging(TreeKind, Box<TreeMerge<CheckpointChanges>>),
     /// Between `current` and `undo`: makes deltas.
     Encoding,
     /// Its pages and its superblock are on their way.
     Sealed,
 }
 
-impl Checkpoint {
+impl StoreCheckpoint {
     /// Whether it waits for space on the disk.
     pub(super) fn is_held(&self) -> bool {
-        matches!(self.stage, Stage::Due { is_held: true })
+        matches!(self.stage, CheckpointStage::Due { is_held: true })
     }
 
-    pub(super) fn progress(&self) -> Progress {
+    pub(super) fn progress(&self) -> CheckpointProgress {
         self.progress
     }
 }
@@ -93,20 +93,22 @@ impl Store {
     pub fn begin_checkpoint(&mut self, point: ChainPoint) {
         assert!(self.frozen.is_some(), "a checkpoint began of nothing");
         assert!(self.checkpoint.is_none(), "a checkpoint began within another one");
-        self.checkpoint = Some(Checkpoint {
+        self.checkpoint = Some(StoreCheckpoint {
             point,
-            stage: Stage::Due { is_held: false },
+            stage: CheckpointStage::Due { is_held: false },
             trees: self.trees,
             gathered: UndoBuilder::none(),
             cut: self.cut,
             versions: 0,
-            progress: Progress::default(),
+            progress: CheckpointProgress::default(),
         });
     }
 
     /// There may be space again for a checkpoint that found none.
     pub fn retry_checkpoint(&mut self) {
-        if let Some(Checkpoint { stage: Stage::Due { is_held }, .. }) = &mut self.checkpoint {
+        if let Some(StoreCheckpoint { stage: CheckpointStage::Due { is_held }, .. }) =
+            &mut self.checkpoint
+        {
             *is_held = false;
         }
     }
@@ -131,7 +133,7 @@ impl Store {
     ///
     /// # Errors
     /// A page that is missing, or a fault that the member does not survive.
-    pub fn work(&mut self, now: Tick, out: &mut Vec<DiskOp>) -> Result<bool, WorkError> {
+    pub fn work(&mut self, now: Tick, out: &mut Vec<PageOp>) -> Result<bool, WorkError> {
         self.scrub(now)?;
         self.file.submit_pending(out);
         self.look_at_space(now);
@@ -157,7 +159,7 @@ impl Store {
     /// waits for space itself.
     #[must_use]
     pub fn trim_due(&self) -> Option<Tick> {
-        let is_free = self.checkpoint.as_ref().is_none_or(Checkpoint::is_held);
+        let is_free = self.checkpoint.as_ref().is_none_or(StoreCheckpoint::is_held);
         self.trim_at.filter(|_| is_free && self.file.is_idle())
     }
 
@@ -200,11 +202,11 @@ impl Store {
 
     fn checkpoint_step(
         &mut self,
-        checkpoint: &mut Checkpoint,
+        checkpoint: &mut StoreCheckpoint,
         budget: usize,
     ) -> Result<bool, WorkError> {
         match &mut checkpoint.stage {
-            Stage::Due { is_held } => {
+            CheckpointStage::Due { is_held } => {
                 if *is_held || !self.file.is_idle() {
                     return Ok(false);
                 }
@@ -213,36 +215,36 @@ impl Store {
                 checkpoint.cut = self.cut;
                 let frozen = self.frozen.as_ref().expect("a checkpoint merges a layer");
                 checkpoint.gathered = UndoBuilder::new(&frozen.table, self.cut);
-                checkpoint.progress = Progress::of_layer(&frozen.table);
+                checkpoint.progress = CheckpointProgress::of_layer(&frozen.table);
                 checkpoint.versions = undo_len(&self.trees) + frozen.table.version_count() as u64;
-                self.merge_next(checkpoint, Kind::Current);
+                self.merge_next(checkpoint, TreeKind::Current);
                 Ok(true)
             }
-            Stage::Merging(kind, merge) => {
+            CheckpointStage::Merging(kind, merge) => {
                 if !self.file.has_room() {
                     return Ok(false);
                 }
-                let Checkpoint { gathered, progress, .. } = checkpoint;
+                let StoreCheckpoint { gathered, progress, .. } = checkpoint;
                 let kind = *kind;
                 let deltas = self.deltas.get_mut();
-                let mut take = |change: &Change, old: Option<Bytes>| {
+                let mut take = |change: &TreeChange, old: Option<Bytes>| {
                     progress.count(kind);
                     match kind {
-                        Kind::Current => gathered.take(change, old, deltas),
+                        TreeKind::Current => gathered.take(change, old, deltas),
                         _ => change.value.clone(),
                     }
                 };
                 let step = merge.step(&mut self.file, &mut take, budget);
                 if let Some(what) = checkpoint.gathered.take_wrong() {
-                    return Err(self.damaged(Kind::Current, what).into());
+                    return Err(self.damaged(TreeKind::Current, what).into());
                 }
-                match step.map_err(Stop::Damaged)? {
-                    tree::Step::Paused => {}
-                    tree::Step::Wanted(pages) => return Err(Stop::Wanted(pages).into()),
-                    tree::Step::Done(root) => {
+                match step.map_err(ReadStop::Damaged)? {
+                    tree::MergeStep::Paused => {}
+                    tree::MergeStep::Wanted(pages) => return Err(ReadStop::Wanted(pages).into()),
+                    tree::MergeStep::Done(root) => {
                         *checkpoint.trees.at(kind) = root;
                         match next_of(kind) {
-                            Some(Kind::Undo) => checkpoint.stage = Stage::Encoding,
+                            Some(TreeKind::Undo) => checkpoint.stage = CheckpointStage::Encoding,
                             Some(next) => self.merge_next(checkpoint, next),
                             None => self.seal(checkpoint),
                         }
@@ -250,37 +252,37 @@ impl Store {
                 }
                 Ok(true)
             }
-            Stage::Encoding => {
+            CheckpointStage::Encoding => {
                 let deltas = self.deltas.get_mut();
                 match checkpoint.gathered.encode(budget, deltas) {
-                    0 => self.merge_next(checkpoint, Kind::Undo),
+                    0 => self.merge_next(checkpoint, TreeKind::Undo),
                     passed => checkpoint.progress.count_encoded(passed),
                 }
                 Ok(true)
             }
-            Stage::Sealed => Ok(false),
+            CheckpointStage::Sealed => Ok(false),
         }
     }
 
-    fn merge_next(&mut self, checkpoint: &mut Checkpoint, kind: Kind) {
+    fn merge_next(&mut self, checkpoint: &mut StoreCheckpoint, kind: TreeKind) {
         let frozen = self.frozen.as_ref().expect("a checkpoint merges a layer");
         let gathered = &mut checkpoint.gathered;
-        let changes: Changes = match kind {
-            Kind::Current => Box::new(gathered.newest(&frozen.table)),
-            Kind::Undo => Box::new(gathered.take_undo()),
-            Kind::Leased => Box::new(changes_of(gathered.take_leased())),
-            Kind::Meta => Box::new(changes_of(frozen.meta.clone())),
+        let changes: CheckpointChanges = match kind {
+            TreeKind::Current => Box::new(gathered.newest(&frozen.table)),
+            TreeKind::Undo => Box::new(gathered.take_undo()),
+            TreeKind::Leased => Box::new(changes_of(gathered.take_leased())),
+            TreeKind::Meta => Box::new(changes_of(frozen.meta.clone())),
         };
         let kind_of = (kind, self.settings.sizes);
-        let merge = Merge::new(kind_of, self.root(kind), checkpoint.cut, changes);
-        checkpoint.stage = Stage::Merging(kind, Box::new(merge));
+        let merge = TreeMerge::new(kind_of, self.root(kind), checkpoint.cut, changes);
+        checkpoint.stage = CheckpointStage::Merging(kind, Box::new(merge));
     }
 
-    fn seal(&mut self, checkpoint: &mut Checkpoint) {
+    fn seal(&mut self, checkpoint: &mut StoreCheckpoint) {
         let frozen = self.frozen.as_ref().expect("a checkpoint merges a layer");
         let Trees { current, undo, leased, meta } = checkpoint.trees;
         let stored = |root: Option<tree::Root>| root.map(|root| root.stored());
-        self.file.seal(State {
+        self.file.seal(CheckpointState {
             applied: checkpoint.point,
             revision: frozen.revision,
             compact_revision: frozen.compact,
@@ -291,7 +293,7 @@ impl Store {
                 meta: stored(meta),
             },
         });
-        checkpoint.stage = Stage::Sealed;
+        checkpoint.stage = CheckpointStage::Sealed;
     }
 
     /// Takes the answer to an operation of the page file that is no read.
@@ -302,12 +304,12 @@ impl Store {
         &mut self,
         token: Token,
         result: Result<(), DiskFault>,
-        out: &mut Vec<DiskOp>,
-    ) -> Result<Option<Ended>, Fault> {
+        out: &mut Vec<PageOp>,
+    ) -> Result<Option<CheckpointEnd>, PageFault> {
         let done = self.file.on_done(token, result, out)?;
         let ended = match done {
-            Done::Worked => None,
-            Done::Durable { written } => {
+            PageCompletion::Worked => None,
+            PageCompletion::Durable { written } => {
                 let checkpoint = self.checkpoint.take().expect("a checkpoint that ends is there");
                 let frozen = self.frozen.take().expect("a checkpoint merges a layer");
                 self.trees = checkpoint.trees;
@@ -316,14 +318,14 @@ impl Store {
                 self.tree_revision = frozen.revision;
                 self.going.extend(Arc::try_unwrap(frozen.table));
                 let forgotten = checkpoint.versions.saturating_sub(undo_len(&self.trees));
-                Some(Ended::Durable { index: checkpoint.point.index, forgotten, written })
+                Some(CheckpointEnd::Durable { index: checkpoint.point.index, forgotten, written })
             }
-            Done::NoSpace => {
+            PageCompletion::NoSpace => {
                 self.trim_at = Some(Tick(0));
                 let checkpoint = self.checkpoint.as_mut();
                 checkpoint.expect("a checkpoint that ends is there").stage =
-                    Stage::Due { is_held: true };
-                Some(Ended::NoSpace)
+                    CheckpointStage::Due { is_held: true };
+                Some(CheckpointEnd::NoSpace)
             }
         };
         self.file.submit_pending(out);
@@ -336,26 +338,26 @@ fn undo_len(trees: &Trees) -> u64 {
 }
 
 /// The tree that is merged behind this one.
-fn next_of(kind: Kind) -> Option<Kind> {
+fn next_of(kind: TreeKind) -> Option<TreeKind> {
     match kind {
-        Kind::Current => Some(Kind::Undo),
-        Kind::Undo => Some(Kind::Leased),
-        Kind::Leased => Some(Kind::Meta),
-        Kind::Meta => None,
+        TreeKind::Current => Some(TreeKind::Undo),
+        TreeKind::Undo => Some(TreeKind::Leased),
+        TreeKind::Leased => Some(TreeKind::Meta),
+        TreeKind::Meta => None,
     }
 }
 
 impl Trees {
-    fn at(&mut self, kind: Kind) -> &mut Option<tree::Root> {
+    fn at(&mut self, kind: TreeKind) -> &mut Option<tree::Root> {
         match kind {
-            Kind::Current => &mut self.current,
-            Kind::Undo => &mut self.undo,
-            Kind::Leased => &mut self.leased,
-            Kind::Meta => &mut self.meta,
+            TreeKind::Current => &mut self.current,
+            TreeKind::Undo => &mut self.undo,
+            TreeKind::Leased => &mut self.leased,
+            TreeKind::Meta => &mut self.meta,
         }
     }
 }
 
-fn changes_of(map: MetaChanges) -> impl Iterator<Item = Change> {
-    map.into_iter().map(|(key, value)| Change { key, value: value.map(Value::from) })
+fn changes_of(map: MetaChanges) -> impl Iterator<Item = TreeChange> {
+    map.into_iter().map(|(key, value)| TreeChange { key, value: value.map(LeafValue::from) })
 }

@@ -13,20 +13,20 @@ use super::Store;
 use crate::base::range::{Direction, KeyRange};
 use crate::base::record::Record;
 use crate::base::{ChangeId, Revision, Sub};
-use crate::shard::mvcc::hash::{HashOf, Hashed};
-use crate::shard::mvcc::source::{Stop, Walk};
-use crate::shard::tree::{Delta, Kind, Replaced};
+use crate::shard::mvcc::hash::{HashOf, HashedVersion};
+use crate::shard::mvcc::source::{ReadStop, Walk};
+use crate::shard::tree::{Delta, Replaced, TreeKind};
 
 /// Lists what counts of one shard, in slices.
 #[derive(Debug)]
 pub struct HashList {
     of: HashOf,
-    stage: Stage,
-    found: Vec<Hashed>,
+    stage: HashStage,
+    found: Vec<HashedVersion>,
 }
 
 #[derive(Debug)]
-enum Stage {
+enum HashStage {
     Keys { after: Option<Bytes> },
     Undo { after: ChangeId },
     Done,
@@ -36,7 +36,7 @@ impl HashList {
     /// Begins a list.
     #[must_use]
     pub fn new(of: HashOf) -> HashList {
-        HashList { of, stage: Stage::Keys { after: None }, found: Vec::new() }
+        HashList { of, stage: HashStage::Keys { after: None }, found: Vec::new() }
     }
 
     /// What the hash is of.
@@ -48,18 +48,18 @@ impl HashList {
     /// Looks at `count` more keys or changes. True when the list is complete.
     ///
     /// # Errors
-    /// [`Stop`] when a page is missing or damaged; the next step goes on from there.
-    pub fn step(&mut self, store: &Store, count: usize) -> Result<bool, Stop> {
+    /// [`ReadStop`] when a page is missing or damaged; the next step goes on from there.
+    pub fn step(&mut self, store: &Store, count: usize) -> Result<bool, ReadStop> {
         match &mut self.stage {
-            Stage::Keys { after } => {
-                let mut found = Found { of: self.of, list: &mut self.found };
+            HashStage::Keys { after } => {
+                let mut found = HashCollector { of: self.of, list: &mut self.found };
                 if pass_keys(store, &mut found, after, count)? == Walk::Ended {
                     let first = (self.of.compact.max(Revision(0)), Sub(u32::MAX));
-                    self.stage = Stage::Undo { after: first };
+                    self.stage = HashStage::Undo { after: first };
                 }
             }
-            Stage::Undo { after } => {
-                let mut found = Found { of: self.of, list: &mut self.found };
+            HashStage::Undo { after } => {
+                let mut found = HashCollector { of: self.of, list: &mut self.found };
                 let mut left = count;
                 let walked = store.walk_undo(*after, &mut |place, undone| {
                     if left == 0 {
@@ -75,17 +75,17 @@ impl HashList {
                     ControlFlow::Continue(())
                 })?;
                 if walked == Walk::Ended {
-                    self.stage = Stage::Done;
+                    self.stage = HashStage::Done;
                 }
             }
-            Stage::Done => {}
+            HashStage::Done => {}
         }
-        Ok(matches!(self.stage, Stage::Done))
+        Ok(matches!(self.stage, HashStage::Done))
     }
 
     /// The complete list, in order.
     #[must_use]
-    pub fn finish(mut self) -> Vec<Hashed> {
+    pub fn finish(mut self) -> Vec<HashedVersion> {
         self.found.sort_unstable();
         self.found.dedup();
         self.found
@@ -95,16 +95,16 @@ impl HashList {
 /// Passes `count` keys behind `after`, which moves on.
 fn pass_keys(
     store: &Store,
-    found: &mut Found<'_>,
+    found: &mut HashCollector<'_>,
     after: &mut Option<Bytes>,
     count: usize,
-) -> Result<Walk, Stop> {
+) -> Result<Walk, ReadStop> {
     let everything = KeyRange::all();
     let ascending = Direction::Ascending;
     let mut above = store.above(&everything, ascending, after.as_deref()).peekable();
     let mut left = count;
     let mut reached: Option<Vec<u8>> = None;
-    let mut wrong: Option<Stop> = None;
+    let mut wrong: Option<ReadStop> = None;
     // One key: what is below the layers, then what is in them.
     let mut pass = |key: &[u8], below: Option<&Record>, layers: [Option<_>; 2]| {
         if left == 0 {
@@ -130,7 +130,7 @@ fn pass_keys(
         ControlFlow::Continue(())
     };
     let behind = after.clone();
-    let walked = store.tree(Kind::Current).walk(&everything, behind.as_deref(), &mut |entry| {
+    let walked = store.tree(TreeKind::Current).walk(&everything, behind.as_deref(), &mut |entry| {
         while let Some((key, layers)) = above.next_if(|(key, _)| *key < entry.key()) {
             pass(key, None, layers)?;
         }
@@ -159,23 +159,23 @@ fn pass_keys(
 }
 
 /// Takes what counts.
-struct Found<'a> {
+struct HashCollector<'a> {
     of: HashOf,
-    list: &'a mut Vec<Hashed>,
+    list: &'a mut Vec<HashedVersion>,
 }
 
-impl Found<'_> {
+impl HashCollector<'_> {
     /// A version, and the revision at which it was replaced, if it was.
     fn offer(&mut self, version: &Record, replaced: Option<Revision>) {
         if self.counts(version.revision, version.is_tombstone(), replaced) {
-            self.list.push(Hashed::of(version));
+            self.list.push(HashedVersion::of(version));
         }
     }
 
     /// A live version of which the checksum is known.
     fn offer_sum(&mut self, delta: &Delta, replaced: Revision) {
         if self.counts(delta.revision, false, Some(replaced)) {
-            self.list.push(Hashed::of_sum(delta.at(), delta.kv_crc, delta.kv_len));
+            self.list.push(HashedVersion::of_sum(delta.at(), delta.kv_crc, delta.kv_len));
         }
     }
 

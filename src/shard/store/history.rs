@@ -8,8 +8,8 @@ use super::Store;
 use crate::base::range::{KeyRange, RangeEnd};
 use crate::base::{ChangeId, Revision, Sub};
 use crate::shard::memtable::net_of;
-use crate::shard::mvcc::source::{CountState, Stop, Walk};
-use crate::shard::tree::{Kind, UndoRecord, undo_key, undo_place};
+use crate::shard::mvcc::source::{CountState, ReadStop, Walk};
+use crate::shard::tree::{TreeKind, UndoRecord, undo_key, undo_place};
 
 impl Store {
     /// Visits what undoes each change behind `after` that the trees hold, oldest first. What is
@@ -18,18 +18,18 @@ impl Store {
         &self,
         after: ChangeId,
         visit: &mut dyn FnMut(ChangeId, UndoRecord) -> ControlFlow<()>,
-    ) -> Result<Walk, Stop> {
+    ) -> Result<Walk, ReadStop> {
         let start = undo_key((after.0.max(Revision(0)), after.1));
         let range = KeyRange { start: Bytes::copy_from_slice(&start), end: RangeEnd::Open };
         let mut stop = None;
-        let walked = self.tree(Kind::Undo).walk(&range, Some(&start), &mut |entry| {
+        let walked = self.tree(TreeKind::Undo).walk(&range, Some(&start), &mut |entry| {
             let found = undo_place(entry.key()).and_then(|place| {
                 UndoRecord::decode(&entry.value_bytes()).map(|undone| (place, undone))
             });
             match found {
                 Ok((place, undone)) => visit(place, undone),
                 Err(what) => {
-                    stop = Some(self.damaged(Kind::Undo, what));
+                    stop = Some(self.damaged(TreeKind::Undo, what));
                     ControlFlow::Break(())
                 }
             }
@@ -44,7 +44,7 @@ impl Store {
         range: &KeyRange,
         state: &mut CountState,
         left: &mut usize,
-    ) -> Result<bool, Stop> {
+    ) -> Result<bool, ReadStop> {
         let after = state.reached;
         let walked = self.walk_undo(after, &mut |place, undone| {
             if *left == 0 {

@@ -15,11 +15,11 @@ use super::Store;
 use super::history_window::Ask;
 use crate::base::change::{Change, HistoryWindow};
 use crate::base::limits::PAGES_AHEAD;
-use crate::base::record::{Malformed, Record, Turn};
+use crate::base::record::{KeyTransition, Malformed, Record};
 use crate::base::{ChangeId, Revision, Sub};
-use crate::shard::mvcc::source::{Stop, Walk};
+use crate::shard::mvcc::source::{ReadStop, Walk};
 use crate::shard::pages::PageRef;
-use crate::shard::tree::{Delta, Kind, Replaced, UndoRecord};
+use crate::shard::tree::{Delta, Replaced, TreeKind, UndoRecord};
 
 /// Slices of changes that a window takes from the trees; then it ends early.
 const STRETCH_SLICES_MAX: usize = 4;
@@ -41,7 +41,7 @@ const LEADS_NOWHERE: Malformed = Malformed("a delta behind which no version stan
 /// Changes that the trees hold, as far as they were passed.
 #[derive(Debug)]
 pub(super) struct HistoryScan {
-    stage: Stage,
+    stage: ScanStage,
     reached: ChangeId,
     /// The last revision whole; set when all changes are here.
     end: Revision,
@@ -61,7 +61,7 @@ pub(super) struct HistoryScan {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum ScanStage {
     Passing,
     LookingThrough,
     LookingUp,
@@ -86,7 +86,7 @@ impl HistoryScan {
     /// Of the changes behind a revision.
     pub(super) fn new(after: Revision) -> HistoryScan {
         HistoryScan {
-            stage: Stage::Passing,
+            stage: ScanStage::Passing,
             reached: (after, Sub(u32::MAX)),
             end: after,
             seen: 0,
@@ -101,15 +101,23 @@ impl HistoryScan {
     }
 
     /// A slice of work; the window when it is all there.
-    pub(super) fn step(&mut self, store: &Store, ask: &Ask) -> Result<Option<HistoryWindow>, Stop> {
+    pub(super) fn step(
+        &mut self,
+        store: &Store,
+        ask: &Ask,
+    ) -> Result<Option<HistoryWindow>, ReadStop> {
         let mut left = ask.changes_max;
         while left > 0 {
             let (is_done, next) = match self.stage {
-                Stage::Passing => (self.pass(store, ask, &mut left)?, Stage::LookingThrough),
-                Stage::LookingThrough => (self.look_through(store, &mut left)?, Stage::LookingUp),
-                Stage::LookingUp => (self.look_up(store, &mut left)?, Stage::Unrolling),
-                Stage::Unrolling => (self.unroll(store, &mut left)?, Stage::Done),
-                Stage::Done => return Ok(Some(self.finish(store))),
+                ScanStage::Passing => {
+                    (self.pass(store, ask, &mut left)?, ScanStage::LookingThrough)
+                }
+                ScanStage::LookingThrough => {
+                    (self.look_through(store, &mut left)?, ScanStage::LookingUp)
+                }
+                ScanStage::LookingUp => (self.look_up(store, &mut left)?, ScanStage::Unrolling),
+                ScanStage::Unrolling => (self.unroll(store, &mut left)?, ScanStage::Done),
+                ScanStage::Done => return Ok(Some(self.finish(store))),
             };
             if is_done {
                 self.stage = next;
@@ -122,7 +130,7 @@ impl HistoryScan {
     }
 
     /// Gathers changes. True when all are here.
-    fn pass(&mut self, store: &Store, ask: &Ask, left: &mut usize) -> Result<bool, Stop> {
+    fn pass(&mut self, store: &Store, ask: &Ask, left: &mut usize) -> Result<bool, ReadStop> {
         let mut end = None;
         let mut is_paused = false;
         let after = self.reached;
@@ -146,7 +154,7 @@ impl HistoryScan {
             self.reached = place;
             self.seen += 1;
             if ask.range.contains(&undone.key) {
-                let made = if undone.turn == Turn::Created { usual } else { 0 };
+                let made = if undone.turn == KeyTransition::Created { usual } else { 0 };
                 self.bytes += made.max(2 * undone.replaced_bytes().max(undone.key.len()));
                 self.changes.push((place, undone.copied()));
             }
@@ -192,13 +200,13 @@ impl HistoryScan {
         }
         self.changes.truncate(left);
         self.end = self.changes[left - 1].0.0;
-        self.stage = Stage::LookingThrough;
+        self.stage = ScanStage::LookingThrough;
         self.open_keys(store, ask);
     }
 
     /// Looks through the changes behind the end, up to the next whole version of each key. True
     /// when no more of them are to be looked at.
-    fn look_through(&mut self, store: &Store, left: &mut usize) -> Result<bool, Stop> {
+    fn look_through(&mut self, store: &Store, left: &mut usize) -> Result<bool, ReadStop> {
         let HistoryScan { open, versions, versions_left, beyond, .. } = self;
         let mut wrong = None;
         let mut is_paused = false;
@@ -251,7 +259,7 @@ impl HistoryScan {
 
     /// Looks up what the changes behind the end did not tell: from the newest version below the
     /// layers, if they were all looked through, else key by key. True when nothing is left.
-    fn look_up(&mut self, store: &Store, left: &mut usize) -> Result<bool, Stop> {
+    fn look_up(&mut self, store: &Store, left: &mut usize) -> Result<bool, ReadStop> {
         let HistoryScan { open, versions, versions_left, beyond, end, .. } = self;
         // A checkpoint may have ended since.
         let is_complete = beyond.complete == Some(store.tree_revision);
@@ -272,7 +280,7 @@ impl HistoryScan {
                     charge(version.as_ref(), versions_left, left);
                     found.push((key.clone(), version));
                 }
-                Err(Stop::Wanted(pages)) => wanted.extend(pages),
+                Err(ReadStop::Wanted(pages)) => wanted.extend(pages),
                 Err(damaged) => return Err(damaged),
             }
             if wanted.len() >= PAGES_AHEAD {
@@ -284,7 +292,7 @@ impl HistoryScan {
             versions.insert(key, version);
         }
         if !wanted.is_empty() {
-            return Err(Stop::Wanted(wanted));
+            return Err(ReadStop::Wanted(wanted));
         }
         if open.is_empty() {
             self.beyond = HistoryTail::default();
@@ -294,7 +302,7 @@ impl HistoryScan {
 
     /// Goes through the changes from the end: what a change made is what is there behind it. True
     /// when the first one is reached.
-    fn unroll(&mut self, store: &Store, left: &mut usize) -> Result<bool, Stop> {
+    fn unroll(&mut self, store: &Store, left: &mut usize) -> Result<bool, ReadStop> {
         while let Some((place, undone)) = self.changes.iter().rev().nth(self.rebuilt.len()) {
             if *left == 0 {
                 return Ok(false);
@@ -302,9 +310,11 @@ impl HistoryScan {
             *left = left.saturating_sub(VERSION_COST);
             let there = self.versions.remove(&undone.key).flatten();
             let record = match undone.turn {
-                Turn::Deleted => Arc::new(Record::tombstone(&undone.key, place.0, place.1)),
+                KeyTransition::Deleted => {
+                    Arc::new(Record::tombstone(&undone.key, place.0, place.1))
+                }
                 _ => there.filter(|there| there.at() == *place).ok_or_else(|| {
-                    store.damaged(Kind::Undo, Malformed("a change that no version belongs to"))
+                    store.damaged(TreeKind::Undo, Malformed("a change that no version belongs to"))
                 })?,
             };
             let previous = match &undone.replaced {
@@ -367,10 +377,10 @@ impl Store {
         &self,
         newest: Option<Record>,
         deltas: &[Delta],
-    ) -> Result<Option<Arc<Record>>, Stop> {
+    ) -> Result<Option<Arc<Record>>, ReadStop> {
         let mut version = newest.filter(|newest| !newest.is_tombstone());
         for delta in deltas.iter().rev() {
-            let next = version.ok_or_else(|| self.damaged(Kind::Undo, LEADS_NOWHERE))?;
+            let next = version.ok_or_else(|| self.damaged(TreeKind::Undo, LEADS_NOWHERE))?;
             version = Some(self.expand(delta, &next)?);
         }
         Ok(version.map(Arc::new))

@@ -11,10 +11,10 @@ use super::history_scan::HistoryScan;
 use crate::base::change::{Change, HistoryWindow};
 use crate::base::limits::{PAGES_AHEAD, STRETCH_CHANGES_MAX};
 use crate::base::range::KeyRange;
-use crate::base::record::{Record, Turn};
+use crate::base::record::{KeyTransition, Record};
 use crate::base::{ChangeId, Revision};
 use crate::shard::memtable::Versions;
-use crate::shard::mvcc::source::Stop;
+use crate::shard::mvcc::source::ReadStop;
 
 /// What is asked for: the changes of a range above a revision and not above another, in order,
 /// each with the key's version below its revision. The shard has applied the latter.
@@ -70,8 +70,8 @@ impl HistoryCursor {
     /// Goes on for a slice. The window, once all that it needs is there.
     ///
     /// # Errors
-    /// [`Stop`] when a page is missing or damaged; what was found until then is kept.
-    pub fn step(&mut self, store: &Store) -> Result<Option<HistoryWindow>, Stop> {
+    /// [`ReadStop`] when a page is missing or damaged; what was found until then is kept.
+    pub fn step(&mut self, store: &Store) -> Result<Option<HistoryWindow>, ReadStop> {
         let Ask { range, after, upto, .. } = &self.ask;
         if upto <= after || range.is_empty() {
             let reached = *upto.max(after);
@@ -86,7 +86,7 @@ impl HistoryCursor {
 
     // --- what the layers hold -------------------------------------------------------------
 
-    fn of_layers(&mut self, store: &Store) -> Result<HistoryWindow, Stop> {
+    fn of_layers(&mut self, store: &Store) -> Result<HistoryWindow, ReadStop> {
         let layers = [store.frozen.as_ref().map(|frozen| &*frozen.table), Some(&store.active)];
         let layers = layers.into_iter().flatten();
         if let Some(key) = self.ask.range.as_single().cloned() {
@@ -104,7 +104,7 @@ impl HistoryCursor {
         &mut self,
         store: &Store,
         changes: impl Iterator<Item = (&'a Arc<Record>, &'a Versions)>,
-    ) -> Result<HistoryWindow, Stop> {
+    ) -> Result<HistoryWindow, ReadStop> {
         let mut window = HistoryWindow { reached: self.ask.upto, changes: Vec::new() };
         let (mut bytes, mut last) = (0, None);
         let mut wanted = Vec::new();
@@ -126,7 +126,7 @@ impl HistoryCursor {
             }
             let previous = match self.previous_of(store, record, versions) {
                 Ok(previous) => previous,
-                Err(Stop::Wanted(pages)) => {
+                Err(ReadStop::Wanted(pages)) => {
                     wanted.extend(pages);
                     if wanted.len() >= PAGES_AHEAD {
                         break;
@@ -138,7 +138,7 @@ impl HistoryCursor {
             bytes += record.kv().len() + previous.as_ref().map_or(0, |one| one.kv().len());
             window.changes.push(Change { record: Arc::clone(record), previous });
         }
-        if wanted.is_empty() { Ok(window) } else { Err(Stop::Wanted(wanted)) }
+        if wanted.is_empty() { Ok(window) } else { Err(ReadStop::Wanted(wanted)) }
     }
 
     /// The key's version below a change's revision.
@@ -147,7 +147,7 @@ impl HistoryCursor {
         store: &Store,
         record: &Arc<Record>,
         versions: &Versions,
-    ) -> Result<Option<Arc<Record>>, Stop> {
+    ) -> Result<Option<Arc<Record>>, ReadStop> {
         let before = record.revision.before();
         if before < store.floor {
             return Ok(None);
@@ -156,7 +156,7 @@ impl HistoryCursor {
             return Ok(Some(last).filter(|last| !last.is_tombstone()).cloned());
         }
         let is_first = versions.first().is_some_and(|first| first.at() == record.at());
-        if is_first && record.turn() == Turn::Created {
+        if is_first && record.turn() == KeyTransition::Created {
             return Ok(None);
         }
         if let Some(found) = self.previous.get(&record.at()) {

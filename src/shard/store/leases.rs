@@ -11,8 +11,8 @@ use bytes::Bytes;
 use super::Store;
 use crate::base::range::{KeyRange, RangeEnd};
 use crate::base::{ChangeId, LeaseId, Revision, Sub};
-use crate::shard::mvcc::source::Stop;
-use crate::shard::tree::{Kind, lease_of, leased_key};
+use crate::shard::mvcc::source::ReadStop;
+use crate::shard::tree::{TreeKind, lease_of, leased_key};
 
 /// Keys of a lease that the trees hold, as far as they were found.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ pub struct LeasedBelow {
 pub struct LeaseKeysAt {
     id: LeaseId,
     at: Revision,
-    stage: Stage,
+    stage: LeaseStage,
     /// Keys that may have been on it.
     leased: Vec<Bytes>,
     others: BTreeSet<Bytes>,
@@ -37,7 +37,7 @@ pub struct LeaseKeysAt {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum LeaseStage {
     /// Gathers the keys that are on it.
     Leased,
     /// Gathers the keys that have changed since.
@@ -52,23 +52,23 @@ impl LeaseKeysAt {
     pub fn new(store: &Store, id: LeaseId, at: Revision) -> LeaseKeysAt {
         // What a layer holds now may be in the trees later, behind the place that is reached there.
         let others = store.layers().flat_map(|layer| layer.keys_on(id)).collect();
-        let (stage, reached) = (Stage::Leased, (at, Sub(u32::MAX)));
+        let (stage, reached) = (LeaseStage::Leased, (at, Sub(u32::MAX)));
         LeaseKeysAt { id, at, stage, leased: Vec::new(), others, reached, found: Vec::new() }
     }
 
     /// Goes on. The keys, ascending, when it has them all.
     ///
     /// # Errors
-    /// [`Stop`] when a page is missing or damaged.
-    pub fn step(&mut self, store: &Store) -> Result<Vec<Bytes>, Stop> {
-        if self.stage == Stage::Leased {
+    /// [`ReadStop`] when a page is missing or damaged.
+    pub fn step(&mut self, store: &Store) -> Result<Vec<Bytes>, ReadStop> {
+        if self.stage == LeaseStage::Leased {
             store.leased_below(self.id, &mut self.leased)?;
             self.others.extend(self.leased.drain(..));
-            self.stage = Stage::Changed;
+            self.stage = LeaseStage::Changed;
         }
-        if self.stage == Stage::Changed {
+        if self.stage == LeaseStage::Changed {
             self.pass_changes(store)?;
-            self.stage = Stage::Versions;
+            self.stage = LeaseStage::Versions;
         }
         while let Some(key) = self.others.first() {
             let version = store.at(key, self.at)?;
@@ -78,7 +78,7 @@ impl LeaseKeysAt {
         Ok(std::mem::take(&mut self.found))
     }
 
-    fn pass_changes(&mut self, store: &Store) -> Result<(), Stop> {
+    fn pass_changes(&mut self, store: &Store) -> Result<(), ReadStop> {
         let LeaseKeysAt { at, others, reached, .. } = self;
         if reached.0 < store.tree_revision {
             store.walk_undo(*reached, &mut |place, undone| {
@@ -109,8 +109,8 @@ impl Store {
     /// handed in again as long as the newest versions are the same.
     ///
     /// # Errors
-    /// [`Stop`] when a page is missing or damaged.
-    pub fn keys_of(&self, id: LeaseId, below: &mut LeasedBelow) -> Result<Vec<Bytes>, Stop> {
+    /// [`ReadStop`] when a page is missing or damaged.
+    pub fn keys_of(&self, id: LeaseId, below: &mut LeasedBelow) -> Result<Vec<Bytes>, ReadStop> {
         if below.of != self.tree_revision {
             *below = LeasedBelow { of: self.tree_revision, keys: Vec::new() };
         }
@@ -126,17 +126,17 @@ impl Store {
     }
 
     /// Adds the keys of a lease that the trees hold to those that were found before, ascending.
-    fn leased_below(&self, id: LeaseId, keys: &mut Vec<Bytes>) -> Result<(), Stop> {
+    fn leased_below(&self, id: LeaseId, keys: &mut Vec<Bytes>) -> Result<(), ReadStop> {
         let start = Bytes::from(leased_key(id, b""));
         let range = KeyRange { start, end: RangeEnd::Open };
         let after = keys.last().map(|last| leased_key(id, last));
         let mut wrong = None;
-        self.tree(Kind::Leased).walk(&range, after.as_deref(), &mut |entry| {
+        self.tree(TreeKind::Leased).walk(&range, after.as_deref(), &mut |entry| {
             match lease_of(entry.key()) {
                 Ok((lease, _)) if lease != id => return ControlFlow::Break(()),
                 Ok((_, key)) => keys.extend(key.map(Bytes::copy_from_slice)),
                 Err(what) => {
-                    wrong = Some(self.damaged(Kind::Leased, what));
+                    wrong = Some(self.damaged(TreeKind::Leased, what));
                     return ControlFlow::Break(());
                 }
             }

@@ -22,7 +22,7 @@ const ALARM: u8 = 2;
 
 /// One entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Entry {
+pub enum MetaEntry {
     /// A lease that exists.
     Lease {
         /// Its name.
@@ -70,7 +70,7 @@ pub fn alarm_key(member: u64, kind: AlarmKind) -> Bytes {
 ///
 /// # Errors
 /// [`Malformed`] says what is wrong with it.
-pub fn decode(key: &[u8], value: &[u8]) -> Result<Entry, Malformed> {
+pub fn decode(key: &[u8], value: &[u8]) -> Result<MetaEntry, Malformed> {
     match key {
         [LEASE, rest @ ..] => {
             let id = <[u8; 8]>::try_from(rest).map_err(|_| Malformed("a lease without its ID"))?;
@@ -80,7 +80,7 @@ pub fn decode(key: &[u8], value: &[u8]) -> Result<Entry, Malformed> {
             if id == LeaseId::NONE || ttl_s <= 0 {
                 return Err(Malformed("a lease that nobody was granted"));
             }
-            Ok(Entry::Lease { id, ttl_s })
+            Ok(MetaEntry::Lease { id, ttl_s })
         }
         [ALARM, rest @ ..] => {
             let (member, kind) = match rest {
@@ -89,12 +89,14 @@ pub fn decode(key: &[u8], value: &[u8]) -> Result<Entry, Malformed> {
             };
             let member = member.map_err(|_| Malformed("an alarm without its member"))?;
             let kind = AlarmKind::of_tag(kind).ok_or(Malformed("an alarm of unknown kind"))?;
-            Ok(Entry::Alarm { member: u64::from_be_bytes(member), kind })
+            Ok(MetaEntry::Alarm { member: u64::from_be_bytes(member), kind })
         }
         key if AccessChange::is_key(key) => {
-            Ok(Entry::Access(AccessChange::decode(key, Some(value))?))
+            Ok(MetaEntry::Access(AccessChange::decode(key, Some(value))?))
         }
-        key if MemberChange::is_key(key) => Ok(Entry::Member(MemberChange::decode(key, value)?)),
+        key if MemberChange::is_key(key) => {
+            Ok(MetaEntry::Member(MemberChange::decode(key, value)?))
+        }
         _ => Err(Malformed("an entry of meta of unknown kind")),
     }
 }
@@ -107,16 +109,16 @@ mod tests {
     fn entries_read_back() {
         for id in [i64::MIN, -1, 1, i64::MAX].map(LeaseId) {
             let found = decode(&lease_key(id), &lease_value(60));
-            assert_eq!(found, Ok(Entry::Lease { id, ttl_s: 60 }));
+            assert_eq!(found, Ok(MetaEntry::Lease { id, ttl_s: 60 }));
             assert!(decode(&lease_key(id), &lease_value(0)).is_err());
         }
         for kind in [AlarmKind::NoSpace, AlarmKind::Corrupt] {
             let found = decode(&alarm_key(u64::MAX - 3, kind), b"");
-            assert_eq!(found, Ok(Entry::Alarm { member: u64::MAX - 3, kind }));
+            assert_eq!(found, Ok(MetaEntry::Alarm { member: u64::MAX - 3, kind }));
         }
         let state = AccessChange::State { enabled: true, revision: 7 };
         let found = decode(&state.key(), &state.value().expect("a state stays"));
-        assert_eq!(found, Ok(Entry::Access(state)));
+        assert_eq!(found, Ok(MetaEntry::Access(state)));
         assert!(decode(&lease_key(LeaseId::NONE), &lease_value(60)).is_err());
         let lease = lease_key(LeaseId(1));
         for (key, value) in [(&b""[..], &b""[..]), (&lease, b"1"), (&lease[..5], b""), (&[3], b"")]

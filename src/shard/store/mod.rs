@@ -38,16 +38,16 @@ use crate::base::effect::AlarmKind;
 use crate::base::members::MemberChange;
 use crate::base::record::{Malformed, Record};
 use crate::base::{LeaseId, RaftIndex, Revision, Tick};
-use crate::shard::Sizes;
+use crate::shard::PageSizes;
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::memtable::Memtable;
 use crate::shard::pages::{
-    DiskOp, Fault, PageFile, PageRef, Read, SUPERBLOCK_UNITS, Superblock, UNIT_BYTES,
+    PageFault, PageFile, PageOp, PageRef, ReadOutcome, SUPERBLOCK_UNITS, Superblock, UNIT_BYTES,
 };
-use crate::shard::tree::{self, Kind, Reader, Root};
+use crate::shard::tree::{self, Root, TreeKind, TreeReader};
 
 pub use allocator_scan::WorkError;
-pub use checkpoint::Ended;
+pub use checkpoint::CheckpointEnd;
 pub use hash::HashList;
 pub use history_window::HistoryCursor;
 pub use leases::{LeaseKeysAt, LeasedBelow};
@@ -55,7 +55,7 @@ pub use overlaid::Overlaid;
 pub use scrub::ScrubSettings;
 
 use allocator_scan::AllocatorScan;
-use checkpoint::Checkpoint;
+use checkpoint::StoreCheckpoint;
 use delta::Deltas;
 use read::Trails;
 use scrub::Scrubbing;
@@ -65,7 +65,7 @@ const LAYER_SLICE_RECORDS: usize = 500;
 
 /// What a shard may take of the machine.
 #[derive(Clone, Copy, Debug)]
-pub struct Settings {
+pub struct StoreSettings {
     /// Bytes of pages in memory.
     pub cache_bytes: usize,
     /// Pages in memory however large they are.
@@ -77,7 +77,7 @@ pub struct Settings {
     /// Passes over all pages.
     pub scrub: ScrubSettings,
     /// Sizes of its pages.
-    pub sizes: Sizes,
+    pub sizes: PageSizes,
 }
 
 /// The trees at their newest roots. `None`: the tree is empty.
@@ -106,7 +106,7 @@ struct Frozen {
 /// A shard's state.
 #[derive(Debug)]
 pub struct Store {
-    settings: Settings,
+    settings: StoreSettings,
     active: Memtable,
     meta: MetaChanges,
     frozen: Option<Frozen>,
@@ -122,7 +122,7 @@ pub struct Store {
     /// What no read at or above this revision needs may be gone already.
     cut: Revision,
     allocator_scan: Option<AllocatorScan>,
-    checkpoint: Option<Checkpoint>,
+    checkpoint: Option<StoreCheckpoint>,
     /// How far the log is ahead of the checkpoint, in thousandths of what makes one due.
     log_ahead: u64,
     scrubbing: Scrubbing,
@@ -155,7 +155,7 @@ impl Store {
         superblock: Superblock,
         file_bytes: u64,
         leases: BTreeSet<LeaseId>,
-        settings: Settings,
+        settings: StoreSettings,
     ) -> Result<Store, Malformed> {
         let state = superblock.state;
         let root = |stored: Option<_>| stored.map(|one| Root::from_stored(&one)).transpose();
@@ -288,7 +288,7 @@ impl Store {
 
     /// Asks for pages, the first of them above all, and says whether it was taken on: else it is
     /// to be asked for again when any read has ended.
-    pub fn request_pages(&mut self, wanted: &[PageRef], out: &mut Vec<DiskOp>) -> bool {
+    pub fn request_pages(&mut self, wanted: &[PageRef], out: &mut Vec<PageOp>) -> bool {
         let is_taken = self.file.wish_ahead(wanted);
         self.file.submit_pending(out);
         is_taken
@@ -308,8 +308,8 @@ impl Store {
         &mut self,
         token: Token,
         result: Result<Bytes, DiskFault>,
-        out: &mut Vec<DiskOp>,
-    ) -> Result<Read, Fault> {
+        out: &mut Vec<PageOp>,
+    ) -> Result<ReadOutcome, PageFault> {
         let read = self.file.on_read(token, result.as_deref().map_err(|fault| *fault));
         self.file.submit_pending(out);
         read
@@ -336,16 +336,16 @@ impl Store {
             .flatten()
     }
 
-    fn tree(&self, kind: Kind) -> Reader<'_> {
-        Reader::new(kind, self.root(kind), &self.file)
+    fn tree(&self, kind: TreeKind) -> TreeReader<'_> {
+        TreeReader::new(kind, self.root(kind), &self.file)
     }
 
-    fn root(&self, kind: Kind) -> Option<Root> {
+    fn root(&self, kind: TreeKind) -> Option<Root> {
         match kind {
-            Kind::Current => self.trees.current,
-            Kind::Undo => self.trees.undo,
-            Kind::Leased => self.trees.leased,
-            Kind::Meta => self.trees.meta,
+            TreeKind::Current => self.trees.current,
+            TreeKind::Undo => self.trees.undo,
+            TreeKind::Leased => self.trees.leased,
+            TreeKind::Meta => self.trees.meta,
         }
     }
 

@@ -9,7 +9,9 @@ use bytes::Bytes;
 use super::Store;
 use crate::base::range::{Direction, KeyRange, RangeEnd};
 use crate::base::record::Record;
-use crate::shard::mvcc::source::{AsOf, CountState, Counted, Source, Stop, Visitor, Walk};
+use crate::shard::mvcc::source::{
+    AsOf, CountState, PartialCount, ReadStop, VersionSource, VersionVisitor, Walk,
+};
 
 /// The state with writes in flight over it.
 #[derive(Clone, Copy, Debug)]
@@ -25,8 +27,8 @@ impl<'a> Overlaid<'a> {
     /// The newest version of `key`, if it is live.
     ///
     /// # Errors
-    /// [`Stop`] when a page is missing or damaged.
-    pub fn newest(&self, key: &[u8]) -> Result<Option<Arc<Record>>, Stop> {
+    /// [`ReadStop`] when a page is missing or damaged.
+    pub fn newest(&self, key: &[u8]) -> Result<Option<Arc<Record>>, ReadStop> {
         match self.overlay.get(key) {
             Some(record) => Ok(live(record).cloned()),
             None => self.store.newest(key),
@@ -41,8 +43,8 @@ impl<'a> Overlaid<'a> {
     /// Live keys of `range`, writes in flight included.
     ///
     /// # Errors
-    /// [`Stop`].
-    pub fn count_newest(&self, range: &KeyRange) -> Result<u64, Stop> {
+    /// [`ReadStop`].
+    pub fn count_newest(&self, range: &KeyRange) -> Result<u64, ReadStop> {
         let mut count = self.store.count_newest(range)?;
         for record in self.in_flight(range) {
             match (self.store.newest(record.key())?.is_some(), live(record).is_some()) {
@@ -94,15 +96,15 @@ fn live(record: &Arc<Record>) -> Option<&Arc<Record>> {
     Some(record).filter(|record| !record.is_tombstone())
 }
 
-impl Source for Overlaid<'_> {
+impl VersionSource for Overlaid<'_> {
     fn walk(
         &self,
         range: &KeyRange,
         direction: Direction,
         after: Option<&[u8]>,
         as_of: AsOf,
-        visit: &mut Visitor<'_>,
-    ) -> Result<Walk, Stop> {
+        visit: &mut VersionVisitor<'_>,
+    ) -> Result<Walk, ReadStop> {
         if as_of != AsOf::Newest {
             // What is in flight is newer than every revision that can be asked for.
             return self.store.walk(range, direction, after, as_of, visit);
@@ -137,9 +139,9 @@ impl Source for Overlaid<'_> {
         as_of: AsOf,
         from: CountState,
         budget: usize,
-    ) -> Result<Counted, Stop> {
+    ) -> Result<PartialCount, ReadStop> {
         match as_of {
-            AsOf::Newest => self.count_newest(range).map(Counted::Total),
+            AsOf::Newest => self.count_newest(range).map(PartialCount::Total),
             AsOf::At(_) => self.store.count_slice(range, as_of, from, budget),
         }
     }

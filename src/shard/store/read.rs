@@ -12,8 +12,12 @@ use crate::base::range::{Direction, KeyRange};
 use crate::base::record::{Malformed, Record};
 use crate::base::{ChangeId, Revision, Sub};
 use crate::shard::memtable::{Memtable, Versions};
-use crate::shard::mvcc::source::{AsOf, CountState, Counted, Source, Stop, Visitor, Walk};
-use crate::shard::tree::{Chain, Damaged, Delta, Entry, Kind, Replaced, UndoRecord, undo_key};
+use crate::shard::mvcc::source::{
+    AsOf, CountState, PartialCount, ReadStop, VersionSource, VersionVisitor, Walk,
+};
+use crate::shard::tree::{
+    Damaged, Delta, LeafEntry, Replaced, TreeKind, UndoChain, UndoRecord, undo_key,
+};
 
 /// Reads of old versions that remember how far they have come while they wait for a page. With one
 /// more, another begins anew.
@@ -34,11 +38,11 @@ pub(super) struct Trail {
 enum Gap {
     /// The key did not exist before.
     Beginning,
-    Stop(Stop),
+    Stop(ReadStop),
 }
 
-impl From<Stop> for Gap {
-    fn from(stop: Stop) -> Gap {
+impl From<ReadStop> for Gap {
+    fn from(stop: ReadStop) -> Gap {
         Gap::Stop(stop)
     }
 }
@@ -50,8 +54,8 @@ impl Store {
     /// The newest version of `key`, if it is live.
     ///
     /// # Errors
-    /// [`Stop`] when a page is missing or damaged; so for all reads.
-    pub fn newest(&self, key: &[u8]) -> Result<Option<Arc<Record>>, Stop> {
+    /// [`ReadStop`] when a page is missing or damaged; so for all reads.
+    pub fn newest(&self, key: &[u8]) -> Result<Option<Arc<Record>>, ReadStop> {
         let last = match self.layers().find_map(|layer| layer.versions_of(key)?.last()) {
             Some(record) => Some(Arc::clone(record)),
             None => self.current(key)?.map(|(newest, _)| Arc::new(newest)),
@@ -62,8 +66,8 @@ impl Store {
     /// The version of `key` as of `revision`, if it was live then.
     ///
     /// # Errors
-    /// [`Stop`].
-    pub fn at(&self, key: &[u8], revision: Revision) -> Result<Option<Arc<Record>>, Stop> {
+    /// [`ReadStop`].
+    pub fn at(&self, key: &[u8], revision: Revision) -> Result<Option<Arc<Record>>, ReadStop> {
         self.check_readable(revision);
         let held = self.layers().find_map(|layer| layer.versions_of(key)?.last_at(revision));
         let last = match held {
@@ -79,38 +83,39 @@ impl Store {
     /// Live keys of `range` at the newest revision.
     ///
     /// # Errors
-    /// [`Stop`].
-    pub fn count_newest(&self, range: &KeyRange) -> Result<u64, Stop> {
+    /// [`ReadStop`].
+    pub fn count_newest(&self, range: &KeyRange) -> Result<u64, ReadStop> {
         if let Some(key) = range.as_single() {
             return Ok(u64::from(self.newest(key)?.is_some()));
         }
-        let below = self.tree(Kind::Current).count(range)?.live;
+        let below = self.tree(TreeKind::Current).count(range)?.live;
         let net: i64 = self.layers().map(|layer| layer.net(range)).sum();
         let count = below.checked_add_signed(net);
-        count.ok_or_else(|| self.damaged(Kind::Current, Malformed("it holds too few live keys")))
+        count
+            .ok_or_else(|| self.damaged(TreeKind::Current, Malformed("it holds too few live keys")))
     }
 
     /// The newest version of a key below the layers, a tombstone included, and its chain. A copy:
     /// who keeps a version must not keep its page.
-    fn current(&self, key: &[u8]) -> Result<Option<(Record, Chain)>, Stop> {
-        let Some(value) = self.tree(Kind::Current).get(key)? else { return Ok(None) };
+    fn current(&self, key: &[u8]) -> Result<Option<(Record, UndoChain)>, ReadStop> {
+        let Some(value) = self.tree(TreeKind::Current).get(key)? else { return Ok(None) };
         self.version(&Bytes::copy_from_slice(&value)).map(Some)
     }
 
     /// The newest version of a key below the layers, a tombstone included.
-    pub(super) fn below(&self, key: &[u8]) -> Result<Option<Record>, Stop> {
+    pub(super) fn below(&self, key: &[u8]) -> Result<Option<Record>, ReadStop> {
         Ok(self.current(key)?.map(|(newest, _)| newest))
     }
 
     /// What a value of `current` says.
-    pub(super) fn version(&self, value: &Bytes) -> Result<(Record, Chain), Stop> {
-        let parts = Chain::split(value);
+    pub(super) fn version(&self, value: &Bytes) -> Result<(Record, UndoChain), ReadStop> {
+        let parts = UndoChain::split(value);
         let decoded = parts.and_then(|(log, chain)| Ok((Record::decode(log)?, chain)));
-        decoded.map_err(|what| self.damaged(Kind::Current, what))
+        decoded.map_err(|what| self.damaged(TreeKind::Current, what))
     }
 
     /// The last version as of a state that an entry of `current` leads to, a tombstone included.
-    fn last_below(&self, entry: &Entry<'_>, as_of: AsOf) -> Result<Option<Record>, Stop> {
+    fn last_below(&self, entry: &LeafEntry<'_>, as_of: AsOf) -> Result<Option<Record>, ReadStop> {
         let newest = self.version(&entry.value_bytes())?;
         match as_of {
             AsOf::Newest => Ok(Some(newest.0)),
@@ -123,9 +128,9 @@ impl Store {
     /// on from there.
     pub(super) fn back(
         &self,
-        (newest, chain): (Record, Chain),
+        (newest, chain): (Record, UndoChain),
         revision: Revision,
-    ) -> Result<Option<Record>, Stop> {
+    ) -> Result<Option<Record>, ReadStop> {
         if newest.revision <= revision {
             return Ok(Some(newest));
         }
@@ -155,11 +160,11 @@ impl Store {
         if let Some(place) = trail.whole.filter(|(named, _)| *named > revision) {
             let Replaced::Whole { record, before } = self.undone(place)?.replaced else {
                 let what = Malformed("an entry that is named holds no whole version");
-                return Err(self.damaged(Kind::Undo, what).into());
+                return Err(self.damaged(TreeKind::Undo, what).into());
             };
             if before.is_some_and(|before| before >= place) {
                 let what = Malformed("an entry that names a later one");
-                return Err(self.damaged(Kind::Undo, what).into());
+                return Err(self.damaged(TreeKind::Undo, what).into());
             }
             trail.whole = before;
             // The last of them alone is needed.
@@ -178,24 +183,24 @@ impl Store {
         };
         if version.at() >= trail.version.at() {
             let what = Malformed("an entry that leads to a later version");
-            return Err(self.damaged(Kind::Undo, what).into());
+            return Err(self.damaged(TreeKind::Undo, what).into());
         }
         trail.version = version;
         Ok(true)
     }
 
     /// What undoes the change at a place that a version names.
-    fn undone(&self, place: ChangeId) -> Result<UndoRecord, Stop> {
+    fn undone(&self, place: ChangeId) -> Result<UndoRecord, ReadStop> {
         let missing = Malformed("an entry is missing that a version names");
-        let value = self.tree(Kind::Undo).get(&undo_key(place))?;
+        let value = self.tree(TreeKind::Undo).get(&undo_key(place))?;
         let undone = value.ok_or(missing).and_then(|value| UndoRecord::decode(&value));
-        undone.map_err(|what| self.damaged(Kind::Undo, what))
+        undone.map_err(|what| self.damaged(TreeKind::Undo, what))
     }
 
     /// The version that `next` replaced.
-    pub(super) fn expand(&self, delta: &Delta, next: &Record) -> Result<Record, Stop> {
+    pub(super) fn expand(&self, delta: &Delta, next: &Record) -> Result<Record, ReadStop> {
         let expanded = self.deltas.borrow_mut().expand(delta, next);
-        expanded.map_err(|what| self.damaged(Kind::Undo, what))
+        expanded.map_err(|what| self.damaged(TreeKind::Undo, what))
     }
 
     pub(super) fn check_readable(&self, revision: Revision) {
@@ -205,9 +210,9 @@ impl Store {
 
     /// A tree holds what it cannot hold, or lacks what it must hold. One that has no page at all is
     /// the superblock's fault.
-    pub(super) fn damaged(&self, kind: Kind, what: Malformed) -> Stop {
+    pub(super) fn damaged(&self, kind: TreeKind, what: Malformed) -> ReadStop {
         let page = self.root(kind).map_or_else(|| self.file.newest().place(), |root| root.page);
-        Stop::Damaged(Damaged { page, what: what.0 })
+        ReadStop::Damaged(Damaged { page, what: what.0 })
     }
 
     /// The keys of `range` that the layers hold, in this direction: all, or those that follow
@@ -248,15 +253,15 @@ fn in_layers<'a>(found: InLayers<'a>, as_of: AsOf) -> Option<Option<&'a Arc<Reco
     Some(Some(last).filter(|record| !record.is_tombstone()))
 }
 
-impl Source for Store {
+impl VersionSource for Store {
     fn walk(
         &self,
         range: &KeyRange,
         direction: Direction,
         after: Option<&[u8]>,
         as_of: AsOf,
-        visit: &mut Visitor<'_>,
-    ) -> Result<Walk, Stop> {
+        visit: &mut VersionVisitor<'_>,
+    ) -> Result<Walk, ReadStop> {
         if let AsOf::At(revision) = as_of {
             self.check_readable(revision);
         }
@@ -276,7 +281,7 @@ impl Source for Store {
         }
         let mut above = self.above(range, direction, after).peekable();
         let mut stop = None;
-        let mut visit_below = |entry: Entry<'_>| {
+        let mut visit_below = |entry: LeafEntry<'_>| {
             let is_before = |key: &[u8]| direction.compare(key, entry.key()).is_lt();
             while let Some((key, found)) = above.next_if(|(key, _)| is_before(key)) {
                 if visit(key, in_layers(found, as_of).flatten()).is_break() {
@@ -298,7 +303,7 @@ impl Source for Store {
                 }
             }
         };
-        let tree = self.tree(Kind::Current);
+        let tree = self.tree(TreeKind::Current);
         let walked = match direction {
             Direction::Ascending => tree.walk(range, after, &mut visit_below),
             Direction::Descending => tree.walk_back(range, after, &mut visit_below),
@@ -322,16 +327,16 @@ impl Source for Store {
         as_of: AsOf,
         from: CountState,
         budget: usize,
-    ) -> Result<Counted, Stop> {
+    ) -> Result<PartialCount, ReadStop> {
         if as_of == AsOf::Newest {
-            return self.count_newest(range).map(Counted::Total);
+            return self.count_newest(range).map(PartialCount::Total);
         }
         self.check_readable(from.reached.0);
         let mut state = from;
         let counted = self.count_back(range, &mut state, budget);
         match counted {
             // What was passed in this slice is passed for good.
-            Err(Stop::Wanted(_)) if state != from => Ok(Counted::Partly(state)),
+            Err(ReadStop::Wanted(_)) if state != from => Ok(PartialCount::Partly(state)),
             other => other,
         }
     }
@@ -348,7 +353,7 @@ impl Source for Store {
             return false;
         }
         if let Some(root) = self.trees.current {
-            let within = self.tree(Kind::Current).count(range);
+            let within = self.tree(TreeKind::Current).count(range);
             keys += whole(within.map_or(root.total.live, |within| within.live));
         }
         // A key costs more to visit than a change to pass over.
@@ -367,11 +372,11 @@ impl Store {
         range: &KeyRange,
         state: &mut CountState,
         budget: usize,
-    ) -> Result<Counted, Stop> {
+    ) -> Result<PartialCount, ReadStop> {
         let mut left = budget;
         let is_below = state.reached < (self.tree_revision, Sub(u32::MAX));
         if is_below && !self.pass_undo(range, state, &mut left)? {
-            return Ok(Counted::Partly(*state));
+            return Ok(PartialCount::Partly(*state));
         }
         let layers: [Option<&Memtable>; 2] =
             [self.frozen.as_ref().map(|frozen| &*frozen.table), Some(&self.active)];
@@ -380,13 +385,14 @@ impl Store {
             state.net += net;
             if let Some(reached) = reached {
                 state.reached = reached;
-                return Ok(Counted::Partly(*state));
+                return Ok(PartialCount::Partly(*state));
             }
             state.reached = state.reached.max(layer.last_change());
         }
         // Taken in the same slice as the last changes, so the two agree.
         let now = self.count_newest(range)?;
-        let total = now.checked_add_signed(-state.net).map(Counted::Total);
-        total.ok_or_else(|| self.damaged(Kind::Current, Malformed("it holds too few live keys")))
+        let total = now.checked_add_signed(-state.net).map(PartialCount::Total);
+        total
+            .ok_or_else(|| self.damaged(TreeKind::Current, Malformed("it holds too few live keys")))
     }
 }

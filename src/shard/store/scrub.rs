@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 
 use super::Store;
 use crate::base::Tick;
-use crate::shard::mvcc::source::Stop;
+use crate::shard::mvcc::source::ReadStop;
 use crate::shard::pages::{PageRef, Scrub};
-use crate::shard::tree::{Kind, LeafPages};
+use crate::shard::tree::{LeafPages, TreeKind};
 
 /// How often, and how fast.
 #[derive(Clone, Copy, Debug)]
@@ -21,28 +21,28 @@ pub struct ScrubSettings {
 pub(super) enum Scrubbing {
     /// Until then; none: the first step says.
     Resting(Option<Tick>),
-    Passing(Pass),
+    Passing(ScrubPass),
 }
 
 /// A pass under way: leaf by leaf, each found by its key on the newest root.
 #[derive(Debug)]
-pub(super) struct Pass {
+pub(super) struct ScrubPass {
     pace: Scrub,
-    kind: Kind,
+    kind: TreeKind,
     from: Vec<u8>,
     /// The pages of the leaf there, and where to go on when they are read.
     pages: VecDeque<PageRef>,
     next: Option<Vec<u8>>,
 }
 
-const KINDS: [Kind; 4] = [Kind::Current, Kind::Undo, Kind::Leased, Kind::Meta];
+const KINDS: [TreeKind; 4] = [TreeKind::Current, TreeKind::Undo, TreeKind::Leased, TreeKind::Meta];
 
 impl Store {
     /// Has the next page read if it is due. What it finds comes out of [`Store::on_read`].
     ///
     /// # Errors
-    /// [`Stop`] when a branch is missing or damaged.
-    pub fn scrub(&mut self, now: Tick) -> Result<(), Stop> {
+    /// [`ReadStop`] when a branch is missing or damaged.
+    pub fn scrub(&mut self, now: Tick) -> Result<(), ReadStop> {
         let Some(rest_ms) = self.settings.scrub.rest_ms else { return Ok(()) };
         let pass = match &mut self.scrubbing {
             Scrubbing::Resting(until) => {
@@ -50,7 +50,7 @@ impl Store {
                     return Ok(());
                 }
                 let pace = Scrub::new(now, self.settings.scrub.bytes_per_s);
-                self.scrubbing = Scrubbing::Passing(Pass {
+                self.scrubbing = Scrubbing::Passing(ScrubPass {
                     pace,
                     kind: KINDS[0],
                     from: Vec::new(),

@@ -18,10 +18,10 @@
 //! make room, which there is to the brim in the end. The checkpoint does not rest by then.
 
 use super::Store;
-use super::checkpoint::Checkpoint;
+use super::checkpoint::StoreCheckpoint;
 use crate::base::limits::{CHECKPOINT_SLICE_BYTES, SLICE_PAUSE_NS};
 use crate::shard::memtable::Memtable;
-use crate::shard::tree::Kind;
+use crate::shard::tree::TreeKind;
 
 /// The same while the next layer is far ahead.
 const CHECKPOINT_HURRIED_SLICE_BYTES: usize = 128 << 10;
@@ -40,25 +40,25 @@ const CHECKPOINT_KEY_STEPS: usize = 8;
 /// tried, or one that went into `undo`. A key that went into `current` is several: where keys are
 /// far apart a leaf is read and written for each.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Progress {
+pub(super) struct CheckpointProgress {
     merged: u64,
     due: u64,
 }
 
-impl Progress {
+impl CheckpointProgress {
     /// Of a layer of which nothing is merged yet.
-    pub(super) fn of_layer(table: &Memtable) -> Progress {
+    pub(super) fn of_layer(table: &Memtable) -> CheckpointProgress {
         let keys = table.key_count() * CHECKPOINT_KEY_STEPS;
         let due = keys + 2 * table.version_count();
-        Progress { merged: 0, due: due as u64 }
+        CheckpointProgress { merged: 0, due: due as u64 }
     }
 
     /// A change went into a tree. What `leased` and `meta` take is little.
-    pub(super) fn count(&mut self, kind: Kind) {
+    pub(super) fn count(&mut self, kind: TreeKind) {
         match kind {
-            Kind::Current => self.merged += CHECKPOINT_KEY_STEPS as u64,
-            Kind::Undo => self.merged += 1,
-            Kind::Leased | Kind::Meta => self.merged = self.due,
+            TreeKind::Current => self.merged += CHECKPOINT_KEY_STEPS as u64,
+            TreeKind::Undo => self.merged += 1,
+            TreeKind::Leased | TreeKind::Meta => self.merged = self.due,
         }
     }
 
@@ -85,7 +85,7 @@ impl Store {
     /// waits for space on the disk is not waited for: what frees space has to go on.
     #[must_use]
     pub fn has_room(&self, in_flight: u64) -> bool {
-        let is_held = self.checkpoint.as_ref().is_some_and(Checkpoint::is_held);
+        let is_held = self.checkpoint.as_ref().is_some_and(StoreCheckpoint::is_held);
         if self.frozen.is_none() || is_held {
             return true;
         }
@@ -128,8 +128,8 @@ impl Store {
         self.settings.memtable_bytes / 3
     }
 
-    fn progress(&self) -> Progress {
-        self.checkpoint.as_ref().map_or_else(Progress::default, Checkpoint::progress)
+    fn progress(&self) -> CheckpointProgress {
+        self.checkpoint.as_ref().map_or_else(CheckpointProgress::default, StoreCheckpoint::progress)
     }
 }
 

@@ -16,11 +16,11 @@ use super::MetaChanges;
 use super::delta::Deltas;
 use crate::base::limits::MERGE_AHEAD_CHANGES;
 use crate::base::range::{Direction, KeyRange};
-use crate::base::record::{Malformed, Record, Turn};
+use crate::base::record::{KeyTransition, Malformed, Record};
 use crate::base::{ChangeId, LeaseId, Revision};
 use crate::shard::memtable::{Memtable, Versions};
 use crate::shard::tree::{
-    Chain, Change, Delta, Form, REPLACED_COST_BYTES, Value, leased_key, undo_key,
+    Delta, Form, LeafValue, REPLACED_COST_BYTES, TreeChange, UndoChain, leased_key, undo_key,
 };
 
 /// Changes of one bucket, about.
@@ -32,11 +32,11 @@ const ENTRY_COST_BYTES: usize = 64;
 #[derive(Debug)]
 struct PendingUndo {
     record: Arc<Record>,
-    replaced: Replaced,
+    replaced: ReplacedVersion,
 }
 
 #[derive(Debug)]
-enum Replaced {
+enum ReplacedVersion {
     Nothing,
     /// A version of the layer's own, of which a delta is to be tried.
     Before(Arc<Record>),
@@ -57,7 +57,7 @@ enum Replaced {
 type Named = Option<ChangeId>;
 
 /// The versions of the keys that the merge has been given and has not taken yet.
-type Ahead = Rc<RefCell<VecDeque<Versions>>>;
+type PrefetchedVersions = Rc<RefCell<VecDeque<Versions>>>;
 
 #[derive(Debug)]
 pub(super) struct UndoBuilder {
@@ -69,7 +69,7 @@ pub(super) struct UndoBuilder {
     /// Buckets and changes of the next one of which deltas were tried.
     encoded: (usize, usize),
     leased: MetaChanges,
-    ahead: Ahead,
+    ahead: PrefetchedVersions,
     wrong: Option<Malformed>,
 }
 
@@ -83,7 +83,7 @@ impl UndoBuilder {
             buckets: VecDeque::new(),
             encoded: (0, 0),
             leased: BTreeMap::new(),
-            ahead: Ahead::default(),
+            ahead: PrefetchedVersions::default(),
             wrong: None,
         }
     }
@@ -103,7 +103,7 @@ impl UndoBuilder {
 
     /// The newest version of each key of the layer, in key order. Each key is to be taken in the
     /// same order.
-    pub(super) fn newest(&self, table: &Arc<Memtable>) -> impl Iterator<Item = Change> + use<> {
+    pub(super) fn newest(&self, table: &Arc<Memtable>) -> impl Iterator<Item = TreeChange> + use<> {
         Newest {
             table: Arc::clone(table),
             after: None,
@@ -115,10 +115,10 @@ impl UndoBuilder {
     /// The next key's change, and what `current` held beside it. What it holds from now on.
     pub(super) fn take(
         &mut self,
-        change: &Change,
+        change: &TreeChange,
         old: Option<Bytes>,
         deltas: &mut Deltas,
-    ) -> Option<Value> {
+    ) -> Option<LeafValue> {
         let versions = self.ahead.borrow_mut().pop_front().expect("a key that was given");
         match self.take_key(&change.key, &versions, old.as_ref(), deltas) {
             Ok(chain) => versions.last().map(|newest| chain.behind(newest)),
@@ -135,14 +135,14 @@ impl UndoBuilder {
         versions: &Versions,
         old: Option<&Bytes>,
         deltas: &mut Deltas,
-    ) -> Result<Chain, Malformed> {
-        let below = old.map(Chain::split).transpose()?;
+    ) -> Result<UndoChain, Malformed> {
+        let below = old.map(UndoChain::split).transpose()?;
         let (below, mut chain) =
-            below.map_or((None, Chain::default()), |(log, chain)| (Some(log), chain));
+            below.map_or((None, UndoChain::default()), |(log, chain)| (Some(log), chain));
         let head = below.as_ref().map(|log| Record::head(log)).transpose()?;
         let first = versions.above(Revision(-1)).next();
         if let (Some(head), Some(first)) = (&head, first)
-            && head.is_tombstone != (first.turn() == Turn::Created)
+            && head.is_tombstone != (first.turn() == KeyTransition::Created)
         {
             return Err(Malformed("a version that the next change of its key does not follow"));
         }
@@ -156,18 +156,19 @@ impl UndoBuilder {
             let is_whole = is_named || version.is_tombstone();
             let replaced = match (last.replace(version), &below) {
                 (Some(last), _) if is_whole || last.is_tombstone() => {
-                    Replaced::Version { record: Arc::clone(last), before }
+                    ReplacedVersion::Version { record: Arc::clone(last), before }
                 }
-                (Some(last), _) => Replaced::Before(Arc::clone(last)),
-                (None, None) => Replaced::Nothing,
+                (Some(last), _) => ReplacedVersion::Before(Arc::clone(last)),
+                (None, None) => ReplacedVersion::Nothing,
                 (None, Some(log)) => {
                     let delta = match is_whole {
                         true => None,
                         false => deltas.make(&Record::decode(log.clone())?, version),
                     };
                     // A copy: what waits must not keep a page.
-                    let whole = || Replaced::Below { log: Bytes::copy_from_slice(log), before };
-                    delta.map_or_else(whole, Replaced::Delta)
+                    let whole =
+                        || ReplacedVersion::Below { log: Bytes::copy_from_slice(log), before };
+                    delta.map_or_else(whole, ReplacedVersion::Delta)
                 }
             };
             // What a compaction has cut already never reaches the disk.
@@ -219,7 +220,7 @@ impl UndoBuilder {
     }
 
     /// What goes into `undo`, in order.
-    pub(super) fn take_undo(&mut self) -> impl Iterator<Item = Change> + use<> {
+    pub(super) fn take_undo(&mut self) -> impl Iterator<Item = TreeChange> + use<> {
         let mut buckets = std::mem::take(&mut self.buckets);
         let mut bucket = Vec::new();
         std::iter::from_fn(move || {
@@ -237,33 +238,33 @@ impl UndoBuilder {
     }
 }
 
-impl Replaced {
+impl ReplacedVersion {
     /// Tries a delta, if one is due. How many bytes were looked at.
     fn encode(&mut self, next: &Record, deltas: &mut Deltas) -> usize {
-        let Replaced::Before(last) = self else { return ENTRY_COST_BYTES };
+        let ReplacedVersion::Before(last) = self else { return ENTRY_COST_BYTES };
         let record = Arc::clone(last);
         let cost = REPLACED_COST_BYTES + record.log().len();
         *self = match deltas.make(&record, next) {
-            Some(delta) => Replaced::Delta(delta),
-            None => Replaced::Version { record, before: None },
+            Some(delta) => ReplacedVersion::Delta(delta),
+            None => ReplacedVersion::Version { record, before: None },
         };
         cost
     }
 }
 
 impl PendingUndo {
-    fn change(&self) -> Change {
+    fn change(&self) -> TreeChange {
         let form = match &self.replaced {
-            Replaced::Nothing => Form::Nothing,
-            Replaced::Before(record) => Form::Whole { log: record.log(), before: None },
-            Replaced::Version { record, before } => {
+            ReplacedVersion::Nothing => Form::Nothing,
+            ReplacedVersion::Before(record) => Form::Whole { log: record.log(), before: None },
+            ReplacedVersion::Version { record, before } => {
                 Form::Whole { log: record.log(), before: *before }
             }
-            Replaced::Below { log, before } => Form::Whole { log, before: *before },
-            Replaced::Delta(delta) => Form::Delta(delta),
+            ReplacedVersion::Below { log, before } => Form::Whole { log, before: *before },
+            ReplacedVersion::Delta(delta) => Form::Delta(delta),
         };
         let value = form.encode(self.record.turn(), self.record.key());
-        Change { key: Bytes::copy_from_slice(&undo_key(self.record.at())), value: Some(value) }
+        TreeChange { key: Bytes::copy_from_slice(&undo_key(self.record.at())), value: Some(value) }
     }
 }
 
@@ -271,14 +272,14 @@ impl PendingUndo {
 struct Newest {
     table: Arc<Memtable>,
     after: Option<Bytes>,
-    changes: VecDeque<Change>,
-    ahead: Ahead,
+    changes: VecDeque<TreeChange>,
+    ahead: PrefetchedVersions,
 }
 
 impl Iterator for Newest {
-    type Item = Change;
+    type Item = TreeChange;
 
-    fn next(&mut self) -> Option<Change> {
+    fn next(&mut self) -> Option<TreeChange> {
         if self.changes.is_empty() {
             let everything = KeyRange::all();
             let mut ahead = self.ahead.borrow_mut();
@@ -286,7 +287,7 @@ impl Iterator for Newest {
             for (_, versions) in keys.take(MERGE_AHEAD_CHANGES / 8) {
                 let last = versions.last().expect("a key of a layer has a version");
                 let (key, value) = (last.key_bytes(), Some(last.log().clone().into()));
-                self.changes.push_back(Change { key, value });
+                self.changes.push_back(TreeChange { key, value });
                 ahead.push_back(versions.clone());
             }
             self.after = self.changes.back().map(|last| last.key.clone()).or(self.after.take());

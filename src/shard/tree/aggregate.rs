@@ -2,7 +2,7 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Kind;
+use super::TreeKind;
 use super::entries;
 use crate::base::Revision;
 use crate::base::limits::TREE_HEIGHT_MAX;
@@ -150,19 +150,19 @@ pub struct Root {
 impl Root {
     /// The form in which a superblock holds it: behind the sums, zeros.
     #[must_use]
-    pub fn stored(&self) -> pages::Root {
+    pub fn stored(&self) -> pages::StoredRoot {
         let mut aggregate = self.total.encode().to_vec();
         aggregate.resize(AGGREGATE_BYTES, 0);
         let aggregate = aggregate.try_into().expect("just so long");
-        pages::Root { page: self.page, height: self.height, aggregate }
+        pages::StoredRoot { page: self.page, height: self.height, aggregate }
     }
 
     /// Reads that form back.
     ///
     /// # Errors
     /// [`Malformed`] for a tree that is higher than any, or sums of a later format.
-    pub fn from_stored(stored: &pages::Root) -> Result<Root, Malformed> {
-        let pages::Root { page, height, aggregate } = *stored;
+    pub fn from_stored(stored: &pages::StoredRoot) -> Result<Root, Malformed> {
+        let pages::StoredRoot { page, height, aggregate } = *stored;
         if height > TREE_HEIGHT_MAX {
             return Err(Malformed("a root above the height of any tree"));
         }
@@ -178,7 +178,7 @@ const _: () = assert!(Aggregate::ENCODED_BYTES <= AGGREGATE_BYTES);
 
 /// What an entry counts as, but for its hash. `entry` is the key, `key_len` long, and the value.
 pub(super) fn measure(
-    kind: Kind,
+    kind: TreeKind,
     level: u8,
     entry: &[u8],
     key_len: usize,
@@ -193,14 +193,14 @@ pub(super) fn measure(
 /// The same of a leaf's entry, of whose value only the start is looked at: of `current` that is
 /// the version.
 pub(super) fn measure_leaf(
-    kind: Kind,
+    kind: TreeKind,
     key: &[u8],
     start: &[u8],
     value_len: usize,
 ) -> Result<Aggregate, Malformed> {
     let one = Aggregate { live: 1, bytes: value_len as u64, ..Aggregate::EMPTY };
     match kind {
-        Kind::Current => {
+        TreeKind::Current => {
             let head = Record::head(start)?;
             let newest = Aggregate { newest: head.revision, ..Aggregate::EMPTY };
             Ok(match head.is_tombstone {
@@ -208,18 +208,18 @@ pub(super) fn measure_leaf(
                 false => Aggregate { live: 1, bytes: head.kv_len as u64, ..newest },
             })
         }
-        Kind::Undo => {
+        TreeKind::Undo => {
             let (revision, _) = entries::undo_place(key)?;
             Ok(Aggregate { newest: revision, oldest: revision, ..one })
         }
-        Kind::Leased | Kind::Meta => Ok(one),
+        TreeKind::Leased | TreeKind::Meta => Ok(one),
     }
 }
 
 /// What an entry counts as, its hash included: of key and value as they stand in the leaf, but for
 /// what stands behind a version.
 pub(super) fn measure_and_hash(
-    kind: Kind,
+    kind: TreeKind,
     level: u8,
     entry: &[u8],
     key_len: usize,
@@ -228,7 +228,7 @@ pub(super) fn measure_and_hash(
     if level == 0 && found.live > 0 {
         // The chain behind a version is how this member found it, not what it is.
         let hashed = match kind {
-            Kind::Current => key_len + Record::head(&entry[key_len..])?.log_len,
+            TreeKind::Current => key_len + Record::head(&entry[key_len..])?.log_len,
             _ => entry.len(),
         };
         found.hash = xxh3_64(&entry[..hashed]);
@@ -254,7 +254,7 @@ mod tests {
         let stored = root.stored();
         assert_eq!(Root::from_stored(&stored), Ok(root));
         assert_eq!((stored.page, stored.height), (page, 2));
-        let high = pages::Root { height: TREE_HEIGHT_MAX + 1, ..stored };
+        let high = pages::StoredRoot { height: TREE_HEIGHT_MAX + 1, ..stored };
         assert!(Root::from_stored(&high).is_err());
         let mut later = stored;
         later.aggregate[Aggregate::ENCODED_BYTES] = 1;

@@ -4,38 +4,38 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::page::{ENTRY_OVERHEAD_BYTES, Value};
+use super::page::{ENTRY_OVERHEAD_BYTES, LeafValue};
 use crate::base::limits::MERGE_AHEAD_CHANGES;
 
 /// What becomes of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
+pub struct TreeChange {
     /// The key.
     pub key: Bytes,
     /// Its new value; `None` takes it out.
-    pub value: Option<Value>,
+    pub value: Option<LeafValue>,
 }
 
-impl Change {
+impl TreeChange {
     /// Bytes that it moves, and takes of a page.
     pub(super) fn cost(&self) -> usize {
-        self.key.len() + self.value.as_ref().map_or(0, Value::len) + ENTRY_OVERHEAD_BYTES
+        self.key.len() + self.value.as_ref().map_or(0, LeafValue::len) + ENTRY_OVERHEAD_BYTES
     }
 }
 
 /// The changes, with some of them in sight.
-pub(super) struct Changes<I> {
+pub(super) struct TreeChanges<I> {
     rest: I,
-    ahead: VecDeque<Change>,
+    ahead: VecDeque<TreeChange>,
     last: Option<Bytes>,
 }
 
-impl<I: Iterator<Item = Change>> Changes<I> {
-    pub(super) fn new(rest: I) -> Changes<I> {
-        Changes { rest, ahead: VecDeque::new(), last: None }
+impl<I: Iterator<Item = TreeChange>> TreeChanges<I> {
+    pub(super) fn new(rest: I) -> TreeChanges<I> {
+        TreeChanges { rest, ahead: VecDeque::new(), last: None }
     }
 
-    pub(super) fn peek(&mut self) -> Option<&Change> {
+    pub(super) fn peek(&mut self) -> Option<&TreeChange> {
         if self.ahead.is_empty() {
             self.fetch();
         }
@@ -43,17 +43,17 @@ impl<I: Iterator<Item = Change>> Changes<I> {
     }
 
     /// The next one, if its key is below `upper`.
-    pub(super) fn peek_below(&mut self, upper: Option<&[u8]>) -> Option<&Change> {
+    pub(super) fn peek_below(&mut self, upper: Option<&[u8]>) -> Option<&TreeChange> {
         self.peek().filter(|change| upper.is_none_or(|upper| &change.key[..] < upper))
     }
 
-    pub(super) fn next(&mut self) -> Option<Change> {
+    pub(super) fn next(&mut self) -> Option<TreeChange> {
         self.peek()?;
         self.ahead.pop_front()
     }
 
     /// The next ones, as far as they can be seen, and whether these are all.
-    pub(super) fn in_sight(&mut self) -> (impl Iterator<Item = &Change>, bool) {
+    pub(super) fn in_sight(&mut self) -> (impl Iterator<Item = &TreeChange>, bool) {
         while self.ahead.len() < MERGE_AHEAD_CHANGES && self.fetch() {}
         (self.ahead.iter(), self.ahead.len() < MERGE_AHEAD_CHANGES)
     }

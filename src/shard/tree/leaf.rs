@@ -9,10 +9,10 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-use super::Kind;
+use super::TreeKind;
 use super::aggregate::{Aggregate, Child, measure_and_hash};
-use super::page::{Entry, Page};
-use super::read::{Bounds, Measure, Stop, damaged, open};
+use super::page::{LeafEntry, Page};
+use super::read::{Bounds, Measure, ReadStop, damaged, open};
 use crate::base::range::Direction;
 use crate::base::record::Malformed;
 use crate::shard::pages::{PageRef, Pages};
@@ -33,34 +33,34 @@ struct Sheet {
 
 /// The entries that a way through a leaf has ahead.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Span {
-    page: Run,
-    patch: Run,
+pub(super) struct LeafSpan {
+    page: LeafRun,
+    patch: LeafRun,
 }
 
 /// Entries of one page, from the first to before the second.
 #[derive(Clone, Copy, Debug, Default)]
-struct Run {
+struct LeafRun {
     low: usize,
     high: usize,
 }
 
 impl Leaf {
     /// Opens the leaf that is `child`. What of its pages is missing is wanted at once.
-    pub(super) fn open(pages: &dyn Pages, kind: Kind, child: &Child) -> Result<Leaf, Stop> {
+    pub(super) fn open(pages: &dyn Pages, kind: TreeKind, child: &Child) -> Result<Leaf, ReadStop> {
         let sheet = |at| Ok(Sheet { at, page: open(pages, kind, at, 0)? });
         match (sheet(child.at), child.patch.map(sheet).transpose()) {
             (Ok(page), Ok(patch)) => Ok(Leaf { page, patch }),
-            (Err(Stop::Wanted(mut wanted)), Err(Stop::Wanted(patch))) => {
+            (Err(ReadStop::Wanted(mut wanted)), Err(ReadStop::Wanted(patch))) => {
                 wanted.extend(patch);
-                Err(Stop::Wanted(wanted))
+                Err(ReadStop::Wanted(wanted))
             }
             (Err(stop), _) | (_, Err(stop)) => Err(stop),
         }
     }
 
     /// The entry of `key`.
-    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Entry<'_>>, Stop> {
+    pub(super) fn get(&self, key: &[u8]) -> Result<Option<LeafEntry<'_>>, ReadStop> {
         for sheet in self.patch.iter().chain([&self.page]) {
             if let Ok(place) = sheet.page.find(key).map_err(|what| damaged(sheet.at, what))? {
                 return sheet.entry(place).map(Some);
@@ -70,38 +70,46 @@ impl Leaf {
     }
 
     /// The same leaf with another patch.
-    pub(super) fn with_patch(self, kind: Kind, at: PageRef, bytes: Bytes) -> Result<Leaf, Stop> {
+    pub(super) fn with_patch(
+        self,
+        kind: TreeKind,
+        at: PageRef,
+        bytes: Bytes,
+    ) -> Result<Leaf, ReadStop> {
         let page = Page::open(bytes, kind, 0).map_err(|what| damaged(at, what))?;
         Ok(Leaf { patch: Some(Sheet { at, page }), ..self })
     }
 
     /// All of it.
-    pub(super) fn all(&self) -> Span {
-        let run = |sheet: &Sheet| Run { low: 0, high: sheet.page.len() };
-        Span { page: run(&self.page), patch: self.patch.as_ref().map_or(Run::default(), run) }
+    pub(super) fn all(&self) -> LeafSpan {
+        let run = |sheet: &Sheet| LeafRun { low: 0, high: sheet.page.len() };
+        LeafSpan {
+            page: run(&self.page),
+            patch: self.patch.as_ref().map_or(LeafRun::default(), run),
+        }
     }
 
     /// The entries of its patch alone.
-    pub(super) fn patched(&self) -> Span {
-        Span { page: Run::default(), ..self.all() }
+    pub(super) fn patched(&self) -> LeafSpan {
+        LeafSpan { page: LeafRun::default(), ..self.all() }
     }
 
     /// What of it is within `bounds`.
-    pub(super) fn within(&self, bounds: Bounds<'_>) -> Result<Span, Stop> {
+    pub(super) fn within(&self, bounds: Bounds<'_>) -> Result<LeafSpan, ReadStop> {
         let run = |sheet: &Sheet| {
             let run = bounds.within(&sheet.page, 0).map_err(|what| damaged(sheet.at, what))?;
-            Ok(Run { low: run.0, high: run.1 })
+            Ok(LeafRun { low: run.0, high: run.1 })
         };
         let patch = self.patch.as_ref().map(run).transpose()?;
-        Ok(Span { page: run(&self.page)?, patch: patch.unwrap_or_default() })
+        Ok(LeafSpan { page: run(&self.page)?, patch: patch.unwrap_or_default() })
     }
 
     /// The next entry on a way through `span`, which is behind it afterwards.
     pub(super) fn next(
         &self,
-        span: &mut Span,
+        span: &mut LeafSpan,
         direction: Direction,
-    ) -> Result<Option<Entry<'_>>, Stop> {
+    ) -> Result<Option<LeafEntry<'_>>, ReadStop> {
         let of_page = self.page.at_edge(span.page, direction)?;
         let of_patch = match &self.patch {
             Some(patch) => patch.at_edge(span.patch, direction)?,
@@ -127,10 +135,10 @@ impl Leaf {
     /// Sums up what is in `span`.
     pub(super) fn sum(
         &self,
-        kind: Kind,
-        mut span: Span,
+        kind: TreeKind,
+        mut span: LeafSpan,
         measure: Measure,
-    ) -> Result<Aggregate, Stop> {
+    ) -> Result<Aggregate, ReadStop> {
         let mut sum = Aggregate::EMPTY;
         while let Some(entry) = self.next(&mut span, Direction::Ascending)? {
             let one = measure(kind, 0, entry.key_and_value(), entry.key().len());
@@ -142,10 +150,10 @@ impl Leaf {
     /// `total` and the entries at these places of its patch.
     pub(super) fn plus(
         &self,
-        kind: Kind,
+        kind: TreeKind,
         mut total: Aggregate,
         places: &[usize],
-    ) -> Result<Aggregate, Stop> {
+    ) -> Result<Aggregate, ReadStop> {
         let patch = self.patch.as_ref().expect("a leaf with a patch");
         for place in places {
             let one = total_of(kind, &patch.entry(*place)?);
@@ -156,16 +164,20 @@ impl Leaf {
 }
 
 /// What an entry of a leaf counts as, its hash included.
-pub(super) fn total_of(kind: Kind, entry: &Entry<'_>) -> Result<Aggregate, Malformed> {
+pub(super) fn total_of(kind: TreeKind, entry: &LeafEntry<'_>) -> Result<Aggregate, Malformed> {
     measure_and_hash(kind, 0, entry.key_and_value(), entry.key().len())
 }
 
 impl Sheet {
-    fn entry(&self, place: usize) -> Result<Entry<'_>, Stop> {
+    fn entry(&self, place: usize) -> Result<LeafEntry<'_>, ReadStop> {
         self.page.entry(place).map_err(|what| damaged(self.at, what))
     }
 
-    fn at_edge(&self, run: Run, direction: Direction) -> Result<Option<Entry<'_>>, Stop> {
+    fn at_edge(
+        &self,
+        run: LeafRun,
+        direction: Direction,
+    ) -> Result<Option<LeafEntry<'_>>, ReadStop> {
         if run.low >= run.high {
             return Ok(None);
         }
@@ -173,7 +185,7 @@ impl Sheet {
     }
 }
 
-impl Run {
+impl LeafRun {
     fn pass(&mut self, direction: Direction) {
         match direction {
             _ if self.low >= self.high => {}

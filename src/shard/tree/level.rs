@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::Kind;
+use super::TreeKind;
 use super::aggregate::{Aggregate, Child, measure_and_hash};
 use super::page::{Item, PAGE_OVERHEAD_BYTES, build};
-use crate::shard::Sizes;
+use crate::shard::PageSizes;
 
 /// Untouched pages that a merge rewrites to fill an underfull one before it; then it stays so.
 const MERGE_PULLS_MAX: usize = 6;
@@ -22,7 +22,7 @@ const WAITING_PAGES: usize = MERGE_PULLS_MAX + 2;
 /// The entries of one level, in order, from behind the last page that was written.
 #[derive(Debug)]
 pub(super) struct Level {
-    kind: Kind,
+    kind: TreeKind,
     level: u8,
     /// What a page holds at most, but for larger entries.
     page_bytes: usize,
@@ -50,7 +50,7 @@ enum Edge {
 }
 
 impl Level {
-    pub(super) fn new(kind: Kind, level: u8, sizes: &Sizes) -> Level {
+    pub(super) fn new(kind: TreeKind, level: u8, sizes: &PageSizes) -> Level {
         Level {
             kind,
             level,
@@ -120,7 +120,7 @@ impl Level {
         let pages = bytes.div_ceil(self.capacity());
         // Where entries are long a page may take no other one though it is far from full.
         let taken = bytes + pages * bytes / count.max(1);
-        self.kind != Kind::Undo
+        self.kind != TreeKind::Undo
             && self.pulls < MERGE_PULLS_MAX
             && taken * 100 < pages * self.capacity() * FILL_MIN_PERCENT
     }
@@ -143,7 +143,7 @@ impl Level {
     /// Makes the first page of what waits: a separator, the page, and its sums. `packs`: nothing
     /// follows, so that the last page may be as short as it comes out.
     pub(super) fn make(&mut self, packs: bool) -> (Vec<u8>, Bytes, Aggregate) {
-        let count = self.next_page(packs || self.kind == Kind::Undo);
+        let count = self.next_page(packs || self.kind == TreeKind::Undo);
         let page = build(self.kind, self.level, self.waiting.range(..count));
         let mut total = Aggregate::EMPTY;
         let mut end = page.len();
@@ -221,7 +221,7 @@ impl Level {
     fn target(&self) -> usize {
         match self.kind {
             // No entry ever comes between others.
-            Kind::Undo => self.capacity(),
+            TreeKind::Undo => self.capacity(),
             _ => self.capacity() / 100 * FILL_TARGET_PERCENT,
         }
     }

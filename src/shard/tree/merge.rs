@@ -13,18 +13,18 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-use super::Kind;
+use super::TreeKind;
 use super::aggregate::{Aggregate, Child, Root, measure_and_hash, measure_leaf};
-use super::changes::{Change, Changes};
-use super::leaf::{self, Span};
+use super::changes::{TreeChange, TreeChanges};
+use super::leaf::{self, LeafSpan};
 use super::level::Level;
-use super::page::{Item, Page, Value, build};
-use super::read::{Damaged, Stop, damaged, open};
+use super::page::{Item, LeafValue, Page, build};
+use super::read::{Damaged, ReadStop, damaged, open};
 use crate::base::Revision;
 use crate::base::limits::{PAGE_PACK_BYTES, PAGES_AHEAD, TREE_HEIGHT_MAX};
 use crate::base::range::Direction;
 use crate::base::record::Malformed;
-use crate::shard::Sizes;
+use crate::shard::PageSizes;
 use crate::shard::pages::{PageRef, PageSink, Pages};
 
 /// A leaf of which a checkpoint changes less than this share gets what changes beside it, and is
@@ -36,11 +36,11 @@ pub const REPLACED_COST_BYTES: usize = 512;
 
 /// Sees each change in order and what the old tree held beside its key, and says what is put there:
 /// nothing if the change has no value, else something.
-pub type Take<'a> = dyn FnMut(&Change, Option<Bytes>) -> Option<Value> + 'a;
+pub type Take<'a> = dyn FnMut(&TreeChange, Option<Bytes>) -> Option<LeafValue> + 'a;
 
 /// How a step of a merge ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum MergeStep {
     /// The budget is used up.
     Paused,
     /// These pages have to be in memory first, the first of them above all.
@@ -50,21 +50,21 @@ pub enum Step {
 }
 
 /// A merge under way.
-pub struct Merge<I> {
-    kind: Kind,
-    sizes: Sizes,
+pub struct TreeMerge<I> {
+    kind: TreeKind,
+    sizes: PageSizes,
     drop_below: Revision,
-    changes: Changes<I>,
+    changes: TreeChanges<I>,
     /// The old branches above the place that is reached, the root's first.
     path: Vec<Branch>,
-    leaf: Option<Leaf>,
+    leaf: Option<OldLeaf>,
     /// What is built, leaves first.
     levels: Vec<Level>,
-    made: Option<Made>,
+    made: Option<NewPage>,
 }
 
 /// A page that is made and not written yet.
-struct Made {
+struct NewPage {
     level: usize,
     separator: Vec<u8>,
     page: Bytes,
@@ -82,15 +82,15 @@ struct Branch {
 }
 
 /// An old leaf that is gone through.
-struct Leaf {
+struct OldLeaf {
     entries: leaf::Leaf,
-    ahead: Span,
+    ahead: LeafSpan,
     at: PageRef,
     upper: Option<Vec<u8>>,
 }
 
 /// What a piece of work came to.
-enum Unit {
+enum MergeWork {
     /// About so many bytes were looked at, moved or written.
     Cost(usize),
     Done(Option<Root>),
@@ -110,30 +110,30 @@ enum Fate {
     Close(usize),
 }
 
-impl<I> std::fmt::Debug for Merge<I> {
+impl<I> std::fmt::Debug for TreeMerge<I> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Merge({:?}, dropping below {})", self.kind, self.drop_below)
+        write!(f, "TreeMerge({:?}, dropping below {})", self.kind, self.drop_below)
     }
 }
 
-impl<I: Iterator<Item = Change>> Merge<I> {
+impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
     /// Begins to merge `changes`, whose keys ascend, into the tree at `root`.
     ///
     /// What a compaction at `drop_below` no longer needs goes on the way: tombstones of `current`
     /// and entries of `undo` below that revision. Changes of `undo` lie above all that it holds.
     #[must_use]
     pub fn new(
-        (kind, sizes): (Kind, Sizes),
+        (kind, sizes): (TreeKind, PageSizes),
         root: Option<Root>,
         drop_below: Revision,
         changes: I,
-    ) -> Merge<I> {
+    ) -> TreeMerge<I> {
         let path = root.into_iter().map(|root| above(kind, root)).collect();
-        Merge {
+        TreeMerge {
             kind,
             sizes,
             drop_below,
-            changes: Changes::new(changes),
+            changes: TreeChanges::new(changes),
             path,
             leaf: None,
             levels: vec![Level::new(kind, 0, &sizes)],
@@ -150,15 +150,15 @@ impl<I: Iterator<Item = Change>> Merge<I> {
         file: &mut dyn PageSink,
         take: &mut Take<'_>,
         budget: usize,
-    ) -> Result<Step, Damaged> {
+    ) -> Result<MergeStep, Damaged> {
         let mut left = budget;
         loop {
             match self.unit(file, take, left) {
-                Ok(Unit::Cost(cost)) if cost >= left => return Ok(Step::Paused),
-                Ok(Unit::Cost(cost)) => left -= cost,
-                Ok(Unit::Done(root)) => return Ok(Step::Done(root)),
-                Err(Stop::Wanted(pages)) => return Ok(Step::Wanted(pages)),
-                Err(Stop::Damaged(damaged)) => return Err(damaged),
+                Ok(MergeWork::Cost(cost)) if cost >= left => return Ok(MergeStep::Paused),
+                Ok(MergeWork::Cost(cost)) => left -= cost,
+                Ok(MergeWork::Done(root)) => return Ok(MergeStep::Done(root)),
+                Err(ReadStop::Wanted(pages)) => return Ok(MergeStep::Wanted(pages)),
+                Err(ReadStop::Damaged(damaged)) => return Err(damaged),
             }
         }
     }
@@ -168,7 +168,7 @@ impl<I: Iterator<Item = Change>> Merge<I> {
         file: &mut dyn PageSink,
         take: &mut Take<'_>,
         left: usize,
-    ) -> Result<Unit, Stop> {
+    ) -> Result<MergeWork, ReadStop> {
         if let Some(made) = self.made.take() {
             return Ok(self.write(made, file));
         }
@@ -181,7 +181,7 @@ impl<I: Iterator<Item = Change>> Merge<I> {
         match self.path.last() {
             Some(branch) if branch.next == branch.page.len() => {
                 self.path.pop();
-                Ok(Unit::Cost(0))
+                Ok(MergeWork::Cost(0))
             }
             Some(_) => self.next_child(file, take),
             None if self.changes.peek().is_some() => Ok(self.append(take, left)),
@@ -191,7 +191,11 @@ impl<I: Iterator<Item = Change>> Merge<I> {
 
     // --- what is old ----------------------------------------------------------------------
 
-    fn next_child(&mut self, file: &mut dyn PageSink, take: &mut Take<'_>) -> Result<Unit, Stop> {
+    fn next_child(
+        &mut self,
+        file: &mut dyn PageSink,
+        take: &mut Take<'_>,
+    ) -> Result<MergeWork, ReadStop> {
         let branch = self.path.last().expect("a branch is gone through");
         let (child, level) = (branch.child(branch.next)?, branch.level - 1);
         let lower = branch.lower_of(branch.next)?;
@@ -208,18 +212,18 @@ impl<I: Iterator<Item = Change>> Merge<I> {
             }
             Fate::Close(level) => {
                 self.levels[level].close();
-                return Ok(Unit::Cost(0));
+                return Ok(MergeWork::Cost(0));
             }
             Fate::Open { is_pull } => {
                 self.take_apart(&child, level, lower, upper, file)?;
                 if is_pull {
                     self.levels[usize::from(level)].pull();
                 }
-                return Ok(Unit::Cost(cost));
+                return Ok(MergeWork::Cost(cost));
             }
         }
         self.path.last_mut().expect("a branch is gone through").next += 1;
-        Ok(Unit::Cost(cost))
+        Ok(MergeWork::Cost(cost))
     }
 
     /// Passes a child by reference.
@@ -262,7 +266,7 @@ impl<I: Iterator<Item = Change>> Merge<I> {
             return false;
         }
         // A full leaf at the right edge stays full.
-        let appends = self.kind == Kind::Undo && level == 0 && upper.is_none();
+        let appends = self.kind == TreeKind::Undo && level == 0 && upper.is_none();
         !(appends && self.levels[0].is_full(child, change.cost()))
     }
 
@@ -271,7 +275,7 @@ impl<I: Iterator<Item = Change>> Merge<I> {
     fn is_patched(&mut self, child: &Child, level: u8, upper: Option<&[u8]>) -> bool {
         let leaf_bytes = child.at.logical as usize;
         let room = leaf_bytes / PATCH_SHARE;
-        let has_place = self.kind == Kind::Current && level == 0 && self.path.len() > 1;
+        let has_place = self.kind == TreeKind::Current && level == 0 && self.path.len() > 1;
         let is_usual = child.at.units >= self.sizes.patched_units_min
             && leaf_bytes <= self.kind.page_bytes(0, &self.sizes);
         let is_full = child.patch.is_some_and(|patch| patch.logical as usize > room);
@@ -303,7 +307,7 @@ impl<I: Iterator<Item = Change>> Merge<I> {
         upper: Option<&[u8]>,
         file: &mut dyn PageSink,
         take: &mut Take<'_>,
-    ) -> Result<(Child, usize), Stop> {
+    ) -> Result<(Child, usize), ReadStop> {
         let leaf = self.open_leaf(child, file)?;
         let (mut ahead, mut items, mut cost) = (leaf.patched(), Vec::new(), 0);
         let (mut total, mut put) = (Some(child.total), Vec::new());
@@ -347,7 +351,7 @@ impl<I: Iterator<Item = Change>> Merge<I> {
 
     /// The missing pages that the merge comes to next: of the branch that is gone through, the
     /// child that it is at and those that changes in sight touch.
-    fn wanted(&mut self, pages: &dyn Pages) -> Result<Vec<PageRef>, Stop> {
+    fn wanted(&mut self, pages: &dyn Pages) -> Result<Vec<PageRef>, ReadStop> {
         let branch = self.path.last().expect("a branch is gone through");
         let (kind, drop_below) = (self.kind, self.drop_below);
         let mut wanted = Vec::new();
@@ -372,11 +376,11 @@ impl<I: Iterator<Item = Change>> Merge<I> {
     }
 
     /// Opens the leaf that the merge is at.
-    fn open_leaf(&mut self, child: &Child, pages: &dyn Pages) -> Result<leaf::Leaf, Stop> {
+    fn open_leaf(&mut self, child: &Child, pages: &dyn Pages) -> Result<leaf::Leaf, ReadStop> {
         match leaf::Leaf::open(pages, self.kind, child) {
             // A small cache would drop a part of the leaf that is there for pages further on.
-            Err(Stop::Wanted(wanted)) if child.pages().eq(wanted.iter().copied()) => {
-                Err(Stop::Wanted(self.wanted(pages)?))
+            Err(ReadStop::Wanted(wanted)) if child.pages().eq(wanted.iter().copied()) => {
+                Err(ReadStop::Wanted(self.wanted(pages)?))
             }
             other => other,
         }
@@ -390,17 +394,17 @@ impl<I: Iterator<Item = Change>> Merge<I> {
         lower: Vec<u8>,
         upper: Option<Vec<u8>>,
         file: &mut dyn PageSink,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), ReadStop> {
         let at = child.at;
         let next = match level {
             0 => {
                 let entries = self.open_leaf(child, file)?;
                 self.levels[0].begin_at(lower);
-                self.leaf = Some(Leaf { ahead: entries.all(), entries, at, upper });
+                self.leaf = Some(OldLeaf { ahead: entries.all(), entries, at, upper });
                 None
             }
             _ => match open(&*file, self.kind, at, level) {
-                Err(Stop::Wanted(_)) => return Err(Stop::Wanted(self.wanted(&*file)?)),
+                Err(ReadStop::Wanted(_)) => return Err(ReadStop::Wanted(self.wanted(&*file)?)),
                 page => Some(Branch { page: page?, at, level, next: 0, upper }),
             },
         };
@@ -413,17 +417,17 @@ impl<I: Iterator<Item = Change>> Merge<I> {
     /// Merges an old leaf with the changes of its stretch.
     fn merge_leaf(
         &mut self,
-        mut leaf: Leaf,
+        mut leaf: OldLeaf,
         take: &mut Take<'_>,
         left: usize,
-    ) -> Result<Unit, Stop> {
+    ) -> Result<MergeWork, ReadStop> {
         let mut cost = 0;
         while cost < left && !self.levels[0].is_due() {
             let mut behind = leaf.ahead;
             let entry = leaf.entries.next(&mut behind, Direction::Ascending)?;
             let change = self.changes.peek_below(leaf.upper.as_deref());
             let order = match (&entry, change) {
-                (None, None) => return Ok(Unit::Cost(cost)),
+                (None, None) => return Ok(MergeWork::Cost(cost)),
                 (None, Some(_)) => Ordering::Greater,
                 (Some(_), None) => Ordering::Less,
                 (Some(entry), Some(change)) => entry.key().cmp(&change.key),
@@ -443,7 +447,7 @@ impl<I: Iterator<Item = Change>> Merge<I> {
             }
         }
         self.leaf = Some(leaf);
-        Ok(Unit::Cost(cost))
+        Ok(MergeWork::Cost(cost))
     }
 
     fn put_old(&mut self, item: Item) -> Result<usize, Malformed> {
@@ -461,12 +465,12 @@ impl<I: Iterator<Item = Change>> Merge<I> {
     // --- what is new ----------------------------------------------------------------------
 
     /// Puts the changes behind the end of the old tree.
-    fn append(&mut self, take: &mut Take<'_>, left: usize) -> Unit {
+    fn append(&mut self, take: &mut Take<'_>, left: usize) -> MergeWork {
         let mut cost = 0;
         while cost < left && !self.levels[0].is_due() && self.changes.peek().is_some() {
             cost += self.put_next(take, None);
         }
-        Unit::Cost(cost)
+        MergeWork::Cost(cost)
     }
 
     fn put_next(&mut self, take: &mut Take<'_>, old: Option<Bytes>) -> usize {
@@ -491,60 +495,60 @@ impl<I: Iterator<Item = Change>> Merge<I> {
         self.levels[level].push(Item::new(&separator, &child.encode()));
     }
 
-    fn make(&mut self, level: usize) -> Unit {
+    fn make(&mut self, level: usize) -> MergeWork {
         let packs = self.path.is_empty() && self.changes.peek().is_none();
         let (separator, page, total) = self.levels[level].make(packs);
         let cost = page.len();
-        self.made = Some(Made { level, separator, page, total });
-        Unit::Cost(cost)
+        self.made = Some(NewPage { level, separator, page, total });
+        MergeWork::Cost(cost)
     }
 
-    fn write(&mut self, made: Made, file: &mut dyn PageSink) -> Unit {
+    fn write(&mut self, made: NewPage, file: &mut dyn PageSink) -> MergeWork {
         if !file.prepare(&made.page) {
             self.made = Some(made);
-            return Unit::Cost(PAGE_PACK_BYTES);
+            return MergeWork::Cost(PAGE_PACK_BYTES);
         }
-        let Made { level, separator, page, total } = made;
+        let NewPage { level, separator, page, total } = made;
         // What leaves of `undo` hold is seldom asked for.
-        let at = file.write(page, self.kind != Kind::Undo || level > 0);
+        let at = file.write(page, self.kind != TreeKind::Undo || level > 0);
         self.put_child(level + 1, separator, &Child { at, total, patch: None });
-        Unit::Cost(at.stored as usize)
+        MergeWork::Cost(at.stored as usize)
     }
 
     /// Writes what is left, the lowest level first, up to where one child is all there is.
-    fn finish(&mut self) -> Unit {
+    fn finish(&mut self) -> MergeWork {
         let top = self.levels.iter().rposition(|level| level.pushed() > 0);
         let waiting = self.levels.iter().position(|level| !level.is_empty());
-        let (Some(top), Some(waiting)) = (top, waiting) else { return Unit::Done(None) };
+        let (Some(top), Some(waiting)) = (top, waiting) else { return MergeWork::Done(None) };
         let only = self.levels[top].only().filter(|_| top > 0 && waiting == top);
         let only = only.filter(|_| self.levels[top].pushed() == 1);
         let child = only.map(|item| Child::decode(item.value()).expect("own encoding"));
         match child.filter(|child| child.patch.is_none()) {
             Some(child) => {
                 let height = u8::try_from(top - 1).expect("a tree's height is bounded");
-                Unit::Done(Some(Root { page: child.at, height, total: child.total }))
+                MergeWork::Done(Some(Root { page: child.at, height, total: child.total }))
             }
             None => {
                 self.levels[waiting].close();
-                Unit::Cost(0)
+                MergeWork::Cost(0)
             }
         }
     }
 }
 
 impl Branch {
-    fn child(&self, at: usize) -> Result<Child, Stop> {
+    fn child(&self, at: usize) -> Result<Child, ReadStop> {
         self.page.child(at).map_err(|what| damaged(self.at, what))
     }
 
     /// What no key of a child is below.
-    fn lower_of(&self, at: usize) -> Result<Vec<u8>, Stop> {
+    fn lower_of(&self, at: usize) -> Result<Vec<u8>, ReadStop> {
         let entry = self.page.entry(at).map_err(|what| damaged(self.at, what))?;
         Ok(entry.key().to_vec())
     }
 
     /// What all keys of a child are below.
-    fn upper_of(&self, at: usize) -> Result<Option<Vec<u8>>, Stop> {
+    fn upper_of(&self, at: usize) -> Result<Option<Vec<u8>>, ReadStop> {
         if at + 1 == self.page.len() {
             return Ok(self.upper.clone());
         }
@@ -553,7 +557,7 @@ impl Branch {
 }
 
 /// A branch above a root, so that the root is a child like others.
-fn above(kind: Kind, root: Root) -> Branch {
+fn above(kind: TreeKind, root: Root) -> Branch {
     let level = root.height + 1;
     let bytes = build(kind, level, [Item::new(&[], &Child::of(&root).encode())].iter());
     let page = Page::open(bytes, kind, level).expect("own layout");
@@ -561,12 +565,12 @@ fn above(kind: Kind, root: Root) -> Branch {
 }
 
 /// Whether nothing below a child is needed any more.
-fn is_dropped(kind: Kind, drop_below: Revision, child: &Child) -> bool {
-    kind == Kind::Undo && child.total.newest < drop_below
+fn is_dropped(kind: TreeKind, drop_below: Revision, child: &Child) -> bool {
+    kind == TreeKind::Undo && child.total.newest < drop_below
 }
 
 /// What a new entry counts as.
-fn measured(kind: Kind, key: &[u8], value: &Value) -> Aggregate {
+fn measured(kind: TreeKind, key: &[u8], value: &LeafValue) -> Aggregate {
     let measured = measure_leaf(kind, key, &value.start, value.len());
     measured.unwrap_or_else(|what| panic!("a change holds {}", what.0))
 }

@@ -22,14 +22,14 @@ mod read;
 mod undo;
 
 pub use self::aggregate::{Aggregate, Root};
-pub use self::changes::Change;
+pub use self::changes::TreeChange;
 pub use self::entries::{lease_of, leased_key, undo_key, undo_place};
-pub use self::merge::{Merge, REPLACED_COST_BYTES, Step, Take};
-pub use self::page::{Entry, Value, check, references};
-pub use self::read::{Damaged, LeafPages, Reader, Stop, Visitor, Walk};
-pub use self::undo::{Chain, Delta, Form, Replaced, UndoRecord, undone_key};
+pub use self::merge::{MergeStep, REPLACED_COST_BYTES, Take, TreeMerge};
+pub use self::page::{LeafEntry, LeafValue, check, references};
+pub use self::read::{Damaged, EntryVisitor, LeafPages, ReadStop, TreeReader, Walk};
+pub use self::undo::{Delta, Form, Replaced, UndoChain, UndoRecord, undone_key};
 
-use crate::shard::Sizes;
+use crate::shard::PageSizes;
 use crate::shard::pages::PageForm;
 
 /// Pages of trees, for whoever keeps them.
@@ -38,7 +38,7 @@ pub const FORM: PageForm =
 
 /// The trees of a shard. All are alike but for what an entry counts as.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum TreeKind {
     /// Key to its newest version and the chain behind it.
     Current,
     /// Place of a change to what undoes it; grows at its right edge, is cut at its left.
@@ -49,28 +49,28 @@ pub enum Kind {
     Meta,
 }
 
-impl Kind {
+impl TreeKind {
     /// The byte that a page names its tree by.
     fn tag(self) -> u8 {
         match self {
-            Kind::Current => 1,
-            Kind::Undo => 2,
-            Kind::Leased => 3,
-            Kind::Meta => 4,
+            TreeKind::Current => 1,
+            TreeKind::Undo => 2,
+            TreeKind::Leased => 3,
+            TreeKind::Meta => 4,
         }
     }
 
     /// The tree that a page names by this byte.
-    fn of_tag(tag: u8) -> Option<Kind> {
-        let all = [Kind::Current, Kind::Undo, Kind::Leased, Kind::Meta];
+    fn of_tag(tag: u8) -> Option<TreeKind> {
+        let all = [TreeKind::Current, TreeKind::Undo, TreeKind::Leased, TreeKind::Meta];
         all.into_iter().find(|kind| kind.tag() == tag)
     }
 
     /// What a page of this level holds at most, but for entries that are larger by themselves.
-    fn page_bytes(self, level: u8, sizes: &Sizes) -> usize {
+    fn page_bytes(self, level: u8, sizes: &PageSizes) -> usize {
         match (self, level) {
-            (Kind::Current, 0) => sizes.current_leaf_bytes,
-            (Kind::Undo, 0) => sizes.undo_leaf_bytes,
+            (TreeKind::Current, 0) => sizes.current_leaf_bytes,
+            (TreeKind::Undo, 0) => sizes.undo_leaf_bytes,
             (_, 0) => sizes.leaf_bytes,
             _ => sizes.branch_bytes,
         }

@@ -4,7 +4,7 @@
 //! The ends in the slots become lengths, the keys of a leaf of `undo` distances. Both ways take any
 //! bytes and turn them back into what they were: what is no page of a tree stays as it is.
 
-use super::Kind;
+use super::TreeKind;
 use super::page::{HEADER_BYTES, SLOT_BYTES};
 
 /// Bytes of a key of `undo`.
@@ -54,7 +54,7 @@ fn fold_places(
         0 => slots.end,
         _ => word(page, slots.start + entry * SLOT_BYTES - 4) as usize,
     };
-    if page.first_chunk() != Some(&[0, Kind::Undo.tag()]) {
+    if page.first_chunk() != Some(&[0, TreeKind::Undo.tag()]) {
         return;
     }
     let are_places = (0..count).all(|entry| {
@@ -109,14 +109,14 @@ mod tests {
     fn what_grows_evenly_becomes_the_same_again_and_again() {
         let places = (0..500).map(|at| undo_key((Revision(1_000_000 + 3 * at), Sub(0))));
         let items: Vec<Item> = places.map(|key| Item::new(&key, &[7; 40])).collect();
-        let page = build(Kind::Undo, 0, items.iter());
+        let page = build(TreeKind::Undo, 0, items.iter());
         let folded = turn_and_back(&page);
         let (slots, entries) = folded[HEADER_BYTES..].split_at(500 * SLOT_BYTES);
         assert!(slots.chunks(SLOT_BYTES).all(|slot| slot == [12, 0, 0, 0, 40, 0, 0, 0]));
         let distances = entries.chunks(52).skip(1).map(|entry| entry[..8].to_vec());
         assert!(distances.into_iter().all(|key| key == [0, 0, 0, 0, 0, 0, 0, 3]));
         // The keys of other pages stay.
-        let page = build(Kind::Current, 0, items.iter());
+        let page = build(TreeKind::Current, 0, items.iter());
         let heap = HEADER_BYTES + 500 * SLOT_BYTES;
         assert_eq!(turn_and_back(&page)[heap..], page[heap..]);
     }
@@ -128,14 +128,14 @@ mod tests {
             let len = prng.below(120) as usize;
             let mut bytes: Vec<u8> = (0..len).map(|_| prng.next_u64() as u8).collect();
             if len >= HEADER_BYTES {
-                bytes[..2].copy_from_slice(&[0, Kind::Undo.tag()]);
+                bytes[..2].copy_from_slice(&[0, TreeKind::Undo.tag()]);
                 bytes[4..8].copy_from_slice(&(prng.below(5) as u32).to_le_bytes());
             }
             turn_and_back(&bytes);
         }
         let items: Vec<Item> =
             (0..9).map(|at| Item::new(&undo_key((Revision(at * at), Sub(1))), b"value")).collect();
-        let page = build(Kind::Undo, 0, items.iter());
+        let page = build(TreeKind::Undo, 0, items.iter());
         for _ in 0..20_000 {
             let mut bytes = page.to_vec();
             for _ in 0..=prng.below(2) {

@@ -17,7 +17,7 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-use super::Kind;
+use super::TreeKind;
 use super::aggregate::{Child, measure};
 use crate::base::limits::TREE_HEIGHT_MAX;
 use crate::base::record::Malformed;
@@ -40,14 +40,14 @@ pub(super) struct Page {
 
 /// One entry of a leaf, within its page's memory.
 #[derive(Clone, Copy, Debug)]
-pub struct Entry<'a> {
+pub struct LeafEntry<'a> {
     page: &'a Bytes,
     start: usize,
     key_end: usize,
     value_end: usize,
 }
 
-impl<'a> Entry<'a> {
+impl<'a> LeafEntry<'a> {
     /// The key.
     #[must_use]
     pub fn key(&self) -> &'a [u8] {
@@ -69,7 +69,7 @@ impl<'a> Entry<'a> {
     pub(super) fn item(&self) -> Item {
         let key_len = self.key_end - self.start;
         let start = self.page.slice(self.start..self.value_end);
-        Item { start, key_len, rest: Value::default() }
+        Item { start, key_len, rest: LeafValue::default() }
     }
 
     pub(super) fn key_and_value(&self) -> &'a [u8] {
@@ -80,17 +80,17 @@ impl<'a> Entry<'a> {
 /// A value in two pieces that share the memory of where they come from: it is copied once, into
 /// its page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Value {
+pub struct LeafValue {
     /// A version of `current` stands here whole.
     pub(super) start: Bytes,
     pub(super) rest: Bytes,
 }
 
-impl Value {
+impl LeafValue {
     /// One piece behind the other.
     #[must_use]
-    pub fn new(start: Bytes, rest: Bytes) -> Value {
-        Value { start, rest }
+    pub fn new(start: Bytes, rest: Bytes) -> LeafValue {
+        LeafValue { start, rest }
     }
 
     /// Bytes of both pieces.
@@ -115,9 +115,9 @@ impl Value {
     }
 }
 
-impl From<Bytes> for Value {
-    fn from(start: Bytes) -> Value {
-        Value { start, rest: Bytes::new() }
+impl From<Bytes> for LeafValue {
+    fn from(start: Bytes) -> LeafValue {
+        LeafValue { start, rest: Bytes::new() }
     }
 }
 
@@ -127,16 +127,16 @@ pub(super) struct Item {
     /// The key, and behind it what stands there in the same memory.
     start: Bytes,
     pub(super) key_len: usize,
-    rest: Value,
+    rest: LeafValue,
 }
 
 impl Item {
     pub(super) fn new(key: &[u8], value: &[u8]) -> Item {
-        Item { start: [key, value].concat().into(), key_len: key.len(), rest: Value::default() }
+        Item { start: [key, value].concat().into(), key_len: key.len(), rest: LeafValue::default() }
     }
 
     /// One that shares the memory of key and value.
-    pub(super) fn sharing(key: Bytes, value: Value) -> Item {
+    pub(super) fn sharing(key: Bytes, value: LeafValue) -> Item {
         Item { key_len: key.len(), start: key, rest: value }
     }
 
@@ -162,7 +162,7 @@ impl Item {
 
 impl Page {
     /// Takes `bytes` for a page of `level` of the tree `kind`.
-    pub(super) fn open(bytes: Bytes, kind: Kind, level: u8) -> Result<Page, Malformed> {
+    pub(super) fn open(bytes: Bytes, kind: TreeKind, level: u8) -> Result<Page, Malformed> {
         let entries = match bytes.get(4..HEADER_BYTES) {
             Some(&[a, b, c, d]) => u32::from_le_bytes([a, b, c, d]) as usize,
             _ => return Err(Malformed("a page shorter than its header")),
@@ -192,7 +192,7 @@ impl Page {
     }
 
     /// The entry at `at`, which must be below `len`.
-    pub(super) fn entry(&self, at: usize) -> Result<Entry<'_>, Malformed> {
+    pub(super) fn entry(&self, at: usize) -> Result<LeafEntry<'_>, Malformed> {
         let start = match at {
             0 => heap_of(self.entries),
             _ => self.word(HEADER_BYTES + SLOT_BYTES * at - 4),
@@ -206,7 +206,7 @@ impl Page {
         if !is_within {
             return Err(Malformed("a slot that points out of its page"));
         }
-        Ok(Entry { page: &self.bytes, start, key_end, value_end })
+        Ok(LeafEntry { page: &self.bytes, start, key_end, value_end })
     }
 
     /// The child at `at` of a branch, which must be below `len`.
@@ -247,14 +247,14 @@ fn heap_of(entries: usize) -> usize {
 }
 
 /// Takes `bytes` for a page of the tree and the level that they name.
-fn open_named(bytes: &Bytes) -> Result<(Page, Kind, u8), Malformed> {
+fn open_named(bytes: &Bytes) -> Result<(Page, TreeKind, u8), Malformed> {
     let Some(&[level, tag]) = bytes.first_chunk() else {
         return Err(Malformed("a page shorter than its header"));
     };
     if level > TREE_HEIGHT_MAX {
         return Err(Malformed("a page above the height of any tree"));
     }
-    let kind = Kind::of_tag(tag).ok_or(Malformed("a page of no tree"))?;
+    let kind = TreeKind::of_tag(tag).ok_or(Malformed("a page of no tree"))?;
     Ok((Page::open(bytes.clone(), kind, level)?, kind, level))
 }
 
@@ -295,7 +295,7 @@ pub fn references(bytes: &Bytes) -> Result<Vec<PageRef>, Malformed> {
 
 /// Lays `items` out as a page.
 pub(super) fn build<'a>(
-    kind: Kind,
+    kind: TreeKind,
     level: u8,
     items: impl ExactSizeIterator<Item = &'a Item> + Clone,
 ) -> Bytes {
@@ -327,7 +327,7 @@ mod tests {
     use super::*;
     use crate::base::prng::Prng;
 
-    fn page(kind: Kind, level: u8, items: &[(&str, &str)]) -> Bytes {
+    fn page(kind: TreeKind, level: u8, items: &[(&str, &str)]) -> Bytes {
         let of = |(key, value): &(&str, &str)| Item::new(key.as_bytes(), value.as_bytes());
         let items: Vec<Item> = items.iter().map(of).collect();
         build(kind, level, items.iter())
@@ -335,9 +335,9 @@ mod tests {
 
     #[test]
     fn entries_are_found_where_they_are() {
-        let bytes = page(Kind::Meta, 0, &[("", "empty"), ("b", ""), ("d", "value")]);
+        let bytes = page(TreeKind::Meta, 0, &[("", "empty"), ("b", ""), ("d", "value")]);
         check(&bytes).expect("own layout");
-        let page = Page::open(bytes, Kind::Meta, 0).expect("own layout");
+        let page = Page::open(bytes, TreeKind::Meta, 0).expect("own layout");
         assert_eq!(page.find(b""), Ok(Ok(0)));
         assert_eq!(page.find(b"a"), Ok(Err(1)));
         assert_eq!(page.find(b"d"), Ok(Ok(2)));
@@ -351,9 +351,9 @@ mod tests {
 
     #[test]
     fn what_is_wrong_is_said() {
-        let good = page(Kind::Meta, 0, &[("a", "1"), ("b", "2")]);
+        let good = page(TreeKind::Meta, 0, &[("a", "1"), ("b", "2")]);
         let opened = |bytes: &[u8]| {
-            Page::open(Bytes::copy_from_slice(bytes), Kind::Meta, 0).expect_err("damaged").0
+            Page::open(Bytes::copy_from_slice(bytes), TreeKind::Meta, 0).expect_err("damaged").0
         };
         let with = |at: usize, byte: u8| {
             let mut bytes = good.to_vec();
@@ -369,21 +369,21 @@ mod tests {
         assert_eq!(opened(&with(20, 0)), "a slot that points out of its page");
         assert_eq!(opened(&good[..good.len() - 1]), "a slot that points out of its page");
         assert_eq!(opened(&[&good[..], &[0]].concat()), "a page whose last entry ends elsewhere");
-        let unsorted = page(Kind::Meta, 0, &[("b", ""), ("a", "")]);
+        let unsorted = page(TreeKind::Meta, 0, &[("b", ""), ("a", "")]);
         let wrong = check(&unsorted).expect_err("unsorted");
         assert_eq!(wrong.0, "a page whose keys are out of order");
         let checked = |bytes: Vec<u8>| check(&bytes.into()).expect_err("damaged").0;
         assert_eq!(checked(vec![0]), "a page shorter than its header");
         assert_eq!(checked(with(0, TREE_HEIGHT_MAX + 1)), "a page above the height of any tree");
         assert_eq!(checked(with(1, 9)), "a page of no tree");
-        let childless = page(Kind::Meta, 1, &[("", "no child")]);
+        let childless = page(TreeKind::Meta, 1, &[("", "no child")]);
         assert!(check(&childless).is_err());
-        let recordless = page(Kind::Current, 0, &[("a", "no record")]);
+        let recordless = page(TreeKind::Current, 0, &[("a", "no record")]);
         assert!(check(&recordless).is_err());
     }
 
     /// Goes through all that a reader may ask of a page.
-    fn use_all(bytes: &Bytes, kind: Kind) {
+    fn use_all(bytes: &Bytes, kind: TreeKind) {
         let _ = check(bytes);
         let _ = references(bytes);
         let level = bytes.first().copied().unwrap_or(0);
@@ -400,7 +400,7 @@ mod tests {
 
     #[test]
     fn hostile_bytes_are_refused_and_never_panic() {
-        let kinds = [Kind::Current, Kind::Undo, Kind::Leased, Kind::Meta];
+        let kinds = [TreeKind::Current, TreeKind::Undo, TreeKind::Leased, TreeKind::Meta];
         for seed in 0..4 {
             let mut prng = Prng::new(seed);
             for _ in 0..2_000 {
@@ -418,7 +418,7 @@ mod tests {
             let entries: Vec<(&str, &str)> =
                 names.iter().map(|name| (name.as_str(), "a value of some length")).collect();
             for level in [0, 1] {
-                let good = page(Kind::Meta, level, &entries);
+                let good = page(TreeKind::Meta, level, &entries);
                 for _ in 0..2_000 {
                     let mut bytes = good.to_vec();
                     for _ in 0..=prng.below(4) {
@@ -426,7 +426,7 @@ mod tests {
                         bytes[at] = prng.next_u64() as u8;
                     }
                     bytes.truncate(prng.below(2 * bytes.len() as u64) as usize);
-                    use_all(&bytes.into(), Kind::Meta);
+                    use_all(&bytes.into(), TreeKind::Meta);
                 }
             }
         }

@@ -10,10 +10,10 @@ use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 
-use super::Kind;
+use super::TreeKind;
 use super::aggregate::{Aggregate, Child, Root, measure, measure_and_hash};
 use super::leaf::Leaf;
-use super::page::{Entry, Page};
+use super::page::{LeafEntry, Page};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::limits::PAGES_AHEAD;
 use crate::base::range::{Direction, KeyRange, RangeEnd};
@@ -38,7 +38,7 @@ impl std::fmt::Display for Damaged {
 
 /// Why a call did not get to its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Stop {
+pub enum ReadStop {
     /// These pages have to be in memory first, the first of them above all. What was visited
     /// before stays true.
     Wanted(Vec<PageRef>),
@@ -56,19 +56,19 @@ pub enum Walk {
 }
 
 /// Sees each entry of a walk.
-pub type Visitor<'a> = dyn FnMut(Entry<'_>) -> ControlFlow<()> + 'a;
+pub type EntryVisitor<'a> = dyn FnMut(LeafEntry<'_>) -> ControlFlow<()> + 'a;
 
 /// A tree as of one root. Holds nothing: it is made for a call and thrown away.
 #[derive(Clone, Copy)]
-pub struct Reader<'a> {
-    kind: Kind,
+pub struct TreeReader<'a> {
+    kind: TreeKind,
     root: Option<Root>,
     pages: &'a dyn Pages,
 }
 
-impl std::fmt::Debug for Reader<'_> {
+impl std::fmt::Debug for TreeReader<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Reader({:?} at {:?})", self.kind, self.root)
+        write!(f, "TreeReader({:?} at {:?})", self.kind, self.root)
     }
 }
 
@@ -88,18 +88,18 @@ pub(super) struct Bounds<'a> {
     to: Bound<&'a [u8]>,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> TreeReader<'a> {
     /// Reads the tree `kind` at `root`; none is the empty tree.
     #[must_use]
-    pub fn new(kind: Kind, root: Option<Root>, pages: &'a dyn Pages) -> Reader<'a> {
-        Reader { kind, root, pages }
+    pub fn new(kind: TreeKind, root: Option<Root>, pages: &'a dyn Pages) -> TreeReader<'a> {
+        TreeReader { kind, root, pages }
     }
 
     /// The value beside `key`, if the tree holds it.
     ///
     /// # Errors
-    /// [`Stop`] when a page is missing or damaged.
-    pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Stop> {
+    /// [`ReadStop`] when a page is missing or damaged.
+    pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ReadStop> {
         let Some(root) = self.root else { return Ok(None) };
         let mut child = Child::of(&root);
         for level in (1..=root.height).rev() {
@@ -117,13 +117,13 @@ impl<'a> Reader<'a> {
     /// Visits the entries of `range` above `after`, in order.
     ///
     /// # Errors
-    /// [`Stop`] when a page is missing or damaged.
+    /// [`ReadStop`] when a page is missing or damaged.
     pub fn walk(
         &self,
         range: &KeyRange,
         after: Option<&[u8]>,
-        visit: &mut Visitor<'_>,
-    ) -> Result<Walk, Stop> {
+        visit: &mut EntryVisitor<'_>,
+    ) -> Result<Walk, ReadStop> {
         let Bounds { mut from, to } = Bounds::of(range);
         if let Some(after) = after.filter(|after| *after >= &range.start[..]) {
             from = Bound::Excluded(after);
@@ -134,13 +134,13 @@ impl<'a> Reader<'a> {
     /// Visits the entries of `range` below `before`, the last one first.
     ///
     /// # Errors
-    /// [`Stop`] when a page is missing or damaged.
+    /// [`ReadStop`] when a page is missing or damaged.
     pub fn walk_back(
         &self,
         range: &KeyRange,
         before: Option<&[u8]>,
-        visit: &mut Visitor<'_>,
-    ) -> Result<Walk, Stop> {
+        visit: &mut EntryVisitor<'_>,
+    ) -> Result<Walk, ReadStop> {
         let Bounds { from, mut to } = Bounds::of(range);
         if let Some(before) = before.filter(|before| !range.ends_before(before)) {
             to = Bound::Excluded(before);
@@ -151,16 +151,16 @@ impl<'a> Reader<'a> {
     /// Sums up `range` but for its hash, at the cost of one descent to each of its ends.
     ///
     /// # Errors
-    /// [`Stop`] when a page is missing or damaged.
-    pub fn count(&self, range: &KeyRange) -> Result<Aggregate, Stop> {
+    /// [`ReadStop`] when a page is missing or damaged.
+    pub fn count(&self, range: &KeyRange) -> Result<Aggregate, ReadStop> {
         self.sum(range, measure)
     }
 
     /// Sums up `range`, its hash included, which is dearer by the leaves at its ends.
     ///
     /// # Errors
-    /// [`Stop`] when a page is missing or damaged.
-    pub fn digest(&self, range: &KeyRange) -> Result<Aggregate, Stop> {
+    /// [`ReadStop`] when a page is missing or damaged.
+    pub fn digest(&self, range: &KeyRange) -> Result<Aggregate, ReadStop> {
         self.sum(range, measure_and_hash)
     }
 
@@ -168,8 +168,8 @@ impl<'a> Reader<'a> {
     /// first leaf of; and what the next leaf begins at, if there is one.
     ///
     /// # Errors
-    /// [`Stop`] when a branch is missing or damaged.
-    pub fn leaf_at(&self, from: &[u8]) -> Result<Option<LeafPages>, Stop> {
+    /// [`ReadStop`] when a branch is missing or damaged.
+    pub fn leaf_at(&self, from: &[u8]) -> Result<Option<LeafPages>, ReadStop> {
         let Some(root) = self.root else { return Ok(None) };
         let mut found = LeafPages { pages: Vec::new(), next: None };
         let mut child = Child::of(&root);
@@ -198,8 +198,8 @@ impl<'a> Reader<'a> {
         range: &KeyRange,
         bounds: Bounds<'_>,
         direction: Direction,
-        visit: &mut Visitor<'_>,
-    ) -> Result<Walk, Stop> {
+        visit: &mut EntryVisitor<'_>,
+    ) -> Result<Walk, ReadStop> {
         let Some(root) = self.root.filter(|_| !range.is_empty()) else { return Ok(Walk::Ended) };
         match self.walk_page(&Child::of(&root), root.height, bounds, direction, visit)? {
             ControlFlow::Continue(()) => Ok(Walk::Ended),
@@ -213,8 +213,8 @@ impl<'a> Reader<'a> {
         level: u8,
         bounds: Bounds<'_>,
         direction: Direction,
-        visit: &mut Visitor<'_>,
-    ) -> Result<ControlFlow<()>, Stop> {
+        visit: &mut EntryVisitor<'_>,
+    ) -> Result<ControlFlow<()>, ReadStop> {
         if level == 0 {
             let leaf = Leaf::open(self.pages, self.kind, child)?;
             let mut span = leaf.within(bounds)?;
@@ -240,7 +240,7 @@ impl<'a> Reader<'a> {
                 // A walk that came through a whole leaf reads ahead. One that begins does not: it
                 // may end here, or go on where it stopped with the next leaf in memory already.
                 // Nor does one that has a part of the leaf, which a small cache would drop for it.
-                Err(Stop::Wanted(mut wanted))
+                Err(ReadStop::Wanted(mut wanted))
                     if level == 1 && step > 0 && below.pages().eq(wanted.iter().copied()) =>
                 {
                     for step in step + 1..steps {
@@ -250,7 +250,7 @@ impl<'a> Reader<'a> {
                             break;
                         }
                     }
-                    return Err(Stop::Wanted(wanted));
+                    return Err(ReadStop::Wanted(wanted));
                 }
                 other => return other,
             }
@@ -258,7 +258,7 @@ impl<'a> Reader<'a> {
         Ok(ControlFlow::Continue(()))
     }
 
-    fn sum(&self, range: &KeyRange, measure: Measure) -> Result<Aggregate, Stop> {
+    fn sum(&self, range: &KeyRange, measure: Measure) -> Result<Aggregate, ReadStop> {
         let Some(root) = self.root.filter(|_| !range.is_empty()) else {
             return Ok(Aggregate::EMPTY);
         };
@@ -274,7 +274,7 @@ impl<'a> Reader<'a> {
         level: u8,
         bounds: Bounds<'_>,
         measure: Measure,
-    ) -> Result<Aggregate, Stop> {
+    ) -> Result<Aggregate, ReadStop> {
         if level == 0 {
             let leaf = Leaf::open(self.pages, self.kind, child)?;
             return leaf.sum(self.kind, leaf.within(bounds)?, measure);
@@ -296,16 +296,16 @@ impl<'a> Reader<'a> {
             }
             match self.sum_page(&below, level - 1, Bounds { from, to }, measure) {
                 Ok(part) => sum.add(&part),
-                Err(Stop::Wanted(pages)) => wanted.extend(pages),
+                Err(ReadStop::Wanted(pages)) => wanted.extend(pages),
                 Err(stop) => return Err(stop),
             }
         }
-        if wanted.is_empty() { Ok(sum) } else { Err(Stop::Wanted(wanted)) }
+        if wanted.is_empty() { Ok(sum) } else { Err(ReadStop::Wanted(wanted)) }
     }
 }
 
 /// What an entry counts as.
-pub(super) type Measure = fn(Kind, u8, &[u8], usize) -> Result<Aggregate, Malformed>;
+pub(super) type Measure = fn(TreeKind, u8, &[u8], usize) -> Result<Aggregate, Malformed>;
 
 impl<'a> Bounds<'a> {
     fn of(range: &'a KeyRange) -> Bounds<'a> {
@@ -341,13 +341,18 @@ impl<'a> Bounds<'a> {
     }
 }
 
-pub(super) fn damaged(page: PageRef, what: Malformed) -> Stop {
-    Stop::Damaged(Damaged { page, what: what.0 })
+pub(super) fn damaged(page: PageRef, what: Malformed) -> ReadStop {
+    ReadStop::Damaged(Damaged { page, what: what.0 })
 }
 
 /// The page at `at`, if it is in memory and what it has to be.
-pub(super) fn open(pages: &dyn Pages, kind: Kind, at: PageRef, level: u8) -> Result<Page, Stop> {
-    let Some(bytes) = pages.page(at) else { return Err(Stop::Wanted(vec![at])) };
+pub(super) fn open(
+    pages: &dyn Pages,
+    kind: TreeKind,
+    at: PageRef,
+    level: u8,
+) -> Result<Page, ReadStop> {
+    let Some(bytes) = pages.page(at) else { return Err(ReadStop::Wanted(vec![at])) };
     if bytes.len() != at.logical as usize {
         return Err(damaged(at, Malformed("a page of another length than its branch says")));
     }

@@ -22,10 +22,10 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use crate::base::record::{Malformed, Record, Turn, put_varint};
+use crate::base::record::{KeyTransition, Malformed, Record, put_varint};
 use crate::base::{ChangeId, LeaseId, Revision, Sub};
 
-use super::page::Value;
+use super::page::LeafValue;
 
 /// Steps that a read of an old version goes back from a whole copy at most; the next entry of the
 /// key is a whole copy itself.
@@ -42,20 +42,20 @@ const CHAIN_HAS_PLACE: u8 = 128;
 
 /// How far back a key's entries lead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Chain {
+pub struct UndoChain {
     /// Entries behind the last one that is named, or behind the first one.
     pub steps: u8,
     /// The last entry that is named. It is whole.
     pub whole: Option<ChangeId>,
 }
 
-impl Chain {
+impl UndoChain {
     /// Another change of the key, at `place`, that replaced a version. True if its entry is to be
     /// whole, and then it is the one that is named from now on.
     pub fn push(&mut self, place: ChangeId) -> bool {
         let is_named = self.steps >= CHAIN_STEPS_MAX;
         match is_named {
-            true => *self = Chain { steps: 0, whole: Some(place) },
+            true => *self = UndoChain { steps: 0, whole: Some(place) },
             false => self.steps += 1,
         }
         is_named
@@ -63,9 +63,9 @@ impl Chain {
 
     /// The value of `current`: a version, and the chain behind it.
     #[must_use]
-    pub fn behind(self, newest: &Record) -> Value {
+    pub fn behind(self, newest: &Record) -> LeafValue {
         let version = newest.log().clone();
-        if self == Chain::default() {
+        if self == UndoChain::default() {
             return version.into();
         }
         let mut out = BytesMut::with_capacity(1 + 2 * 10);
@@ -77,19 +77,19 @@ impl Chain {
                 put_varint(&mut out, sub.0.into());
             }
         }
-        Value::new(version, out.freeze())
+        LeafValue::new(version, out.freeze())
     }
 
     /// Takes a value of `current` apart: the log form of the version, and its chain.
     ///
     /// # Errors
     /// [`Malformed`] says what is wrong with it.
-    pub fn split(value: &Bytes) -> Result<(Bytes, Chain), Malformed> {
+    pub fn split(value: &Bytes) -> Result<(Bytes, UndoChain), Malformed> {
         let head = Record::head(value)?;
         let mut rest = &value[head.log_len..];
         let log = value.slice(..head.log_len);
         if rest.is_empty() {
-            return Ok((log, Chain::default()));
+            return Ok((log, UndoChain::default()));
         }
         let flags = rest.get_u8();
         let steps = flags & !CHAIN_HAS_PLACE;
@@ -114,7 +114,7 @@ impl Chain {
         if !rest.is_empty() {
             return Err(Malformed("a version with more behind it than a chain"));
         }
-        Ok((log, Chain { steps, whole }))
+        Ok((log, UndoChain { steps, whole }))
     }
 }
 
@@ -122,7 +122,7 @@ impl Chain {
 #[derive(Clone, Debug)]
 pub struct UndoRecord {
     /// What the change did.
-    pub turn: Turn,
+    pub turn: KeyTransition,
     /// The key that changed.
     pub key: Bytes,
     /// The change of the key before this one, a tombstone included. Its own place says where the
@@ -185,11 +185,11 @@ pub enum Form<'a> {
 impl Form<'_> {
     /// The value that `undo` holds.
     #[must_use]
-    pub fn encode(&self, turn: Turn, key: &[u8]) -> Value {
+    pub fn encode(&self, turn: KeyTransition, key: &[u8]) -> LeafValue {
         let turn = match turn {
-            Turn::Created => 1,
-            Turn::Updated => 2,
-            Turn::Deleted => 3,
+            KeyTransition::Created => 1,
+            KeyTransition::Updated => 2,
+            KeyTransition::Deleted => 3,
         };
         let (form, flag, rest) = match self {
             Form::Nothing => (FORM_NONE, false, Bytes::new()),
@@ -219,7 +219,7 @@ impl Form<'_> {
                 }
             }
         }
-        Value::new(out.freeze(), rest)
+        LeafValue::new(out.freeze(), rest)
     }
 }
 
@@ -263,9 +263,9 @@ impl UndoRecord {
             return Err(Malformed("an undo entry shorter than its key"));
         }
         let turn = match turn {
-            1 => Turn::Created,
-            2 => Turn::Updated,
-            3 => Turn::Deleted,
+            1 => KeyTransition::Created,
+            2 => KeyTransition::Updated,
+            3 => KeyTransition::Deleted,
             _ => return Err(Malformed("an undo entry of an unknown change")),
         };
         if flag > 1 || zero != 0 {
@@ -284,9 +284,9 @@ impl UndoRecord {
             // Of a snapshot's oldest versions nobody knows what they replaced.
             (Replaced::Nothing, _) => true,
             (Replaced::Whole { record, .. }, turn) => {
-                record.is_tombstone() == (turn == Turn::Created)
+                record.is_tombstone() == (turn == KeyTransition::Created)
             }
-            (Replaced::Delta(_), turn) => turn == Turn::Updated,
+            (Replaced::Delta(_), turn) => turn == KeyTransition::Updated,
         };
         if !fits {
             return Err(Malformed("an undo entry whose change and version do not fit"));
@@ -376,12 +376,12 @@ mod tests {
         let plain = Delta { lease: LeaseId::NONE, is_lease_other: false, ..delta.clone() };
         let before = Some((Revision(6), Sub(2)));
         for (turn, form) in [
-            (Turn::Created, Form::Nothing),
-            (Turn::Created, Form::Whole { log: tombstone.log(), before: None }),
-            (Turn::Updated, Form::Whole { log: old.log(), before }),
-            (Turn::Deleted, Form::Whole { log: old.log(), before: None }),
-            (Turn::Updated, Form::Delta(&delta)),
-            (Turn::Updated, Form::Delta(&plain)),
+            (KeyTransition::Created, Form::Nothing),
+            (KeyTransition::Created, Form::Whole { log: tombstone.log(), before: None }),
+            (KeyTransition::Updated, Form::Whole { log: old.log(), before }),
+            (KeyTransition::Deleted, Form::Whole { log: old.log(), before: None }),
+            (KeyTransition::Updated, Form::Delta(&delta)),
+            (KeyTransition::Updated, Form::Delta(&plain)),
         ] {
             let value = form.encode(turn, b"key").into_bytes();
             let back = UndoRecord::decode(&value).expect("own encoding").copied();
@@ -396,10 +396,11 @@ mod tests {
                 (Replaced::Delta(found), Form::Delta(put)) => assert_eq!(found, put),
                 other => panic!("{other:?}"),
             }
-            for other in [Turn::Created, Turn::Updated, Turn::Deleted] {
+            for other in [KeyTransition::Created, KeyTransition::Updated, KeyTransition::Deleted] {
                 let is_whole = matches!(form, Form::Whole { .. });
-                let fits = other == turn || is_whole && turn != Turn::Created;
-                let fits = fits && (other == Turn::Created) == (turn == Turn::Created);
+                let fits = other == turn || is_whole && turn != KeyTransition::Created;
+                let fits =
+                    fits && (other == KeyTransition::Created) == (turn == KeyTransition::Created);
                 let fits = fits || matches!(form, Form::Nothing);
                 let value = form.encode(other, b"key").into_bytes();
                 assert_eq!(UndoRecord::decode(&value).is_ok(), fits, "{form:?}");
@@ -419,7 +420,7 @@ mod tests {
 
     #[test]
     fn a_chain_is_short_and_names_whole_entries() {
-        let (mut chain, mut named) = (Chain::default(), Vec::new());
+        let (mut chain, mut named) = (UndoChain::default(), Vec::new());
         for revision in 2..1_000 {
             let place = (Revision(revision), Sub(7));
             if chain.push(place) {
@@ -429,19 +430,19 @@ mod tests {
             assert!(chain.steps <= CHAIN_STEPS_MAX);
             let newest = version(revision);
             let value = chain.behind(&newest).into_bytes();
-            assert_eq!(Chain::split(&value), Ok((newest.log().clone(), chain)));
+            assert_eq!(UndoChain::split(&value), Ok((newest.log().clone(), chain)));
             for len in newest.log().len() + 1..value.len() {
-                assert!(Chain::split(&value.slice(..len)).is_err());
+                assert!(UndoChain::split(&value.slice(..len)).is_err());
             }
             let longer = [&value[..], &[0]].concat();
-            assert!(Chain::split(&longer.into()).is_err());
+            assert!(UndoChain::split(&longer.into()).is_err());
         }
         assert_eq!(named.len(), 998 / (usize::from(CHAIN_STEPS_MAX) + 1));
         let newest = version(9);
-        assert_eq!(Chain::default().behind(&newest).into_bytes(), newest.log());
+        assert_eq!(UndoChain::default().behind(&newest).into_bytes(), newest.log());
         let far = [&newest.log()[..], &[128, 10, 0]].concat();
-        assert!(Chain::split(&far.into()).is_err(), "below every revision");
+        assert!(UndoChain::split(&far.into()).is_err(), "below every revision");
         let long = [&newest.log()[..], &[CHAIN_STEPS_MAX + 1]].concat();
-        assert!(Chain::split(&long.into()).is_err());
+        assert!(UndoChain::split(&long.into()).is_err());
     }
 }

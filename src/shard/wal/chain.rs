@@ -38,14 +38,14 @@ impl ChainPoint {
 
 /// The live entries behind a base, each with something of the owner's.
 #[derive(Clone, Debug)]
-pub(super) struct Chain<T> {
+pub(super) struct LogChain<T> {
     base: ChainPoint,
     links: VecDeque<(ChainPoint, T)>,
 }
 
-impl<T> Chain<T> {
-    pub(super) fn new(base: ChainPoint) -> Chain<T> {
-        Chain { base, links: VecDeque::new() }
+impl<T> LogChain<T> {
+    pub(super) fn new(base: ChainPoint) -> LogChain<T> {
+        LogChain { base, links: VecDeque::new() }
     }
 
     pub(super) fn base(&self) -> ChainPoint {
@@ -78,10 +78,10 @@ impl<T> Chain<T> {
     }
 
     /// The links without what is the owner's, and that by itself.
-    pub(super) fn split(self) -> (Chain<()>, Vec<T>) {
+    pub(super) fn split(self) -> (LogChain<()>, Vec<T>) {
         let links = self.links.into_iter().map(|(point, value)| ((point, ()), value));
         let (links, values) = links.unzip();
-        (Chain { base: self.base, links }, values)
+        (LogChain { base: self.base, links }, values)
     }
 
     /// Puts a link behind its predecessor and drops whatever stood there or beyond.
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn a_put_cuts_what_lies_beyond() {
-        let mut chain = Chain::new(point(4, 40));
+        let mut chain = LogChain::new(point(4, 40));
         for index in 5..=8 {
             chain.put(point(index, index as u32), ());
         }

@@ -41,14 +41,14 @@ impl fmt::Display for SegmentId {
 
 /// A point in a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Location {
+pub struct LogPosition {
     /// The file.
     pub segment: SegmentId,
     /// Bytes from its start.
     pub offset: u64,
 }
 
-impl fmt::Display for Location {
+impl fmt::Display for LogPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} at offset {}", self.segment, self.offset)
     }
@@ -56,18 +56,18 @@ impl fmt::Display for Location {
 
 /// One operation with its token. Operations of different tokens may run and end in any order.
 #[derive(Debug)]
-pub struct DiskOp {
+pub struct LogOp {
     /// What to answer with.
     pub token: Token,
     /// The file.
     pub segment: SegmentId,
     /// What to do with it.
-    pub action: Action,
+    pub action: LogAction,
 }
 
 /// What to do with a segment file.
 #[derive(Debug)]
-pub enum Action {
+pub enum LogAction {
     /// Make the file, empty, whether or not one of that name exists. Its length stays 0, since a
     /// full length says that every block can be written.
     Create {
@@ -105,7 +105,7 @@ pub enum Action {
 /// An operation failed. It is final: the bytes' fate is unknown, and asking again could report
 /// success over lost data. The member has to stop; recovery reads what is really there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fault {
+pub struct LogFault {
     /// What failed, as a noun.
     pub what: &'static str,
     /// On which file.
@@ -114,9 +114,9 @@ pub struct Fault {
     pub cause: DiskFault,
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for LogFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Fault { what, segment, cause } = self;
+        let LogFault { what, segment, cause } = self;
         write!(
             f,
             "a {what} of {segment} failed: {cause}; what is on the disk is unknown, so this \
@@ -125,7 +125,7 @@ impl fmt::Display for Fault {
     }
 }
 
-impl std::error::Error for Fault {}
+impl std::error::Error for LogFault {}
 
 /// The segment files as recovery reads them.
 pub trait Medium {

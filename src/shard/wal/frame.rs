@@ -74,7 +74,7 @@ pub fn frame_len(entry: &Entry) -> u64 {
 
 /// What a frame is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum FrameKind {
     /// A raft entry.
     Entry,
     /// `durable_upto` and the hard state alone.
@@ -94,9 +94,9 @@ pub struct FrameAddress {
 
 /// The fixed fields of a frame but for its place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Head {
+pub struct FrameHeader {
     /// Entry or stamp.
-    pub kind: Kind,
+    pub kind: FrameKind,
     /// Order of sealing over all lanes.
     pub sequence: u64,
     /// Index of the entry.
@@ -127,7 +127,7 @@ pub struct SealedFrame {
 
 /// Fixes a frame's bytes for `place`. Reads the chunks' lengths and CRCs, never their bytes.
 #[must_use]
-pub fn seal(place: &FrameAddress, head: Head, chunks: Chunks) -> SealedFrame {
+pub fn seal(place: &FrameAddress, head: FrameHeader, chunks: Chunks) -> SealedFrame {
     let payload: usize = chunks.iter().map(|(bytes, _)| bytes.len()).sum();
     assert!(chunks.len() <= WAL_CHUNKS_MAX, "an entry of {} chunks was sealed", chunks.len());
     assert!(payload <= WAL_PAYLOAD_BYTES_MAX, "an entry of {payload} B was sealed");
@@ -146,8 +146,8 @@ pub fn seal(place: &FrameAddress, head: Head, chunks: Chunks) -> SealedFrame {
     out.extend_from_slice(&(chunks.len() as u32).to_le_bytes());
     out.extend_from_slice(&(payload as u32).to_le_bytes());
     let kind: u32 = match head.kind {
-        Kind::Entry => 1,
-        Kind::Stamp => 2,
+        FrameKind::Entry => 1,
+        FrameKind::Stamp => 2,
     };
     out.extend_from_slice(&kind.to_le_bytes());
     debug_assert_eq!(out.len(), CHECKSUM_AT);
@@ -218,9 +218,9 @@ pub fn glance(block: &[u8], place: &FrameAddress) -> Glance {
 
 /// A frame's header and table, verified; its payload not yet.
 #[derive(Clone, Debug)]
-pub struct Preamble {
+pub struct VerifiedHeader {
     /// The fields.
-    pub head: Head,
+    pub head: FrameHeader,
     /// The frame's checksum.
     pub checksum: u32,
     /// Length and CRC-32C of each chunk.
@@ -231,7 +231,7 @@ pub struct Preamble {
 
 /// Why header and table are not those of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unfit {
+pub enum FrameError {
     /// The checksum does not hold, or a field is impossible.
     Damaged,
     /// Intact, but of a format that this program does not know.
@@ -241,16 +241,16 @@ pub enum Unfit {
 /// Verifies header and table, which [`glance`] has measured.
 ///
 /// # Errors
-/// [`Unfit`] when they are not what [`seal`] makes.
-pub fn parse(preamble: &[u8]) -> Result<Preamble, Unfit> {
-    let header = preamble.get(..HEADER_BYTES).ok_or(Unfit::Damaged)?;
+/// [`FrameError`] when they are not what [`seal`] makes.
+pub fn parse(preamble: &[u8]) -> Result<VerifiedHeader, FrameError> {
+    let header = preamble.get(..HEADER_BYTES).ok_or(FrameError::Damaged)?;
     let checksum = (&header[CHECKSUM_AT..]).get_u32_le();
     if checksum_of(preamble) != checksum {
-        return Err(Unfit::Damaged);
+        return Err(FrameError::Damaged);
     }
     let version = (&header[8..]).get_u16_le();
     if version != VERSION {
-        return Err(Unfit::Version(version));
+        return Err(FrameError::Version(version));
     }
     let mut rest = &header[40..];
     let (sequence, index) = (rest.get_u64_le(), RaftIndex(rest.get_u64_le()));
@@ -264,25 +264,25 @@ pub fn parse(preamble: &[u8]) -> Result<Preamble, Unfit> {
     };
     let counts = [sequence, index.0, term.0, hard_state.term.0];
     if counts.into_iter().any(|count| count > COUNT_MAX) {
-        return Err(Unfit::Damaged);
+        return Err(FrameError::Damaged);
     }
     let (chunks, payload_len) = (rest.get_u32_le() as usize, rest.get_u32_le() as usize);
     let kind = match rest.get_u32_le() {
-        1 => Kind::Entry,
-        2 => Kind::Stamp,
-        _ => return Err(Unfit::Damaged),
+        1 => FrameKind::Entry,
+        2 => FrameKind::Stamp,
+        _ => return Err(FrameError::Damaged),
     };
     let mut rest = &preamble[HEADER_BYTES..];
     if rest.len() != chunks * TABLE_ENTRY_BYTES {
-        return Err(Unfit::Damaged);
+        return Err(FrameError::Damaged);
     }
     let table: Vec<(u32, u32)> =
         (0..chunks).map(|_| (rest.get_u32_le(), rest.get_u32_le())).collect();
     let sum: u64 = table.iter().map(|(len, _)| u64::from(*len)).sum();
     if sum != payload_len as u64 {
-        return Err(Unfit::Damaged);
+        return Err(FrameError::Damaged);
     }
-    let head = Head {
+    let head = FrameHeader {
         kind,
         sequence,
         index,
@@ -293,10 +293,10 @@ pub fn parse(preamble: &[u8]) -> Result<Preamble, Unfit> {
         durable_checksum,
         hard_state,
     };
-    Ok(Preamble { head, checksum, table, payload_len })
+    Ok(VerifiedHeader { head, checksum, table, payload_len })
 }
 
-impl Preamble {
+impl VerifiedHeader {
     /// Bytes of header and table.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -350,9 +350,9 @@ mod tests {
         FrameAddress { data_dir: 0x1234_5678_9abc_def0_0fed_cba9_8765_4321, segment, offset: 8192 }
     }
 
-    fn head() -> Head {
-        Head {
-            kind: Kind::Entry,
+    fn head() -> FrameHeader {
+        FrameHeader {
+            kind: FrameKind::Entry,
             sequence: 77,
             index: RaftIndex(41),
             term: Term(5),
@@ -439,18 +439,18 @@ mod tests {
         let checksum = checksum_of(&bytes[..HEADER_BYTES]);
         bytes[CHECKSUM_AT..HEADER_BYTES].copy_from_slice(&checksum.to_le_bytes());
         assert!(matches!(glance(&bytes, &place()), Glance::Maybe { preamble_len: 128 }));
-        assert_eq!(parse(&bytes[..128]).err(), Some(Unfit::Version(2)));
+        assert_eq!(parse(&bytes[..128]).err(), Some(FrameError::Version(2)));
     }
 
     #[test]
     fn numbers_that_no_log_comes_to_are_damage() {
-        let with = |change: &dyn Fn(&mut Head)| {
+        let with = |change: &dyn Fn(&mut FrameHeader)| {
             let mut head = head();
             change(&mut head);
             parse(&flat(&seal(&place(), head, Vec::new()))[..HEADER_BYTES]).map(|found| found.head)
         };
         for (count, is_possible) in [(COUNT_MAX, true), (COUNT_MAX + 1, false), (u64::MAX, false)] {
-            let all: [&dyn Fn(&mut Head); 4] = [
+            let all: [&dyn Fn(&mut FrameHeader); 4] = [
                 &|head| head.sequence = count,
                 &|head| head.index = RaftIndex(count),
                 &|head| head.term = Term(count),
@@ -472,6 +472,6 @@ mod tests {
             bytes = kept;
         }
         assert_eq!(glance(&bytes[..127], &place()), Glance::Nothing);
-        assert_eq!(parse(&[]).err(), Some(Unfit::Damaged));
+        assert_eq!(parse(&[]).err(), Some(FrameError::Damaged));
     }
 }

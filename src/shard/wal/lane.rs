@@ -17,10 +17,10 @@ use crate::base::RaftIndex;
 use crate::base::block::Blocks;
 use crate::base::limits::WAL_SEGMENTS_SPARE;
 
-use super::disk::{Action, DiskOp, Fault, SegmentId};
+use super::disk::{LogAction, LogFault, LogOp, SegmentId};
 use super::scan::SegmentState;
 use crate::base::log::HardState;
-use crate::shard::disk::{DiskFault, Token, Tokens};
+use crate::shard::disk::{DiskFault, Token, TokenCounter};
 
 /// Segments kept zero-filled ahead per lane.
 const SEGMENTS_AHEAD: usize = 1;
@@ -58,7 +58,7 @@ struct Current {
 
 /// What is done to the lane's files beside writing frames.
 #[derive(Clone, Copy, Debug)]
-enum Work {
+enum SegmentWork {
     Create,
     Zero {
         from: u64,
@@ -74,30 +74,30 @@ enum Work {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Job {
+struct SegmentJob {
     token: Token,
     /// The segment's number.
     sequence: u64,
-    work: Work,
+    work: SegmentWork,
 }
 
 /// The frames of a write: index, for entries, and sequence of each.
-pub(super) type Frames = Vec<(Option<RaftIndex>, u64)>;
+pub(super) type WriteFrames = Vec<(Option<RaftIndex>, u64)>;
 
 /// One write on its way to disk.
 #[derive(Debug)]
-pub(super) struct InFlight {
+pub(super) struct LaneWrite {
     token: Token,
     segment: u64,
-    pub(super) frames: Frames,
+    pub(super) frames: WriteFrames,
     /// The hard state that its frames carry.
     pub(super) hard_state: HardState,
 }
 
 /// What became of an operation that ended well.
 #[derive(Debug)]
-pub(super) enum Done {
-    Written { frames: Frames, hard_state: HardState },
+pub(super) enum LaneCompletion {
+    Written { frames: WriteFrames, hard_state: HardState },
     Worked,
 }
 
@@ -113,11 +113,11 @@ pub(super) struct Lane {
     /// Files to be made anew under their old names.
     unprepared: VecDeque<u64>,
     next_segment: u64,
-    job: Option<Job>,
+    job: Option<SegmentJob>,
     is_out_of_space: bool,
     /// Bytes of a write, in the mean of the last ones.
     write_bytes: u64,
-    pub(super) writes: Vec<InFlight>,
+    pub(super) writes: Vec<LaneWrite>,
 }
 
 impl Lane {
@@ -203,17 +203,17 @@ impl Lane {
         &mut self,
         token: Token,
         blocks: Blocks,
-        (frames, hard_state): (Frames, HardState),
-        out: &mut Vec<DiskOp>,
+        (frames, hard_state): (WriteFrames, HardState),
+        out: &mut Vec<LogOp>,
     ) {
         let current = self.current.as_mut().expect("a run is written where it was placed");
         let offset = current.offset;
         current.offset += blocks.padded_len() as u64;
         self.write_bytes = (7 * self.write_bytes + blocks.padded_len() as u64) / 8;
         current.newest = frames.last().map_or(current.newest, |(_, sequence)| *sequence);
-        self.writes.push(InFlight { token, segment: current.sequence, frames, hard_state });
+        self.writes.push(LaneWrite { token, segment: current.sequence, frames, hard_state });
         let segment = SegmentId { lane: self.id, sequence: current.sequence };
-        out.push(DiskOp { token, segment, action: Action::Write { offset, blocks } });
+        out.push(LogOp { token, segment, action: LogAction::Write { offset, blocks } });
     }
 
     /// Takes the answer to an operation of this lane. `None`: the token is not of this lane.
@@ -221,53 +221,60 @@ impl Lane {
         &mut self,
         token: Token,
         result: Result<(), DiskFault>,
-        tokens: &mut Tokens,
-        out: &mut Vec<DiskOp>,
-    ) -> Option<Result<Done, Fault>> {
+        tokens: &mut TokenCounter,
+        out: &mut Vec<LogOp>,
+    ) -> Option<Result<LaneCompletion, LogFault>> {
         if let Some(at) = self.writes.iter().position(|write| write.token == token) {
             let write = self.writes.remove(at);
-            let InFlight { segment, frames, hard_state, .. } = write;
+            let LaneWrite { segment, frames, hard_state, .. } = write;
             let fault = |cause| self.fault("write", segment, cause);
-            return Some(result.map(|()| Done::Written { frames, hard_state }).map_err(fault));
+            return Some(
+                result.map(|()| LaneCompletion::Written { frames, hard_state }).map_err(fault),
+            );
         }
         let job = self.job.take_if(|job| job.token == token)?;
-        Some(self.on_worked(job, result, tokens, out).map(|()| Done::Worked))
+        Some(self.on_worked(job, result, tokens, out).map(|()| LaneCompletion::Worked))
     }
 
     fn on_worked(
         &mut self,
-        Job { sequence, work, .. }: Job,
+        SegmentJob { sequence, work, .. }: SegmentJob,
         result: Result<(), DiskFault>,
-        tokens: &mut Tokens,
-        out: &mut Vec<DiskOp>,
-    ) -> Result<(), Fault> {
+        tokens: &mut TokenCounter,
+        out: &mut Vec<LogOp>,
+    ) -> Result<(), LogFault> {
         let fault = |what, cause| Err(self.fault(what, sequence, cause));
         let next = match (work, result) {
             // No frame was ever in it, so the file can be thrown away and made anew.
-            (Work::Create | Work::Zero { .. } | Work::Sync, Err(DiskFault::NoSpace)) => {
+            (
+                SegmentWork::Create | SegmentWork::Zero { .. } | SegmentWork::Sync,
+                Err(DiskFault::NoSpace),
+            ) => {
                 self.is_out_of_space = true;
                 self.unprepared.push_front(sequence);
-                Some(Work::Discard)
+                Some(SegmentWork::Discard)
             }
-            (Work::Create, Err(cause)) => return fault("creation", cause),
-            (Work::Zero { .. }, Err(cause)) => return fault("zero-fill", cause),
-            (Work::Sync, Err(cause)) => return fault("sync", cause),
-            (Work::Recycle { .. }, Err(cause)) => return fault("rename", cause),
-            (Work::Delete | Work::Discard, Err(cause)) => return fault("deletion", cause),
-            (Work::Create, Ok(())) => Some(self.zeros(0)),
-            (Work::Zero { from, len }, Ok(())) if from + len < self.segment_bytes => {
+            (SegmentWork::Create, Err(cause)) => return fault("creation", cause),
+            (SegmentWork::Zero { .. }, Err(cause)) => return fault("zero-fill", cause),
+            (SegmentWork::Sync, Err(cause)) => return fault("sync", cause),
+            (SegmentWork::Recycle { .. }, Err(cause)) => return fault("rename", cause),
+            (SegmentWork::Delete | SegmentWork::Discard, Err(cause)) => {
+                return fault("deletion", cause);
+            }
+            (SegmentWork::Create, Ok(())) => Some(self.zeros(0)),
+            (SegmentWork::Zero { from, len }, Ok(())) if from + len < self.segment_bytes => {
                 Some(self.zeros(from + len))
             }
-            (Work::Zero { .. }, Ok(())) => Some(Work::Sync),
-            (Work::Sync, Ok(())) => {
+            (SegmentWork::Zero { .. }, Ok(())) => Some(SegmentWork::Sync),
+            (SegmentWork::Sync, Ok(())) => {
                 self.add_ready(sequence);
                 None
             }
-            (Work::Recycle { to }, Ok(())) => {
+            (SegmentWork::Recycle { to }, Ok(())) => {
                 self.add_ready(to);
                 None
             }
-            (Work::Delete | Work::Discard, Ok(())) => None,
+            (SegmentWork::Delete | SegmentWork::Discard, Ok(())) => None,
         };
         if let Some(work) = next {
             self.start(sequence, work, tokens, out);
@@ -275,8 +282,8 @@ impl Lane {
         Ok(())
     }
 
-    fn fault(&self, what: &'static str, sequence: u64, cause: DiskFault) -> Fault {
-        Fault { what, segment: SegmentId { lane: self.id, sequence }, cause }
+    fn fault(&self, what: &'static str, sequence: u64, cause: DiskFault) -> LogFault {
+        LogFault { what, segment: SegmentId { lane: self.id, sequence }, cause }
     }
 
     fn add_ready(&mut self, sequence: u64) {
@@ -291,8 +298,8 @@ impl Lane {
     pub(super) fn submit_pending(
         &mut self,
         released: Released,
-        tokens: &mut Tokens,
-        out: &mut Vec<DiskOp>,
+        tokens: &mut TokenCounter,
+        out: &mut Vec<LogOp>,
     ) {
         if self.job.is_some() {
             return;
@@ -306,16 +313,16 @@ impl Lane {
         let fits = oldest.is_some_and(|oldest| oldest.len == self.segment_bytes);
         if wants_one && is_blank && fits {
             let to = self.number();
-            self.take_oldest(Work::Recycle { to }, tokens, out);
+            self.take_oldest(SegmentWork::Recycle { to }, tokens, out);
         } else if spare > spare_max || (oldest.is_some() && !fits) {
-            self.take_oldest(Work::Delete, tokens, out);
+            self.take_oldest(SegmentWork::Delete, tokens, out);
         } else if wants_one && !self.is_out_of_space {
             let sequence = self.number();
-            self.start(sequence, Work::Create, tokens, out);
+            self.start(sequence, SegmentWork::Create, tokens, out);
         }
     }
 
-    fn take_oldest(&mut self, work: Work, tokens: &mut Tokens, out: &mut Vec<DiskOp>) {
+    fn take_oldest(&mut self, work: SegmentWork, tokens: &mut TokenCounter, out: &mut Vec<LogOp>) {
         let oldest = self.full.pop_front().expect("a spare segment is a full one");
         self.start(oldest.sequence, work, tokens, out);
     }
@@ -334,29 +341,37 @@ impl Lane {
         })
     }
 
-    fn start(&mut self, sequence: u64, work: Work, tokens: &mut Tokens, out: &mut Vec<DiskOp>) {
+    fn start(
+        &mut self,
+        sequence: u64,
+        work: SegmentWork,
+        tokens: &mut TokenCounter,
+        out: &mut Vec<LogOp>,
+    ) {
         let lane = self.id;
         let action = match work {
-            Work::Create => Action::Create { len: self.segment_bytes },
-            Work::Zero { from, len } => {
-                Action::Zero { offset: from, len, may_promise: self.writes_are_long() }
+            SegmentWork::Create => LogAction::Create { len: self.segment_bytes },
+            SegmentWork::Zero { from, len } => {
+                LogAction::Zero { offset: from, len, may_promise: self.writes_are_long() }
             }
-            Work::Sync => Action::Sync,
-            Work::Recycle { to } => Action::Rename { to: SegmentId { lane, sequence: to } },
-            Work::Delete | Work::Discard => Action::Delete,
+            SegmentWork::Sync => LogAction::Sync,
+            SegmentWork::Recycle { to } => {
+                LogAction::Rename { to: SegmentId { lane, sequence: to } }
+            }
+            SegmentWork::Delete | SegmentWork::Discard => LogAction::Delete,
         };
         let token = tokens.take();
-        self.job = Some(Job { token, sequence, work });
-        out.push(DiskOp { token, segment: SegmentId { lane, sequence }, action });
+        self.job = Some(SegmentJob { token, sequence, work });
+        out.push(LogOp { token, segment: SegmentId { lane, sequence }, action });
     }
 
     /// The next zeros of a segment that has so many. Where writes are long the disk is the log's:
     /// to write as many zeros beside them leaves them a third of their pace. Short ones come
     /// sooner where every block was written before.
-    fn zeros(&self, from: u64) -> Work {
+    fn zeros(&self, from: u64) -> SegmentWork {
         let rest = self.segment_bytes - from;
         let len = if self.writes_are_long() { rest } else { rest.min(WAL_ZERO_SLICE_BYTES) };
-        Work::Zero { from, len }
+        SegmentWork::Zero { from, len }
     }
 
     fn writes_are_long(&self) -> bool {

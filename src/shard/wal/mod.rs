@@ -41,16 +41,16 @@ use crate::base::limits::{
 };
 use crate::base::log::{Chunks, Entry, HardState, Unwritten};
 use crate::base::{RaftIndex, Term, Tick};
-use crate::shard::disk::{DiskFault, Token, Tokens};
+use crate::shard::disk::{DiskFault, Token, TokenCounter};
 
 pub use chain::ChainPoint;
-pub use disk::{Action, DiskOp, Fault, Location, Medium, SegmentId};
+pub use disk::{LogAction, LogFault, LogOp, LogPosition, Medium, SegmentId};
 pub use frame::FRAME_BYTES_MAX;
-pub use recovery::{Corrupt, Known, Recovered, Verdict, recover};
+pub use recovery::{Corrupt, LogExpectation, LogVerdict, Recovered, recover};
 
-use chain::Chain;
-use frame::{FrameAddress, Head, Kind, frame_len};
-use lane::{Done, Lane, Released};
+use chain::LogChain;
+use frame::{FrameAddress, FrameHeader, FrameKind, frame_len};
+use lane::{Lane, LaneCompletion, Released};
 
 /// An idle leader stamps `durable_upto` this long after its last batch.
 const STAMP_IDLE_MS: u64 = 100;
@@ -81,7 +81,7 @@ pub struct Wal {
     layout: Layout,
     lanes: Vec<Lane>,
     /// The live entries, and whether each is on disk.
-    chain: Chain<bool>,
+    chain: LogChain<bool>,
     durable: RaftIndex,
     /// The highest `durable_upto` that a frame of this log carries.
     stamped: RaftIndex,
@@ -91,18 +91,18 @@ pub struct Wal {
     /// Sequence and hard state of the newest frame that is on disk.
     newest_durable: (u64, HardState),
     next_sequence: u64,
-    tokens: Tokens,
+    tokens: TokenCounter,
     /// Memory of writes that have ended.
     pool: BlockPool,
     last_append: Tick,
-    fault: Option<Fault>,
+    fault: Option<LogFault>,
 }
 
 impl Wal {
     /// A log that goes on where `recovered` ends. The disk's operations begin here: a log
     /// without segments has no free lane until the first is filled with zeros.
     #[must_use]
-    pub fn open(layout: Layout, recovered: &Recovered, now: Tick, out: &mut Vec<DiskOp>) -> Wal {
+    pub fn open(layout: Layout, recovered: &Recovered, now: Tick, out: &mut Vec<LogOp>) -> Wal {
         let Layout { lanes, depth, segment_bytes } = layout;
         assert!((1..=WAL_LANES_MAX).contains(&lanes), "a log of {lanes} lanes was asked for");
         assert!((1..=WAL_DEPTH_MAX).contains(&depth), "a depth of {depth} was asked for");
@@ -111,7 +111,7 @@ impl Wal {
                 && (1..=SEGMENT_BYTES_MAX).contains(&segment_bytes),
             "segments of {segment_bytes} B were asked for"
         );
-        let mut chain = Chain::new(recovered.chain.base());
+        let mut chain = LogChain::new(recovered.chain.base());
         for (point, _) in recovered.chain.links() {
             chain.put(*point, true);
         }
@@ -131,7 +131,7 @@ impl Wal {
             hard_state: recovered.hard_state,
             newest_durable: (recovered.newest, recovered.hard_state),
             next_sequence: recovered.next_sequence,
-            tokens: Tokens::default(),
+            tokens: TokenCounter::default(),
             pool: BlockPool::default(),
             last_append: now,
             fault: None,
@@ -156,7 +156,7 @@ impl Wal {
         now: Tick,
         waiting: &mut dyn Unwritten,
         hard_state: Option<HardState>,
-        out: &mut Vec<DiskOp>,
+        out: &mut Vec<LogOp>,
     ) {
         let lane = self.free_lane().expect("append is called with a free lane only");
         self.adopt(hard_state);
@@ -181,13 +181,13 @@ impl Wal {
 
     /// Writes what is durable and the hard state, without an entry: for a vote, an idle log
     /// (`stamp_due`) and a clean stop.
-    pub fn stamp(&mut self, now: Tick, hard_state: Option<HardState>, out: &mut Vec<DiskOp>) {
+    pub fn stamp(&mut self, now: Tick, hard_state: Option<HardState>, out: &mut Vec<LogOp>) {
         let lane = self.free_lane().expect("stamp is called with a free lane only");
         self.adopt(hard_state);
         let (segment, offset) = self.lanes[lane].place(BLOCK_BYTES as u64);
         let place = FrameAddress { data_dir: self.data_dir, segment, offset };
         let last = self.chain.last();
-        let head = self.head(Kind::Stamp, last.index, last.term);
+        let head = self.head(FrameKind::Stamp, last.index, last.term);
         let sealed = frame::seal(&place, head, Chunks::new());
         let mut blocks = self.pool.take();
         sealed.write(&mut blocks);
@@ -209,8 +209,8 @@ impl Wal {
         &mut self,
         token: Token,
         result: Result<(), DiskFault>,
-        out: &mut Vec<DiskOp>,
-    ) -> Result<(), Fault> {
+        out: &mut Vec<LogOp>,
+    ) -> Result<(), LogFault> {
         if let Some(fault) = self.fault {
             return Err(fault);
         }
@@ -219,8 +219,8 @@ impl Wal {
         let answer = lanes.find_map(|lane| lane.on_done(token, result, tokens, out));
         match answer {
             None => panic!("{token:?} was answered, which is not under way"),
-            Some(Ok(Done::Worked)) => {}
-            Some(Ok(Done::Written { frames, hard_state })) => {
+            Some(Ok(LaneCompletion::Worked)) => {}
+            Some(Ok(LaneCompletion::Written { frames, hard_state })) => {
                 self.on_written(&frames, hard_state);
             }
             Some(Err(fault)) => {
@@ -260,7 +260,7 @@ impl Wal {
 
     /// What failed, if anything did.
     #[must_use]
-    pub fn fault(&self) -> Option<Fault> {
+    pub fn fault(&self) -> Option<LogFault> {
         self.fault
     }
 
@@ -287,14 +287,14 @@ impl Wal {
 
     /// Every shard's superblock covers the log up to here, durably, and names `point(upto)`:
     /// segments that hold nothing beyond, and no hard state that counts, are used again.
-    pub fn release(&mut self, upto: RaftIndex, out: &mut Vec<DiskOp>) {
+    pub fn release(&mut self, upto: RaftIndex, out: &mut Vec<LogOp>) {
         assert!(upto <= self.durable, "the log was released up to {upto}, beyond what is durable");
         self.chain.rebase(upto);
         self.submit_pending(out);
     }
 
     /// Tries again to make segments that there was no space for.
-    pub fn retry_space(&mut self, out: &mut Vec<DiskOp>) {
+    pub fn retry_space(&mut self, out: &mut Vec<LogOp>) {
         self.lanes.iter_mut().for_each(Lane::retry_space);
         self.submit_pending(out);
     }
@@ -312,8 +312,8 @@ impl Wal {
     }
 
     /// Drops every entry: the log goes on behind `point`.
-    pub fn reset(&mut self, point: ChainPoint, out: &mut Vec<DiskOp>) {
-        self.chain = Chain::new(point);
+    pub fn reset(&mut self, point: ChainPoint, out: &mut Vec<LogOp>) {
+        self.chain = LogChain::new(point);
         self.durable = point.index;
         self.stamped = point.index;
         self.stamp_max = None;
@@ -354,10 +354,10 @@ impl Wal {
         assert!(term >= before.term, "entry {index} of term {term} follows term {}", before.term);
         self.durable = self.durable.min(before.index);
         self.stamped = self.stamped.min(before.index);
-        let head = Head {
+        let head = FrameHeader {
             previous_term: before.term,
             previous_checksum: before.checksum,
-            ..self.head(Kind::Entry, index, term)
+            ..self.head(FrameKind::Entry, index, term)
         };
         let sealed = frame::seal(place, head, chunks);
         sealed.write(blocks);
@@ -367,12 +367,12 @@ impl Wal {
     }
 
     /// Fields of the next frame, as of now.
-    fn head(&mut self, kind: Kind, index: RaftIndex, term: Term) -> Head {
+    fn head(&mut self, kind: FrameKind, index: RaftIndex, term: Term) -> FrameHeader {
         let witness = self.witness();
         self.stamped = self.stamped.max(witness.index);
         let sequence = self.next_sequence;
         self.next_sequence += 1;
-        Head {
+        FrameHeader {
             kind,
             sequence,
             index,
@@ -391,13 +391,19 @@ impl Wal {
         self.chain.point(upto).expect("what is durable is in the log")
     }
 
-    fn write(&mut self, lane: usize, blocks: Blocks, frames: lane::Frames, out: &mut Vec<DiskOp>) {
+    fn write(
+        &mut self,
+        lane: usize,
+        blocks: Blocks,
+        frames: lane::WriteFrames,
+        out: &mut Vec<LogOp>,
+    ) {
         let token = self.tokens.take();
         self.lanes[lane].write(token, blocks, (frames, self.hard_state), out);
         self.submit_pending(out);
     }
 
-    fn on_written(&mut self, frames: &lane::Frames, hard_state: HardState) {
+    fn on_written(&mut self, frames: &lane::WriteFrames, hard_state: HardState) {
         for &(index, sequence) in frames {
             if sequence > self.newest_durable.0 {
                 self.newest_durable = (sequence, hard_state);
@@ -413,7 +419,7 @@ impl Wal {
         }
     }
 
-    fn submit_pending(&mut self, out: &mut Vec<DiskOp>) {
+    fn submit_pending(&mut self, out: &mut Vec<LogOp>) {
         // Another file behind one that could not be made would leave a gap for the next start.
         if self.fault.is_some() {
             return;

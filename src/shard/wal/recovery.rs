@@ -40,16 +40,16 @@ use crate::base::RaftIndex;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::limits::WAL_LANES_MAX;
 
-use super::chain::{Chain, ChainPoint};
-use super::disk::{Location, Medium, SegmentId};
-use super::frame::{self, Head, Kind};
-use super::scan::{Found, LaneScan, SegmentState, Stop};
+use super::chain::{ChainPoint, LogChain};
+use super::disk::{LogPosition, Medium, SegmentId};
+use super::frame::{self, FrameHeader, FrameKind};
+use super::scan::{FoundFrame, LaneScan, ScanStop, SegmentState};
 use crate::base::log::{Chunks, Entry, HardState};
 use crate::shard::disk::{DiskFault, NO_START, REMEDY};
 
 /// What the member knows about its log from elsewhere.
 #[derive(Clone, Copy, Debug)]
-pub struct Known {
+pub struct LogExpectation {
     /// The data directory's id.
     pub data_dir: u128,
     /// The last entry that every shard's checkpoint covers, as `Wal::point` named it; for a
@@ -61,13 +61,13 @@ pub struct Known {
 
 /// How the log ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum LogVerdict {
     /// Nothing was discarded.
     Clean,
     /// What a crash left unfinished was discarded. None of it was ever acknowledged.
     Torn {
         /// The first frame discarded.
-        at: Location,
+        at: LogPosition,
     },
 }
 
@@ -75,7 +75,7 @@ pub enum Verdict {
 #[derive(Debug)]
 pub struct Recovered {
     /// How it ends.
-    pub verdict: Verdict,
+    pub verdict: LogVerdict,
     /// The newest hard state found, with a commit index that the log reaches.
     pub hard_state: HardState,
     /// The entries behind the base, in order. A start takes them out.
@@ -84,7 +84,7 @@ pub struct Recovered {
     /// start reads them again unless a checkpoint releases them.
     pub log_bytes: u64,
     pub(super) data_dir: u128,
-    pub(super) chain: Chain<()>,
+    pub(super) chain: LogChain<()>,
     pub(super) witnessed: RaftIndex,
     /// The newest frame found; 0 if there is none.
     pub(super) newest: u64,
@@ -115,11 +115,11 @@ pub enum Corrupt {
         /// The first index that is not there.
         index: RaftIndex,
         /// Its damaged frame, where one can still be told.
-        at: Option<Location>,
+        at: Option<LogPosition>,
         /// The highest index that was durable by the word of a frame.
         durable_upto: RaftIndex,
         /// That frame.
-        witness: Location,
+        witness: LogPosition,
     },
     /// A segment between two others is gone.
     Gap {
@@ -131,14 +131,14 @@ pub enum Corrupt {
     /// Bytes cannot be read.
     Unreadable {
         /// Which bytes; none: the directory, or a sync of it.
-        at: Option<Location>,
+        at: Option<LogPosition>,
         /// Why.
         cause: DiskFault,
     },
     /// A frame is of another format.
     Version {
         /// The frame.
-        at: Location,
+        at: LogPosition,
         /// Its format version.
         version: u16,
     },
@@ -153,7 +153,7 @@ pub enum Corrupt {
 ///
 /// # Errors
 /// [`Corrupt`] when an entry is missing that was durable, or when that cannot be ruled out.
-pub fn recover(medium: &dyn Medium, known: &Known) -> Result<Recovered, Corrupt> {
+pub fn recover(medium: &dyn Medium, known: &LogExpectation) -> Result<Recovered, Corrupt> {
     let on_directory = |cause| Corrupt::Unreadable { at: None, cause };
     medium.settle().map_err(on_directory)?;
     let files = by_lane(medium.segments().map_err(on_directory)?)?;
@@ -163,7 +163,7 @@ pub fn recover(medium: &dyn Medium, known: &Known) -> Result<Recovered, Corrupt>
     for scan in &mut scans {
         heads.push(scan.next()?);
     }
-    let mut merge = Merge::new(known.base);
+    let mut merge = LaneMerge::new(known.base);
     loop {
         let ahead = heads
             .iter()
@@ -202,8 +202,8 @@ fn by_lane(
 }
 
 /// The log as taken so far.
-struct Merge {
-    chain: Chain<Chunks>,
+struct LaneMerge {
+    chain: LogChain<Chunks>,
     hard_state: HardState,
     newest: u64,
     /// Sequence of the last live entry.
@@ -211,15 +211,15 @@ struct Merge {
     witnessed: RaftIndex,
     /// The commit index of the newest frame counts up to here.
     proven: RaftIndex,
-    doubt: Option<(RaftIndex, Location)>,
+    doubt: Option<(RaftIndex, LogPosition)>,
     /// The first dead entry since the last live one.
-    dead: Option<Location>,
+    dead: Option<LogPosition>,
 }
 
-impl Merge {
-    fn new(base: ChainPoint) -> Merge {
-        Merge {
-            chain: Chain::new(base),
+impl LaneMerge {
+    fn new(base: ChainPoint) -> LaneMerge {
+        LaneMerge {
+            chain: LogChain::new(base),
             hard_state: HardState::default(),
             newest: 0,
             accepted: base.sequence,
@@ -230,7 +230,7 @@ impl Merge {
         }
     }
 
-    fn take(&mut self, found: Found) {
+    fn take(&mut self, found: FoundFrame) {
         let (head, location) = (found.head, found.location);
         self.newest = head.sequence;
         // True of a frame with a damaged payload too: a vote is not to be forgotten with it.
@@ -239,21 +239,21 @@ impl Merge {
             self.proven = self.chain.base().index;
             return;
         }
-        if head.kind == Kind::Entry {
+        if head.kind == FrameKind::Entry {
             self.take_entry(found);
         }
         self.take_witness(&head, location);
         self.proven = self.proven_by(&head);
     }
 
-    fn proven_by(&self, head: &Head) -> RaftIndex {
+    fn proven_by(&self, head: &FrameHeader) -> RaftIndex {
         let own = self.chain.point(head.index).filter(|point| point.sequence == head.sequence);
         let witnessed = self.chain.point(head.durable_upto);
         let witnessed = witnessed.filter(|point| point.checksum == head.durable_checksum);
         own.or(witnessed).map_or(self.chain.base().index, |point| point.index)
     }
 
-    fn take_entry(&mut self, found: Found) {
+    fn take_entry(&mut self, found: FoundFrame) {
         let head = found.head;
         let before = head.index.0.checked_sub(1).and_then(|i| self.chain.point(RaftIndex(i)));
         let is_next = before.is_some_and(|before| {
@@ -276,7 +276,7 @@ impl Merge {
         self.dead = None;
     }
 
-    fn take_witness(&mut self, head: &Head, location: Location) {
+    fn take_witness(&mut self, head: &FrameHeader, location: LogPosition) {
         if head.durable_upto < self.chain.base().index {
             return;
         }
@@ -288,7 +288,11 @@ impl Merge {
         }
     }
 
-    fn finish(mut self, known: &Known, scans: &[LaneScan<'_>]) -> Result<Recovered, Corrupt> {
+    fn finish(
+        mut self,
+        known: &LogExpectation,
+        scans: &[LaneScan<'_>],
+    ) -> Result<Recovered, Corrupt> {
         if known.is_used && self.newest == 0 {
             return Err(Corrupt::Empty);
         }
@@ -300,8 +304,8 @@ impl Merge {
             is_news.then_some(damage.location)
         });
         let verdict = match self.dead.or(torn) {
-            Some(at) => Verdict::Torn { at },
-            None => Verdict::Clean,
+            Some(at) => LogVerdict::Torn { at },
+            None => LogVerdict::Clean,
         };
         let (base, last) = (self.chain.base(), self.chain.last());
         let commit = &mut self.hard_state.commit;
@@ -336,7 +340,7 @@ impl Merge {
     fn missing(
         &self,
         durable_upto: RaftIndex,
-        witness: Location,
+        witness: LogPosition,
         scans: &[LaneScan<'_>],
     ) -> Corrupt {
         // If the log is long enough, its end is a branch that the missing entry had replaced.
@@ -373,19 +377,19 @@ impl Recovered {
     }
 
     /// Where each lane goes on: behind its last frame, dead ones included.
-    pub fn ends(&self) -> impl Iterator<Item = Location> {
+    pub fn ends(&self) -> impl Iterator<Item = LogPosition> {
         self.lanes.values().filter_map(|segments| {
             let last = segments.iter().rfind(|segment| segment.newest > 0)?;
-            Some(Location { segment: last.id, offset: last.end })
+            Some(LogPosition { segment: last.id, offset: last.end })
         })
     }
 }
 
-impl From<Stop> for Corrupt {
-    fn from(stop: Stop) -> Corrupt {
+impl From<ScanStop> for Corrupt {
+    fn from(stop: ScanStop) -> Corrupt {
         match stop {
-            Stop::Unreadable(at, cause) => Corrupt::Unreadable { at: Some(at), cause },
-            Stop::Version(at, version) => Corrupt::Version { at, version },
+            ScanStop::Unreadable(at, cause) => Corrupt::Unreadable { at: Some(at), cause },
+            ScanStop::Version(at, version) => Corrupt::Version { at, version },
         }
     }
 }

@@ -9,8 +9,8 @@ use crate::base::block::BLOCK_BYTES;
 use crate::base::limits::SEGMENT_BYTES_MAX;
 use crate::base::log::Chunks;
 
-use super::disk::{Location, Medium, SegmentId};
-use super::frame::{self, FrameAddress, Glance, Head, Preamble, Unfit};
+use super::disk::{LogPosition, Medium, SegmentId};
+use super::frame::{self, FrameAddress, FrameError, FrameHeader, Glance, VerifiedHeader};
 use crate::shard::disk::DiskFault;
 
 /// Bytes that recovery reads of a lane at once: a segment of the usual size, since a frame that is
@@ -23,10 +23,10 @@ const WAL_DAMAGE_NAMED_MAX: usize = 1024;
 
 /// A frame whose header and table are intact.
 #[derive(Clone, Debug)]
-pub(super) struct Found {
-    pub(super) head: Head,
+pub(super) struct FoundFrame {
+    pub(super) head: FrameHeader,
     pub(super) checksum: u32,
-    pub(super) location: Location,
+    pub(super) location: LogPosition,
     /// The payload, if it is intact as well. The header's facts hold either way.
     pub(super) chunks: Option<Chunks>,
 }
@@ -46,17 +46,17 @@ pub(super) struct SegmentState {
 
 /// The last place in a lane where a frame begins that is not intact.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Damage {
-    pub(super) location: Location,
+pub(super) struct LaneDamage {
+    pub(super) location: LogPosition,
     /// Sequence of the first frame found behind it.
     pub(super) next: Option<u64>,
 }
 
 /// Why a scan cannot go on.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Stop {
-    Unreadable(Location, DiskFault),
-    Version(Location, u16),
+pub(super) enum ScanStop {
+    Unreadable(LogPosition, DiskFault),
+    Version(LogPosition, u16),
 }
 
 pub(super) struct LaneScan<'a> {
@@ -69,16 +69,16 @@ pub(super) struct LaneScan<'a> {
     at: usize,
     offset: u64,
     newest: u64,
-    window: Window,
+    window: ReadBuffer,
     /// Bytes of the frames found that are not covered, damaged ones included.
     pub(super) uncovered_bytes: u64,
-    pub(super) damage: Option<Damage>,
+    pub(super) damage: Option<LaneDamage>,
     /// Index, as far as a damaged header can be believed, and place of damaged frames.
-    pub(super) damaged: BTreeMap<RaftIndex, Location>,
+    pub(super) damaged: BTreeMap<RaftIndex, LogPosition>,
 }
 
 /// Bytes read ahead from one file.
-struct Window {
+struct ReadBuffer {
     /// So many at once, at least.
     ahead: usize,
     segment: Option<SegmentId>,
@@ -91,7 +91,7 @@ enum Probed {
     Nothing,
     /// What looks like a frame of this index and is none.
     Damaged(RaftIndex),
-    Frame(Preamble),
+    Frame(VerifiedHeader),
 }
 
 impl<'a> LaneScan<'a> {
@@ -101,7 +101,7 @@ impl<'a> LaneScan<'a> {
         data_dir: u128,
         covered: u64,
         files: &[(SegmentId, u64)],
-    ) -> Result<LaneScan<'a>, Stop> {
+    ) -> Result<LaneScan<'a>, ScanStop> {
         let segments = files
             .iter()
             .map(|&(id, len)| {
@@ -117,22 +117,22 @@ impl<'a> LaneScan<'a> {
             at: 0,
             offset: 0,
             newest: 0,
-            window: Window::new(BLOCK_BYTES),
+            window: ReadBuffer::new(BLOCK_BYTES),
             uncovered_bytes: 0,
             damage: None,
             damaged: BTreeMap::new(),
         };
         scan.pass_covered()?;
-        scan.window = Window::new(WAL_SCAN_BYTES);
+        scan.window = ReadBuffer::new(WAL_SCAN_BYTES);
         Ok(scan)
     }
 
     /// Passes over the segments all of whose frames are covered: those before one that begins with
     /// a frame which is, or which is the first that is not.
-    fn pass_covered(&mut self) -> Result<(), Stop> {
+    fn pass_covered(&mut self) -> Result<(), ScanStop> {
         for at in (1..self.segments.len()).rev() {
             let SegmentState { id, len, .. } = self.segments[at];
-            let location = Location { segment: id, offset: 0 };
+            let location = LogPosition { segment: id, offset: 0 };
             let Probed::Frame(first) = self.look(location, len)? else { continue };
             let before = first.head.sequence.saturating_sub(1);
             if before <= self.covered {
@@ -147,14 +147,14 @@ impl<'a> LaneScan<'a> {
     }
 
     /// The next frame. After one that is not intact the scan goes on at the next block.
-    pub(super) fn next(&mut self) -> Result<Option<Found>, Stop> {
+    pub(super) fn next(&mut self) -> Result<Option<FoundFrame>, ScanStop> {
         while let Some(segment) = self.segments.get(self.at).copied() {
             if self.offset >= segment.len {
                 self.at += 1;
                 self.offset = 0;
                 continue;
             }
-            let location = Location { segment: segment.id, offset: self.offset };
+            let location = LogPosition { segment: segment.id, offset: self.offset };
             self.offset += BLOCK_BYTES as u64;
             let Some(preamble) = self.probe(location, segment.len)? else {
                 continue;
@@ -176,8 +176,8 @@ impl<'a> LaneScan<'a> {
                 self.name_damage(location, preamble.head.index);
             }
             self.note_found(preamble.head.sequence, location.offset, end.min(segment.len));
-            let Preamble { head, checksum, .. } = preamble;
-            return Ok(Some(Found { head, checksum, location, chunks }));
+            let VerifiedHeader { head, checksum, .. } = preamble;
+            return Ok(Some(FoundFrame { head, checksum, location, chunks }));
         }
         Ok(None)
     }
@@ -196,19 +196,23 @@ impl<'a> LaneScan<'a> {
         }
     }
 
-    fn note_damage(&mut self, location: Location, index: RaftIndex) {
-        self.damage = Some(Damage { location, next: None });
+    fn note_damage(&mut self, location: LogPosition, index: RaftIndex) {
+        self.damage = Some(LaneDamage { location, next: None });
         self.name_damage(location, index);
     }
 
-    fn name_damage(&mut self, location: Location, index: RaftIndex) {
+    fn name_damage(&mut self, location: LogPosition, index: RaftIndex) {
         if self.damaged.len() < WAL_DAMAGE_NAMED_MAX {
             self.damaged.entry(index).or_insert(location);
         }
     }
 
     /// Header and table at `location`, if a frame of this place begins there.
-    fn probe(&mut self, location: Location, file_len: u64) -> Result<Option<Preamble>, Stop> {
+    fn probe(
+        &mut self,
+        location: LogPosition,
+        file_len: u64,
+    ) -> Result<Option<VerifiedHeader>, ScanStop> {
         Ok(match self.look(location, file_len)? {
             Probed::Nothing => None,
             Probed::Frame(preamble) => Some(preamble),
@@ -219,8 +223,8 @@ impl<'a> LaneScan<'a> {
         })
     }
 
-    fn look(&mut self, location: Location, file_len: u64) -> Result<Probed, Stop> {
-        let Location { segment, offset } = location;
+    fn look(&mut self, location: LogPosition, file_len: u64) -> Result<Probed, ScanStop> {
+        let LogPosition { segment, offset } = location;
         let place = FrameAddress { data_dir: self.data_dir, segment, offset };
         let block = self.window.get(self.medium, location, BLOCK_BYTES, file_len)?;
         let preamble_len = match frame::glance(&block, &place) {
@@ -231,8 +235,8 @@ impl<'a> LaneScan<'a> {
         let preamble = self.window.get(self.medium, location, preamble_len, file_len)?;
         match frame::parse(&preamble) {
             Ok(preamble) => Ok(Probed::Frame(preamble)),
-            Err(Unfit::Version(version)) => Err(Stop::Version(location, version)),
-            Err(Unfit::Damaged) => {
+            Err(FrameError::Version(version)) => Err(ScanStop::Version(location, version)),
+            Err(FrameError::Damaged) => {
                 let index = preamble.get(48..56).and_then(|bytes| bytes.try_into().ok());
                 Ok(Probed::Damaged(RaftIndex(index.map_or(0, u64::from_le_bytes))))
             }
@@ -242,10 +246,10 @@ impl<'a> LaneScan<'a> {
     /// The payload of a frame that ends within its file, if it is intact.
     fn payload(
         &mut self,
-        location: Location,
+        location: LogPosition,
         file_len: u64,
-        preamble: &Preamble,
-    ) -> Result<Option<Chunks>, Stop> {
+        preamble: &VerifiedHeader,
+    ) -> Result<Option<Chunks>, ScanStop> {
         let start = preamble.len();
         let end = start + preamble.payload_len;
         let frame = self.window.get(self.medium, location, end, file_len)?;
@@ -269,19 +273,19 @@ impl<'a> LaneScan<'a> {
     }
 }
 
-impl Window {
-    fn new(ahead: usize) -> Window {
-        Window { ahead, segment: None, offset: 0, bytes: Bytes::new() }
+impl ReadBuffer {
+    fn new(ahead: usize) -> ReadBuffer {
+        ReadBuffer { ahead, segment: None, offset: 0, bytes: Bytes::new() }
     }
 
     /// So many bytes from a block's begin on, fewer only at the file's end.
     fn get(
         &mut self,
         medium: &dyn Medium,
-        at: Location,
+        at: LogPosition,
         len: usize,
         file_len: u64,
-    ) -> Result<Bytes, Stop> {
+    ) -> Result<Bytes, ScanStop> {
         let end = (at.offset + len as u64).min(file_len);
         let is_here = self.segment == Some(at.segment)
             && at.offset >= self.offset
@@ -290,7 +294,7 @@ impl Window {
             let wanted = len.next_multiple_of(BLOCK_BYTES).max(self.ahead) as u64;
             let wanted = wanted.min(file_len.saturating_sub(at.offset)) as usize;
             let read = medium.read(at.segment, at.offset, wanted);
-            self.bytes = read.map_err(|fault| Stop::Unreadable(at, fault))?;
+            self.bytes = read.map_err(|fault| ScanStop::Unreadable(at, fault))?;
             self.bytes.truncate(wanted);
             (self.segment, self.offset) = (Some(at.segment), at.offset);
         }

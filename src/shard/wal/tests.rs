@@ -23,7 +23,7 @@ const SECTOR_BYTES: usize = 512;
 struct MemoryDisk {
     files: BTreeMap<SegmentId, Vec<u8>>,
     /// A block that cannot be read.
-    unreadable: Option<Location>,
+    unreadable: Option<LogPosition>,
     is_settled: Cell<bool>,
 }
 
@@ -56,19 +56,19 @@ impl Medium for MemoryDisk {
 
 impl MemoryDisk {
     /// Carries an operation out. Of a write only the sectors for which `lands` says so.
-    fn apply(&mut self, op: &DiskOp, mut lands: impl FnMut(usize) -> bool) {
-        let DiskOp { segment, action, .. } = op;
+    fn apply(&mut self, op: &LogOp, mut lands: impl FnMut(usize) -> bool) {
+        let LogOp { segment, action, .. } = op;
         match action {
-            Action::Create { .. } => {
+            LogAction::Create { .. } => {
                 self.files.insert(*segment, Vec::new());
             }
-            Action::Zero { offset, len, .. } => {
+            LogAction::Zero { offset, len, .. } => {
                 let file = self.files.get_mut(segment).expect("zeros go to a file that exists");
                 assert_eq!(file.len() as u64, *offset, "zeros go to the end");
                 file.resize((offset + len) as usize, 0);
             }
-            Action::Sync => assert!(self.files.contains_key(segment), "sync of no file"),
-            Action::Write { offset, blocks } => {
+            LogAction::Sync => assert!(self.files.contains_key(segment), "sync of no file"),
+            LogAction::Write { offset, blocks } => {
                 let file = self.files.get_mut(segment).expect("a write goes to a file");
                 let bytes: Vec<u8> = blocks.iter().flatten().copied().collect();
                 let start = *offset as usize;
@@ -81,17 +81,17 @@ impl MemoryDisk {
                     }
                 }
             }
-            Action::Rename { to } => {
+            LogAction::Rename { to } => {
                 let file = self.files.remove(segment).expect("a file to rename exists");
                 assert!(self.files.insert(*to, file).is_none(), "the new name is free");
             }
-            Action::Delete => {
+            LogAction::Delete => {
                 self.files.remove(segment);
             }
         }
     }
 
-    fn bytes_mut(&mut self, at: Location, len: usize) -> &mut [u8] {
+    fn bytes_mut(&mut self, at: LogPosition, len: usize) -> &mut [u8] {
         let file = self.files.get_mut(&at.segment).expect("a file of a frame");
         &mut file[at.offset as usize..at.offset as usize + len]
     }
@@ -100,10 +100,10 @@ impl MemoryDisk {
 /// What a write was seen to hold.
 #[derive(Clone, Debug)]
 struct Note {
-    at: Location,
+    at: LogPosition,
     /// Bytes without the padding.
     len: usize,
-    preamble: frame::Preamble,
+    preamble: frame::VerifiedHeader,
 }
 
 /// A log on a disk, with what is under way.
@@ -112,7 +112,7 @@ struct Rig {
     base: ChainPoint,
     disk: MemoryDisk,
     wal: Wal,
-    pending: Vec<DiskOp>,
+    pending: Vec<LogOp>,
     now: Tick,
     /// Every frame ever handed to the disk.
     notes: Vec<Note>,
@@ -124,8 +124,8 @@ fn layout(lanes: u16, depth: usize) -> Layout {
     Layout { lanes, depth, segment_bytes: 16 * 4096 }
 }
 
-fn known(base: ChainPoint, is_used: bool) -> Known {
-    Known { data_dir: DATA_DIR, base, is_used }
+fn known(base: ChainPoint, is_used: bool) -> LogExpectation {
+    LogExpectation { data_dir: DATA_DIR, base, is_used }
 }
 
 impl Rig {
@@ -173,8 +173,8 @@ impl Rig {
 
     /// Reads the frames of writes that are new.
     fn note(&mut self) {
-        for DiskOp { token, segment, action } in &self.pending {
-            let Action::Write { offset, blocks } = action else { continue };
+        for LogOp { token, segment, action } in &self.pending {
+            let LogAction::Write { offset, blocks } = action else { continue };
             if *token <= self.noted_upto {
                 continue;
             }
@@ -182,7 +182,7 @@ impl Rig {
             let bytes: Vec<u8> = blocks.iter().flatten().copied().collect();
             let mut at = 0;
             while at < bytes.len() {
-                let location = Location { segment: *segment, offset: offset + at as u64 };
+                let location = LogPosition { segment: *segment, offset: offset + at as u64 };
                 let place =
                     FrameAddress { data_dir: DATA_DIR, segment: *segment, offset: location.offset };
                 let Glance::Maybe { preamble_len } = frame::glance(&bytes[at..], &place) else {
@@ -235,7 +235,7 @@ impl Rig {
     }
 
     /// Restarts on what the disk holds.
-    fn restart(&mut self) -> Result<(Verdict, Vec<Entry>), Corrupt> {
+    fn restart(&mut self) -> Result<(LogVerdict, Vec<Entry>), Corrupt> {
         let recovered = self.recover()?;
         self.pending.clear();
         self.noted_upto = Token(0);
@@ -247,14 +247,14 @@ impl Rig {
     /// The note of the entry sealed last at `index`.
     fn noted(&self, index: u64) -> &Note {
         let is_it = |note: &&Note| {
-            note.preamble.head.kind == Kind::Entry && note.preamble.head.index.0 == index
+            note.preamble.head.kind == FrameKind::Entry && note.preamble.head.index.0 == index
         };
         self.notes.iter().rfind(is_it).expect("an entry at that index")
     }
 }
 
-fn is_write(op: &DiskOp) -> bool {
-    matches!(op.action, Action::Write { .. })
+fn is_write(op: &LogOp) -> bool {
+    matches!(op.action, LogAction::Write { .. })
 }
 
 /// An entry whose payload nobody else's equals, in up to three chunks.

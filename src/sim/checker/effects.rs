@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::{Checker, Lease, Op, OpId, State, after_s};
+use super::{CheckedLease, CheckedOp, Checker, OpId, OpState, after_s};
 use crate::base::access::AccessChange;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::record::Record;
@@ -64,7 +64,7 @@ impl Checker {
         if let Some(id) = self.writers.remove(&revision) {
             let op = self.ops.remove(&id).expect("a writer waits for judgement");
             assert!(op.may_be_at(start, end), "{:?} took effect at another time", op.request);
-            let State::Answered(reply, _) = &op.state else { unreachable!("it has answered") };
+            let OpState::Answered(reply, _) = &op.state else { unreachable!("it has answered") };
             let said = shown(&self.model.execute(&op.request));
             assert_eq!(shown(reply), said, "the answer to {:?}", op.request);
             same_changes(&self.model, &records, &op.request);
@@ -152,7 +152,7 @@ impl Checker {
         let reply = self.model.execute(&Request::LeaseGrant(request));
         assert!(reply.is_ok(), "lease {id} was granted: {reply:?}");
         let floor = after_s(self.log[start].1, ttl_s);
-        self.leases.insert(id, Lease { ttl_s, granted_at: start, floor });
+        self.leases.insert(id, CheckedLease { ttl_s, granted_at: start, floor });
         self.done = end;
     }
 
@@ -171,7 +171,7 @@ impl Checker {
                 break;
             }
         }
-        let is_it = |(_, op): &(&OpId, &Op)| {
+        let is_it = |(_, op): &(&OpId, &CheckedOp)| {
             matches!(op.request, Request::Auth(_)) && op.may_be_at(start, end)
         };
         let mut asked: Vec<(usize, OpId)> =
@@ -181,7 +181,7 @@ impl Checker {
             let (op, moment) = (&self.ops[&id], self.model.moment());
             let said = shown(&self.model.execute(&op.request));
             let is_answer = match &op.state {
-                State::Answered(reply, _) => shown(reply) == said,
+                OpState::Answered(reply, _) => shown(reply) == said,
                 _ => true,
             };
             if is_answer && *self.model.accounts() == after {
@@ -233,10 +233,10 @@ impl Checker {
         is_it: impl Fn(&Request) -> bool,
         said: impl Fn(&Reply) -> bool,
     ) -> bool {
-        let matching = |op: &Op| is_it(&op.request) && op.may_be_at(start, end);
+        let matching = |op: &CheckedOp| is_it(&op.request) && op.may_be_at(start, end);
         // Of several that fit, the one whose window ends first: the others may fit later still.
         let answered = self.ops.iter().filter(|(_, op)| {
-            matching(op) && matches!(&op.state, State::Answered(reply, _) if said(reply))
+            matching(op) && matches!(&op.state, OpState::Answered(reply, _) if said(reply))
         });
         let answered = answered.min_by_key(|(_, op)| op.upto());
         let lost = || {

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::{Event, Group};
+use super::{Group, GroupEvent};
 use crate::base::reject::Reject;
 use crate::base::{LeaseId, Revision, Tick};
 use crate::wire::auth::Caller;
@@ -21,7 +21,7 @@ const LEASE_SECOND_MS: u64 = 950;
 
 /// What a client has asked for.
 #[derive(Clone, Debug)]
-enum Asked {
+enum Intent {
     /// To write a value.
     Write(Bytes),
     /// To read a key.
@@ -31,11 +31,11 @@ enum Asked {
 }
 
 #[derive(Clone, Debug)]
-struct Call {
+struct SimCall {
     member: usize,
     life: u32,
     id: CallId,
-    asked: Asked,
+    asked: Intent,
     begun: Tick,
     /// The newest revision that clients had seen by then.
     seen: Revision,
@@ -43,14 +43,14 @@ struct Call {
 
 /// One client.
 #[derive(Debug, Default)]
-pub(super) struct Client {
+pub(super) struct GroupClient {
     /// The newest is the one that it waits for. Late answers to the others are checked too.
-    calls: Vec<Call>,
+    calls: Vec<SimCall>,
     awaited: Option<CallId>,
     lease: Option<LeaseId>,
 }
 
-impl Client {
+impl GroupClient {
     /// Whether it waits for nothing.
     pub(super) fn is_idle(&self) -> bool {
         self.awaited.is_none()
@@ -84,7 +84,7 @@ pub(super) fn failing_compare(key: &Bytes) -> Request {
 impl Group {
     pub(super) fn act(&mut self, at: usize) {
         let (now, client) = (self.clock.now(), &mut self.clients[at]);
-        let waits = |call: &Call| {
+        let waits = |call: &SimCall| {
             call.begun.plus_ms(PATIENCE_MS) > now && self.members[call.member].is_in_life(call.life)
         };
         client.awaited.take_if(|_| !client.calls.last().is_some_and(waits));
@@ -93,21 +93,21 @@ impl Group {
             let (asked, request) = self.choose(at);
             let id = self.call(member, Caller::Nobody, request);
             let (life, seen) = (self.members[member].life, self.ledger.seen);
-            self.clients[at].calls.push(Call { member, life, id, asked, begun: now, seen });
+            self.clients[at].calls.push(SimCall { member, life, id, asked, begun: now, seen });
             self.clients[at].awaited = Some(id);
         }
         let longest_ms = if self.prng.percent(85) { 30 } else { 1_500 };
-        self.within_ms(longest_ms, Event::Act(at));
+        self.within_ms(longest_ms, GroupEvent::Act(at));
     }
 
-    fn choose(&mut self, client: usize) -> (Asked, Request) {
+    fn choose(&mut self, client: usize) -> (Intent, Request) {
         let key = key(self.prng.below(KEYS));
         let other = match (self.prng.below(40), self.clients[client].lease) {
             (0..8, _) => {
                 let range = pb::RangeRequest { key: key.clone(), ..pb::RangeRequest::default() };
-                return (Asked::Read(key), Request::Range(range));
+                return (Intent::Read(key), Request::Range(range));
             }
-            (8..15, _) => return (Asked::Read(key.clone()), failing_compare(&key)),
+            (8..15, _) => return (Intent::Read(key.clone()), failing_compare(&key)),
             (15..19, Some(id)) => Some(Request::LeaseKeepAlive(id)),
             (15..19, None) => Some(Request::LeaseGrant(pb::LeaseGrantRequest { ttl: 2, id: 0 })),
             (19, _) => Some(Request::Compact(pb::CompactionRequest {
@@ -123,7 +123,7 @@ impl Group {
                 })
             }),
         };
-        other.map_or_else(|| self.write(), |request| (Asked::Other, request))
+        other.map_or_else(|| self.write(), |request| (Intent::Other, request))
     }
 
     fn change_of_members(&mut self) -> Option<MemberRequest> {
@@ -148,7 +148,7 @@ impl Group {
         })
     }
 
-    fn write(&mut self) -> (Asked, Request) {
+    fn write(&mut self) -> (Intent, Request) {
         // A frame of several sectors may be written in part.
         let more = if self.prng.percent(50) { self.prng.below(1_500) as usize } else { 0 };
         let value = Bytes::from(self.calls.to_string() + &"-".repeat(more));
@@ -160,7 +160,10 @@ impl Group {
             }))
         };
         let success = (0..1 + self.prng.below(KEYS)).map(key).map(put).collect();
-        (Asked::Write(value), Request::Txn(pb::TxnRequest { success, ..pb::TxnRequest::default() }))
+        (
+            Intent::Write(value),
+            Request::Txn(pb::TxnRequest { success, ..pb::TxnRequest::default() }),
+        )
     }
 
     /// Takes the answers that a member has given.
@@ -183,12 +186,12 @@ impl Group {
         }
     }
 
-    fn judge(&mut self, client: usize, call: &Call, reply: Reply) {
+    fn judge(&mut self, client: usize, call: &SimCall, reply: Reply) {
         use Reject::{
             ConnectionLost, LeaderChanged, NoLeaderInTime, NoSpace, NotForLearner, Timeout,
         };
         match (&call.asked, reply) {
-            (Asked::Write(value), Ok(Answer::Txn(txn))) => {
+            (Intent::Write(value), Ok(Answer::Txn(txn))) => {
                 let found = self.ledger.committed.get(value);
                 let (revision, index) = *found.expect("a value was answered, not committed");
                 assert_eq!(revision, txn.revision, "a write is answered with another revision");
@@ -200,7 +203,7 @@ impl Group {
                 self.ledger.seen = self.ledger.seen.max(revision);
                 self.report.written += 1;
             }
-            (Asked::Write(value), Err(LeaderChanged | NoLeaderInTime | NoSpace)) => {
+            (Intent::Write(value), Err(LeaderChanged | NoLeaderInTime | NoSpace)) => {
                 assert!(
                     !self.ledger.committed.contains_key(value),
                     "a value is committed and refused"
@@ -208,13 +211,13 @@ impl Group {
                 self.ledger.refused.insert(value.clone());
                 self.report.refused += 1;
             }
-            (Asked::Read(key), Ok(Answer::Range(range))) => self.judge_read(key, call, &range),
-            (Asked::Read(key), Ok(Answer::Txn(txn))) => match &txn.ops[..] {
+            (Intent::Read(key), Ok(Answer::Range(range))) => self.judge_read(key, call, &range),
+            (Intent::Read(key), Ok(Answer::Txn(txn))) => match &txn.ops[..] {
                 [OpAnswer::Range(range)] => self.judge_read(key, call, range),
                 other => panic!("a transaction that reads is answered with {other:?}"),
             },
             (
-                Asked::Other,
+                Intent::Other,
                 Ok(Answer::LeaseGrant { id, ttl_s, .. } | Answer::LeaseKeepAlive { id, ttl_s, .. }),
             ) => {
                 self.clients[client].lease = (ttl_s > 0).then_some(id);
@@ -222,13 +225,13 @@ impl Group {
                     self.ledger.lease(id, call.begun.plus_ms(ttl_s as u64 * LEASE_SECOND_MS), None);
                 }
             }
-            (Asked::Other, _) | (_, Err(ConnectionLost | Timeout)) => {}
-            (Asked::Read(_), Err(LeaderChanged | NoLeaderInTime | NoSpace | NotForLearner)) => {}
+            (Intent::Other, _) | (_, Err(ConnectionLost | Timeout)) => {}
+            (Intent::Read(_), Err(LeaderChanged | NoLeaderInTime | NoSpace | NotForLearner)) => {}
             (asked, other) => panic!("{asked:?} is answered with {other:?}"),
         }
     }
 
-    fn judge_read(&mut self, key: &Bytes, call: &Call, range: &RangeAnswer) {
+    fn judge_read(&mut self, key: &Bytes, call: &SimCall, range: &RangeAnswer) {
         let at = range.revision;
         assert!(at >= call.seen, "revision {} was seen, and {at} is read", call.seen);
         let expected = self.ledger.versions.get(key).and_then(|all| all.range(..=at).next_back());

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use super::member::Member;
-use super::{Event, Group};
+use super::member::SimMember;
+use super::{Group, GroupEvent};
 use crate::base::members::{self, Members};
 use crate::base::{CoreId, RaftIndex};
 use crate::node::copy::{CopiedFile, CopyError, copy_pages, point_of_copy};
 use crate::node::{Input, Notice};
 use crate::shard::pages::{Extent, FileId, HEAD_BYTES, HeldPages, PageMedium, UNIT_BYTES};
 use crate::shard::wal::ChainPoint;
-use crate::sim::disk::End;
+use crate::sim::disk::CrashKind;
 use crate::sim::machine::DATA_DIR;
-use crate::sim::page_disk::PageDisk;
+use crate::sim::page_disk::SimPageDisk;
 
 /// A member has asked another one for its store.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub(super) struct Borrowing {
 }
 
 struct SimulatedCopy<'a> {
-    source: &'a PageDisk,
+    source: &'a SimPageDisk,
     file: FileId,
     bytes: Vec<u8>,
 }
@@ -50,7 +50,7 @@ impl Group {
         }
         if self.members[at].is_behind && !self.copy_store(at) {
             // The lender goes on meanwhile, and has to keep the pages in their places.
-            return self.within_ms(600, Event::Start(at));
+            return self.within_ms(600, GroupEvent::Start(at));
         }
         self.disconnect(at);
         self.members[at].start(self.clock.now(), self.prng.next_u64());
@@ -108,7 +108,7 @@ impl Group {
             copy.bytes[..HEAD_BYTES].copy_from_slice(&superblock.head());
             copy.bytes
         };
-        let pages = PageDisk::holding(held.iter().map(copy));
+        let pages = SimPageDisk::holding(held.iter().map(copy));
         let member = &mut self.members[at];
         (member.pages, member.is_behind) = (pages, false);
         member.plan.reshard(held[0].superblock.identity.shards);
@@ -123,9 +123,9 @@ impl Group {
         let mut plan = self.members[like].plan.clone();
         let listed = self.ledger.members.iter().map(|(id, _)| (id, members::Member::default()));
         (plan.node.member, plan.node.founders) = (id, Members::founding(listed));
-        let mut member = Member::new(plan);
+        let mut member = SimMember::new(plan);
         (member.has_joined, member.is_behind) = (true, true);
-        self.within_ms(500, Event::Start(self.members.len()));
+        self.within_ms(500, GroupEvent::Start(self.members.len()));
         self.members.push(member);
         self.report.added += 1;
     }
@@ -174,7 +174,7 @@ impl Group {
             }
         }
         if lacks_entries || self.members[at].has_left {
-            self.crash(at, End::Killed);
+            self.crash(at, CrashKind::Killed);
             self.members[at].is_behind = true;
             self.start(at);
         }

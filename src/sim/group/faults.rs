@@ -1,12 +1,12 @@
 //! What goes wrong in a group, and how it ends.
 
-use super::member::Member;
+use super::member::SimMember;
 use super::network::Route;
-use super::{Event, Group, MS};
+use super::{Group, GroupEvent, MS};
 use crate::base::CoreId;
 use crate::node::Input;
 use crate::peers::Channel;
-use crate::sim::disk::End;
+use crate::sim::disk::CrashKind;
 
 /// Time until connections to a machine without power are given up.
 const SILENCE_MS: u64 = 3_500;
@@ -23,7 +23,7 @@ pub(super) enum Relief {
 
 impl Group {
     pub(super) fn fault(&mut self) {
-        self.within_ms(1_500, Event::Fault);
+        self.within_ms(1_500, GroupEvent::Fault);
         let [any, other] = [(); 2].map(|()| self.prng.below(self.members.len() as u64) as usize);
         // Most of what can go wrong does when the leader is gone.
         let at = self.leader().filter(|_| self.prng.percent(50)).unwrap_or(any);
@@ -47,7 +47,7 @@ impl Group {
                 let lasts_ns = self.prng.below(longest_ms * MS);
                 for route in self.routes_of(at) {
                     if self.prng.percent(percent) && self.network.held.insert(route) {
-                        self.clock.after_ns(lasts_ns, Event::Relief(Relief::Release(route)));
+                        self.clock.after_ns(lasts_ns, GroupEvent::Relief(Relief::Release(route)));
                     }
                 }
                 return;
@@ -63,7 +63,7 @@ impl Group {
             // A lone member stops when its disk stays full.
             16 if self.voters_min != Some(1) => {
                 self.members[at].is_full = true;
-                return self.within_ms(10_000, Event::Relief(Relief::Space(at)));
+                return self.within_ms(10_000, GroupEvent::Relief(Relief::Space(at)));
             }
             // A shorter jump is an error of the clock that leases are not safe against.
             17 => return self.members[at].clock.jump(1_100 + longest_ms),
@@ -76,7 +76,7 @@ impl Group {
                 return self.wake(at, CoreId(0), 0);
             }
         };
-        self.within_ms(longest_ms, Event::Relief(relief));
+        self.within_ms(longest_ms, GroupEvent::Relief(relief));
     }
 
     pub(super) fn relieve(&mut self, relief: Relief) {
@@ -91,7 +91,7 @@ impl Group {
             }
             Relief::Release(route) => {
                 for tick in self.network.release(route, self.clock.now()) {
-                    self.clock.at(tick, Event::Message(route));
+                    self.clock.at(tick, GroupEvent::Message(route));
                 }
             }
             Relief::Resume(at) => {
@@ -151,7 +151,7 @@ impl Group {
         self.note(|| format!("member {at} hears nobody for {} ms", lasts_ns / MS));
         for (from, to, _) in self.routes_of(at) {
             self.cut(from, to);
-            self.clock.after_ns(lasts_ns, Event::Relief(Relief::Reconnect(from, to)));
+            self.clock.after_ns(lasts_ns, GroupEvent::Relief(Relief::Reconnect(from, to)));
         }
     }
 
@@ -177,23 +177,23 @@ impl Group {
     }
 
     /// The process of a member ends. The others notice that at once unless its power is gone.
-    pub(super) fn crash(&mut self, at: usize, end: End) {
+    pub(super) fn crash(&mut self, at: usize, end: CrashKind) {
         self.note(|| format!("member {at} ends: {end:?}"));
         self.members[at].crash(end, &mut self.prng);
         self.see_disk(at);
         self.network.lose(|from, to| from == at || to == at);
         match end {
-            End::Killed => self.disconnect(at),
-            End::PowerCut => {
-                self.clock.after_ns(SILENCE_MS * MS, Event::Missed(at, self.members[at].life))
+            CrashKind::Killed => self.disconnect(at),
+            CrashKind::PowerCut => {
+                self.clock.after_ns(SILENCE_MS * MS, GroupEvent::Missed(at, self.members[at].life))
             }
         }
     }
 
     pub(super) fn crash_for(&mut self, at: usize, longest_ms: u64) {
         // With a second bad disk, or with fewer voters, a quorum might forget.
-        let may_lose = self.voters_min != Some(1) && self.members.iter().all(Member::is_whole);
-        let end = if self.prng.percent(60) { End::PowerCut } else { End::Killed };
+        let may_lose = self.voters_min != Some(1) && self.members.iter().all(SimMember::is_whole);
+        let end = if self.prng.percent(60) { CrashKind::PowerCut } else { CrashKind::Killed };
         self.crash(at, end);
         self.report.crashes += 1;
         match self.prng.below(10) {
@@ -202,7 +202,7 @@ impl Group {
             1 if may_lose => self.members[at].is_behind = true,
             _ => {}
         }
-        self.within_ms(longest_ms, Event::Start(at));
+        self.within_ms(longest_ms, GroupEvent::Start(at));
     }
 
     pub(super) fn wipe(&mut self, at: usize) {

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::{Event, Group, US};
+use super::{Group, GroupEvent, US};
 use crate::base::batch::Batch;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::log::HardState;
@@ -153,8 +153,10 @@ impl Group {
 
     fn crash_soon(&mut self, at: usize, percent: u64) {
         if self.prng.percent(percent) {
-            self.clock
-                .after_ns(US + self.prng.below(300 * US), Event::Crash(at, self.members[at].life));
+            self.clock.after_ns(
+                US + self.prng.below(300 * US),
+                GroupEvent::Crash(at, self.members[at].life),
+            );
         }
     }
 

@@ -13,10 +13,10 @@ use crate::base::{CoreId, RaftIndex, ShardId, Term, Tick};
 use crate::node::{Boot, Greeting, Input, MemberLog};
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::wal::Recovered;
-use crate::sim::disk::{Disk, End};
-use crate::sim::machine::{Again, Machine, Plan};
+use crate::sim::disk::{CrashKind, SimLogDisk};
+use crate::sim::machine::{Again, Machine, MachinePlan};
 use crate::sim::mail::CoreMail;
-use crate::sim::page_disk::PageDisk;
+use crate::sim::page_disk::SimPageDisk;
 use crate::wire::call::{CallId, Reply};
 
 /// The clock of a member. It drifts, stands still and jumps.
@@ -48,11 +48,11 @@ impl DriftingClock {
 }
 
 /// One member.
-pub(super) struct Member {
-    pub(super) plan: Plan,
+pub(super) struct SimMember {
+    pub(super) plan: MachinePlan,
     pub(super) clock: DriftingClock,
-    pub(super) disk: Disk,
-    pub(super) pages: PageDisk,
+    pub(super) disk: SimLogDisk,
+    pub(super) pages: SimPageDisk,
     /// Whether it has ever served: from then on an empty log is a lost one.
     is_used: bool,
     /// Whether it was added later. Then its first store is a copy.
@@ -83,15 +83,15 @@ pub(super) struct Member {
     pub(super) told: Arc<Members>,
 }
 
-impl Member {
+impl SimMember {
     /// A member with empty disks that does not run yet.
-    pub(super) fn new(plan: Plan) -> Member {
+    pub(super) fn new(plan: MachinePlan) -> SimMember {
         let cores = usize::from(plan.cores);
         let percent = 95 + plan.node.seed % 11;
-        Member {
+        SimMember {
             clock: DriftingClock { last: (Tick(0), Tick(0)), percent, is_frozen: false },
-            disk: Disk::default(),
-            pages: PageDisk::new(plan.shards),
+            disk: SimLogDisk::default(),
+            pages: SimPageDisk::new(plan.shards),
             plan,
             is_used: false,
             has_joined: false,
@@ -119,7 +119,7 @@ impl Member {
     }
 
     /// The process ends as it stands.
-    pub(super) fn crash(&mut self, end: End, prng: &mut Prng) {
+    pub(super) fn crash(&mut self, end: CrashKind, prng: &mut Prng) {
         self.is_used |= self.log().is_some_and(|log| log.awaited().is_none());
         self.machine = None;
         self.disk.crash(end, prng);
@@ -130,7 +130,7 @@ impl Member {
 
     /// Its disks are replaced by empty ones, while it does not run.
     pub(super) fn wipe(&mut self) {
-        (self.disk, self.pages) = (Disk::default(), PageDisk::new(self.plan.shards));
+        (self.disk, self.pages) = (SimLogDisk::default(), SimPageDisk::new(self.plan.shards));
         (self.is_used, self.plan.is_lost, self.stored) = (false, false, None);
         self.is_behind = self.has_joined;
     }

@@ -6,7 +6,7 @@ use bytes::BytesMut;
 
 use crate::base::Tick;
 use crate::node::PeerMessage;
-use crate::peers::{Channel, Frames, Said, encode};
+use crate::peers::{Channel, FrameDecoder, PeerFrame, encode};
 
 /// Sender, receiver and channel.
 pub(super) type Route = (usize, usize, Channel);
@@ -32,7 +32,7 @@ impl Network {
             return None;
         }
         let (frames, mut frame) = (self.frames.entry(route).or_default(), BytesMut::new());
-        encode(Said::Message(message), &mut frame);
+        encode(PeerFrame::Message(message), &mut frame);
         let due = frames.back().map_or(due, |(last, _)| due.max(*last));
         frames.push_back((due, frame));
         Some(due)
@@ -42,10 +42,10 @@ impl Network {
     pub(super) fn take(&mut self, route: Route, ids: (u64, u64), now: Tick) -> Option<PeerMessage> {
         let under_way = self.frames.get_mut(&route).filter(|_| !self.held.contains(&route))?;
         under_way.front().filter(|(due, _)| *due <= now)?;
-        let mut frames = Frames::new(ids.0, ids.1);
+        let mut frames = FrameDecoder::new(ids.0, ids.1);
         *frames.buffer() = under_way.pop_front()?.1;
         match frames.take() {
-            Ok(Some(Said::Message(message))) => Some(message),
+            Ok(Some(PeerFrame::Message(message))) => Some(message),
             other => panic!("a message of a member reads back as {other:?}"),
         }
     }

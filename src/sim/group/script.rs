@@ -4,12 +4,12 @@ use bytes::Bytes;
 
 use super::clients::failing_compare;
 use super::faults::Relief;
-use super::{Event, Group, MS, Report, founders};
+use super::{Group, GroupEvent, GroupReport, MS, founders};
 use crate::base::prng::Prng;
 use crate::base::{RaftIndex, Revision};
 use crate::peers::Channel;
-use crate::sim::disk::End;
-use crate::sim::machine::Plan;
+use crate::sim::disk::CrashKind;
+use crate::sim::machine::MachinePlan;
 use crate::wire::auth::Caller;
 use crate::wire::call::{CallId, MemberRequest, Reply, Request};
 
@@ -34,7 +34,7 @@ impl Script {
 
     /// The same with a change to the plan of each member.
     #[must_use]
-    pub fn planned(count: u64, change: fn(&mut Plan)) -> Script {
+    pub fn planned(count: u64, change: fn(&mut MachinePlan)) -> Script {
         let mut prng = Prng::new(count);
         let mut plans = founders(count, &mut prng);
         plans.iter_mut().for_each(change);
@@ -53,7 +53,7 @@ impl Script {
     /// Lets time pass.
     pub fn run(&mut self, ms: u64) {
         // The clock stands at the last event, so the time ends with one that does nothing.
-        self.0.clock.after_ns(ms * MS, Event::Fault);
+        self.0.clock.after_ns(ms * MS, GroupEvent::Fault);
         self.0.turn_until(ms, |_| false);
     }
 
@@ -167,7 +167,7 @@ impl Script {
     /// A member's process ends. Of log writes under way only the first sector is written.
     pub fn kill(&mut self, at: usize) {
         self.0.members[at].disk.tear();
-        self.0.crash(at, End::Killed);
+        self.0.crash(at, CrashKind::Killed);
     }
 
     /// The same, and the member gets empty disks.
@@ -207,7 +207,7 @@ impl Script {
 
     /// What has happened so far.
     #[must_use]
-    pub fn report(&self) -> &Report {
+    pub fn report(&self) -> &GroupReport {
         &self.0.report
     }
 }

@@ -72,12 +72,12 @@ fn check_txn(txn: &pb::TxnRequest, ops_max: usize, depth: usize) -> Result<(), R
 
 /// What a list of operations may write.
 #[derive(Default)]
-struct Writes {
+struct ModelWrites {
     puts: Vec<Bytes>,
     deletes: Vec<KeyRange>,
 }
 
-impl Writes {
+impl ModelWrites {
     fn puts(&self, key: &Bytes) -> bool {
         self.puts.contains(key)
     }
@@ -90,8 +90,8 @@ impl Writes {
 /// No key is put twice, and none is put that a delete known so far covers: this level's deletes
 /// are known first, those of nested transactions one transaction after the other, so that a put
 /// in an earlier one does not meet a delete in a later one.
-fn check_duplicates(ops: &[pb::RequestOp]) -> Result<Writes, Reject> {
-    let mut all = Writes::default();
+fn check_duplicates(ops: &[pb::RequestOp]) -> Result<ModelWrites, Reject> {
+    let mut all = ModelWrites::default();
     for op in ops {
         if let Some(Op::RequestDeleteRange(delete)) = &op.request {
             // An open end counts as the plain key that it is not, so it covers nothing.

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 
-use super::Event;
+use super::ModelEvent;
 use crate::wire::etcdserverpb as pb;
 use crate::wire::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::wire::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::wire::mvccpb::KeyValue;
 
 /// Applies limit, filters and order in etcd's way; true if there was more than the limit.
-pub(super) fn order_and_cut(found: &mut Vec<&Event>, request: &pb::RangeRequest) -> bool {
+pub(super) fn order_and_cut(found: &mut Vec<&ModelEvent>, request: &pb::RangeRequest) -> bool {
     let limit = if request.limit > 0 { request.limit as usize } else { usize::MAX };
     let (order, target) = (request.sort_order(), request.sort_target());
     let filters = [
@@ -24,12 +24,12 @@ pub(super) fn order_and_cut(found: &mut Vec<&Event>, request: &pb::RangeRequest)
         found.truncate(limit.saturating_add(1));
     }
     let [min_mod, max_mod, min_create, max_create] = filters;
-    let version = |event: &Event| event.kv.clone().unwrap_or_default();
+    let version = |event: &ModelEvent| event.kv.clone().unwrap_or_default();
     found.retain(|event| max_mod == 0 || version(event).mod_revision <= max_mod);
     found.retain(|event| min_mod == 0 || version(event).mod_revision >= min_mod);
     found.retain(|event| max_create == 0 || version(event).create_revision <= max_create);
     found.retain(|event| min_create == 0 || version(event).create_revision >= min_create);
-    let number = |event: &Event| match target {
+    let number = |event: &ModelEvent| match target {
         SortTarget::Version => version(event).version,
         SortTarget::Create => version(event).create_revision,
         SortTarget::Mod => version(event).mod_revision,

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::*;
 use crate::base::block::Blocks;
 use crate::base::{RaftIndex, Revision, Term};
-use crate::shard::Sizes;
+use crate::shard::PageSizes;
 use crate::shard::pages::{
-    AGGREGATE_BYTES, Done, Identity, PageFile, PageForm, PageRef, PageSink, Pages, Root, Roots,
-    State, open,
+    AGGREGATE_BYTES, CheckpointState, FileIdentity, PageCompletion, PageFile, PageForm, PageRef,
+    PageSink, Pages, Roots, StoredRoot, open,
 };
 use crate::shard::wal::ChainPoint;
 
@@ -16,23 +16,23 @@ const SHARD: ShardId = ShardId(1);
 const UNIT: usize = UNIT_BYTES as usize;
 
 struct Rig {
-    disk: PageDisk,
+    disk: SimPageDisk,
     tokens: u64,
 }
 
 impl Rig {
     fn new() -> Rig {
-        Rig { disk: PageDisk::new(2), tokens: 0 }
+        Rig { disk: SimPageDisk::new(2), tokens: 0 }
     }
 
-    fn begin(&mut self, action: Action) -> Token {
+    fn begin(&mut self, action: PageAction) -> Token {
         self.tokens += 1;
         let token = Token(self.tokens);
-        self.disk.begin(SHARD, DiskOp { token, action });
+        self.disk.begin(SHARD, PageOp { token, action });
         token
     }
 
-    fn do_all(&mut self, action: Action) {
+    fn do_all(&mut self, action: PageAction) {
         let token = self.begin(action);
         let answer = self.disk.finish(SHARD, token);
         assert!(matches!(answer, Input::PageDone(SHARD, at, Ok(())) if at == token));
@@ -61,17 +61,17 @@ impl Rig {
     }
 }
 
-fn write(unit: u32, byte: u8) -> Action {
+fn write(unit: u32, byte: u8) -> PageAction {
     let mut blocks = Blocks::new();
     blocks.extend(&[byte; UNIT]);
-    Action::Write { unit, blocks }
+    PageAction::Write { unit, blocks }
 }
 
 #[test]
 fn a_new_file_is_zeros_and_a_read_ends_with_it() {
     let mut rig = Rig::new();
     assert_eq!(rig.disk.settle(FileId(SHARD)), Ok(HEAD_BYTES as u64));
-    let token = rig.begin(Action::Read { extent: Extent { unit: 3, units: 4 } });
+    let token = rig.begin(PageAction::Read { extent: Extent { unit: 3, units: 4 } });
     assert!(rig.disk.is_read(SHARD, token) && !rig.disk.is_page_write(SHARD, token));
     let Input::PageRead(SHARD, at, Ok(bytes)) = rig.disk.finish(SHARD, token) else {
         panic!("a read was not answered as one");
@@ -88,14 +88,14 @@ fn synced_changes_outlive_a_power_cut_and_others_may_not() {
         let (mut rig, mut prng) = (Rig::new(), Prng::new(seed));
         rig.write(4, 7);
         rig.write(5, 8);
-        rig.do_all(Action::Sync);
-        rig.do_all(Action::Punch { extent: Extent { unit: 5, units: 1 } });
+        rig.do_all(PageAction::Sync);
+        rig.do_all(PageAction::Punch { extent: Extent { unit: 5, units: 1 } });
         // Begun before the last write: it says nothing about that one.
-        let sync = rig.begin(Action::Sync);
+        let sync = rig.begin(PageAction::Sync);
         rig.write(6, 9);
         rig.disk.finish(SHARD, sync);
         assert_eq!((rig.sectors(5), rig.sectors(6)), (vec![0; 8], vec![9; 8]));
-        rig.disk.crash(End::PowerCut, &mut prng);
+        rig.disk.crash(CrashKind::PowerCut, &mut prng);
         assert_eq!((rig.sectors(4), rig.sectors(5)), (vec![7; 8], vec![0; 8]), "seed {seed}");
         lengths.insert(rig.units());
         let last = rig.sectors(6);
@@ -112,10 +112,10 @@ fn a_cut_that_was_not_synced_happens_or_not() {
     for seed in 0..50 {
         let (mut rig, mut prng) = (Rig::new(), Prng::new(seed));
         rig.write(6, 9);
-        rig.do_all(Action::Sync);
-        rig.do_all(Action::Cut { units: 5 });
+        rig.do_all(PageAction::Sync);
+        rig.do_all(PageAction::Cut { units: 5 });
         assert_eq!(rig.units(), 5);
-        rig.disk.crash(End::PowerCut, &mut prng);
+        rig.disk.crash(CrashKind::PowerCut, &mut prng);
         lengths.insert(rig.units());
     }
     assert_eq!(lengths, BTreeSet::from([5, 7]));
@@ -128,14 +128,14 @@ fn a_killed_process_loses_only_what_was_under_way() {
         let (mut rig, mut prng) = (Rig::new(), Prng::new(seed));
         rig.write(4, 7);
         rig.begin(write(5, 8));
-        rig.disk.crash(End::Killed, &mut prng);
+        rig.disk.crash(CrashKind::Killed, &mut prng);
         assert!(rig.disk.pending().is_empty());
         assert_eq!(rig.sectors(4), [7; 8]);
         let last = rig.sectors(5);
         kept.insert(last.iter().filter(|byte| **byte == 8).count());
         // The next process settles what it finds, and keeps it.
         rig.disk.settle(FileId(SHARD)).expect("a file");
-        rig.disk.crash(End::PowerCut, &mut prng);
+        rig.disk.crash(CrashKind::PowerCut, &mut prng);
         assert_eq!((rig.sectors(4), rig.sectors(5)), (vec![7; 8], last));
     }
     assert!(kept.contains(&0) && kept.contains(&8) && kept.len() > 4, "{kept:?}");
@@ -158,7 +158,7 @@ fn rot_spoils_one_bit_of_what_was_written() {
     let (mut rig, mut prng) = (Rig::new(), Prng::new(1));
     assert!(!rig.disk.rot(&mut prng), "there is nothing to spoil");
     rig.write(4, 0xff);
-    rig.do_all(Action::Sync);
+    rig.do_all(PageAction::Sync);
     assert!(rig.disk.rot(&mut prng));
     let files = rig.disk.files.borrow();
     let ones = |bytes: &[u8]| bytes.iter().map(|byte| byte.count_ones()).sum::<u32>();
@@ -168,8 +168,8 @@ fn rot_spoils_one_bit_of_what_was_written() {
 
 // --- a page file on this disk --------------------------------------------------------------------
 
-const IDENTITY: Identity =
-    Identity { data_dir: 5, cluster: 1, member: 1, shard: SHARD, shards: 2, hash_seed: 7 };
+const IDENTITY: FileIdentity =
+    FileIdentity { data_dir: 5, cluster: 1, member: 1, shard: SHARD, shards: 2, hash_seed: 7 };
 
 fn content(seed: u64) -> Vec<u8> {
     let mut prng = Prng::new(seed);
@@ -178,7 +178,7 @@ fn content(seed: u64) -> Vec<u8> {
 
 /// Page files in one place, one after the other, and what each checkpoint holds.
 struct Store {
-    disk: PageDisk,
+    disk: SimPageDisk,
     file: PageFile,
     pages: BTreeMap<u64, Vec<(PageRef, u64)>>,
     durable: u64,
@@ -188,18 +188,18 @@ struct Store {
 
 impl Store {
     fn new(seed: u64) -> Store {
-        let disk = PageDisk::new(2);
+        let disk = SimPageDisk::new(2);
         let (file, pages) = (Store::open(&disk), BTreeMap::from([(0, Vec::new())]));
         Store { disk, file, pages, durable: 0, seeds: seed << 20, no_space: 0 }
     }
 
-    fn open(disk: &PageDisk) -> PageFile {
+    fn open(disk: &SimPageDisk) -> PageFile {
         let length = disk.settle(FileId(SHARD)).expect("a file");
         let front = Extent { unit: 0, units: SUPERBLOCK_UNITS };
         let head = disk.read(FileId(SHARD), front).expect("a file");
         let found = open(&head, length, &IDENTITY).unwrap_or_else(|refusal| panic!("{refusal}"));
         let form = PageForm { check: |_| Ok(()), encode: |_| {}, decode: |_| {} };
-        PageFile::open(found.superblock, length, (1 << 20, 0), form, Sizes::default())
+        PageFile::open(found.superblock, length, (1 << 20, 0), form, PageSizes::default())
     }
 
     fn begin(&mut self) {
@@ -214,10 +214,10 @@ impl Store {
             .collect();
         let index = RaftIndex(sequence + 1);
         let applied = ChainPoint { index, term: Term(1), checksum: 1, sequence: index.0 };
-        let root = Root { page: pages[0].0, height: 0, aggregate: [0; AGGREGATE_BYTES] };
+        let root = StoredRoot { page: pages[0].0, height: 0, aggregate: [0; AGGREGATE_BYTES] };
         let roots = Roots { current: Some(root), ..Roots::default() };
         let (revision, compact_revision) = (Revision(sequence as i64 + 2), Revision(1));
-        self.file.seal(State { applied, revision, compact_revision, roots });
+        self.file.seal(CheckpointState { applied, revision, compact_revision, roots });
         self.pages.insert(sequence + 1, pages);
     }
 
@@ -242,15 +242,15 @@ impl Store {
         let Input::PageDone(SHARD, token, result) = answer else { panic!("no read was begun") };
         let mut out = Vec::new();
         match self.file.on_done(token, result, &mut out).unwrap_or_else(|fault| panic!("{fault}")) {
-            Done::Durable { .. } => self.durable = self.file.newest().sequence,
-            Done::NoSpace => self.no_space += 1,
-            Done::Worked => {}
+            PageCompletion::Durable { .. } => self.durable = self.file.newest().sequence,
+            PageCompletion::NoSpace => self.no_space += 1,
+            PageCompletion::Worked => {}
         }
         out.into_iter().for_each(|op| self.disk.begin(SHARD, op));
     }
 
     fn crash(&mut self, prng: &mut Prng) {
-        let end = if prng.percent(70) { End::PowerCut } else { End::Killed };
+        let end = if prng.percent(70) { CrashKind::PowerCut } else { CrashKind::Killed };
         self.disk.crash(end, prng);
         self.file = Store::open(&self.disk);
         let sequence = self.file.newest().sequence;

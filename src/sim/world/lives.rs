@@ -2,15 +2,15 @@
 
 use super::hazards::Hazards;
 use super::snapshots::Snapshots;
-use super::{Event, MS, World};
+use super::{MS, World, WorldEvent};
 use crate::base::effect::AlarmKind;
 use crate::base::{CoreId, RaftIndex, Revision};
 use crate::node::Refused;
-use crate::shard::wal::Verdict;
-use crate::sim::disk::End;
+use crate::shard::wal::LogVerdict;
+use crate::sim::disk::CrashKind;
 use crate::sim::machine::Machine;
 use crate::sim::mail::CoreMail;
-use crate::sim::watched::Stream;
+use crate::sim::watched::WatchedStream;
 use crate::sim::workload::everything;
 use crate::wire::call::Request;
 
@@ -94,7 +94,7 @@ impl World {
 
     /// The process ends as it stands, and another begins.
     fn restart(&mut self) {
-        let end = if self.prng.percent(60) { End::PowerCut } else { End::Killed };
+        let end = if self.prng.percent(60) { CrashKind::PowerCut } else { CrashKind::Killed };
         self.note(|_| format!("{end:?}"));
         self.begin_disk();
         self.begin_pages();
@@ -105,7 +105,7 @@ impl World {
         self.report.crashes += 1;
     }
 
-    fn crash(&mut self, end: End) {
+    fn crash(&mut self, end: CrashKind) {
         self.disk.crash(end, &mut self.prng);
         self.pages.crash(end, &mut self.prng);
     }
@@ -126,14 +126,14 @@ impl World {
             self.plan.layout.depth = 1 + self.prng.below(3) as usize;
             self.plan.node.seed = self.prng.next_u64();
         }
-        self.clock.after_ns(5 * MS, Event::Step(CoreId(0)));
+        self.clock.after_ns(5 * MS, WorldEvent::Step(CoreId(0)));
         let _ = self.clock.advance();
         let machine = self.boot_machine();
         self.machine = machine.unwrap_or_else(|refused| panic!("a start was refused: {refused}"));
         self.checker.began(self.machine.base);
         self.report.checkpointed += usize::from(self.machine.base.0 > 0);
         self.report.apart += usize::from(self.machine.is_apart);
-        self.report.torn += usize::from(self.machine.verdict != Verdict::Clean);
+        self.report.torn += usize::from(self.machine.verdict != LogVerdict::Clean);
         self.begin_life();
     }
 
@@ -172,7 +172,7 @@ impl World {
         // looks for old events is told when it has found them.
         for round in 0..100 {
             let is_told =
-                |stream: &Stream| stream.told == revision || !stream.may_progress(revision);
+                |stream: &WatchedStream| stream.told == revision || !stream.may_progress(revision);
             if round >= 3 && (self.hazards.is_none() || self.streams.values().all(is_told)) {
                 break;
             }
@@ -218,10 +218,10 @@ impl World {
             self.turn();
             assert!(self.clock.now() < deadline, "the member does not stop");
         }
-        self.crash(End::PowerCut);
+        self.crash(CrashKind::PowerCut);
         self.boot();
         self.spare();
-        assert_eq!(self.machine.verdict, Verdict::Clean, "the log after a clean stop");
+        assert_eq!(self.machine.verdict, LogVerdict::Clean, "the log after a clean stop");
         self.open();
         self.rest();
         self.machine.stop();
@@ -229,7 +229,7 @@ impl World {
         while !self.machine.is_stopped() {
             self.turn();
         }
-        self.crash(End::Killed);
+        self.crash(CrashKind::Killed);
         if !self.rot_pages() && self.disk.rot(&mut self.prng) && self.starts() {
             self.boot();
             self.spare();

@@ -1,6 +1,6 @@
 //! The disk of the page files: how long it takes, how it fails, and that it rots.
 
-use super::{Event, MS, World};
+use super::{MS, World, WorldEvent};
 use crate::base::{CoreId, Revision, ShardId};
 use crate::shard::disk::{DiskFault, Token};
 use crate::sim::workload::everything;
@@ -10,7 +10,7 @@ impl World {
     pub(super) fn begin_pages(&mut self) {
         for (shard, op) in std::mem::take(&mut self.machine.pages) {
             let delay = self.disk_delay_ns();
-            self.clock.after_ns(delay, Event::Page(shard, op.token));
+            self.clock.after_ns(delay, WorldEvent::Page(shard, op.token));
             self.pages.begin(shard, op);
         }
     }

@@ -3,9 +3,9 @@
 use super::World;
 use crate::base::prng::Prng;
 use crate::node::Boot;
-use crate::node::reshard::{Failed, log_end};
+use crate::node::reshard::{ReshardError, log_end};
 use crate::router::Router;
-use crate::sim::reshard::{Ended, Trouble, reshard};
+use crate::sim::reshard::{ReshardEnd, Trouble, reshard};
 
 /// Chosen so that no seed of tests/seeds.txt is concerned that was found before.
 const RESHARD_SALT: u64 = 0x2_0000_0000;
@@ -47,10 +47,14 @@ impl World {
             }
             Err(ended) => {
                 let is_caused = match &ended {
-                    Ended::Cut => true,
-                    Ended::Failed(Failed::NoSpace { .. }) => trouble.no_space_percent > 0,
-                    Ended::Failed(Failed::Fault { .. }) => trouble.fault_behind.is_some(),
-                    Ended::Failed(_) => false,
+                    ReshardEnd::Cut => true,
+                    ReshardEnd::Failed(ReshardError::NoSpace { .. }) => {
+                        trouble.no_space_percent > 0
+                    }
+                    ReshardEnd::Failed(ReshardError::Fault { .. }) => {
+                        trouble.fault_behind.is_some()
+                    }
+                    ReshardEnd::Failed(_) => false,
                 };
                 assert!(is_caused, "a store was not written anew: {ended:?}");
                 self.report.reshards_cut += 1;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Event, MS, World};
+use super::{MS, World, WorldEvent};
 use crate::base::record::Record;
 use crate::base::{ChangeId, CoreId};
 use crate::node::{Contents, Input, Mail, SaveAction, ToOrderer, Topology};
@@ -27,7 +27,7 @@ impl World {
     pub(super) fn snapshot(&mut self) {
         let Some(hazards) = self.hazards.as_mut().filter(|_| self.is_busy) else { return };
         let pause_ns = hazards.prng.below(300 * MS);
-        self.clock.after_ns(pause_ns, Event::Snapshot);
+        self.clock.after_ns(pause_ns, WorldEvent::Snapshot);
         if self.snapshots.ticket.take().is_some() {
             return;
         }
@@ -65,7 +65,7 @@ impl World {
             }
             let saved = Mail::Orderer(ToOrderer::Saved(op.number, Ok(part)));
             let at = self.post.send(self.clock.now(), KEEPER, saved, MS);
-            self.clock.at(at, Event::Mail(KEEPER.0, KEEPER.1));
+            self.clock.at(at, WorldEvent::Mail(KEEPER.0, KEEPER.1));
         }
     }
 

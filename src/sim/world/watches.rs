@@ -1,9 +1,9 @@
 //! The world's watch streams: what their clients ask, and what reaches them.
 
-use super::{Event, MS, US, World};
+use super::{MS, US, World, WorldEvent};
 use crate::base::{CoreId, Revision};
 use crate::node::Input;
-use crate::sim::watched::{Standing, Stream};
+use crate::sim::watched::{WatchBounds, WatchedStream};
 use crate::wire::auth::Caller;
 use crate::wire::call::{CallId, Request, WatchBody};
 use crate::wire::etcdserverpb as pb;
@@ -15,7 +15,7 @@ impl World {
             return;
         }
         let next = 50 * US + self.prng.below(4 * MS);
-        self.clock.after_ns(next, Event::Watch);
+        self.clock.after_ns(next, WorldEvent::Watch);
         let known = self.streams.len() as u64;
         let (committed, _) = self.machine.shared.committed();
         let pick = self.prng.below(known.max(1)) as usize;
@@ -26,7 +26,7 @@ impl World {
                 let core = CoreId(self.prng.below(u64::from(self.plan.cores)) as u16);
                 let call = CallId { connection: 1_000_000, call: self.calls };
                 let pace = [US, 100 * US, 20 * MS][self.prng.below(3) as usize];
-                self.streams.insert(call, Stream::new(core, call, pace));
+                self.streams.insert(call, WatchedStream::new(core, call, pace));
                 self.create(call, committed);
             }
             (0..60, Some(call)) => self.create(call, committed),
@@ -82,7 +82,7 @@ impl World {
             let visible = self.machine.shared.visible_revision();
             let (history, compact) = (&self.checker.history[..], self.checker.compact());
             let fragment_bytes = self.plan.node.watch_fragment_bytes;
-            let standing = Standing { history, visible, compact, fragment_bytes };
+            let standing = WatchBounds { history, visible, compact, fragment_bytes };
             let stream = self.streams.get_mut(&call).expect("looked for above");
             assert_eq!(stream.core, core, "a message from another core");
             let before = stream.events;
@@ -91,7 +91,7 @@ impl World {
             let is_fragment = matches!(message.body, WatchBody::Events { fragment: true, .. });
             self.report.fragments += usize::from(is_fragment);
             let delay = self.prng.below(stream.pace_ns);
-            self.clock.after_ns(delay, Event::Drain(call));
+            self.clock.after_ns(delay, WorldEvent::Drain(call));
         }
     }
 

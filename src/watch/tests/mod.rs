@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 
-use super::{AskId, CatchUpAsk, Compacted, Hub, More, Output, Settings, WatchMetrics};
+use super::{AskId, CatchUpAsk, Compacted, Hub, HubOutput, HubSettings, More, WatchMetrics};
 use crate::base::batch::{Batch, Placed, ShardSet};
 use crate::base::change::{Change, HistoryWindow};
 use crate::base::effect::Effect;
@@ -167,19 +167,19 @@ pub(super) struct Rig {
     pub(super) hub: Hub,
     pub(super) now: Tick,
     pub(super) metrics: Arc<WatchMetrics>,
-    out: Output,
+    out: HubOutput,
 }
 
 pub(super) const CALL: CallId = CallId { connection: 1, call: 1 };
 
 impl Rig {
-    pub(super) fn new(shards: u16, change: impl FnOnce(&mut Settings)) -> Rig {
-        let mut settings = Settings::new(shards, 1_000, 1 << 20);
+    pub(super) fn new(shards: u16, change: impl FnOnce(&mut HubSettings)) -> Rig {
+        let mut settings = HubSettings::new(shards, 1_000, 1 << 20);
         change(&mut settings);
         let metrics = Arc::new(WatchMetrics::default());
         let at = (0, Revision::EMPTY);
         let hub = Hub::new(settings, Prng::new(5), at, Arc::clone(&metrics));
-        Rig { store: Store::new(shards), hub, now: Tick(0), metrics, out: Output::default() }
+        Rig { store: Store::new(shards), hub, now: Tick(0), metrics, out: HubOutput::default() }
     }
 
     pub(super) fn send(&mut self, call: CallId, request: RequestUnion) {

@@ -1,18 +1,20 @@
 //! One HTTP/2 connection as the client sees it: bytes in, events out, calls in, bytes out.
 //!
-//! The caller hands over what it read with [`Connection::receive`], again and again until nothing
-//! comes out, and writes what [`Connection::output`] holds.
+//! The caller hands over what it read with [`ClientHttp2::receive`], again and again until nothing
+//! comes out, and writes what [`ClientHttp2::output`] holds.
 
 use std::collections::VecDeque;
 use std::fmt;
 
-use super::frame::{self, HEAD_BYTES, Head, PAYLOAD_BYTES, WINDOW_BYTES, WINDOW_BYTES_MAX};
+use super::frame::{
+    self, HEAD_BYTES, Http2FrameHeader, PAYLOAD_BYTES, WINDOW_BYTES, WINDOW_BYTES_MAX,
+};
 use super::frame::{code, flag, kind, setting};
-pub use super::gather::Body;
+pub use super::gather::MessageBody;
 use super::gather::prefix;
 use super::hpack::{AnswerHead, HeadWriter};
-use super::status::Status;
-use super::streams::{Stream, Streams};
+use super::status::CallStatus;
+use super::streams::{ClientStream, ClientStreams};
 use crate::base::secret::Secret;
 
 /// Our client: receive window of a stream and of a connection, given back at the half.
@@ -40,16 +42,16 @@ pub struct StreamId(u32);
 
 /// What a connection tells its caller.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Event<'i> {
+pub enum ClientEvent<'i> {
     /// A message of the call with this tag.
-    Message(u64, Body<'i>),
+    Message(u64, MessageBody<'i>),
     /// The call with this tag is over.
-    End(u64, Status),
+    End(u64, CallStatus),
 }
 
 /// Why a call was not opened or a message not taken. Later may be better, or another connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum SendRefusal {
     /// As many streams are open as the server allows, or too much is unsent.
     Busy,
     /// The server said that it takes no more, or the stream numbers are used up.
@@ -60,47 +62,47 @@ pub enum Refusal {
 
 /// The connection is of no use any more, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Broken {
+pub struct ConnectionError {
     code: u32,
     /// What the server did.
     pub text: &'static str,
 }
 
-impl fmt::Display for Broken {
+impl fmt::Display for ConnectionError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the server broke HTTP/2 (code {}): {}", self.code, self.text)
     }
 }
 
-const fn protocol(text: &'static str) -> Broken {
-    Broken { code: code::PROTOCOL_ERROR, text }
+const fn protocol(text: &'static str) -> ConnectionError {
+    ConnectionError { code: code::PROTOCOL_ERROR, text }
 }
 
 /// How much the server may send ahead of us.
 #[derive(Clone, Copy, Debug)]
-pub struct Windows {
+pub struct FlowWindows {
     /// Per call.
     pub stream_bytes: u32,
     /// Per connection.
     pub connection_bytes: u32,
 }
 
-impl Default for Windows {
-    fn default() -> Windows {
-        Windows { stream_bytes: CLIENT_WINDOW_BYTES, connection_bytes: CLIENT_WINDOW_BYTES }
+impl Default for FlowWindows {
+    fn default() -> FlowWindows {
+        FlowWindows { stream_bytes: CLIENT_WINDOW_BYTES, connection_bytes: CLIENT_WINDOW_BYTES }
     }
 }
 
 /// A frame whose payload is being read.
 #[derive(Debug)]
 struct Incoming {
-    head: Head,
+    head: Http2FrameHeader,
     left: usize,
 }
 
 /// A header block that is being put together.
 #[derive(Debug)]
-struct Block {
+struct HeaderBlock {
     stream: u32,
     is_end: bool,
     bytes: Vec<u8>,
@@ -108,11 +110,11 @@ struct Block {
 
 /// One connection.
 #[derive(Debug)]
-pub struct Connection {
+pub struct ClientHttp2 {
     out: Vec<u8>,
     replies: u32,
     heads: HeadWriter,
-    streams: Streams,
+    streams: ClientStreams,
     next_stream: u32,
     // What the server allows.
     is_ready: bool,
@@ -123,24 +125,24 @@ pub struct Connection {
     unsent_bytes: usize,
     blocked: VecDeque<u32>,
     // What we allow.
-    windows: Windows,
+    windows: FlowWindows,
     received: u32,
     // Where we are in what it sends.
     head: [u8; HEAD_BYTES],
     head_len: usize,
     incoming: Option<Incoming>,
     payload: Vec<u8>,
-    block: Option<Block>,
+    block: Option<HeaderBlock>,
     memo: [(Vec<u8>, AnswerHead); 2],
     memo_next: usize,
     goaway: Option<String>,
     refused: Vec<u32>,
 }
 
-impl Connection {
+impl ClientHttp2 {
     /// A connection to the server of this name; its first bytes are in the output already.
     #[must_use]
-    pub fn new(authority: &str, windows: Windows) -> Connection {
+    pub fn new(authority: &str, windows: FlowWindows) -> ClientHttp2 {
         let mut out = Vec::with_capacity(64 << 10);
         out.extend_from_slice(frame::PREFACE);
         frame::settings(
@@ -156,11 +158,11 @@ impl Connection {
         if let Some(more) = u32::try_from(more).ok().filter(|more| *more > 0) {
             frame::window_update(&mut out, 0, more);
         }
-        Connection {
+        ClientHttp2 {
             out,
             replies: 0,
             heads: HeadWriter::new(authority, USER_AGENT),
-            streams: Streams::default(),
+            streams: ClientStreams::default(),
             next_stream: 1,
             is_ready: false,
             streams_max: STREAMS_UNTIL_SETTINGS,
@@ -214,17 +216,17 @@ impl Connection {
         self.goaway.as_deref().or(used_up.then_some("the stream numbers are used up"))
     }
 
-    /// Whether [`Connection::open`] would take a call now.
+    /// Whether [`ClientHttp2::open`] would take a call now.
     ///
     /// # Errors
     /// Why not.
-    pub fn can_open(&self) -> Result<(), Refusal> {
+    pub fn can_open(&self) -> Result<(), SendRefusal> {
         if self.closing().is_some() {
-            return Err(Refusal::Closing);
+            return Err(SendRefusal::Closing);
         }
         let is_full = self.streams.len() >= self.streams_max as usize;
         let is_unsent = self.out.len() + self.unsent_bytes > CLIENT_UNSENT_BYTES_MAX;
-        if is_full || is_unsent { Err(Refusal::Busy) } else { Ok(()) }
+        if is_full || is_unsent { Err(SendRefusal::Busy) } else { Ok(()) }
     }
 
     /// Begins a call whose messages follow. `more` is metadata beside what every call carries.
@@ -236,7 +238,7 @@ impl Connection {
         path: &'static str,
         more: &[(&str, &str)],
         tag: u64,
-    ) -> Result<StreamId, Refusal> {
+    ) -> Result<StreamId, SendRefusal> {
         self.can_open()?;
         let id = self.next_stream;
         self.next_stream += 2;
@@ -255,13 +257,18 @@ impl Connection {
     ///
     /// # Errors
     /// When the call is over or too much is unsent.
-    pub fn send(&mut self, stream: StreamId, message: &[u8], is_last: bool) -> Result<(), Refusal> {
+    pub fn send(
+        &mut self,
+        stream: StreamId,
+        message: &[u8],
+        is_last: bool,
+    ) -> Result<(), SendRefusal> {
         if self.out.len() + self.unsent_bytes > CLIENT_UNSENT_BYTES_MAX {
-            return Err(Refusal::Busy);
+            return Err(SendRefusal::Busy);
         }
-        let found = self.streams.find(stream.0).ok_or(Refusal::Over)?;
+        let found = self.streams.find(stream.0).ok_or(SendRefusal::Over)?;
         if found.is_sent || found.is_last_queued {
-            return Err(Refusal::Over);
+            return Err(SendRefusal::Over);
         }
         let mut framed = Vec::new();
         let total = message.len() + 5;
@@ -296,7 +303,7 @@ impl Connection {
         path: &'static str,
         tag: u64,
         message: &[u8],
-    ) -> Result<StreamId, Refusal> {
+    ) -> Result<StreamId, SendRefusal> {
         let stream = self.open(path, &[], tag)?;
         let sent = self.send(stream, message, true);
         debug_assert!(sent.is_ok(), "a stream that was just opened takes its message");
@@ -326,7 +333,10 @@ impl Connection {
     ///
     /// # Errors
     /// When the server broke the protocol. A last frame that says so is in the output.
-    pub fn receive<'i>(&mut self, input: &mut &'i [u8]) -> Result<Option<Event<'i>>, Broken> {
+    pub fn receive<'i>(
+        &mut self,
+        input: &mut &'i [u8],
+    ) -> Result<Option<ClientEvent<'i>>, ConnectionError> {
         self.next(input).inspect_err(|broken| frame::go_away(&mut self.out, broken.code))
     }
 
@@ -374,43 +384,46 @@ impl Connection {
         }
     }
 
-    fn forget(&mut self, id: u32) -> Option<Stream> {
+    fn forget(&mut self, id: u32) -> Option<ClientStream> {
         let gone = self.streams.remove(id)?;
         self.unsent_bytes -= gone.unsent_len();
         Some(gone)
     }
 
     /// Ends a call that the server is done with; what we did not send yet is not sent any more.
-    fn end<'i>(&mut self, id: u32, status: Status) -> Option<Event<'i>> {
+    fn end<'i>(&mut self, id: u32, status: CallStatus) -> Option<ClientEvent<'i>> {
         let gone = self.forget(id)?;
         if !gone.is_sent {
             frame::reset(&mut self.out, id, code::NO_ERROR);
         }
-        Some(Event::End(gone.tag, status))
+        Some(ClientEvent::End(gone.tag, status))
     }
 
     /// Ends a call because of what came on it.
-    fn break_stream<'i>(&mut self, id: u32, status: Status) -> Option<Event<'i>> {
+    fn break_stream<'i>(&mut self, id: u32, status: CallStatus) -> Option<ClientEvent<'i>> {
         let gone = self.forget(id)?;
         frame::reset(&mut self.out, id, code::CANCEL);
-        Some(Event::End(gone.tag, status))
+        Some(ClientEvent::End(gone.tag, status))
     }
 
     /// Counts a frame that the server makes us send.
-    fn reply(&mut self) -> Result<(), Broken> {
+    fn reply(&mut self) -> Result<(), ConnectionError> {
         self.replies = if self.out.is_empty() { 0 } else { self.replies + 1 };
         let text = "it wants answers and does not read them";
         let calm = self.replies < CLIENT_REPLIES_MAX;
-        if calm { Ok(()) } else { Err(Broken { code: code::ENHANCE_YOUR_CALM, text }) }
+        if calm { Ok(()) } else { Err(ConnectionError { code: code::ENHANCE_YOUR_CALM, text }) }
     }
 
     // --- receiving -------------------------------------------------------------------------------
 
-    fn next<'i>(&mut self, input: &mut &'i [u8]) -> Result<Option<Event<'i>>, Broken> {
+    fn next<'i>(
+        &mut self,
+        input: &mut &'i [u8],
+    ) -> Result<Option<ClientEvent<'i>>, ConnectionError> {
         loop {
             while let Some(id) = self.refused.pop() {
                 let why = self.goaway.clone().unwrap_or_default();
-                if let Some(event) = self.end(id, Status::new(Status::UNAVAILABLE, why)) {
+                if let Some(event) = self.end(id, CallStatus::new(CallStatus::UNAVAILABLE, why)) {
                     return Ok(Some(event));
                 }
             }
@@ -427,8 +440,8 @@ impl Connection {
                 }
             } else if let Some(payload) = self.whole(input) {
                 let event = match payload {
-                    Payload::Slice(bytes) => self.frame(head, bytes)?,
-                    Payload::Gathered => {
+                    FramePayload::Slice(bytes) => self.frame(head, bytes)?,
+                    FramePayload::Gathered => {
                         let mut bytes = std::mem::take(&mut self.payload);
                         let event = self.frame(head, &bytes)?;
                         bytes.clear();
@@ -447,7 +460,7 @@ impl Connection {
     }
 
     /// Reads a frame's head. False if its bytes are not all there.
-    fn head(&mut self, input: &mut &[u8]) -> Result<bool, Broken> {
+    fn head(&mut self, input: &mut &[u8]) -> Result<bool, ConnectionError> {
         let take = input.len().min(HEAD_BYTES - self.head_len);
         let (head, rest) = input.split_at(take);
         self.head[self.head_len..self.head_len + take].copy_from_slice(head);
@@ -457,10 +470,10 @@ impl Connection {
             return Ok(false);
         }
         self.head_len = 0;
-        let head = Head::parse(self.head);
+        let head = Http2FrameHeader::parse(self.head);
         if head.payload_len > PAYLOAD_BYTES {
             let text = "a frame is larger than we announced";
-            return Err(Broken { code: code::FRAME_SIZE_ERROR, text });
+            return Err(ConnectionError { code: code::FRAME_SIZE_ERROR, text });
         }
         if !self.is_ready && (head.kind != kind::SETTINGS || head.has(flag::ACK)) {
             return Err(protocol(
@@ -477,7 +490,7 @@ impl Connection {
     }
 
     /// A payload that is handled as a whole, once it is there.
-    fn whole<'i>(&mut self, input: &mut &'i [u8]) -> Option<Payload<'i>> {
+    fn whole<'i>(&mut self, input: &mut &'i [u8]) -> Option<FramePayload<'i>> {
         let incoming = self.incoming.as_mut()?;
         let take = input.len().min(incoming.left);
         let (piece, rest) = input.split_at(take);
@@ -488,15 +501,19 @@ impl Connection {
         if is_whole {
             self.incoming = None;
             if is_untouched {
-                return Some(Payload::Slice(piece));
+                return Some(FramePayload::Slice(piece));
             }
         }
         self.payload.extend_from_slice(piece);
-        is_whole.then_some(Payload::Gathered)
+        is_whole.then_some(FramePayload::Gathered)
     }
 
     /// DATA is taken piece by piece.
-    fn data<'i>(&mut self, head: Head, input: &mut &'i [u8]) -> Result<Option<Event<'i>>, Broken> {
+    fn data<'i>(
+        &mut self,
+        head: Http2FrameHeader,
+        input: &mut &'i [u8],
+    ) -> Result<Option<ClientEvent<'i>>, ConnectionError> {
         let left = self.incoming.as_ref().map_or(0, |incoming| incoming.left);
         let (mut piece, _) = input.split_at(input.len().min(left));
         let offered = piece.len();
@@ -515,7 +532,11 @@ impl Connection {
     }
 
     /// Messages out of a piece of DATA; all of it is taken unless an event comes out.
-    fn piece<'i>(&mut self, id: u32, piece: &mut &'i [u8]) -> Result<Option<Event<'i>>, Broken> {
+    fn piece<'i>(
+        &mut self,
+        id: u32,
+        piece: &mut &'i [u8],
+    ) -> Result<Option<ClientEvent<'i>>, ConnectionError> {
         self.check_stream(id)?;
         let offered = piece.len();
         let Some(stream) = self.streams.find(id) else {
@@ -526,7 +547,7 @@ impl Connection {
         };
         let tag = stream.tag;
         let event = match stream.gather.next(piece, CLIENT_MESSAGE_BYTES_MAX) {
-            Ok(body) => body.map(|body| Event::Message(tag, body)),
+            Ok(body) => body.map(|body| ClientEvent::Message(tag, body)),
             Err(status) => self.break_stream(id, status),
         };
         self.give_back(id, offered - piece.len());
@@ -550,20 +571,24 @@ impl Connection {
         }
     }
 
-    fn check_stream(&self, id: u32) -> Result<(), Broken> {
+    fn check_stream(&self, id: u32) -> Result<(), ConnectionError> {
         let is_ours = id % 2 == 1 && id < self.next_stream;
         if is_ours { Ok(()) } else { Err(protocol("a frame names a stream that was never opened")) }
     }
 
-    fn end_without_status<'i>(&mut self, id: u32) -> Option<Event<'i>> {
+    fn end_without_status<'i>(&mut self, id: u32) -> Option<ClientEvent<'i>> {
         let status = self.streams.find(id)?.http_status;
         let text = "the server ended the stream without a status";
-        let none = || Status::new(Status::INTERNAL, text);
-        let status = status.filter(|status| *status != 200).map_or_else(none, Status::of_http);
+        let none = || CallStatus::new(CallStatus::INTERNAL, text);
+        let status = status.filter(|status| *status != 200).map_or_else(none, CallStatus::of_http);
         self.end(id, status)
     }
 
-    fn frame<'i>(&mut self, head: Head, payload: &[u8]) -> Result<Option<Event<'i>>, Broken> {
+    fn frame<'i>(
+        &mut self,
+        head: Http2FrameHeader,
+        payload: &[u8],
+    ) -> Result<Option<ClientEvent<'i>>, ConnectionError> {
         match head.kind {
             kind::DATA => self.padded_data(head, payload),
             kind::HEADERS => self.headers(head, payload),
@@ -572,7 +597,7 @@ impl Connection {
                 self.check_stream(head.stream)?;
                 let reason = frame::number(payload).ok_or(protocol("a cut RST_STREAM"))?;
                 let gone = self.forget(head.stream);
-                Ok(gone.map(|gone| Event::End(gone.tag, Status::of_reset(reason))))
+                Ok(gone.map(|gone| ClientEvent::End(gone.tag, CallStatus::of_reset(reason))))
             }
             kind::SETTINGS => self.settings(head, payload).map(|()| None),
             kind::PING => {
@@ -594,7 +619,11 @@ impl Connection {
         }
     }
 
-    fn padded_data<'i>(&mut self, head: Head, payload: &[u8]) -> Result<Option<Event<'i>>, Broken> {
+    fn padded_data<'i>(
+        &mut self,
+        head: Http2FrameHeader,
+        payload: &[u8],
+    ) -> Result<Option<ClientEvent<'i>>, ConnectionError> {
         self.check_stream(head.stream)?;
         let inner = frame::unpadded(head.flags, payload).ok_or(protocol("too much padding"))?;
         self.give_back(head.stream, payload.len());
@@ -607,17 +636,24 @@ impl Connection {
             Ok(Some(body)) => {
                 // No server of this API pads; one that does gets one message per frame.
                 if !rest.is_empty() {
-                    let status = Status::new(Status::INTERNAL, "several messages, padded");
+                    let status = CallStatus::new(CallStatus::INTERNAL, "several messages, padded");
                     return Ok(self.break_stream(head.stream, status));
                 }
-                return Ok(Some(Event::Message(tag, Body::Gathered(body.bytes().to_vec()))));
+                return Ok(Some(ClientEvent::Message(
+                    tag,
+                    MessageBody::Gathered(body.bytes().to_vec()),
+                )));
             }
         }
         let is_end = head.has(flag::END_STREAM);
         Ok(if is_end { self.end_without_status(head.stream) } else { None })
     }
 
-    fn headers<'i>(&mut self, head: Head, payload: &[u8]) -> Result<Option<Event<'i>>, Broken> {
+    fn headers<'i>(
+        &mut self,
+        head: Http2FrameHeader,
+        payload: &[u8],
+    ) -> Result<Option<ClientEvent<'i>>, ConnectionError> {
         self.check_stream(head.stream)?;
         let inner = frame::unpadded(head.flags, payload).ok_or(protocol("too much padding"))?;
         let skip = if head.has(flag::PRIORITY) { 5 } else { 0 };
@@ -626,20 +662,20 @@ impl Connection {
         if head.has(flag::END_HEADERS) {
             return self.whole_block(head.stream, is_end, inner);
         }
-        self.block = Some(Block { stream: head.stream, is_end, bytes: inner.to_vec() });
+        self.block = Some(HeaderBlock { stream: head.stream, is_end, bytes: inner.to_vec() });
         Ok(None)
     }
 
     fn continuation<'i>(
         &mut self,
-        head: Head,
+        head: Http2FrameHeader,
         payload: &[u8],
-    ) -> Result<Option<Event<'i>>, Broken> {
+    ) -> Result<Option<ClientEvent<'i>>, ConnectionError> {
         let mut block = self.block.take().ok_or(protocol("a CONTINUATION of nothing"))?;
         // An empty one would cost nothing, for ever.
         if payload.is_empty() || block.bytes.len() + payload.len() > CLIENT_HEADER_BYTES_MAX {
             let text = "a header block is too large, or comes in empty pieces";
-            return Err(Broken { code: code::ENHANCE_YOUR_CALM, text });
+            return Err(ConnectionError { code: code::ENHANCE_YOUR_CALM, text });
         }
         block.bytes.extend_from_slice(payload);
         if head.has(flag::END_HEADERS) {
@@ -654,35 +690,37 @@ impl Connection {
         id: u32,
         is_end: bool,
         block: &[u8],
-    ) -> Result<Option<Event<'i>>, Broken> {
+    ) -> Result<Option<ClientEvent<'i>>, ConnectionError> {
         let head = self.read_block(block)?;
         let Some(stream) = self.streams.find(id) else { return Ok(None) };
         if !is_end {
             match (stream.http_status, head.http_status) {
                 (None, 100..=199) => {}
                 (None, 200) => stream.http_status = Some(200),
-                (None, other) => return Ok(self.break_stream(id, Status::of_http(other))),
+                (None, other) => return Ok(self.break_stream(id, CallStatus::of_http(other))),
                 (Some(_), _) => return Err(protocol("a second head of one answer")),
             }
             return Ok(None);
         }
         let http_status = stream.http_status.unwrap_or(head.http_status);
         let missing = || match http_status {
-            200 => Status::new(Status::UNKNOWN, "the server ended the call without a status"),
-            other => Status::of_http(other),
+            200 => {
+                CallStatus::new(CallStatus::UNKNOWN, "the server ended the call without a status")
+            }
+            other => CallStatus::of_http(other),
         };
         let status = head.status.unwrap_or_else(missing);
         Ok(self.end(id, status))
     }
 
     /// Most blocks are one of two, byte by byte; without a table equal bytes mean the same.
-    fn read_block(&mut self, block: &[u8]) -> Result<AnswerHead, Broken> {
+    fn read_block(&mut self, block: &[u8]) -> Result<AnswerHead, ConnectionError> {
         if let Some((_, head)) = self.memo.iter().find(|(bytes, _)| bytes == block) {
             return Ok(head.clone());
         }
         let text = "a header block cannot be read";
         let head = AnswerHead::read(block, CLIENT_HEADER_BYTES_MAX)
-            .ok_or(Broken { code: code::COMPRESSION_ERROR, text })?;
+            .ok_or(ConnectionError { code: code::COMPRESSION_ERROR, text })?;
         if block.len() <= MEMO_BYTES_MAX {
             self.memo[self.memo_next] = (block.to_vec(), head.clone());
             self.memo_next = 1 - self.memo_next;
@@ -690,13 +728,13 @@ impl Connection {
         Ok(head)
     }
 
-    fn settings(&mut self, head: Head, payload: &[u8]) -> Result<(), Broken> {
+    fn settings(&mut self, head: Http2FrameHeader, payload: &[u8]) -> Result<(), ConnectionError> {
         if head.has(flag::ACK) {
             return Ok(());
         }
         let (values, rest) = payload.as_chunks::<6>();
         if !rest.is_empty() || head.stream != 0 {
-            return Err(Broken { code: code::FRAME_SIZE_ERROR, text: "cut SETTINGS" });
+            return Err(ConnectionError { code: code::FRAME_SIZE_ERROR, text: "cut SETTINGS" });
         }
         for [n0, n1, v0, v1, v2, v3] in values.iter().copied() {
             let value = u32::from_be_bytes([v0, v1, v2, v3]);
@@ -728,9 +766,9 @@ impl Connection {
         Ok(())
     }
 
-    fn resize_windows(&mut self, value: u32) -> Result<(), Broken> {
+    fn resize_windows(&mut self, value: u32) -> Result<(), ConnectionError> {
         let text = "a window grows beyond its bound";
-        let overflow = Broken { code: code::FLOW_CONTROL_ERROR, text };
+        let overflow = ConnectionError { code: code::FLOW_CONTROL_ERROR, text };
         let value = i64::from(value);
         let change = value - self.stream_window;
         self.stream_window = value;
@@ -742,10 +780,14 @@ impl Connection {
         if largest > WINDOW_BYTES_MAX { Err(overflow) } else { Ok(()) }
     }
 
-    fn window_update(&mut self, head: Head, payload: &[u8]) -> Result<(), Broken> {
+    fn window_update(
+        &mut self,
+        head: Http2FrameHeader,
+        payload: &[u8],
+    ) -> Result<(), ConnectionError> {
         let more = frame::number(payload).ok_or(protocol("a cut WINDOW_UPDATE"))? & (u32::MAX >> 1);
         let text = "a window grows beyond its bound, or by nothing";
-        let broken = Broken { code: code::FLOW_CONTROL_ERROR, text };
+        let broken = ConnectionError { code: code::FLOW_CONTROL_ERROR, text };
         if more == 0 {
             return Err(broken);
         }
@@ -768,7 +810,7 @@ impl Connection {
         Ok(())
     }
 
-    fn go_away(&mut self, payload: &[u8]) -> Result<(), Broken> {
+    fn go_away(&mut self, payload: &[u8]) -> Result<(), ConnectionError> {
         let (Some(last), Some(reason)) =
             (frame::number(payload), payload.get(4..).and_then(frame::number))
         else {
@@ -785,7 +827,7 @@ impl Connection {
 }
 
 /// A frame's payload, where it lies.
-enum Payload<'i> {
+enum FramePayload<'i> {
     Slice(&'i [u8]),
     Gathered,
 }

@@ -56,17 +56,17 @@ pub(super) mod code {
 
 /// A frame's head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Head {
+pub(super) struct Http2FrameHeader {
     pub(super) payload_len: usize,
     pub(super) kind: u8,
     pub(super) flags: u8,
     pub(super) stream: u32,
 }
 
-impl Head {
-    pub(super) fn parse(bytes: [u8; HEAD_BYTES]) -> Head {
+impl Http2FrameHeader {
+    pub(super) fn parse(bytes: [u8; HEAD_BYTES]) -> Http2FrameHeader {
         let [a, b, c, kind, flags, s0, s1, s2, s3] = bytes;
-        Head {
+        Http2FrameHeader {
             payload_len: u32::from_be_bytes([0, a, b, c]) as usize,
             kind,
             flags,
@@ -136,8 +136,9 @@ mod tests {
         let mut out = Vec::new();
         head(&mut out, 0x01_02_03, kind::DATA, flag::END_STREAM, 0x7fff_fffe);
         let bytes: [u8; HEAD_BYTES] = out.try_into().expect("nine bytes");
-        let parsed = Head::parse(bytes);
-        let expect = Head { payload_len: 0x01_02_03, kind: 0, flags: 1, stream: 0x7fff_fffe };
+        let parsed = Http2FrameHeader::parse(bytes);
+        let expect =
+            Http2FrameHeader { payload_len: 0x01_02_03, kind: 0, flags: 1, stream: 0x7fff_fffe };
         assert_eq!(parsed, expect);
     }
 

@@ -1,6 +1,6 @@
 //! Cuts a stream's bytes into gRPC messages without copying those that arrive whole.
 
-use super::status::Status;
+use super::status::CallStatus;
 
 /// Bytes before each message: a flag and a length.
 const PREFIX_BYTES: usize = 5;
@@ -9,20 +9,20 @@ const RESERVE_BYTES_MAX: usize = 1 << 20;
 
 /// A message: a slice of what was read, or gathered from several pieces.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Body<'i> {
+pub enum MessageBody<'i> {
     /// Arrived whole.
     Slice(&'i [u8]),
     /// Arrived in pieces.
     Gathered(Vec<u8>),
 }
 
-impl Body<'_> {
+impl MessageBody<'_> {
     /// The message.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         match self {
-            Body::Slice(bytes) => bytes,
-            Body::Gathered(bytes) => bytes,
+            MessageBody::Slice(bytes) => bytes,
+            MessageBody::Gathered(bytes) => bytes,
         }
     }
 
@@ -30,28 +30,28 @@ impl Body<'_> {
     #[must_use]
     pub fn into_vec(self) -> Vec<u8> {
         match self {
-            Body::Slice(bytes) => bytes.to_vec(),
-            Body::Gathered(bytes) => bytes,
+            MessageBody::Slice(bytes) => bytes.to_vec(),
+            MessageBody::Gathered(bytes) => bytes,
         }
     }
 }
 
 /// One stream's place in its messages.
 #[derive(Debug, Default)]
-pub(super) struct Gather {
+pub(super) struct MessageAssembler {
     prefix: [u8; PREFIX_BYTES],
     prefix_len: usize,
     body_len: usize,
     partial: Vec<u8>,
 }
 
-impl Gather {
+impl MessageAssembler {
     /// Takes from the head of `data` until a message is whole or nothing is left.
     pub(super) fn next<'i>(
         &mut self,
         data: &mut &'i [u8],
         bytes_max: usize,
-    ) -> Result<Option<Body<'i>>, Status> {
+    ) -> Result<Option<MessageBody<'i>>, CallStatus> {
         if self.prefix_len < PREFIX_BYTES {
             let take = data.len().min(PREFIX_BYTES - self.prefix_len);
             let (head, rest) = data.split_at(take);
@@ -67,7 +67,7 @@ impl Gather {
             let (body, rest) = data.split_at(self.body_len);
             *data = rest;
             self.prefix_len = 0;
-            return Ok(Some(Body::Slice(body)));
+            return Ok(Some(MessageBody::Slice(body)));
         }
         if self.partial.is_empty() {
             self.partial.reserve(self.body_len.min(RESERVE_BYTES_MAX));
@@ -80,7 +80,7 @@ impl Gather {
             return Ok(None);
         }
         self.prefix_len = 0;
-        Ok(Some(Body::Gathered(std::mem::take(&mut self.partial))))
+        Ok(Some(MessageBody::Gathered(std::mem::take(&mut self.partial))))
     }
 }
 
@@ -91,16 +91,16 @@ pub(super) fn prefix(out: &mut Vec<u8>, message_len: usize) {
     out.extend_from_slice(&(message_len as u32).to_be_bytes());
 }
 
-fn judge(prefix: [u8; PREFIX_BYTES], bytes_max: usize) -> Result<usize, Status> {
+fn judge(prefix: [u8; PREFIX_BYTES], bytes_max: usize) -> Result<usize, CallStatus> {
     let [flag, length @ ..] = prefix;
     let length = u32::from_be_bytes(length) as usize;
     if flag != 0 {
         let text = format!("a message came with flag {flag}; no compression was agreed");
-        return Err(Status::new(Status::INTERNAL, text));
+        return Err(CallStatus::new(CallStatus::INTERNAL, text));
     }
     if length > bytes_max {
         let text = format!("a message of {length} bytes is above the limit of {bytes_max}");
-        return Err(Status::new(Status::RESOURCE_EXHAUSTED, text));
+        return Err(CallStatus::new(CallStatus::RESOURCE_EXHAUSTED, text));
     }
     Ok(length)
 }
@@ -109,8 +109,8 @@ fn judge(prefix: [u8; PREFIX_BYTES], bytes_max: usize) -> Result<usize, Status> 
 mod tests {
     use super::*;
 
-    fn all(chunks: &[&[u8]]) -> Result<Vec<Vec<u8>>, Status> {
-        let mut gather = Gather::default();
+    fn all(chunks: &[&[u8]]) -> Result<Vec<Vec<u8>>, CallStatus> {
+        let mut gather = MessageAssembler::default();
         let mut out = Vec::new();
         for chunk in chunks {
             let mut data = *chunk;
@@ -140,8 +140,8 @@ mod tests {
 
     #[test]
     fn flags_and_lengths_are_judged_before_the_message() {
-        assert_eq!(all(&[&[1, 0, 0, 0, 0]]).expect_err("compressed").code, Status::INTERNAL);
+        assert_eq!(all(&[&[1, 0, 0, 0, 0]]).expect_err("compressed").code, CallStatus::INTERNAL);
         let error = all(&[&[0, 0, 0, 0, 65]]).expect_err("too long");
-        assert_eq!(error.code, Status::RESOURCE_EXHAUSTED);
+        assert_eq!(error.code, CallStatus::RESOURCE_EXHAUSTED);
     }
 }

@@ -5,7 +5,7 @@
 //! Huffman code, changes of the table's size.
 
 use super::huffman;
-use super::status::Status;
+use super::status::CallStatus;
 use crate::base::secret::Secret;
 
 /// What a server may keep for us. RFC 7541 lets everyone start with it.
@@ -35,7 +35,7 @@ pub(crate) const INDEXED: (u8, u8) = (0x80, 7);
 // --- what we send -----------------------------------------------------------------------------
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Entry {
+enum HpackEntry {
     Authority,
     ContentType,
     Te,
@@ -49,7 +49,7 @@ pub(super) struct HeadWriter {
     authority: String,
     user_agent: String,
     /// In the order in which they were added; the last one has the lowest index.
-    entries: Vec<Entry>,
+    entries: Vec<HpackEntry>,
     entry_bytes: usize,
     table_bytes_max: u32,
     /// The server changed the size: the next block says that we heard.
@@ -94,11 +94,11 @@ impl HeadWriter {
         }
         let scheme = if self.is_secure { STATIC_SCHEME_HTTPS } else { STATIC_SCHEME_HTTP };
         out.extend_from_slice(&[STATIC_METHOD_POST, scheme]);
-        self.entry(out, &Entry::Path(path));
-        self.entry(out, &Entry::Authority);
-        self.entry(out, &Entry::ContentType);
-        self.entry(out, &Entry::Te);
-        self.entry(out, &Entry::UserAgent);
+        self.entry(out, &HpackEntry::Path(path));
+        self.entry(out, &HpackEntry::Authority);
+        self.entry(out, &HpackEntry::ContentType);
+        self.entry(out, &HpackEntry::Te);
+        self.entry(out, &HpackEntry::UserAgent);
         let token = self.token.as_ref().and_then(|token| std::str::from_utf8(token.reveal()).ok());
         let token = token.map(|token| ("token", token));
         for (name, value) in more.iter().copied().chain(token) {
@@ -108,17 +108,17 @@ impl HeadWriter {
         }
     }
 
-    fn entry(&mut self, out: &mut Vec<u8>, entry: &Entry) {
+    fn entry(&mut self, out: &mut Vec<u8>, entry: &HpackEntry) {
         if let Some(at) = self.entries.iter().position(|there| there == entry) {
             integer(out, INDEXED, STATIC_ENTRIES + self.entries.len() - at);
             return;
         }
         let (index, name, value) = match entry {
-            Entry::Authority => (STATIC_AUTHORITY, ":authority", self.authority.as_str()),
-            Entry::ContentType => (STATIC_CONTENT_TYPE, "content-type", "application/grpc"),
-            Entry::Te => (0, "te", "trailers"),
-            Entry::UserAgent => (STATIC_USER_AGENT, "user-agent", self.user_agent.as_str()),
-            Entry::Path(path) => (STATIC_PATH, ":path", *path),
+            HpackEntry::Authority => (STATIC_AUTHORITY, ":authority", self.authority.as_str()),
+            HpackEntry::ContentType => (STATIC_CONTENT_TYPE, "content-type", "application/grpc"),
+            HpackEntry::Te => (0, "te", "trailers"),
+            HpackEntry::UserAgent => (STATIC_USER_AGENT, "user-agent", self.user_agent.as_str()),
+            HpackEntry::Path(path) => (STATIC_PATH, ":path", *path),
         };
         let bytes = name.len() + value.len() + ENTRY_OVERHEAD_BYTES;
         // Nothing is ever evicted: what does not fit any more is sent in full each time.
@@ -163,7 +163,7 @@ pub(super) struct AnswerHead {
     /// `:status`; 0 in trailers.
     pub(super) http_status: u16,
     /// `grpc-status`, with `grpc-message`.
-    pub(super) status: Option<Status>,
+    pub(super) status: Option<CallStatus>,
 }
 
 impl AnswerHead {
@@ -173,11 +173,11 @@ impl AnswerHead {
         let (mut code, mut message) = (None, String::new());
         let valid = fields(block, bytes_max, |name, value| match name {
             b":status" => head.http_status = number(value).unwrap_or(0),
-            b"grpc-status" => code = Some(number(value).unwrap_or(Status::UNKNOWN)),
+            b"grpc-status" => code = Some(number(value).unwrap_or(CallStatus::UNKNOWN)),
             b"grpc-message" => message = unescaped(value),
             _ => {}
         });
-        head.status = code.map(|code| Status { code, message });
+        head.status = code.map(|code| CallStatus { code, message });
         valid.then_some(head)
     }
 }
@@ -209,7 +209,7 @@ pub(crate) fn unescaped(value: &[u8]) -> String {
 
 /// Calls `take` with every field of a block. False if the block breaks the rules.
 fn fields(block: &[u8], bytes_max: usize, mut take: impl FnMut(&[u8], &[u8])) -> bool {
-    let mut reader = Reader { rest: block };
+    let mut reader = HpackReader { rest: block };
     let mut total = 0;
     let mut is_first = true;
     while let Some(first) = reader.rest.first().copied() {
@@ -236,15 +236,15 @@ fn fields(block: &[u8], bytes_max: usize, mut take: impl FnMut(&[u8], &[u8])) ->
     true
 }
 
-pub(crate) type Text<'b> = std::borrow::Cow<'b, [u8]>;
+pub(crate) type HpackText<'b> = std::borrow::Cow<'b, [u8]>;
 
 /// Reads a block from its front.
-pub(crate) struct Reader<'b> {
+pub(crate) struct HpackReader<'b> {
     /// What is not read yet.
     pub(crate) rest: &'b [u8],
 }
 
-impl<'b> Reader<'b> {
+impl<'b> HpackReader<'b> {
     fn byte(&mut self) -> Option<u8> {
         let (byte, rest) = self.rest.split_first()?;
         self.rest = rest;
@@ -270,19 +270,23 @@ impl<'b> Reader<'b> {
     }
 
     /// A string of `bytes_max` bytes at most. None if it is cut or too long.
-    pub(crate) fn string(&mut self, bytes_max: usize) -> Option<Text<'b>> {
+    pub(crate) fn string(&mut self, bytes_max: usize) -> Option<HpackText<'b>> {
         let is_huffman = self.rest.first()? & 0x80 != 0;
         let length = self.integer((0, 7))?;
         let (text, rest) = self.rest.split_at_checked(length)?;
         self.rest = rest;
         if !is_huffman {
-            return Some(Text::Borrowed(text));
+            return Some(HpackText::Borrowed(text));
         }
         let mut plain = Vec::new();
-        huffman::decode(text, &mut plain, bytes_max).then_some(Text::Owned(plain))
+        huffman::decode(text, &mut plain, bytes_max).then_some(HpackText::Owned(plain))
     }
 
-    fn literal(&mut self, form: (u8, u8), bytes_max: usize) -> Option<(Text<'b>, Text<'b>)> {
+    fn literal(
+        &mut self,
+        form: (u8, u8),
+        bytes_max: usize,
+    ) -> Option<(HpackText<'b>, HpackText<'b>)> {
         let name = match self.integer(form)? {
             0 => self.string(bytes_max)?,
             index => static_field(index)?.0,
@@ -292,9 +296,9 @@ impl<'b> Reader<'b> {
 }
 
 /// An entry of the static table; there is no other table.
-fn static_field<'b>(index: usize) -> Option<(Text<'b>, Text<'b>)> {
+fn static_field<'b>(index: usize) -> Option<(HpackText<'b>, HpackText<'b>)> {
     let (name, value) = STATIC.get(index.checked_sub(1)?)?;
-    Some((Text::Borrowed(name.as_bytes()), Text::Borrowed(value.as_bytes())))
+    Some((HpackText::Borrowed(name.as_bytes()), HpackText::Borrowed(value.as_bytes())))
 }
 
 #[rustfmt::skip]
@@ -370,7 +374,7 @@ mod tests {
         string(&mut block, "grpc-message");
         string(&mut block, "100%25 gone%zz%e2%9c%93%");
         let head = AnswerHead::read(&block, 1_000).expect("well-formed");
-        let status = Status::new(11, "100% gone%zz\u{2713}%");
+        let status = CallStatus::new(11, "100% gone%zz\u{2713}%");
         assert_eq!(head, AnswerHead { http_status: 0, status: Some(status) });
     }
 
@@ -412,7 +416,7 @@ mod tests {
             for form in [LITERAL_INDEXED, LITERAL_PLAIN, TABLE_SIZE, INDEXED] {
                 let mut out = Vec::new();
                 integer(&mut out, form, value);
-                let mut reader = Reader { rest: &out };
+                let mut reader = HpackReader { rest: &out };
                 assert_eq!(reader.integer(form), Some(value));
                 assert!(reader.rest.is_empty());
             }

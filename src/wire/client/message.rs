@@ -186,7 +186,7 @@ pub fn keep_alive(out: &mut Vec<u8>, lease: i64) {
 
 /// A field's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Field<'a> {
+enum ProtoField<'a> {
     Number(u64),
     Bytes(&'a [u8]),
     Fixed,
@@ -194,47 +194,47 @@ enum Field<'a> {
 
 /// The bytes are no message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Malformed;
+pub struct MalformedMessage;
 
-struct Fields<'a> {
+struct ProtoFields<'a> {
     rest: &'a [u8],
 }
 
-impl<'a> Fields<'a> {
-    fn varint(&mut self) -> Result<u64, Malformed> {
+impl<'a> ProtoFields<'a> {
+    fn varint(&mut self) -> Result<u64, MalformedMessage> {
         let mut value = 0;
         for shift in (0..64).step_by(7) {
-            let (byte, rest) = self.rest.split_first().ok_or(Malformed)?;
+            let (byte, rest) = self.rest.split_first().ok_or(MalformedMessage)?;
             self.rest = rest;
             value |= u64::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {
                 return Ok(value);
             }
         }
-        Err(Malformed)
+        Err(MalformedMessage)
     }
 
-    fn take(&mut self, len: u64) -> Result<&'a [u8], Malformed> {
-        let len = usize::try_from(len).map_err(|_| Malformed)?;
-        let (taken, rest) = self.rest.split_at_checked(len).ok_or(Malformed)?;
+    fn take(&mut self, len: u64) -> Result<&'a [u8], MalformedMessage> {
+        let len = usize::try_from(len).map_err(|_| MalformedMessage)?;
+        let (taken, rest) = self.rest.split_at_checked(len).ok_or(MalformedMessage)?;
         self.rest = rest;
         Ok(taken)
     }
 
-    fn next(&mut self) -> Result<Option<(u64, Field<'a>)>, Malformed> {
+    fn next(&mut self) -> Result<Option<(u64, ProtoField<'a>)>, MalformedMessage> {
         if self.rest.is_empty() {
             return Ok(None);
         }
         let tag = self.varint()?;
         let field = match tag & 7 {
-            0 => Field::Number(self.varint()?),
-            1 => self.take(8).map(|_| Field::Fixed)?,
+            0 => ProtoField::Number(self.varint()?),
+            1 => self.take(8).map(|_| ProtoField::Fixed)?,
             2 => {
                 let len = self.varint()?;
-                Field::Bytes(self.take(len)?)
+                ProtoField::Bytes(self.take(len)?)
             }
-            5 => self.take(4).map(|_| Field::Fixed)?,
-            _ => return Err(Malformed),
+            5 => self.take(4).map(|_| ProtoField::Fixed)?,
+            _ => return Err(MalformedMessage),
         };
         Ok(Some((tag >> 3, field)))
     }
@@ -243,9 +243,9 @@ impl<'a> Fields<'a> {
 /// Calls `take` with each field of a message.
 fn each<'a>(
     message: &'a [u8],
-    mut take: impl FnMut(u64, Field<'a>) -> Result<(), Malformed>,
-) -> Result<(), Malformed> {
-    let mut fields = Fields { rest: message };
+    mut take: impl FnMut(u64, ProtoField<'a>) -> Result<(), MalformedMessage>,
+) -> Result<(), MalformedMessage> {
+    let mut fields = ProtoFields { rest: message };
     while let Some((number, field)) = fields.next()? {
         take(number, field)?;
     }
@@ -253,10 +253,10 @@ fn each<'a>(
 }
 
 /// The store's revision in a ResponseHeader.
-fn header_revision(header: &[u8]) -> Result<i64, Malformed> {
+fn header_revision(header: &[u8]) -> Result<i64, MalformedMessage> {
     let mut revision = 0;
     each(header, |number, field| {
-        if let (3, Field::Number(value)) = (number, field) {
+        if let (3, ProtoField::Number(value)) = (number, field) {
             revision = value as i64;
         }
         Ok(())
@@ -276,13 +276,13 @@ pub struct KeyValue<'a> {
 }
 
 impl<'a> KeyValue<'a> {
-    fn read(message: &'a [u8]) -> Result<KeyValue<'a>, Malformed> {
+    fn read(message: &'a [u8]) -> Result<KeyValue<'a>, MalformedMessage> {
         let mut kv = KeyValue::default();
         each(message, |number, field| {
             match (number, field) {
-                (1, Field::Bytes(bytes)) => kv.key = bytes,
-                (3, Field::Number(value)) => kv.mod_revision = value as i64,
-                (5, Field::Bytes(bytes)) => kv.value = bytes,
+                (1, ProtoField::Bytes(bytes)) => kv.key = bytes,
+                (3, ProtoField::Number(value)) => kv.mod_revision = value as i64,
+                (5, ProtoField::Bytes(bytes)) => kv.value = bytes,
                 _ => {}
             }
             Ok(())
@@ -295,10 +295,10 @@ impl<'a> KeyValue<'a> {
 ///
 /// # Errors
 /// When it is no message.
-pub fn revision(answer: &[u8]) -> Result<i64, Malformed> {
+pub fn revision(answer: &[u8]) -> Result<i64, MalformedMessage> {
     let mut revision = 0;
     each(answer, |number, field| {
-        if let (1, Field::Bytes(header)) = (number, field) {
+        if let (1, ProtoField::Bytes(header)) = (number, field) {
             revision = header_revision(header)?;
         }
         Ok(())
@@ -308,7 +308,7 @@ pub fn revision(answer: &[u8]) -> Result<i64, Malformed> {
 
 /// A RangeResponse, counted rather than read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RangeAnswer<'a> {
+pub struct RangeSummary<'a> {
     /// The store's revision; 0 in the middle of a streamed answer.
     pub revision: i64,
     /// Keys in this message.
@@ -321,23 +321,23 @@ pub struct RangeAnswer<'a> {
     pub count: i64,
 }
 
-impl<'a> RangeAnswer<'a> {
+impl<'a> RangeSummary<'a> {
     /// Reads a RangeResponse.
     ///
     /// # Errors
     /// When it is none.
-    pub fn read(message: &'a [u8]) -> Result<RangeAnswer<'a>, Malformed> {
-        let mut answer = RangeAnswer::default();
+    pub fn read(message: &'a [u8]) -> Result<RangeSummary<'a>, MalformedMessage> {
+        let mut answer = RangeSummary::default();
         let mut last = None;
         each(message, |number, field| {
             match (number, field) {
-                (1, Field::Bytes(header)) => answer.revision = header_revision(header)?,
-                (2, Field::Bytes(kv)) => {
+                (1, ProtoField::Bytes(header)) => answer.revision = header_revision(header)?,
+                (2, ProtoField::Bytes(kv)) => {
                     answer.keys += 1;
                     last = Some(kv);
                 }
-                (3, Field::Number(value)) => answer.more = value != 0,
-                (4, Field::Number(value)) => answer.count = value as i64,
+                (3, ProtoField::Number(value)) => answer.more = value != 0,
+                (4, ProtoField::Number(value)) => answer.count = value as i64,
                 _ => {}
             }
             Ok(())
@@ -350,11 +350,11 @@ impl<'a> RangeAnswer<'a> {
     ///
     /// # Errors
     /// When it is none.
-    pub fn read_streamed(message: &'a [u8]) -> Result<RangeAnswer<'a>, Malformed> {
-        let mut answer = RangeAnswer::default();
+    pub fn read_streamed(message: &'a [u8]) -> Result<RangeSummary<'a>, MalformedMessage> {
+        let mut answer = RangeSummary::default();
         each(message, |number, field| {
-            if let (1, Field::Bytes(inner)) = (number, field) {
-                answer = RangeAnswer::read(inner)?;
+            if let (1, ProtoField::Bytes(inner)) = (number, field) {
+                answer = RangeSummary::read(inner)?;
             }
             Ok(())
         })?;
@@ -369,9 +369,9 @@ impl<'a> RangeAnswer<'a> {
 pub fn each_key<'a>(
     message: &'a [u8],
     mut take: impl FnMut(KeyValue<'a>),
-) -> Result<(), Malformed> {
+) -> Result<(), MalformedMessage> {
     each(message, |number, field| {
-        if let (2, Field::Bytes(kv)) = (number, field) {
+        if let (2, ProtoField::Bytes(kv)) = (number, field) {
             take(KeyValue::read(kv)?);
         }
         Ok(())
@@ -380,7 +380,7 @@ pub fn each_key<'a>(
 
 /// A TxnResponse of one of our updates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TxnAnswer {
+pub struct TxnSummary {
     /// The store's revision: that of the write, if there was one.
     pub revision: i64,
     /// The compare held.
@@ -389,18 +389,18 @@ pub struct TxnAnswer {
     pub found_mod_revision: Option<i64>,
 }
 
-impl TxnAnswer {
+impl TxnSummary {
     /// Reads a TxnResponse.
     ///
     /// # Errors
     /// When it is none.
-    pub fn read(message: &[u8]) -> Result<TxnAnswer, Malformed> {
-        let mut answer = TxnAnswer::default();
+    pub fn read(message: &[u8]) -> Result<TxnSummary, MalformedMessage> {
+        let mut answer = TxnSummary::default();
         each(message, |number, field| {
             match (number, field) {
-                (1, Field::Bytes(header)) => answer.revision = header_revision(header)?,
-                (2, Field::Number(value)) => answer.succeeded = value != 0,
-                (3, Field::Bytes(operation)) => {
+                (1, ProtoField::Bytes(header)) => answer.revision = header_revision(header)?,
+                (2, ProtoField::Number(value)) => answer.succeeded = value != 0,
+                (3, ProtoField::Bytes(operation)) => {
                     answer.found_mod_revision = found_mod_revision(operation)?;
                 }
                 _ => {}
@@ -411,11 +411,11 @@ impl TxnAnswer {
     }
 }
 
-fn found_mod_revision(operation: &[u8]) -> Result<Option<i64>, Malformed> {
+fn found_mod_revision(operation: &[u8]) -> Result<Option<i64>, MalformedMessage> {
     let mut found = None;
     each(operation, |number, field| {
-        if let (1, Field::Bytes(range)) = (number, field) {
-            found = RangeAnswer::read(range)?.last.map(|kv| kv.mod_revision);
+        if let (1, ProtoField::Bytes(range)) = (number, field) {
+            found = RangeSummary::read(range)?.last.map(|kv| kv.mod_revision);
         }
         Ok(())
     })?;
@@ -447,21 +447,21 @@ impl WatchAnswer {
     pub fn read<'a>(
         message: &'a [u8],
         mut take: impl FnMut(KeyValue<'a>),
-    ) -> Result<WatchAnswer, Malformed> {
+    ) -> Result<WatchAnswer, MalformedMessage> {
         let mut answer = WatchAnswer::default();
         each(message, |number, field| {
             match (number, field) {
-                (1, Field::Bytes(header)) => answer.revision = header_revision(header)?,
-                (2, Field::Number(value)) => answer.watch_id = value as i64,
-                (3, Field::Number(value)) => answer.created = value != 0,
-                (4, Field::Number(value)) => answer.canceled = value != 0,
-                (6, Field::Bytes(text)) => {
+                (1, ProtoField::Bytes(header)) => answer.revision = header_revision(header)?,
+                (2, ProtoField::Number(value)) => answer.watch_id = value as i64,
+                (3, ProtoField::Number(value)) => answer.created = value != 0,
+                (4, ProtoField::Number(value)) => answer.canceled = value != 0,
+                (6, ProtoField::Bytes(text)) => {
                     answer.cancel_reason = String::from_utf8_lossy(text).into_owned();
                 }
-                (11, Field::Bytes(event)) => {
+                (11, ProtoField::Bytes(event)) => {
                     answer.events += 1;
                     each(event, |number, field| {
-                        if let (2, Field::Bytes(kv)) = (number, field) {
+                        if let (2, ProtoField::Bytes(kv)) = (number, field) {
                             take(KeyValue::read(kv)?);
                         }
                         Ok(())
@@ -480,12 +480,12 @@ impl WatchAnswer {
 ///
 /// # Errors
 /// When it is none.
-pub fn lease_and_ttl(answer: &[u8]) -> Result<(i64, i64), Malformed> {
+pub fn lease_and_ttl(answer: &[u8]) -> Result<(i64, i64), MalformedMessage> {
     let (mut id, mut ttl) = (0, 0);
     each(answer, |number, field| {
         match (number, field) {
-            (2, Field::Number(value)) => id = value as i64,
-            (3, Field::Number(value)) => ttl = value as i64,
+            (2, ProtoField::Number(value)) => id = value as i64,
+            (3, ProtoField::Number(value)) => ttl = value as i64,
             _ => {}
         }
         Ok(())
@@ -575,11 +575,11 @@ mod tests {
         };
         let message = range.encode_to_vec();
         let last = KeyValue { key: b"b", value: b"v", mod_revision: 9 };
-        let expect = RangeAnswer { revision: 42, keys: 2, last: Some(last), more: true, count: 5 };
-        assert_eq!(RangeAnswer::read(&message), Ok(expect));
+        let expect = RangeSummary { revision: 42, keys: 2, last: Some(last), more: true, count: 5 };
+        assert_eq!(RangeSummary::read(&message), Ok(expect));
         assert_eq!(revision(&message), Ok(42));
         let streamed = pb::RangeStreamResponse { range_response: Some(range.clone()) };
-        assert_eq!(RangeAnswer::read_streamed(&streamed.encode_to_vec()), Ok(expect));
+        assert_eq!(RangeSummary::read_streamed(&streamed.encode_to_vec()), Ok(expect));
         let mut keys = Vec::new();
         each_key(&message, |kv| keys.push((kv.key, kv.mod_revision))).expect("a range");
         assert_eq!(keys, [(&b"a"[..], 7), (&b"b"[..], 9)]);
@@ -587,8 +587,8 @@ mod tests {
         let failed =
             pb::ResponseOp { response: Some(pb::response_op::Response::ResponseRange(range)) };
         let txn = pb::TxnResponse { header: header(), succeeded: false, responses: vec![failed] };
-        let expect = TxnAnswer { revision: 42, succeeded: false, found_mod_revision: Some(9) };
-        assert_eq!(TxnAnswer::read(&txn.encode_to_vec()), Ok(expect));
+        let expect = TxnSummary { revision: 42, succeeded: false, found_mod_revision: Some(9) };
+        assert_eq!(TxnSummary::read(&txn.encode_to_vec()), Ok(expect));
 
         let event = mvccpb::Event { kv: Some(kv(b"a", 7)), prev_kv: Some(kv(b"a", 6)), r#type: 0 };
         let watch = pb::WatchResponse {
@@ -618,12 +618,12 @@ mod tests {
             b"\x12\x02\x0a\x05",
         ];
         for message in cases {
-            assert_eq!(RangeAnswer::read(message), Err(Malformed), "{message:?}");
+            assert_eq!(RangeSummary::read(message), Err(MalformedMessage), "{message:?}");
         }
         let mut prng = crate::base::prng::Prng::new(1);
         for _ in 0..10_000 {
             let bytes: Vec<u8> = (0..prng.below(40)).map(|_| prng.next_u64() as u8).collect();
-            let _ = (RangeAnswer::read(&bytes), TxnAnswer::read(&bytes), lease_and_ttl(&bytes));
+            let _ = (RangeSummary::read(&bytes), TxnSummary::read(&bytes), lease_and_ttl(&bytes));
             let _ = WatchAnswer::read(&bytes, |_| ());
         }
     }

@@ -21,5 +21,7 @@ mod streams;
 #[cfg(test)]
 mod tests;
 
-pub use connection::{Broken, Connection, Event, Refusal, StreamId, Windows};
-pub use status::Status;
+pub use connection::{
+    ClientEvent, ClientHttp2, ConnectionError, FlowWindows, SendRefusal, StreamId,
+};
+pub use status::CallStatus;

@@ -6,7 +6,7 @@ use super::frame::code;
 
 /// A gRPC status. Code 0 is success.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Status {
+pub struct CallStatus {
     /// The number on the wire.
     pub code: u32,
     /// The server's words, or ours where there is no server any more.
@@ -33,9 +33,9 @@ const NAMES: [&str; 17] = [
     "UNAUTHENTICATED",
 ];
 
-impl Status {
+impl CallStatus {
     /// Success.
-    pub const OK: Status = Status { code: 0, message: String::new() };
+    pub const OK: CallStatus = CallStatus { code: 0, message: String::new() };
     /// The call was given up.
     pub const CANCELLED: u32 = 1;
     /// The server said something that is no gRPC.
@@ -56,8 +56,8 @@ impl Status {
     pub const UNAUTHENTICATED: u32 = 16;
 
     /// A status with its text.
-    pub fn new(code: u32, message: impl Into<String>) -> Status {
-        Status { code, message: message.into() }
+    pub fn new(code: u32, message: impl Into<String>) -> CallStatus {
+        CallStatus { code, message: message.into() }
     }
 
     /// Whether the call succeeded.
@@ -67,32 +67,32 @@ impl Status {
     }
 
     /// What a stream that the server reset is taken for.
-    pub(super) fn of_reset(reason: u32) -> Status {
+    pub(super) fn of_reset(reason: u32) -> CallStatus {
         let number = match reason {
-            code::REFUSED_STREAM => Status::UNAVAILABLE,
-            code::CANCEL => Status::CANCELLED,
-            code::ENHANCE_YOUR_CALM => Status::RESOURCE_EXHAUSTED,
-            code::INADEQUATE_SECURITY => Status::PERMISSION_DENIED,
-            _ => Status::INTERNAL,
+            code::REFUSED_STREAM => CallStatus::UNAVAILABLE,
+            code::CANCEL => CallStatus::CANCELLED,
+            code::ENHANCE_YOUR_CALM => CallStatus::RESOURCE_EXHAUSTED,
+            code::INADEQUATE_SECURITY => CallStatus::PERMISSION_DENIED,
+            _ => CallStatus::INTERNAL,
         };
-        Status::new(number, format!("the server reset the stream with HTTP/2 code {reason}"))
+        CallStatus::new(number, format!("the server reset the stream with HTTP/2 code {reason}"))
     }
 
     /// What an answer without a gRPC status is taken for.
-    pub(super) fn of_http(status: u16) -> Status {
+    pub(super) fn of_http(status: u16) -> CallStatus {
         let number = match status {
-            400 => Status::INTERNAL,
-            401 => Status::UNAUTHENTICATED,
-            403 => Status::PERMISSION_DENIED,
-            404 => Status::UNIMPLEMENTED,
-            429 | 502..=504 => Status::UNAVAILABLE,
-            _ => Status::UNKNOWN,
+            400 => CallStatus::INTERNAL,
+            401 => CallStatus::UNAUTHENTICATED,
+            403 => CallStatus::PERMISSION_DENIED,
+            404 => CallStatus::UNIMPLEMENTED,
+            429 | 502..=504 => CallStatus::UNAVAILABLE,
+            _ => CallStatus::UNKNOWN,
         };
-        Status::new(number, format!("the answer is HTTP status {status} without a gRPC status"))
+        CallStatus::new(number, format!("the answer is HTTP status {status} without a gRPC status"))
     }
 }
 
-impl fmt::Display for Status {
+impl fmt::Display for CallStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match NAMES.get(self.code as usize) {
             Some(name) => f.write_str(name)?,

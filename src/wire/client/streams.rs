@@ -3,11 +3,11 @@
 use hashbrown::HashTable;
 use slab::Slab;
 
-use super::gather::Gather;
+use super::gather::MessageAssembler;
 
 /// One call under way.
 #[derive(Debug)]
-pub(super) struct Stream {
+pub(super) struct ClientStream {
     pub(super) id: u32,
     /// The caller's name for it.
     pub(super) tag: u64,
@@ -15,7 +15,7 @@ pub(super) struct Stream {
     pub(super) send_window: i64,
     /// Taken from our window and not given back.
     pub(super) received: u32,
-    pub(super) gather: Gather,
+    pub(super) gather: MessageAssembler,
     /// Framed messages that wait for the server's window.
     pub(super) unsent: Vec<u8>,
     pub(super) unsent_at: usize,
@@ -29,7 +29,7 @@ pub(super) struct Stream {
     pub(super) is_blocked: bool,
 }
 
-impl Stream {
+impl ClientStream {
     pub(super) fn unsent_len(&self) -> usize {
         self.unsent.len() - self.unsent_at
     }
@@ -37,8 +37,8 @@ impl Stream {
 
 /// Open streams.
 #[derive(Debug, Default)]
-pub(super) struct Streams {
-    open: Slab<Stream>,
+pub(super) struct ClientStreams {
+    open: Slab<ClientStream>,
     by_id: HashTable<(u32, u32)>,
 }
 
@@ -47,18 +47,18 @@ fn hash(id: u32) -> u64 {
     u64::from(id).wrapping_mul(0x9E37_79B9_7F4A_7C15)
 }
 
-impl Streams {
+impl ClientStreams {
     pub(super) fn len(&self) -> usize {
         self.open.len()
     }
 
     pub(super) fn insert(&mut self, id: u32, tag: u64, send_window: i64) {
-        let place = self.open.insert(Stream {
+        let place = self.open.insert(ClientStream {
             id,
             tag,
             send_window,
             received: 0,
-            gather: Gather::default(),
+            gather: MessageAssembler::default(),
             unsent: Vec::new(),
             unsent_at: 0,
             is_last_queued: false,
@@ -70,18 +70,18 @@ impl Streams {
         self.by_id.insert_unique(hash(id), (id, place), |(id, _)| hash(*id));
     }
 
-    pub(super) fn find(&mut self, id: u32) -> Option<&mut Stream> {
+    pub(super) fn find(&mut self, id: u32) -> Option<&mut ClientStream> {
         let (_, place) = self.by_id.find(hash(id), |(there, _)| *there == id)?;
         self.open.get_mut(*place as usize)
     }
 
-    pub(super) fn remove(&mut self, id: u32) -> Option<Stream> {
+    pub(super) fn remove(&mut self, id: u32) -> Option<ClientStream> {
         let entry = self.by_id.find_entry(hash(id), |(there, _)| *there == id).ok()?;
         let ((_, place), _) = entry.remove();
         Some(self.open.remove(place as usize))
     }
 
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Stream> {
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut ClientStream> {
         self.open.iter_mut().map(|(_, stream)| stream)
     }
 
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn streams_are_found_and_forgotten() {
-        let mut streams = Streams::default();
+        let mut streams = ClientStreams::default();
         for id in (1..2_000).step_by(2) {
             streams.insert(id, u64::from(id) * 10, 1);
         }

@@ -5,9 +5,9 @@ use bytes::Bytes;
 use http::{HeaderMap, Response};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
-use super::connection::Body;
-use super::status::Status;
-use super::{Connection, Event, Refusal, StreamId, Windows};
+use super::connection::MessageBody;
+use super::status::CallStatus;
+use super::{ClientEvent, ClientHttp2, FlowWindows, SendRefusal, StreamId};
 use crate::base::prng::Prng;
 
 /// A server that answers each call with its message as often as its path says, then `grpc-status`.
@@ -67,15 +67,15 @@ async fn answer(
 #[derive(Debug, PartialEq, Eq)]
 enum Seen {
     Message(u64, Vec<u8>),
-    End(u64, Status),
+    End(u64, CallStatus),
 }
 
 /// Runs calls on a connection until so many have ended; reads come in pieces of random size.
-async fn run(window: u32, seed: u64, ends: usize, open: impl Fn(&mut Connection)) -> Vec<Seen> {
+async fn run(window: u32, seed: u64, ends: usize, open: impl Fn(&mut ClientHttp2)) -> Vec<Seen> {
     let (ours, theirs) = tokio::io::duplex(64 << 10);
     let server = tokio::task::spawn_local(serve(theirs, window));
     let (mut reader, mut writer) = tokio::io::split(ours);
-    let mut connection = Connection::new("127.0.0.1:2379", Windows::default());
+    let mut connection = ClientHttp2::new("127.0.0.1:2379", FlowWindows::default());
     let mut prng = Prng::new(seed);
     let (mut seen, mut ended, mut is_opened) = (Vec::new(), 0, false);
     let mut buffer = vec![0; 32 << 10];
@@ -91,8 +91,8 @@ async fn run(window: u32, seed: u64, ends: usize, open: impl Fn(&mut Connection)
             rest = tail;
             while let Some(event) = connection.receive(&mut input).expect("a sound server") {
                 seen.push(match event {
-                    Event::Message(tag, body) => Seen::Message(tag, body.bytes().to_vec()),
-                    Event::End(tag, status) => {
+                    ClientEvent::Message(tag, body) => Seen::Message(tag, body.bytes().to_vec()),
+                    ClientEvent::End(tag, status) => {
                         ended += 1;
                         Seen::End(tag, status)
                     }
@@ -125,7 +125,7 @@ fn calls_of_every_size_come_back_through_small_windows() {
         }));
         for (tag, size) in sizes.iter().enumerate() {
             let message = Seen::Message(tag as u64, vec![tag as u8; *size]);
-            let end = Seen::End(tag as u64, Status::OK);
+            let end = Seen::End(tag as u64, CallStatus::OK);
             let at = |wanted: &Seen| seen.iter().position(|seen| seen == wanted);
             assert!(at(&message).expect("an answer") < at(&end).expect("an end"), "{size}");
         }
@@ -143,7 +143,7 @@ fn many_messages_and_every_way_to_end() {
         let stream = connection.open("/echo", &[("hasleader", "true")], 5).expect("room");
         connection.send(stream, b"a", false).expect("room");
         connection.send(stream, b"b", true).expect("room");
-        assert_eq!(connection.send(stream, b"c", true), Err(Refusal::Over));
+        assert_eq!(connection.send(stream, b"c", true), Err(SendRefusal::Over));
     }));
     let messages =
         |tag| seen.iter().filter(move |seen| matches!(seen, Seen::Message(t, _) if *t == tag));
@@ -187,8 +187,8 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     out
 }
 
-fn ready() -> (Connection, StreamId) {
-    let mut connection = Connection::new("a:1", Windows::default());
+fn ready() -> (ClientHttp2, StreamId) {
+    let mut connection = ClientHttp2::new("a:1", FlowWindows::default());
     let settings = frame(4, 0, 0, &[]);
     assert!(matches!(connection.receive(&mut &settings[..]), Ok(None)));
     let stream = connection.unary("/a", 7, b"m").expect("room");
@@ -197,19 +197,19 @@ fn ready() -> (Connection, StreamId) {
 }
 
 /// All events that bytes bring, or why the connection broke.
-fn feed(connection: &mut Connection, bytes: &[u8]) -> Result<Vec<String>, String> {
+fn feed(connection: &mut ClientHttp2, bytes: &[u8]) -> Result<Vec<String>, String> {
     let mut input = bytes;
     let mut events = Vec::new();
     loop {
         match connection.receive(&mut input) {
             Ok(None) => return Ok(events),
-            Ok(Some(Event::Message(tag, Body::Slice(bytes)))) => {
+            Ok(Some(ClientEvent::Message(tag, MessageBody::Slice(bytes)))) => {
                 events.push(format!("{tag} slice {bytes:?}"));
             }
-            Ok(Some(Event::Message(tag, Body::Gathered(bytes)))) => {
+            Ok(Some(ClientEvent::Message(tag, MessageBody::Gathered(bytes)))) => {
                 events.push(format!("{tag} gathered {bytes:?}"));
             }
-            Ok(Some(Event::End(tag, status))) => events.push(format!("{tag} {status}")),
+            Ok(Some(ClientEvent::End(tag, status))) => events.push(format!("{tag} {status}")),
             Err(broken) => return Err(broken.text.to_owned()),
         }
     }
@@ -248,7 +248,7 @@ fn hostile_frames_break_the_connection_and_say_why() {
         let out = connection.output();
         assert_eq!(out[out.len() - 14], 7, "the last frame is a GOAWAY");
     }
-    let mut connection = Connection::new("a:1", Windows::default());
+    let mut connection = ClientHttp2::new("a:1", FlowWindows::default());
     let said = feed(&mut connection, b"HTTP/1.1 400 Bad Request\r\n").expect_err("no HTTP/2");
     assert!(said.starts_with("a frame is larger") || said.starts_with("its first frame"), "{said}");
 }
@@ -272,18 +272,18 @@ fn a_leaving_server_refuses_what_it_did_not_begin() {
     let text = "the server closes the connection (HTTP/2 code 0) bye";
     assert_eq!(events, [format!("8 UNAVAILABLE: {text}")]);
     assert_eq!(connection.closing(), Some(text));
-    assert_eq!(connection.unary("/a", 9, b""), Err(Refusal::Closing));
+    assert_eq!(connection.unary("/a", 9, b""), Err(SendRefusal::Closing));
     let answer = [frame(1, 4, 1, b"\x88"), frame(1, 5, 1, b"\x00\x0bgrpc-status\x010")].concat();
     assert_eq!(feed(&mut connection, &answer), Ok(vec!["7 OK".to_owned()]));
 }
 
 #[test]
 fn a_server_that_takes_few_streams_gets_few() {
-    let mut connection = Connection::new("a:1", Windows::default());
+    let mut connection = ClientHttp2::new("a:1", FlowWindows::default());
     feed(&mut connection, &frame(4, 0, 0, &[0, 3, 0, 0, 0, 2])).expect("settings");
     let first = connection.unary("/a", 1, b"").expect("room");
     connection.unary("/a", 2, b"").expect("room");
-    assert_eq!(connection.unary("/a", 3, b""), Err(Refusal::Busy));
+    assert_eq!(connection.unary("/a", 3, b""), Err(SendRefusal::Busy));
     assert_eq!(connection.cancel(first), Some(1));
     assert_eq!(connection.cancel(first), None);
     connection.unary("/a", 3, b"").expect("room again");

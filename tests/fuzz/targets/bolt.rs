@@ -12,14 +12,14 @@ use bytes::Bytes;
 use prost::Message;
 use ringbolt::base::limits::BOLT_PASSES_MAX;
 use ringbolt::bolt::layout::{
-    Bucket, ELEMENT_BYTES, LeafElement, Meta, NO_FREELIST, PAGE_BYTES, PAGE_HEADER_BYTES,
+    BucketHeader, ELEMENT_BYTES, LeafElement, Meta, NO_FREELIST, PAGE_BYTES, PAGE_HEADER_BYTES,
     PageHeader, PageKind,
 };
-use ringbolt::bolt::read::Source;
+use ringbolt::bolt::read::BoltSource;
 use ringbolt::node::import::{EtcdFile, Import, status};
-use ringbolt::node::offline::{Memory, Work};
-use ringbolt::node::{Input, Whose};
-use ringbolt::shard::pages::Action;
+use ringbolt::node::offline::{Memory, OfflineWork};
+use ringbolt::node::{Input, Ownership};
+use ringbolt::shard::pages::PageAction;
 use ringbolt::shard::reshard::Side;
 use ringbolt::wire::mvccpb::KeyValue;
 
@@ -34,7 +34,7 @@ const STEPS_MAX: usize = 100_000;
 /// Its bytes, and how many were read.
 struct File(Vec<u8>, Cell<u64>);
 
-impl Source for &File {
+impl BoltSource for &File {
     fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, String> {
         self.1.set(self.1.get() + len as u64);
         let start = usize::try_from(offset).expect("an offset within the file");
@@ -56,7 +56,7 @@ fn file_of(items: &[Item]) -> File {
         }
         if item.has(META) {
             let field = |at| item.number(PAGE_HEADER_BYTES + at, 8);
-            let root = Bucket { root: field(16), sequence: field(24) };
+            let root = BucketHeader { root: field(16), sequence: field(24) };
             let (pages, transaction, freelist) = (total as u64, field(48), field(32));
             let meta = Meta { page_bytes: PAGE_BYTES as u32, root, freelist, pages, transaction };
             put_number(&mut bytes, PAGE_HEADER_BYTES, &meta.encode());
@@ -86,8 +86,15 @@ fn take(file: &File) -> bool {
     };
     let told = status(&opened);
     let (data_dir, store) = (5, 5);
-    let whose =
-        Whose { data_dir, store, cluster: 6, member: 7, shards: 2, hash_seed: 8, is_used: false };
+    let whose = Ownership {
+        data_dir,
+        store,
+        cluster: 6,
+        member: 7,
+        shards: 2,
+        hash_seed: 8,
+        is_used: false,
+    };
     let memory = Memory { cache_bytes: 16 << 20, memtable_bytes: 1 << 40 };
     let Ok(mut import) = Import::new(opened, &whose, memory, None) else { return false };
     let (mut inputs, mut out) = (VecDeque::new(), Vec::new());
@@ -105,7 +112,7 @@ fn take(file: &File) -> bool {
             return true;
         }
         for op in out.drain(..) {
-            assert!(!matches!(op.op.action, Action::Read { .. }), "nothing was written before");
+            assert!(!matches!(op.op.action, PageAction::Read { .. }), "nothing was written before");
             inputs.push_back((Side::New, Input::PageDone(op.shard, op.op.token, Ok(()))));
         }
     }
@@ -150,12 +157,12 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let buckets: [(&str, &[Entry]); 4] =
         [("alarm", &[alarm]), ("key", &keys), ("lease", &[lease]), ("meta", &[compact])];
     let heads = (3_u64..).zip(&buckets).map(|(root, (name, _))| {
-        (name.as_bytes().to_vec(), Bucket { root, sequence: 0 }.encode().to_vec())
+        (name.as_bytes().to_vec(), BucketHeader { root, sequence: 0 }.encode().to_vec())
     });
     let mut all = Vec::new();
     for transaction in [4, 5] {
         let header = PageHeader { id: 0, kind: PageKind::Meta, count: 0, overflow: 0 }.encode();
-        let (page_bytes, root) = (PAGE_BYTES as u32, Bucket { root: 2, sequence: 0 });
+        let (page_bytes, root) = (PAGE_BYTES as u32, BucketHeader { root: 2, sequence: 0 });
         let meta = Meta { page_bytes, root, freelist: NO_FREELIST, pages: 7, transaction };
         all.push(Item::new(HEADER | META, [&header[..], &meta.encode()].concat()));
     }

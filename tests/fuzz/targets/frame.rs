@@ -9,10 +9,10 @@ use bytes::Bytes;
 use prost::Message as _;
 use ringbolt::base::Term;
 use ringbolt::frontend::frame::Decoder;
-use ringbolt::frontend::machine::{Action, Actions, Machine};
+use ringbolt::frontend::machine::{CallMachine, MachineAction, MachineActions};
 use ringbolt::frontend::message::PREFIX_BYTES;
 use ringbolt::frontend::methods::{METHODS, METHODS_COUNT, Serve, find};
-use ringbolt::frontend::{Header, Settings};
+use ringbolt::frontend::{FrontendSettings, Header};
 use ringbolt::wire::etcdserverpb as pb;
 
 use super::{Item, input, items};
@@ -24,7 +24,7 @@ pub fn run(data: &[u8]) -> bool {
     let items = items(data);
     let Some((head, arrivals)) = items.split_first() else { return false };
     let method = &METHODS[head.number(0, 1) as usize % METHODS_COUNT];
-    let settings = Settings { request_bytes_max: 8 << 10, ..Settings::default() };
+    let settings = FrontendSettings { request_bytes_max: 8 << 10, ..FrontendSettings::default() };
     let mut machine = match method.serve {
         Serve::Machine(start) => Some(start()),
         Serve::Unary(_) | Serve::Absent => None,
@@ -63,9 +63,9 @@ pub fn run(data: &[u8]) -> bool {
 /// A message. True if it is a good request.
 fn take(
     serve: &Serve,
-    machine: &mut Option<Box<dyn Machine>>,
+    machine: &mut Option<Box<dyn CallMachine>>,
     message: Bytes,
-    settings: &Settings,
+    settings: &FrontendSettings,
 ) -> bool {
     match (serve, machine) {
         (Serve::Unary(decode), _) => match decode(message, settings) {
@@ -80,10 +80,10 @@ fn take(
 }
 
 /// Whether the machine asked the node anything.
-fn drive(settings: &Settings, event: impl FnOnce(&mut Actions<'_>)) -> bool {
+fn drive(settings: &FrontendSettings, event: impl FnOnce(&mut MachineActions<'_>)) -> bool {
     let mut list = Vec::new();
-    event(&mut Actions::new(settings, Header::new(settings, Term(2)), &mut list));
-    list.iter().any(|action| matches!(action, Action::Submit(..)))
+    event(&mut MachineActions::new(settings, Header::new(settings, Term(2)), &mut list));
+    list.iter().any(|action| matches!(action, MachineAction::Submit(..)))
 }
 
 /// Requests of every shape.

@@ -17,7 +17,8 @@ use ringbolt::base::prng::Prng;
 use ringbolt::base::{RaftIndex, Term, Tick};
 use ringbolt::shard::disk::DiskFault;
 use ringbolt::shard::wal::{
-    Action, ChainPoint, DiskOp, Known, Layout, Medium, Recovered, SegmentId, Wal, recover,
+    ChainPoint, Layout, LogAction, LogExpectation, LogOp, Medium, Recovered, SegmentId, Wal,
+    recover,
 };
 
 use super::{Item, input, items, put_number};
@@ -68,24 +69,24 @@ impl Files {
         sequences.filter(|sequence| *sequence <= COUNT_MAX).max().unwrap_or(0)
     }
 
-    fn apply(&mut self, DiskOp { segment, action, .. }: DiskOp) {
+    fn apply(&mut self, LogOp { segment, action, .. }: LogOp) {
         let place = |offset: u64| usize::try_from(offset).expect("an offset within a file");
         match action {
-            Action::Create { .. } => drop(self.0.insert(segment, Vec::new())),
-            Action::Zero { offset, len, .. } => {
+            LogAction::Create { .. } => drop(self.0.insert(segment, Vec::new())),
+            LogAction::Zero { offset, len, .. } => {
                 self.0.get_mut(&segment).expect("a file").resize(place(offset + len), 0);
             }
-            Action::Sync => {}
-            Action::Write { offset, blocks } => {
+            LogAction::Sync => {}
+            LogAction::Write { offset, blocks } => {
                 let bytes: Vec<u8> = blocks.iter().flatten().copied().collect();
                 let file = self.0.get_mut(&segment).expect("a file");
                 file[place(offset)..][..bytes.len()].copy_from_slice(&bytes);
             }
-            Action::Rename { to } => {
+            LogAction::Rename { to } => {
                 let file = self.0.remove(&segment).expect("a file");
                 assert!(self.0.insert(to, file).is_none(), "{to} is there already");
             }
-            Action::Delete => drop(self.0.remove(&segment)),
+            LogAction::Delete => drop(self.0.remove(&segment)),
         }
     }
 }
@@ -94,7 +95,7 @@ impl Files {
 struct Log {
     files: Files,
     wal: Wal,
-    ops: Vec<DiskOp>,
+    ops: Vec<LogOp>,
 }
 
 impl Log {
@@ -188,7 +189,7 @@ fn mend(item: &Item, segment: SegmentId, offset: usize, last: &mut Last) -> Vec<
     bytes
 }
 
-fn build(items: &[Item], known: &Known) -> Files {
+fn build(items: &[Item], known: &LogExpectation) -> Files {
     let ChainPoint { index, term, checksum, sequence } = known.base;
     let mut last = Last { index: index.0, term: term.0, checksum, sequence };
     let mut files = Files::default();
@@ -222,7 +223,7 @@ pub fn run(data: &[u8]) -> bool {
         }
         base = ChainPoint { index: RaftIndex(index), term: Term(term), checksum, sequence };
     }
-    let known = Known { data_dir: DATA_DIR, base, is_used: head.has(USED) };
+    let known = LogExpectation { data_dir: DATA_DIR, base, is_used: head.has(USED) };
     let files = build(frames, &known);
     let recovered = match recover(&files, &known) {
         Ok(recovered) => recovered,
@@ -245,7 +246,13 @@ pub fn run(data: &[u8]) -> bool {
 }
 
 /// A log that was taken goes on, and a restart finds all of it.
-fn go_on(files: Files, known: &Known, recovered: &Recovered, points: &[ChainPoint], lanes: u16) {
+fn go_on(
+    files: Files,
+    known: &LogExpectation,
+    recovered: &Recovered,
+    points: &[ChainPoint],
+    lanes: u16,
+) {
     let last = recovered.last();
     let found = recovered.hard_state;
     let newest = files.newest().max(known.base.sequence);
@@ -279,7 +286,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
 
 fn seed(number: u64) -> Vec<u8> {
     let mut prng = Prng::new(number);
-    let known = Known { data_dir: DATA_DIR, base: ChainPoint::start(DATA_DIR), is_used: false };
+    let known =
+        LogExpectation { data_dir: DATA_DIR, base: ChainPoint::start(DATA_DIR), is_used: false };
     let empty = recover(&Files::default(), &known).expect("an empty log");
     let mut log = Log::open(Files::default(), &empty, 1 + (number % 3) as u16);
     let mut term = 1;

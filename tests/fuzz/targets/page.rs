@@ -9,17 +9,17 @@
 use bytes::Bytes;
 use ringbolt::base::record::{PutFields, Record};
 use ringbolt::base::{LeaseId, Revision, Sub};
-use ringbolt::shard::Sizes;
+use ringbolt::shard::PageSizes;
 use ringbolt::shard::pages::{PageRef, PageSink, Pages, SUPERBLOCK_UNITS};
 use ringbolt::shard::store::meta;
 use ringbolt::shard::tree::{
-    Aggregate, Chain, Change, Delta, Form, Kind, Merge, Reader, Root, Step, Value, leased_key,
-    references, undo_key,
+    Aggregate, Delta, Form, LeafValue, MergeStep, Root, TreeChange, TreeKind, TreeMerge,
+    TreeReader, UndoChain, leased_key, references, undo_key,
 };
 
 use super::tree::{KINDS, checked, grow, kind_of, mend, read_all, reference};
 use super::{Item, input, items};
-use ringbolt::base::record::Turn;
+use ringbolt::base::record::KeyTransition;
 
 /// Pages in memory, of which those are there that were accepted.
 #[derive(Default)]
@@ -68,7 +68,7 @@ pub fn run(data: &[u8]) -> bool {
     keys.truncate(6);
     keys.push(Bytes::from_static(b"key-3"));
     let root = Root { page, height, total: Aggregate::EMPTY };
-    let is_read = read_all(kind, &Reader::new(kind, Some(root), &memory), &keys);
+    let is_read = read_all(kind, &TreeReader::new(kind, Some(root), &memory), &keys);
     for drop_below in [0, 5] {
         merge(kind, root, drop_below, &mut memory);
     }
@@ -93,33 +93,36 @@ fn version(key: &[u8], revision: i64) -> Record {
 }
 
 /// Merges some changes into a tree: what is damaged is told.
-fn merge(kind: Kind, root: Root, drop_below: i64, memory: &mut Memory) {
-    let change = |key: &[u8], value: Option<Value>| Change { key: key.to_vec().into(), value };
+fn merge(kind: TreeKind, root: Root, drop_below: i64, memory: &mut Memory) {
+    let change =
+        |key: &[u8], value: Option<LeafValue>| TreeChange { key: key.to_vec().into(), value };
     let changes = match kind {
-        Kind::Current => {
-            let next = |key: &str| Some(Chain::default().behind(&version(key.as_bytes(), 90)));
+        TreeKind::Current => {
+            let next = |key: &str| Some(UndoChain::default().behind(&version(key.as_bytes(), 90)));
             vec![
                 change(b"key-1", next("key-1")),
                 change(b"key-2", None),
                 change(b"key-5", next("key-5")),
             ]
         }
-        Kind::Undo => {
-            let value = Form::Nothing.encode(Turn::Created, b"key");
+        TreeKind::Undo => {
+            let value = Form::Nothing.encode(KeyTransition::Created, b"key");
             vec![change(&undo_key((Revision(i64::MAX), Sub(u32::MAX))), Some(value))]
         }
-        Kind::Leased => vec![change(&leased_key(LeaseId(4), b"key"), Some(Value::default()))],
-        Kind::Meta => {
+        TreeKind::Leased => {
+            vec![change(&leased_key(LeaseId(4), b"key"), Some(LeafValue::default()))]
+        }
+        TreeKind::Meta => {
             vec![change(&meta::lease_key(LeaseId(4)), Some(meta::lease_value(9).into()))]
         }
     };
-    let (kind, drop_below) = ((kind, Sizes::default()), Revision(drop_below));
-    let mut merge = Merge::new(kind, Some(root), drop_below, changes.into_iter());
-    let mut take = |change: &Change, _: Option<Bytes>| change.value.clone();
+    let (kind, drop_below) = ((kind, PageSizes::default()), Revision(drop_below));
+    let mut merge = TreeMerge::new(kind, Some(root), drop_below, changes.into_iter());
+    let mut take = |change: &TreeChange, _: Option<Bytes>| change.value.clone();
     loop {
         match merge.step(memory, &mut take, 1 << 20) {
-            Ok(Step::Paused) => {}
-            Ok(Step::Wanted(_) | Step::Done(_)) | Err(_) => return,
+            Ok(MergeStep::Paused) => {}
+            Ok(MergeStep::Wanted(_) | MergeStep::Done(_)) | Err(_) => return,
         }
     }
 }
@@ -142,20 +145,20 @@ pub fn seeds() -> Vec<Vec<u8>> {
     seeds
 }
 
-fn entry(kind: Kind, number: i64) -> (Vec<u8>, Bytes) {
+fn entry(kind: TreeKind, number: i64) -> (Vec<u8>, Bytes) {
     let key = format!("key-{number:02}").into_bytes();
     let place = (Revision(number + 2), Sub(0));
     match kind {
-        Kind::Current => {
+        TreeKind::Current => {
             let whole = (number % 3 == 0).then_some(place);
-            let chain = Chain { steps: number as u8 % 3, whole };
+            let chain = UndoChain { steps: number as u8 % 3, whole };
             let record = match number % 4 {
                 3 => Record::tombstone(&key, Revision(number + 9), Sub(1)),
                 _ => version(&key, number + 9),
             };
             (key, chain.behind(&record).into_bytes())
         }
-        Kind::Undo => {
+        TreeKind::Undo => {
             let replaced = version(&key, number + 1);
             let delta = Delta {
                 revision: Revision(number + 1),
@@ -168,17 +171,17 @@ fn entry(kind: Kind, number: i64) -> (Vec<u8>, Bytes) {
             };
             let before = (number % 2 == 0).then_some(place);
             let (turn, form) = match number % 4 {
-                0 => (Turn::Created, Form::Nothing),
-                1 => (Turn::Deleted, Form::Whole { log: replaced.log(), before }),
-                2 => (Turn::Updated, Form::Whole { log: replaced.log(), before }),
-                _ => (Turn::Updated, Form::Delta(&delta)),
+                0 => (KeyTransition::Created, Form::Nothing),
+                1 => (KeyTransition::Deleted, Form::Whole { log: replaced.log(), before }),
+                2 => (KeyTransition::Updated, Form::Whole { log: replaced.log(), before }),
+                _ => (KeyTransition::Updated, Form::Delta(&delta)),
             };
             (undo_key(place).to_vec(), form.encode(turn, &key).into_bytes())
         }
-        Kind::Leased => match number % 2 {
+        TreeKind::Leased => match number % 2 {
             0 => (leased_key(LeaseId(number / 2), b""), Bytes::new()),
             _ => (leased_key(LeaseId(number / 2), &key), Bytes::new()),
         },
-        Kind::Meta => (meta::lease_key(LeaseId(number + 1)).to_vec(), meta::lease_value(60)),
+        TreeKind::Meta => (meta::lease_key(LeaseId(number + 1)).to_vec(), meta::lease_value(60)),
     }
 }

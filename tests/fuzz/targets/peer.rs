@@ -14,7 +14,7 @@ use ringbolt::base::record::{PutFields, Record};
 use ringbolt::base::{LeaseId, RaftIndex, Revision, ShardId, Sub, Term};
 use ringbolt::node::{Origin, PeerMessage, Submission, Topology};
 use ringbolt::orderer::{Descriptor, Message, MessageKind};
-use ringbolt::peers::{Frames, Said, encode};
+use ringbolt::peers::{FrameDecoder, PeerFrame, encode};
 use ringbolt::wire::auth::{AuthRequest, Caller};
 use ringbolt::wire::call::{Answer, CallId, OpAnswer, PutAnswer, Request, TxnAnswer};
 use ringbolt::wire::etcdserverpb as pb;
@@ -52,8 +52,8 @@ fn frame(head: &[u8], body: &[u8]) -> Vec<u8> {
     out
 }
 
-fn take(bytes: &[u8]) -> Option<Said> {
-    let mut frames = Frames::new(7, 9);
+fn take(bytes: &[u8]) -> Option<PeerFrame> {
+    let mut frames = FrameDecoder::new(7, 9);
     frames.buffer().extend_from_slice(bytes);
     frames.take().ok().flatten()
 }
@@ -105,7 +105,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
 /// Head and body of a message's frame.
 fn split(message: PeerMessage) -> Vec<Item> {
     let mut bytes = BytesMut::new();
-    encode(Said::Message(message), &mut bytes);
+    encode(PeerFrame::Message(message), &mut bytes);
     let head_len = Item::new(0, bytes.to_vec()).number(0, 4) as usize;
     let (head, body) = bytes[PREFIX_BYTES..].split_at(head_len);
     vec![Item::new(0, head), Item::new(BODY, body)]

@@ -16,10 +16,10 @@ use ringbolt::base::prng::Prng;
 use ringbolt::base::record::{PutFields, Record};
 use ringbolt::base::{LeaseId, RaftIndex, Revision, ShardId, Sub, Term};
 use ringbolt::shard::pages::{
-    AGGREGATE_BYTES, Codec, Extent, HEAD_BYTES, Identity, PageOwner, PageRef, Pages, Root, Roots,
-    State, Superblock, UNIT_BYTES, open,
+    AGGREGATE_BYTES, CheckpointState, Codec, Extent, FileIdentity, HEAD_BYTES, PageOwner, PageRef,
+    Pages, Roots, StoredRoot, Superblock, UNIT_BYTES, open,
 };
-use ringbolt::shard::tree::{self, Kind, Reader};
+use ringbolt::shard::tree::{self, TreeKind, TreeReader};
 use ringbolt::shard::wal::ChainPoint;
 
 use super::tree::{KINDS, counted, grow, mend, sums};
@@ -33,8 +33,8 @@ const HEIGHT: u8 = 1;
 const ROOT_BYTES: usize = 42;
 const UNIT: usize = UNIT_BYTES as usize;
 
-const OURS: Identity =
-    Identity { data_dir: 5, cluster: 6, member: 7, shard: ShardId(0), shards: 1, hash_seed: 8 };
+const OURS: FileIdentity =
+    FileIdentity { data_dir: 5, cluster: 6, member: 7, shard: ShardId(0), shards: 1, hash_seed: 8 };
 
 /// The page file that an input describes.
 fn build(items: &[Item]) -> Option<Vec<u8>> {
@@ -64,7 +64,7 @@ fn build(items: &[Item]) -> Option<Vec<u8>> {
         let found = item.bytes.get(2..).unwrap_or_default();
         let len = found.len().min(tree::Aggregate::ENCODED_BYTES);
         aggregate[..len].copy_from_slice(&found[..len]);
-        Some(Root { page, height, aggregate })
+        Some(StoredRoot { page, height, aggregate })
     };
     let [revision, compact, index] = [0, 8, 16].map(|at| state.number(at, 8));
     let applied =
@@ -73,7 +73,7 @@ fn build(items: &[Item]) -> Option<Vec<u8>> {
         identity: OURS,
         sequence: 1,
         file_units: u32::try_from(file.len() / UNIT).expect("a small file"),
-        state: State {
+        state: CheckpointState {
             applied,
             revision: Revision(revision.cast_signed()),
             compact_revision: Revision(compact.cast_signed()),
@@ -175,7 +175,7 @@ impl Pages for File<'_> {
 /// An input that describes a file, its trees in pages of so many entries.
 fn pages_of(file: &[u8], per_page: usize) -> Vec<u8> {
     let opened = open(&file[..HEAD_BYTES], file.len() as u64, &OURS).expect("an intact file");
-    let State { revision, compact_revision, applied, roots } = opened.superblock.state;
+    let CheckpointState { revision, compact_revision, applied, roots } = opened.superblock.state;
     let words = [revision.0.cast_unsigned(), compact_revision.0.cast_unsigned(), applied.index.0];
     let state: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
     let mut out = vec![Item::new(0, state)];
@@ -189,8 +189,8 @@ fn pages_of(file: &[u8], per_page: usize) -> Vec<u8> {
 }
 
 fn root_of(
-    kind: Kind,
-    root: Option<Root>,
+    kind: TreeKind,
+    root: Option<StoredRoot>,
     file: &[u8],
     per_page: usize,
     pages: &mut Vec<Item>,
@@ -200,7 +200,7 @@ fn root_of(
     if let Some(root) = root {
         let root = tree::Root::from_stored(&root).expect("an intact root");
         let memory = File(file);
-        let entries = counted(kind, &Reader::new(kind, Some(root), &memory));
+        let entries = counted(kind, &TreeReader::new(kind, Some(root), &memory));
         let mut own = Vec::new();
         let grown = grow(kind, &entries, per_page, pages.len(), &mut own);
         let (number, height, total) = grown.expect("a tree has entries");

@@ -8,8 +8,8 @@
 
 use ringbolt::base::{RaftIndex, Revision, ShardId, Term};
 use ringbolt::shard::pages::{
-    AGGREGATE_BYTES, HEAD_BYTES, Identity, PageRef, Root, Roots, State, Superblock, UNIT_BYTES,
-    Verdict, open,
+    AGGREGATE_BYTES, CheckpointState, FileIdentity, FileVerdict, HEAD_BYTES, PageRef, Roots,
+    StoredRoot, Superblock, UNIT_BYTES, open,
 };
 use ringbolt::shard::tree;
 use ringbolt::shard::wal::ChainPoint;
@@ -21,8 +21,8 @@ const CHECKSUM: u8 = 2;
 const IDENTITY: u8 = 4;
 
 const UNIT: usize = UNIT_BYTES as usize;
-const OURS: Identity =
-    Identity { data_dir: 5, cluster: 6, member: 7, shard: ShardId(1), shards: 2, hash_seed: 8 };
+const OURS: FileIdentity =
+    FileIdentity { data_dir: 5, cluster: 6, member: 7, shard: ShardId(1), shards: 2, hash_seed: 8 };
 
 fn mend(item: &Item) -> Vec<u8> {
     let mut unit = item.bytes.clone();
@@ -78,7 +78,7 @@ pub fn run(data: &[u8]) -> bool {
     let blocks: Vec<u8> = found.blocks().iter().flatten().copied().collect();
     again[slot..slot + blocks.len()].copy_from_slice(&blocks);
     let again = open(&again, file_bytes, &OURS).expect("its own superblock");
-    assert_eq!((again.superblock, again.verdict), (found, Verdict::Whole));
+    assert_eq!((again.superblock, again.verdict), (found, FileVerdict::Whole));
     true
 }
 
@@ -88,9 +88,9 @@ pub fn seeds() -> Vec<Vec<u8>> {
         let page = PageRef { unit, units: 2, stored: 5_000, logical: 9_000, checksum: unit };
         let mut aggregate = [0; AGGREGATE_BYTES];
         aggregate[0] = 9;
-        Some(Root { page, height, aggregate })
+        Some(StoredRoot { page, height, aggregate })
     };
-    let state = |index: u64| State {
+    let state = |index: u64| CheckpointState {
         applied: ChainPoint { index: RaftIndex(index), term: Term(2), checksum: 9, sequence: 40 },
         revision: Revision(70),
         compact_revision: Revision(30),

@@ -8,7 +8,8 @@ use ringbolt::base::record::{Malformed, Record};
 use ringbolt::shard::pages::{HEADER_BYTES, PageRef, SUPERBLOCK_UNITS};
 use ringbolt::shard::store::meta;
 use ringbolt::shard::tree::{
-    Aggregate, Chain, Entry, Form, Kind, Reader, Replaced, UndoRecord, check, lease_of, undo_place,
+    Aggregate, Form, LeafEntry, Replaced, TreeKind, TreeReader, UndoChain, UndoRecord, check,
+    lease_of, undo_place,
 };
 
 use super::entry::use_record;
@@ -21,12 +22,13 @@ pub const END: u8 = 2;
 /// Mend the lengths of the entries, so that each begins where the one before it ends.
 pub const SLOTS: u8 = 4;
 
-pub const KINDS: [Kind; 4] = [Kind::Current, Kind::Undo, Kind::Leased, Kind::Meta];
+pub const KINDS: [TreeKind; 4] =
+    [TreeKind::Current, TreeKind::Undo, TreeKind::Leased, TreeKind::Meta];
 /// Entries that a walk of a target visits at most.
 const VISITS_MAX: usize = 500;
 
 /// The tree that a page names.
-pub fn kind_of(page: &[u8]) -> Option<Kind> {
+pub fn kind_of(page: &[u8]) -> Option<TreeKind> {
     KINDS.get(usize::from(*page.get(1)?).checked_sub(1)?).copied()
 }
 
@@ -77,7 +79,7 @@ pub fn reference(number: usize, page: &[u8]) -> Option<PageRef> {
 }
 
 /// Lays a page out: the form is `src/shard/tree/page.rs`'s, written down once more.
-pub fn lay_out(kind: Kind, level: u8, entries: &[(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
+pub fn lay_out(kind: TreeKind, level: u8, entries: &[(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
     let tag = 1 + KINDS.iter().position(|one| *one == kind).expect("one of four") as u8;
     let mut out = vec![level, tag, 0, 0];
     out.extend_from_slice(&(entries.len() as u32).to_le_bytes());
@@ -101,7 +103,7 @@ pub type Counted = (Vec<u8>, Vec<u8>, Aggregate);
 /// Lays a whole tree out in pages of so many entries, children first. References name pages by
 /// their number, `first` of which stand before these. The number, height and sums of the root.
 pub fn grow(
-    kind: Kind,
+    kind: TreeKind,
     entries: &[Counted],
     per_page: usize,
     first: usize,
@@ -139,9 +141,9 @@ pub fn sums(total: &Aggregate) -> Vec<u8> {
 }
 
 /// All entries of a tree, with what each counts as.
-pub fn counted(kind: Kind, reader: &Reader<'_>) -> Vec<Counted> {
+pub fn counted(kind: TreeKind, reader: &TreeReader<'_>) -> Vec<Counted> {
     let mut found = Vec::new();
-    let mut visit = |entry: Entry<'_>| {
+    let mut visit = |entry: LeafEntry<'_>| {
         found.push((entry.key().to_vec(), entry.value().to_vec()));
         ControlFlow::Continue(())
     };
@@ -154,22 +156,22 @@ pub fn counted(kind: Kind, reader: &Reader<'_>) -> Vec<Counted> {
 }
 
 /// Reads an entry as its tree's readers do. True if it is one.
-pub fn use_entry(kind: Kind, key: &[u8], value: &Bytes) -> bool {
+pub fn use_entry(kind: TreeKind, key: &[u8], value: &Bytes) -> bool {
     let read = || -> Result<(), Malformed> {
         match kind {
-            Kind::Current => {
-                let (log, chain) = Chain::split(value)?;
+            TreeKind::Current => {
+                let (log, chain) = UndoChain::split(value)?;
                 let record = Record::decode(log)?;
                 use_record(&record);
-                let again = Chain::split(&chain.behind(&record).into_bytes())?;
+                let again = UndoChain::split(&chain.behind(&record).into_bytes())?;
                 assert_eq!(again.1, chain, "a chain reads back");
             }
-            Kind::Undo => {
+            TreeKind::Undo => {
                 undo_place(key)?;
                 use_undone(&UndoRecord::decode(value)?);
             }
-            Kind::Leased => drop(lease_of(key)?),
-            Kind::Meta => drop(meta::decode(key, value)?),
+            TreeKind::Leased => drop(lease_of(key)?),
+            TreeKind::Meta => drop(meta::decode(key, value)?),
         }
         Ok(())
     };
@@ -195,10 +197,10 @@ fn use_undone(undone: &UndoRecord) {
 
 /// Reads all that can be read of a tree whose pages are checked. True if a walk came to its end
 /// and all entries were such.
-pub fn read_all(kind: Kind, reader: &Reader<'_>, keys: &[Bytes]) -> bool {
+pub fn read_all(kind: TreeKind, reader: &TreeReader<'_>, keys: &[Bytes]) -> bool {
     let mut left = VISITS_MAX;
     let mut is_whole = true;
-    let mut visit = |entry: Entry<'_>| {
+    let mut visit = |entry: LeafEntry<'_>| {
         is_whole &= use_entry(kind, entry.key(), &entry.value_bytes());
         left -= 1;
         if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -209,7 +211,7 @@ pub fn read_all(kind: Kind, reader: &Reader<'_>, keys: &[Bytes]) -> bool {
         let single = KeyRange::single(key.clone());
         let counted = reader.count(&single);
         if let (Ok(got), Ok(counted)) = (got, counted)
-            && kind != Kind::Current
+            && kind != TreeKind::Current
         {
             assert_eq!(u64::from(got.is_some()), counted.live, "a key is there or it is not");
         }
@@ -217,15 +219,17 @@ pub fn read_all(kind: Kind, reader: &Reader<'_>, keys: &[Bytes]) -> bool {
         let before = KeyRange { start: Bytes::new(), end: RangeEnd::Before(key.clone()) };
         for range in [&single, &behind, &before] {
             let mut left = VISITS_MAX;
-            let mut visit = |entry: Entry<'_>| {
-                assert!(!entry.key().is_empty() || !entry.value().is_empty() || kind != Kind::Undo);
+            let mut visit = |entry: LeafEntry<'_>| {
+                assert!(
+                    !entry.key().is_empty() || !entry.value().is_empty() || kind != TreeKind::Undo
+                );
                 left -= 1;
                 if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             };
             // What stops a walk is told; here it is enough that it is.
             let _ = reader.walk(range, Some(key), &mut visit);
             left = VISITS_MAX;
-            let mut visit = |_: Entry<'_>| {
+            let mut visit = |_: LeafEntry<'_>| {
                 left -= 1;
                 if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             };

@@ -5,7 +5,7 @@
 //! ```
 
 use bytes::BytesMut;
-use ringbolt::frontend::http::websocket::{Event, FrameReader, Opcode, frame};
+use ringbolt::frontend::http::websocket::{FrameReader, Opcode, SocketEvent, frame};
 
 use super::{Item, input, items};
 
@@ -23,11 +23,11 @@ pub fn run(data: &[u8]) -> bool {
         }
         loop {
             match reader.next(&mut arrived, MESSAGE_BYTES_MAX) {
-                Ok(Some(Event::Message(message))) => {
+                Ok(Some(SocketEvent::Message(message))) => {
                     assert!(message.len() <= MESSAGE_BYTES_MAX);
                     is_taken = true;
                 }
-                Ok(Some(Event::Ping(payload) | Event::Close(payload))) => {
+                Ok(Some(SocketEvent::Ping(payload) | SocketEvent::Close(payload))) => {
                     assert!(payload.len() <= 125);
                 }
                 Ok(None) => break,

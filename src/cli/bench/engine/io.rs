@@ -5,16 +5,16 @@ use std::collections::{BinaryHeap, VecDeque};
 
 use slab::Slab;
 
-use super::link::Link;
+use super::link::BenchLink;
 use crate::base::Tick;
 use crate::base::prng::Prng;
 use crate::cli::bench::recorder::{self, Recorder, SeriesId};
 use crate::cli::bench::schedule::Share;
-use crate::wire::client::{Refusal, Status, StreamId};
+use crate::wire::client::{CallStatus, SendRefusal, StreamId};
 
 /// An operation as its load sees it.
 #[derive(Clone, Copy, Debug)]
-pub struct Op {
+pub struct BenchOp {
     /// Where it is counted.
     pub series: SeriesId,
     /// When it was due.
@@ -27,7 +27,7 @@ pub struct Op {
 
 /// An operation under way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct CallId(pub(super) usize);
+pub struct BenchCallId(pub(super) usize);
 
 /// What carries an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub(super) enum Carrier {
 
 #[derive(Debug)]
 pub(super) struct Active {
-    pub(super) op: Op,
+    pub(super) op: BenchOp,
     pub(super) carrier: Carrier,
     pub(super) source: Option<usize>,
     /// The connection it began on, for the next one of a closed loop.
@@ -55,7 +55,7 @@ pub(super) struct Active {
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct WaitingCall {
     call: usize,
     path: &'static str,
     message: Vec<u8>,
@@ -67,7 +67,7 @@ struct Waiting {
 pub struct Io {
     pub(super) now: Tick,
     pub(super) share: Share,
-    pub(super) links: Vec<Link>,
+    pub(super) links: Vec<BenchLink>,
     pub(super) active: Slab<Active>,
     pub(super) recorder: Recorder,
     pub(super) timers: BinaryHeap<Reverse<(Tick, u64)>>,
@@ -76,14 +76,14 @@ pub struct Io {
     /// The connection that the next call of a closed loop goes to.
     pub(super) home: Option<usize>,
     /// Operations that their load declared over.
-    pub(super) finished: Vec<(usize, Status)>,
+    pub(super) finished: Vec<(usize, CallStatus)>,
     /// Links whose output grew.
     pub(super) dirty: Vec<usize>,
     /// What is due from then on is not started.
     pub(super) until: Tick,
     /// Operations under way, streams aside.
     pub(super) in_flight: usize,
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<WaitingCall>,
     next_link: usize,
     notes: Vec<String>,
     prng: Prng,
@@ -91,7 +91,7 @@ pub struct Io {
 }
 
 impl Io {
-    pub(super) fn new(share: Share, links: Vec<Link>, recorder: Recorder, seed: u64) -> Io {
+    pub(super) fn new(share: Share, links: Vec<BenchLink>, recorder: Recorder, seed: u64) -> Io {
         Io {
             now: Tick(0),
             share,
@@ -134,7 +134,7 @@ impl Io {
     /// Whether a connection takes calls.
     #[must_use]
     pub fn is_link_ready(&self, link: usize) -> bool {
-        self.links.get(link).is_some_and(Link::is_ready)
+        self.links.get(link).is_some_and(BenchLink::is_ready)
     }
 
     /// Chance, from the seed.
@@ -153,8 +153,8 @@ impl Io {
         (kind >> 16, kind & 0xffff)
     }
 
-    fn in_lane(&self, op: Op) -> Op {
-        Op { kind: self.lane << 16 | op.kind & 0xffff, ..op }
+    fn in_lane(&self, op: BenchOp) -> BenchOp {
+        BenchOp { kind: self.lane << 16 | op.kind & 0xffff, ..op }
     }
 
     /// Whether what is due then belongs to the phase.
@@ -175,7 +175,7 @@ impl Io {
     // --- operations ------------------------------------------------------------------------------
 
     /// A call of one message each way, on any connection that takes it.
-    pub fn call(&mut self, op: Op, path: &'static str, message: &[u8]) -> CallId {
+    pub fn call(&mut self, op: BenchOp, path: &'static str, message: &[u8]) -> BenchCallId {
         self.call_on(None, op, path, message)
     }
 
@@ -183,37 +183,42 @@ impl Io {
     pub fn call_on(
         &mut self,
         link: Option<usize>,
-        op: Op,
+        op: BenchOp,
         path: &'static str,
         message: &[u8],
-    ) -> CallId {
+    ) -> BenchCallId {
         let call = self.begin(op, Carrier::Waiting);
         if !self.try_call(call.0, link, path, message) {
-            self.waiting.push_back(Waiting { call: call.0, path, message: message.to_vec(), link });
+            self.waiting.push_back(WaitingCall {
+                call: call.0,
+                path,
+                message: message.to_vec(),
+                link,
+            });
         }
         call
     }
 
     /// An operation of several parts, over when [`Io::finish`] says so.
-    pub fn parts(&mut self, op: Op) -> CallId {
+    pub fn parts(&mut self, op: BenchOp) -> BenchCallId {
         let call = self.begin(op, Carrier::Parts);
         self.recorder.start(op.series, op.intended);
         call
     }
 
     /// An operation of [`Io::parts`] is over.
-    pub fn finish(&mut self, call: CallId, status: Status) {
+    pub fn finish(&mut self, call: BenchCallId, status: CallStatus) {
         self.finished.push((call.0, status));
     }
 
     /// Bytes that an operation carried beside its own messages.
-    pub fn add_bytes(&mut self, call: CallId, bytes: u64) {
+    pub fn add_bytes(&mut self, call: BenchCallId, bytes: u64) {
         if let Some(active) = self.active.get_mut(call.0) {
             active.bytes += bytes;
         }
     }
 
-    fn begin(&mut self, op: Op, carrier: Carrier) -> CallId {
+    fn begin(&mut self, op: BenchOp, carrier: Carrier) -> BenchCallId {
         let op = self.in_lane(op);
         let active = Active {
             op,
@@ -226,7 +231,7 @@ impl Io {
         };
         self.in_flight += 1;
         self.recorder.intend(op.series, op.intended, 1);
-        CallId(self.active.insert(active))
+        BenchCallId(self.active.insert(active))
     }
 
     fn try_call(
@@ -252,7 +257,7 @@ impl Io {
 
     /// A connection that takes a call now.
     fn pick(&mut self, wanted: Option<usize>) -> Option<usize> {
-        let takes = |link: &Link| link.is_ready() && link.connection.can_open().is_ok();
+        let takes = |link: &BenchLink| link.is_ready() && link.connection.can_open().is_ok();
         if let Some(wanted) = wanted {
             return self.links.get(wanted).is_some_and(takes).then_some(wanted);
         }
@@ -304,11 +309,11 @@ impl Io {
     pub fn open_stream(
         &mut self,
         link: usize,
-        op: Op,
+        op: BenchOp,
         path: &'static str,
         metadata: &[(&str, &str)],
         first: Option<&[u8]>,
-    ) -> Option<CallId> {
+    ) -> Option<BenchCallId> {
         if !self.is_link_ready(link) {
             return None;
         }
@@ -323,16 +328,16 @@ impl Io {
         let carrier = Carrier::Stream { link, stream };
         let (started, home, op) = (self.now, Some(link), self.in_lane(op));
         let active = Active { op, carrier, source: None, home, started, bytes: 0, error: None };
-        Some(CallId(self.active.insert(active)))
+        Some(BenchCallId(self.active.insert(active)))
     }
 
     /// Sends a message on a stream.
     ///
     /// # Errors
     /// When the stream is over or its connection full.
-    pub fn send(&mut self, stream: CallId, message: &[u8]) -> Result<(), Refusal> {
+    pub fn send(&mut self, stream: BenchCallId, message: &[u8]) -> Result<(), SendRefusal> {
         let carrier = self.active.get(stream.0).map(|active| active.carrier);
-        let Some(Carrier::Stream { link, stream }) = carrier else { return Err(Refusal::Over) };
+        let Some(Carrier::Stream { link, stream }) = carrier else { return Err(SendRefusal::Over) };
         self.links[link].connection.send(stream, message, false)?;
         self.dirty.push(link);
         Ok(())
@@ -344,7 +349,7 @@ impl Io {
     pub fn record(&mut self, series: SeriesId, intended: Tick, bytes: u64) {
         self.recorder.intend(series, intended, 1);
         self.recorder.start(series, intended);
-        let op = recorder::Op { intended, started: intended, finished: self.now, bytes };
+        let op = recorder::RecordedOp { intended, started: intended, finished: self.now, bytes };
         self.recorder.done(series, op);
     }
 

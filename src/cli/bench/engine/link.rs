@@ -2,9 +2,9 @@
 
 use crate::base::Tick;
 use crate::base::secret::Secret;
-use crate::runtime::client::client_poller::Address;
+use crate::runtime::client::client_poller::ServerAddress;
 use crate::runtime::endpoint::Endpoint;
-use crate::wire::client::{Connection, Windows};
+use crate::wire::client::{ClientHttp2, FlowWindows};
 
 const BACKOFF_MS_MIN: u64 = 50;
 const BACKOFF_MS_MAX: u64 = 5_000;
@@ -12,7 +12,7 @@ const BACKOFF_MS_MAX: u64 = 5_000;
 const CONNECT_MS: u64 = 5_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
+pub enum LinkState {
     /// To be connected from then on.
     Down(Tick),
     /// Under way since then.
@@ -23,24 +23,24 @@ pub enum State {
 
 /// A connection's endpoint and its state.
 #[derive(Debug)]
-pub struct Link {
+pub struct BenchLink {
     pub(super) endpoint: Endpoint,
-    pub(super) address: Address,
-    pub(super) connection: Connection,
-    pub(super) state: State,
+    pub(super) address: ServerAddress,
+    pub(super) connection: ClientHttp2,
+    pub(super) state: LinkState,
     /// It worked once: what fails later is reported, not fatal.
     pub(super) was_ready: bool,
     token: Option<Secret>,
     backoff_ms: u64,
 }
 
-impl Link {
-    pub(super) fn new(endpoint: &Endpoint, address: Address) -> Link {
-        Link {
+impl BenchLink {
+    pub(super) fn new(endpoint: &Endpoint, address: ServerAddress) -> BenchLink {
+        BenchLink {
             endpoint: endpoint.clone(),
             address,
-            connection: Connection::new(endpoint.authority(), Windows::default()),
-            state: State::Down(Tick(0)),
+            connection: ClientHttp2::new(endpoint.authority(), FlowWindows::default()),
+            state: LinkState::Down(Tick(0)),
             was_ready: false,
             token: None,
             backoff_ms: BACKOFF_MS_MIN,
@@ -54,36 +54,36 @@ impl Link {
     }
 
     pub(super) fn is_ready(&self) -> bool {
-        self.state == State::Ready
+        self.state == LinkState::Ready
     }
 
     pub(super) fn connecting(&mut self, now: Tick) {
-        self.connection = Connection::new(self.endpoint.authority(), Windows::default());
+        self.connection = ClientHttp2::new(self.endpoint.authority(), FlowWindows::default());
         self.connection.set_token(self.token.clone());
-        self.state = State::Connecting(now);
+        self.state = LinkState::Connecting(now);
     }
 
     pub(super) fn ready(&mut self) {
-        self.state = State::Ready;
+        self.state = LinkState::Ready;
         self.was_ready = true;
         self.backoff_ms = BACKOFF_MS_MIN;
     }
 
     pub(super) fn down(&mut self, now: Tick) {
-        self.state = State::Down(now.plus_ms(self.backoff_ms));
+        self.state = LinkState::Down(now.plus_ms(self.backoff_ms));
         self.backoff_ms = (self.backoff_ms * 2).min(BACKOFF_MS_MAX);
     }
 
     pub(super) fn is_overdue(&self, now: Tick) -> bool {
-        matches!(self.state, State::Connecting(since) if now >= since.plus_ms(CONNECT_MS))
+        matches!(self.state, LinkState::Connecting(since) if now >= since.plus_ms(CONNECT_MS))
     }
 
     /// When something is to be done about it.
     pub(super) fn wake_at(&self) -> Option<Tick> {
         match self.state {
-            State::Down(at) => Some(at),
-            State::Connecting(since) => Some(since.plus_ms(CONNECT_MS)),
-            State::Ready => None,
+            LinkState::Down(at) => Some(at),
+            LinkState::Connecting(since) => Some(since.plus_ms(CONNECT_MS)),
+            LinkState::Ready => None,
         }
     }
 }

@@ -1,9 +1,9 @@
 //! What a scenario is to the engine.
 
-use super::io::{CallId, Io, Op};
+use super::io::{BenchCallId, BenchOp, Io};
 use crate::cli::bench::recorder::SeriesId;
 use crate::cli::bench::schedule::Schedule;
-use crate::wire::client::Status;
+use crate::wire::client::CallStatus;
 
 /// A stretch of a run that all threads begin and end together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub enum Pace {
 
 /// One stream of operations of one thread.
 #[derive(Clone, Debug)]
-pub struct Source {
+pub struct LoadSource {
     /// Its pace.
     pub pace: Pace,
     /// It ends behind so many.
@@ -47,10 +47,10 @@ pub struct Source {
 /// One thread's part of a scenario. The engine calls, the load answers with calls on [`Io`].
 pub trait Load: Send {
     /// This thread's sources in a phase, in the order of their numbers.
-    fn sources(&mut self, phase: usize, io: &mut Io) -> Vec<Source>;
+    fn sources(&mut self, phase: usize, io: &mut Io) -> Vec<LoadSource>;
 
     /// One more operation of `source` is due: begin it with one call on `io`. False leaves it due.
-    fn start(&mut self, source: usize, op: Op, io: &mut Io) -> bool;
+    fn start(&mut self, source: usize, op: BenchOp, io: &mut Io) -> bool;
 
     /// A message of an operation. An error makes the operation a failed one.
     ///
@@ -58,14 +58,14 @@ pub trait Load: Send {
     /// What is wrong with the answer.
     fn message(
         &mut self,
-        call: CallId,
-        op: Op,
+        call: BenchCallId,
+        op: BenchOp,
         message: &[u8],
         io: &mut Io,
     ) -> Result<(), &'static str>;
 
     /// An operation is over and counted.
-    fn ended(&mut self, _call: CallId, _op: Op, _status: &Status, _io: &mut Io) {}
+    fn ended(&mut self, _call: BenchCallId, _op: BenchOp, _status: &CallStatus, _io: &mut Io) {}
 
     /// A time asked for with [`Io::after`] has come.
     fn timer(&mut self, _token: u64, _io: &mut Io) {}

@@ -18,5 +18,5 @@ pub mod shared;
 mod tests;
 pub mod worker;
 
-pub use io::{CallId, Io, Op};
-pub use load::{Load, Pace, Phase, Source};
+pub use io::{BenchCallId, BenchOp, Io};
+pub use load::{Load, LoadSource, Pace, Phase};

@@ -9,7 +9,7 @@ use crate::base::secret::Secret;
 
 /// The phase that is on, written by the coordinator.
 #[derive(Debug)]
-pub struct Stage {
+pub struct PhaseBoard {
     /// How many phases have begun.
     begun: AtomicUsize,
     start: AtomicU64,
@@ -21,7 +21,7 @@ pub struct Stage {
 
 /// What a thread says.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum WorkerReport {
     /// All of its connections are made.
     Connected,
     /// Its part of the phase is over.
@@ -33,17 +33,17 @@ pub enum Said {
 }
 
 /// Where threads say it.
-pub type Tell = Sender<Said>;
+pub type Tell = Sender<WorkerReport>;
 
-impl Default for Stage {
-    fn default() -> Stage {
+impl Default for PhaseBoard {
+    fn default() -> PhaseBoard {
         let never = || AtomicU64::new(u64::MAX);
         let (begun, renewed) = (AtomicUsize::new(0), AtomicUsize::new(0));
-        Stage { begun, start: never(), end: never(), renewed, token: Mutex::new(None) }
+        PhaseBoard { begun, start: never(), end: never(), renewed, token: Mutex::new(None) }
     }
 }
 
-impl Stage {
+impl PhaseBoard {
     /// Begins the next phase. Its operations are due from `start` to `end`.
     pub fn begin(&self, start: Tick, end: Tick) {
         self.start.store(start.0, Ordering::Relaxed);

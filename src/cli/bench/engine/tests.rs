@@ -2,17 +2,17 @@
 
 use std::sync::mpsc::{self, Receiver};
 
-use super::link::Link;
-use super::shared::{Said, Stage};
-use super::worker::{Limits, Worker};
-use super::{CallId, Io, Load, Op, Pace, Phase, Source};
+use super::link::BenchLink;
+use super::shared::{PhaseBoard, WorkerReport};
+use super::worker::{RunLimits, Worker};
+use super::{BenchCallId, BenchOp, Io, Load, LoadSource, Pace, Phase};
 use crate::base::Tick;
 use crate::cli::bench::recorder::{Collector, SeriesId};
 use crate::cli::bench::result::Series;
 use crate::cli::bench::schedule::{Arrivals, Schedule, Share};
-use crate::runtime::client::client_poller::{Actions, Address, Handler};
+use crate::runtime::client::client_poller::{Handler, PollActions, ServerAddress};
 use crate::runtime::endpoint::Endpoint;
-use crate::wire::client::Status;
+use crate::wire::client::CallStatus;
 use crate::wire::client::message::path;
 
 const MS: u64 = 1_000_000;
@@ -94,21 +94,27 @@ struct Empty {
 }
 
 impl Load for Empty {
-    fn sources(&mut self, _phase: usize, _io: &mut Io) -> Vec<Source> {
-        vec![Source { pace: self.pace.clone(), total: self.total, series: SeriesId(0) }]
+    fn sources(&mut self, _phase: usize, _io: &mut Io) -> Vec<LoadSource> {
+        vec![LoadSource { pace: self.pace.clone(), total: self.total, series: SeriesId(0) }]
     }
 
-    fn start(&mut self, _source: usize, op: Op, io: &mut Io) -> bool {
+    fn start(&mut self, _source: usize, op: BenchOp, io: &mut Io) -> bool {
         self.started.push(op.intended);
         io.call(op, path::PUT, b"");
         true
     }
 
-    fn message(&mut self, _: CallId, _: Op, _: &[u8], _: &mut Io) -> Result<(), &'static str> {
+    fn message(
+        &mut self,
+        _: BenchCallId,
+        _: BenchOp,
+        _: &[u8],
+        _: &mut Io,
+    ) -> Result<(), &'static str> {
         Ok(())
     }
 
-    fn ended(&mut self, _: CallId, _: Op, _: &Status, _: &mut Io) {}
+    fn ended(&mut self, _: BenchCallId, _: BenchOp, _: &CallStatus, _: &mut Io) {}
 }
 
 const ALONE: Share = Share { worker: 0, workers: 1 };
@@ -127,16 +133,16 @@ struct Setting {
 }
 
 /// Runs a load for some seconds of virtual time.
-fn simulate(setting: &Setting, server: &mut Server) -> (Series, Receiver<Said>) {
+fn simulate(setting: &Setting, server: &mut Server) -> (Series, Receiver<WorkerReport>) {
     let phases = [Phase { name: "test", is_measured: true, is_timed: setting.total.is_none() }];
-    let (stage, (tell, told)) = (Stage::default(), mpsc::channel());
+    let (stage, (tell, told)) = (PhaseBoard::default(), mpsc::channel());
     let mut collector = Collector::new(&["put"]);
     let endpoint = Endpoint::parse("127.0.0.1:1", None).expect("an endpoint");
-    let address = Address::resolve(&endpoint).expect("an address");
+    let address = ServerAddress::resolve(&endpoint).expect("an address");
     let load = Empty { pace: setting.pace.clone(), total: setting.total, started: Vec::new() };
-    let limits = Limits { slots: setting.slots, timeout_ms: 60_000, seed: 1 };
+    let limits = RunLimits { slots: setting.slots, timeout_ms: 60_000, seed: 1 };
     let mut worker = Worker::new(
-        (Box::new(load), vec![Link::new(&endpoint, address)]),
+        (Box::new(load), vec![BenchLink::new(&endpoint, address)]),
         (&phases, &stage),
         (collector.recorder(), tell),
         (ALONE, limits),
@@ -146,7 +152,7 @@ fn simulate(setting: &Setting, server: &mut Server) -> (Series, Receiver<Said>) 
     collector.open(start);
     collector.close(end);
     stage.begin(start, end);
-    let mut asks = Actions::default();
+    let mut asks = PollActions::default();
     for now_ms in 0..setting.duration_ms + 60_000 {
         let now = Tick(1).plus_ms(now_ms * STEP_MS);
         worker.turn(now, &mut asks);
@@ -237,7 +243,10 @@ fn a_total_is_done_to_the_last_one() {
         let setting = Setting { duration_ms: 20_000, ..setting };
         let (series, told) = simulate(&setting, &mut Server::new(2, (0, 0)));
         assert_eq!((series.intended, series.started, series.done), (1_000, 1_000, 1_000));
-        assert_eq!(told.try_iter().collect::<Vec<_>>(), [Said::Connected, Said::Finished]);
+        assert_eq!(
+            told.try_iter().collect::<Vec<_>>(),
+            [WorkerReport::Connected, WorkerReport::Finished]
+        );
     }
 }
 
@@ -252,7 +261,7 @@ fn a_lost_connection_fails_what_was_on_it_and_comes_back() {
     assert_eq!(series.intended, 4_000);
     assert_eq!(series.done + series.failed(), 4_000, "what was due meanwhile waited");
     assert!(series.latency.max_ns() / MS >= 45, "as long as it took to connect again");
-    let note = Said::Note("lost a connection to 127.0.0.1:1: cut".to_owned());
+    let note = WorkerReport::Note("lost a connection to 127.0.0.1:1: cut".to_owned());
     assert_eq!(told.try_iter().nth(1), Some(note));
 }
 
@@ -264,7 +273,7 @@ fn a_total_is_given_up_when_the_server_is_gone() {
     let setting = Setting { pace, total, slots: 3, duration_ms: 50_000, cut_ms: u64::MAX };
     let (series, told) = simulate(&setting, &mut server);
     assert!(series.done > 1_000 && series.failed() > 0);
-    let fatal = Said::Fatal("127.0.0.1:1: no connection for 30 s".to_owned());
+    let fatal = WorkerReport::Fatal("127.0.0.1:1: no connection for 30 s".to_owned());
     assert_eq!(told.try_iter().last(), Some(fatal));
 }
 

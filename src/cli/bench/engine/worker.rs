@@ -2,16 +2,16 @@
 
 use std::collections::VecDeque;
 
-use super::io::{Active, CallId, Carrier, Io, Op};
-use super::link::{Link, State};
-use super::load::{Load, Pace, Phase, Source};
-use super::shared::{Said, Stage, Tell};
+use super::io::{Active, BenchCallId, BenchOp, Carrier, Io};
+use super::link::{BenchLink, LinkState};
+use super::load::{Load, LoadSource, Pace, Phase};
+use super::shared::{PhaseBoard, Tell, WorkerReport};
 use crate::base::Tick;
 use crate::cli::bench::recorder::{self, Recorder};
 use crate::cli::bench::schedule::{Schedule, Share};
-use crate::runtime::client::client_poller::{Actions, Address, Handler};
+use crate::runtime::client::client_poller::{Handler, PollActions, ServerAddress};
 use crate::runtime::endpoint::Endpoint;
-use crate::wire::client::{Event, Status};
+use crate::wire::client::{CallStatus, ClientEvent};
 
 /// Operations of one source that are due and not started. Above it what is due stays on the
 /// schedule.
@@ -28,7 +28,7 @@ const GONE_MS: u64 = 30_000;
 
 /// What all threads of a run have in common.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub struct RunLimits {
     /// Operations under way at once in an open loop, per thread.
     pub slots: usize,
     /// Time for an answer.
@@ -38,7 +38,7 @@ pub struct Limits {
 }
 
 #[derive(Debug)]
-struct Running {
+struct RunningSource {
     pace: Pace,
     /// Operations still to be started.
     left: u64,
@@ -64,11 +64,11 @@ pub struct Worker<'r> {
     io: Io,
     load: Box<dyn Load>,
     phases: &'r [Phase],
-    stage: &'r Stage,
+    stage: &'r PhaseBoard,
     tell: Tell,
-    limits: Limits,
+    limits: RunLimits,
     stand: Stand,
-    sources: Vec<Running>,
+    sources: Vec<RunningSource>,
     swept: Tick,
     /// When a connection next needs a look.
     tend_at: Tick,
@@ -88,10 +88,10 @@ pub struct Worker<'r> {
 impl<'r> Worker<'r> {
     /// A thread that waits for the first phase.
     pub fn new(
-        (load, links): (Box<dyn Load>, Vec<Link>),
-        (phases, stage): (&'r [Phase], &'r Stage),
+        (load, links): (Box<dyn Load>, Vec<BenchLink>),
+        (phases, stage): (&'r [Phase], &'r PhaseBoard),
         (recorder, tell): (Recorder, Tell),
-        (share, limits): (Share, Limits),
+        (share, limits): (Share, RunLimits),
     ) -> Worker<'r> {
         Worker {
             io: Io::new(share, links, recorder, limits.seed),
@@ -113,7 +113,7 @@ impl<'r> Worker<'r> {
         }
     }
 
-    fn say(&self, said: Said) {
+    fn say(&self, said: WorkerReport) {
         // Without a coordinator there is nobody to tell.
         let _ = self.tell.send(said);
     }
@@ -132,7 +132,7 @@ impl<'r> Worker<'r> {
                 return false;
             }
             self.is_connected = true;
-            self.say(Said::Connected);
+            self.say(WorkerReport::Connected);
         }
         match self.stand {
             Stand::Before(number) if begun > number && self.io.now >= start => {
@@ -146,9 +146,9 @@ impl<'r> Worker<'r> {
                 let Phase { name, is_measured, .. } = self.phases[number];
                 if failed > 0 && !is_measured {
                     let text = format!("to {name:?} failed {failed} times: {first}");
-                    self.say(Said::Fatal(text));
+                    self.say(WorkerReport::Fatal(text));
                 } else {
-                    self.say(Said::Finished);
+                    self.say(WorkerReport::Finished);
                 }
             }
             _ => {}
@@ -160,7 +160,7 @@ impl<'r> Worker<'r> {
         self.stand = Stand::Within(number);
         self.io.until = end;
         let sources = self.load.sources(number, &mut self.io);
-        let running = |source: Source| Running {
+        let running = |source: LoadSource| RunningSource {
             pace: match source.pace {
                 Pace::Open(mut schedule) => {
                     schedule.start_at(start);
@@ -193,7 +193,7 @@ impl<'r> Worker<'r> {
             return false;
         }
         let may_start = self.may_start();
-        let is_done = |source: &Running| {
+        let is_done = |source: &RunningSource| {
             let is_empty = source.due.is_empty() || !may_start;
             source.in_flight == 0 && is_empty && (is_late || source.left == 0)
         };
@@ -224,8 +224,8 @@ impl<'r> Worker<'r> {
 
     // --- sources ---------------------------------------------------------------------------------
 
-    fn op(&self, source: usize, intended: Tick) -> Op {
-        Op { series: self.sources[source].series, intended, kind: 0, key: 0 }
+    fn op(&self, source: usize, intended: Tick) -> BenchOp {
+        BenchOp { series: self.sources[source].series, intended, kind: 0, key: 0 }
     }
 
     /// The next operation of one place of a closed loop, on the connection of `io.home`.
@@ -247,7 +247,7 @@ impl<'r> Worker<'r> {
         }
     }
 
-    fn launch(&mut self, number: usize, op: Op) -> bool {
+    fn launch(&mut self, number: usize, op: BenchOp) -> bool {
         self.io.source = Some(number);
         let started = self.load.start(number, op, &mut self.io);
         let taken = self.io.source.take().is_none();
@@ -306,7 +306,7 @@ impl<'r> Worker<'r> {
         let Some(active) = self.io.active.get_mut(call) else { return };
         active.bytes += message.len() as u64;
         let op = active.op;
-        if let Err(error) = self.load.message(CallId(call), op, message, &mut self.io)
+        if let Err(error) = self.load.message(BenchCallId(call), op, message, &mut self.io)
             && let Some(active) = self.io.active.get_mut(call)
         {
             active.error = Some(error);
@@ -321,14 +321,14 @@ impl<'r> Worker<'r> {
         }
     }
 
-    fn ended(&mut self, call: usize, status: Status) {
+    fn ended(&mut self, call: usize, status: CallStatus) {
         let Some(active) = self.io.active.try_remove(call) else { return };
         let Active { op, carrier, source, home, started, bytes, error } = active;
         if carrier == Carrier::Waiting {
             self.io.forget_waiting(call);
         }
         let status = match error {
-            Some(error) if status.is_ok() => Status::new(Status::UNKNOWN, error),
+            Some(error) if status.is_ok() => CallStatus::new(CallStatus::UNKNOWN, error),
             _ => status,
         };
         let is_stream = matches!(carrier, Carrier::Stream { .. });
@@ -336,7 +336,7 @@ impl<'r> Worker<'r> {
             self.io.in_flight -= 1;
             if status.is_ok() {
                 let finished = self.io.now;
-                let done = recorder::Op { intended: op.intended, started, finished, bytes };
+                let done = recorder::RecordedOp { intended: op.intended, started, finished, bytes };
                 self.io.recorder.done(op.series, done);
             } else {
                 let text = error_text(&status, error);
@@ -347,7 +347,7 @@ impl<'r> Worker<'r> {
                 }
             }
         }
-        self.load.ended(CallId(call), op, &status, &mut self.io);
+        self.load.ended(BenchCallId(call), op, &status, &mut self.io);
         let Some(number) = source.filter(|number| *number < self.sources.len()) else { return };
         self.sources[number].in_flight -= 1;
         if matches!(self.sources[number].pace, Pace::Closed(_)) {
@@ -369,7 +369,7 @@ impl<'r> Worker<'r> {
         let endpoint = lost.endpoint.to_string();
         if !lost.was_ready {
             self.is_broken = true;
-            self.say(Said::Fatal(format!("{endpoint}: {why}")));
+            self.say(WorkerReport::Fatal(format!("{endpoint}: {why}")));
             return;
         }
         if was_ready {
@@ -385,7 +385,7 @@ impl<'r> Worker<'r> {
         let gone = self.io.active.iter().filter(|(_, active)| is_on(&active.carrier));
         let gone: Vec<usize> = gone.map(|(call, _)| call).collect();
         for call in gone {
-            self.ended(call, Status::new(Status::UNAVAILABLE, "the connection was lost"));
+            self.ended(call, CallStatus::new(CallStatus::UNAVAILABLE, "the connection was lost"));
         }
         self.settle();
     }
@@ -395,7 +395,7 @@ impl<'r> Worker<'r> {
         self.swept = self.io.now;
         for (endpoint, why, count) in std::mem::take(&mut self.lost) {
             let what = if count == 1 { "a connection" } else { &format!("{count} connections") };
-            self.say(Said::Note(format!("lost {what} to {endpoint}: {why}")));
+            self.say(WorkerReport::Note(format!("lost {what} to {endpoint}: {why}")));
         }
         let now = self.io.now;
         let timeout_ns = self.limits.timeout_ms * 1_000_000;
@@ -412,7 +412,7 @@ impl<'r> Worker<'r> {
                 self.io.dirty.push(link);
             }
             let text = format!("no answer within {} ms", self.limits.timeout_ms);
-            self.ended(call, Status::new(Status::DEADLINE_EXCEEDED, text));
+            self.ended(call, CallStatus::new(CallStatus::DEADLINE_EXCEEDED, text));
         }
         self.settle();
         self.give_up_the_gone();
@@ -421,17 +421,17 @@ impl<'r> Worker<'r> {
     /// Without a server a phase that ends with its work would never end.
     fn give_up_the_gone(&mut self) {
         let is_endless = matches!(self.stand, Stand::Within(at) if !self.phases[at].is_timed);
-        if !is_endless || self.io.links.iter().any(Link::is_ready) {
+        if !is_endless || self.io.links.iter().any(BenchLink::is_ready) {
             self.seen_ready = self.io.now;
         } else if self.io.now.since(self.seen_ready) >= GONE_MS * 1_000_000 && !self.is_broken {
             self.is_broken = true;
             let endpoint = &self.io.links[0].endpoint;
             let text = format!("{endpoint}: no connection for {} s", GONE_MS / 1_000);
-            self.say(Said::Fatal(text));
+            self.say(WorkerReport::Fatal(text));
         }
     }
 
-    fn tend_links(&mut self, asks: &mut Actions) {
+    fn tend_links(&mut self, asks: &mut PollActions) {
         if self.io.now < self.tend_at {
             return;
         }
@@ -448,18 +448,18 @@ impl<'r> Worker<'r> {
                     asks.close.push(link);
                     self.lose(link, &why);
                 }
-            } else if matches!(found.state, State::Down(at) if now >= at) {
+            } else if matches!(found.state, LinkState::Down(at) if now >= at) {
                 found.connecting(now);
                 asks.connect.push((link, found.address.clone()));
             }
         }
-        let wakes = self.io.links.iter().filter_map(Link::wake_at);
+        let wakes = self.io.links.iter().filter_map(BenchLink::wake_at);
         self.tend_at = wakes.min().unwrap_or(Tick(u64::MAX));
     }
 }
 
 /// A status as it is counted: one text for all of a kind.
-fn error_text(status: &Status, error: Option<&'static str>) -> String {
+fn error_text(status: &CallStatus, error: Option<&'static str>) -> String {
     error.map_or_else(|| status.to_string(), str::to_owned)
 }
 
@@ -470,7 +470,7 @@ impl Handler for Worker<'_> {
 
     fn received(&mut self, now: Tick, link: usize, bytes: &[u8]) {
         self.io.now = now;
-        if matches!(self.io.links[link].state, State::Down(_)) {
+        if matches!(self.io.links[link].state, LinkState::Down(_)) {
             // What a broken connection still brings, until it is closed.
             return;
         }
@@ -478,8 +478,10 @@ impl Handler for Worker<'_> {
         loop {
             match self.io.links[link].connection.receive(&mut input) {
                 Ok(None) => break,
-                Ok(Some(Event::Message(call, body))) => self.message(call as usize, body.bytes()),
-                Ok(Some(Event::End(call, status))) => {
+                Ok(Some(ClientEvent::Message(call, body))) => {
+                    self.message(call as usize, body.bytes())
+                }
+                Ok(Some(ClientEvent::End(call, status))) => {
                     self.ended(call as usize, status);
                     self.settle();
                 }
@@ -512,7 +514,7 @@ impl Handler for Worker<'_> {
         self.io.links[link].connection.output()
     }
 
-    fn turn(&mut self, now: Tick, asks: &mut Actions) {
+    fn turn(&mut self, now: Tick, asks: &mut PollActions) {
         self.io.now = now;
         if let Some(token) = self.stage.new_token(&mut self.renewed) {
             self.io.links.iter_mut().for_each(|link| link.set_token(token.clone()));
@@ -532,7 +534,7 @@ impl Handler for Worker<'_> {
             self.sweep();
         }
         for note in self.io.take_notes() {
-            self.say(Said::Note(note));
+            self.say(WorkerReport::Note(note));
         }
         self.io.dirty.sort_unstable();
         self.io.dirty.dedup();
@@ -555,14 +557,14 @@ impl Handler for Worker<'_> {
 /// A thread's connections: every `workers`th of all, each to the endpoint whose turn it is.
 pub fn links(
     endpoints: &[Endpoint],
-    addresses: &[Address],
+    addresses: &[ServerAddress],
     connections: usize,
     share: Share,
-) -> Vec<Link> {
+) -> Vec<BenchLink> {
     let own = (share.worker..connections).step_by(share.workers);
     let link = |number: usize| {
         let at = number % endpoints.len();
-        Link::new(&endpoints[at], addresses[at].clone())
+        BenchLink::new(&endpoints[at], addresses[at].clone())
     };
     own.map(link).collect()
 }

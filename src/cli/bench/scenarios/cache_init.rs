@@ -2,16 +2,16 @@
 
 use super::leases::sizes;
 use super::lists::{LIST, Lists, REQUEST, Way};
-use super::mixed::Part;
-use super::parts::Puts;
-use super::{Plan, Scenario, figure, names, series};
-use crate::cli::bench::args::{Args, Common, flag};
-use crate::cli::bench::engine::{CallId, Io, Load, Op, Pace, Phase, Source};
+use super::mixed::LoadPart;
+use super::parts::StampedPuts;
+use super::{BenchPlan, Scenario, figure, names, series};
+use crate::cli::bench::args::{BenchArgs, Common, flag};
+use crate::cli::bench::engine::{BenchCallId, BenchOp, Io, Load, LoadSource, Pace, Phase};
 use crate::cli::bench::recorder::SeriesId;
-use crate::cli::bench::result::{Figure, Run};
+use crate::cli::bench::result::{BenchRun, Figure};
 use crate::cli::bench::schedule::Share;
-use crate::cli::bench::values::{Shape, Values};
-use crate::wire::client::Status;
+use crate::cli::bench::values::{ValueShape, Values};
+use crate::wire::client::CallStatus;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "cache-init",
@@ -45,13 +45,13 @@ const WAYS: [(&str, Way, [&str; 2]); 4] = [
 const REQUESTS: &str = "requests";
 
 #[derive(Clone, Copy, Debug)]
-struct Step {
+struct ListStep {
     name: &'static str,
     way: Way,
     readers: u64,
 }
 
-fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
+fn plan(args: &BenchArgs, common: &Common) -> Result<BenchPlan, String> {
     let (objects, sizes) = (args.count("objects")? as u64, sizes(args)?);
     let (readers, rounds) = (args.count("readers")? as u64, args.count("rounds")? as u64);
     let populates = args.is_on("populate")?;
@@ -60,13 +60,13 @@ fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
         let found = WAYS.iter().find(|(name, ..)| *name == wanted);
         let (_, way, [alone, together]) =
             found.ok_or_else(|| format!("--ways knows no {wanted:?}"))?;
-        steps.push(Step { name: alone, way: *way, readers: 1 });
+        steps.push(ListStep { name: alone, way: *way, readers: 1 });
         if readers > 1 {
-            steps.push(Step { name: together, way: *way, readers });
+            steps.push(ListStep { name: together, way: *way, readers });
         }
     }
     let common = common.clone();
-    let measured = |step: &Step| Phase { name: step.name, is_measured: true, is_timed: false };
+    let measured = |step: &ListStep| Phase { name: step.name, is_measured: true, is_timed: false };
     let mut phases: Vec<Phase> = steps.iter().map(measured).collect();
     if populates {
         phases.insert(0, Phase::setup("put the objects"));
@@ -76,26 +76,26 @@ fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
     let shown = steps.clone();
     let load = move |share: Share| -> Box<dyn Load> {
         let requests = SeriesId(steps.len());
-        let values = Values::new(Shape::Object("Pod"), sizes, common.seed, common.run);
+        let values = Values::new(ValueShape::Object("Pod"), sizes, common.seed, common.run);
         let keys = (names::plain(PREFIX), objects);
         Box::new(CacheInit {
             steps: steps.clone(),
             rounds,
             populates,
             share,
-            puts: Puts::new(keys, values, Pace::Closed(64), requests),
+            puts: StampedPuts::new(keys, values, Pace::Closed(64), requests),
             objects,
             lists: Lists::new(PREFIX, objects, requests),
             step: None,
         })
     };
-    let plan = Plan::new(phases, names, Box::new(load)).derived(&[REQUESTS]);
+    let plan = BenchPlan::new(phases, names, Box::new(load)).derived(&[REQUESTS]);
     Ok(plan.figures(move |run| figures(run, &shown)))
 }
 
 /// How fast each way was, over the time that its readers took.
-fn figures(run: &Run, steps: &[Step]) -> Vec<Figure> {
-    let speed = |step: &Step| {
+fn figures(run: &BenchRun, steps: &[ListStep]) -> Vec<Figure> {
+    let speed = |step: &ListStep| {
         let series = series(run, step.name).filter(|series| series.latency.count() > 0)?;
         let seconds = series.latency.mean_ns() * series.latency.count() as f64 / 1e9;
         let bytes = series.bytes as f64 * step.readers as f64;
@@ -105,11 +105,11 @@ fn figures(run: &Run, steps: &[Step]) -> Vec<Figure> {
 }
 
 struct CacheInit {
-    steps: Vec<Step>,
+    steps: Vec<ListStep>,
     rounds: u64,
     populates: bool,
     share: Share,
-    puts: Puts,
+    puts: StampedPuts,
     objects: u64,
     lists: Lists,
     /// None while the objects are put.
@@ -117,19 +117,19 @@ struct CacheInit {
 }
 
 impl Load for CacheInit {
-    fn sources(&mut self, phase: usize, _io: &mut Io) -> Vec<Source> {
+    fn sources(&mut self, phase: usize, _io: &mut Io) -> Vec<LoadSource> {
         self.step = phase.checked_sub(usize::from(self.populates));
         let Some(at) = self.step else {
             let total = Some(self.share.of(self.objects));
             let series = SeriesId(self.steps.len());
-            return vec![Source { pace: Pace::Closed(64), total, series }];
+            return vec![LoadSource { pace: Pace::Closed(64), total, series }];
         };
         let own = self.share.of(self.steps[at].readers);
         let (pace, total) = (Pace::Closed(own as usize), Some(own * self.rounds));
-        vec![Source { pace, total, series: SeriesId(at) }]
+        vec![LoadSource { pace, total, series: SeriesId(at) }]
     }
 
-    fn start(&mut self, _source: usize, op: Op, io: &mut Io) -> bool {
+    fn start(&mut self, _source: usize, op: BenchOp, io: &mut Io) -> bool {
         match self.step {
             None => self.puts.start(false, op, io),
             Some(at) => {
@@ -141,8 +141,8 @@ impl Load for CacheInit {
 
     fn message(
         &mut self,
-        call: CallId,
-        op: Op,
+        call: BenchCallId,
+        op: BenchOp,
         message: &[u8],
         io: &mut Io,
     ) -> Result<(), &'static str> {
@@ -152,7 +152,7 @@ impl Load for CacheInit {
         }
     }
 
-    fn ended(&mut self, _call: CallId, op: Op, status: &Status, io: &mut Io) {
+    fn ended(&mut self, _call: BenchCallId, op: BenchOp, status: &CallStatus, io: &mut Io) {
         if op.kind == REQUEST || op.kind == LIST {
             self.lists.ended(op, status, io);
         }

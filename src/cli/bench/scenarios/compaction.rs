@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use super::leases::{NODES_FLAG, Renewals, sizes, watching};
 use super::mixed::Mixed;
-use super::parts::{Compactions, Disturbance, Window};
-use super::{Plan, Scenario, names};
-use crate::cli::bench::args::{Args, Common, flag};
+use super::parts::{Compactions, Disturbance, LastDisturbance};
+use super::{BenchPlan, Scenario, names};
+use crate::cli::bench::args::{BenchArgs, Common, flag};
 use crate::cli::bench::engine::Load;
 use crate::cli::bench::recorder::SeriesId;
 use crate::cli::bench::schedule::Share;
@@ -39,7 +39,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 const DERIVED: [&str; 3] = ["renew, compacting", "renew, otherwise", "watch lag"];
 
-fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
+fn plan(args: &BenchArgs, common: &Common) -> Result<BenchPlan, String> {
     let renewals =
         Renewals::new(args.count("nodes")?, sizes(args)?, common.rate, args.ms("renew-every")?);
     let watchers: usize = args.number("watchers")?;
@@ -47,7 +47,7 @@ fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
     if times.0 == 0 {
         return Err("--compact-every must be above 0".to_owned());
     }
-    let window = Arc::new(Window::default());
+    let window = Arc::new(LastDisturbance::default());
     let common = common.clone();
     let phases = Mixed::phases(&common, "renew");
     let [inside, outside, lag] = DERIVED;
@@ -60,5 +60,5 @@ fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
         let watch = watching(names::LEASES, watchers, SeriesId(3), (&common, share));
         Mixed::load(vec![Box::new(renew), Box::new(compact), watch])
     };
-    Ok(Plan::new(phases, names, Box::new(load)).derived(&DERIVED))
+    Ok(BenchPlan::new(phases, names, Box::new(load)).derived(&DERIVED))
 }

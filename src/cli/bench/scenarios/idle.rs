@@ -1,13 +1,13 @@
 //! `idle`: connections and watches with nothing to do.
 
 use super::mixed::Mixed;
-use super::parts::Watching;
-use super::watchers::{Want, Watchers};
-use super::{Plan, Scenario, figure};
-use crate::cli::bench::args::{Args, Common, flag};
+use super::parts::WatchPart;
+use super::watchers::{WatchOptions, Watchers};
+use super::{BenchPlan, Scenario, figure};
+use crate::cli::bench::args::{BenchArgs, Common, flag};
 use crate::cli::bench::engine::{Load, Phase};
 use crate::cli::bench::recorder::SeriesId;
-use crate::cli::bench::result::{Figure, Run};
+use crate::cli::bench::result::{BenchRun, Figure};
 use crate::cli::bench::schedule::Share;
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -24,7 +24,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan,
 };
 
-fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
+fn plan(args: &BenchArgs, common: &Common) -> Result<BenchPlan, String> {
     let (watches, streams) = (args.count("watches")?, args.count("watch-streams")?);
     if watches % streams != 0 {
         return Err(format!(
@@ -34,7 +34,7 @@ fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
     if common.total.is_some() {
         return Err("--total makes no sense where nothing is sent".to_owned());
     }
-    let want = Want {
+    let want = WatchOptions {
         prefix: b"/registry/idle/".to_vec(),
         prev_kv: true,
         progress: false,
@@ -45,12 +45,12 @@ fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
     let phases: Vec<Phase> = Mixed::phases(&common, "idle");
     let load = move |share: Share| -> Box<dyn Load> {
         let watchers = Watchers::new(want.clone(), SeriesId(0), common.run, share);
-        Mixed::load(vec![Box::new(Watching(watchers))])
+        Mixed::load(vec![Box::new(WatchPart(watchers))])
     };
-    Ok(Plan::new(phases, vec!["event"], Box::new(load)).derived(&["event"]).figures(figures))
+    Ok(BenchPlan::new(phases, vec!["event"], Box::new(load)).derived(&["event"]).figures(figures))
 }
 
-fn figures(run: &Run) -> Vec<Figure> {
+fn figures(run: &BenchRun) -> Vec<Figure> {
     let cpu_us = run.server_cpu_us().map(|us| us as f64 / run.measured_seconds.max(1e-9) / 1e6);
     cpu_us.map(|share| figure("server CPU", share * 100.0, "% of one core")).into_iter().collect()
 }

@@ -1,11 +1,11 @@
 //! `keepalive`: leases kept alive over a few streams.
 
-use super::{Plan, Scenario};
-use crate::cli::bench::args::{Args, Common, flag};
-use crate::cli::bench::engine::{CallId, Io, Load, Op, Pace, Phase, Source};
+use super::{BenchPlan, Scenario};
+use crate::cli::bench::args::{BenchArgs, Common, flag};
+use crate::cli::bench::engine::{BenchCallId, BenchOp, Io, Load, LoadSource, Pace, Phase};
 use crate::cli::bench::recorder::SeriesId;
 use crate::cli::bench::schedule::Share;
-use crate::wire::client::Status;
+use crate::wire::client::CallStatus;
 use crate::wire::client::message::{self, path};
 use crate::wire::etcdserverpb::LeaseGrantRequest;
 use prost::Message as _;
@@ -28,7 +28,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const STREAM: u32 = 1;
 const GRANT: u32 = 2;
 
-fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
+fn plan(args: &BenchArgs, common: &Common) -> Result<BenchPlan, String> {
     let leases = args.count("leases")? as u64;
     let streams = args.count("lease-streams")? as u64;
     let ttl_s = i64::try_from(args.ms("ttl")?.div_ceil(1_000)).map_err(|_| "--ttl is too long")?;
@@ -48,7 +48,7 @@ fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
             scratch: Vec::new(),
         })
     };
-    Ok(Plan::new(phases, vec!["keepalive"], Box::new(load)))
+    Ok(BenchPlan::new(phases, vec!["keepalive"], Box::new(load)))
 }
 
 struct Keepalives {
@@ -58,20 +58,20 @@ struct Keepalives {
     /// As the server gave them.
     ids: Vec<i64>,
     /// The keepalive under way of each lease, sorted as `ids`.
-    waiting: Vec<Option<CallId>>,
-    streams: Vec<Option<CallId>>,
+    waiting: Vec<Option<BenchCallId>>,
+    streams: Vec<Option<BenchCallId>>,
     cursor: usize,
     is_granting: bool,
     scratch: Vec<u8>,
 }
 
 impl Load for Keepalives {
-    fn sources(&mut self, phase: usize, io: &mut Io) -> Vec<Source> {
+    fn sources(&mut self, phase: usize, io: &mut Io) -> Vec<LoadSource> {
         let share = io.share();
         self.is_granting = phase == 0;
         if self.is_granting {
             let (pace, total) = (Pace::Closed(64), Some(self.own as u64));
-            return vec![Source { pace, total, series: SeriesId(0) }];
+            return vec![LoadSource { pace, total, series: SeriesId(0) }];
         }
         // Answers are found by the lease.
         self.ids.sort_unstable();
@@ -79,12 +79,12 @@ impl Load for Keepalives {
         vec![self.common.source(share, SeriesId(0))]
     }
 
-    fn start(&mut self, _source: usize, op: Op, io: &mut Io) -> bool {
+    fn start(&mut self, _source: usize, op: BenchOp, io: &mut Io) -> bool {
         self.scratch.clear();
         if self.is_granting {
             let request = LeaseGrantRequest { id: 0, ttl: self.ttl_s };
             self.scratch = request.encode_to_vec();
-            io.call(Op { kind: GRANT, ..op }, path::LEASE_GRANT, &self.scratch);
+            io.call(BenchOp { kind: GRANT, ..op }, path::LEASE_GRANT, &self.scratch);
             return true;
         }
         for _ in 0..self.ids.len() {
@@ -98,7 +98,7 @@ impl Load for Keepalives {
                 self.scratch.clear();
                 continue;
             }
-            self.waiting[at] = Some(io.parts(Op { key: at as u64, ..op }));
+            self.waiting[at] = Some(io.parts(BenchOp { key: at as u64, ..op }));
             return true;
         }
         false
@@ -106,8 +106,8 @@ impl Load for Keepalives {
 
     fn message(
         &mut self,
-        _call: CallId,
-        op: Op,
+        _call: BenchCallId,
+        op: BenchOp,
         answer: &[u8],
         io: &mut Io,
     ) -> Result<(), &'static str> {
@@ -120,13 +120,13 @@ impl Load for Keepalives {
         let Ok(at) = self.ids.binary_search(&id) else { return Err("a lease that is not ours") };
         if let Some(call) = self.waiting[at].take() {
             io.add_bytes(call, answer.len() as u64);
-            let gone = Status::new(Status::UNKNOWN, "the lease is gone");
-            io.finish(call, if ttl_s > 0 { Status::OK } else { gone });
+            let gone = CallStatus::new(CallStatus::UNKNOWN, "the lease is gone");
+            io.finish(call, if ttl_s > 0 { CallStatus::OK } else { gone });
         }
         Ok(())
     }
 
-    fn ended(&mut self, call: CallId, op: Op, _status: &Status, _io: &mut Io) {
+    fn ended(&mut self, call: BenchCallId, op: BenchOp, _status: &CallStatus, _io: &mut Io) {
         if op.kind == STREAM {
             self.streams[op.key as usize] = None;
         } else if op.kind == 0 && self.waiting.get(op.key as usize) == Some(&Some(call)) {
@@ -140,7 +140,8 @@ impl Load for Keepalives {
             if at % io.links() != link || self.streams[at].is_some() {
                 continue;
             }
-            let op = Op { series: SeriesId(0), intended: io.now(), kind: STREAM, key: at as u64 };
+            let op =
+                BenchOp { series: SeriesId(0), intended: io.now(), kind: STREAM, key: at as u64 };
             self.streams[at] = io.open_stream(link, op, path::LEASE_KEEP_ALIVE, &[], None);
         }
     }

@@ -1,15 +1,15 @@
 //! `leases`: kubelets that renew their node's lease.
 
-use super::mixed::{Mixed, Part};
+use super::mixed::{LoadPart, Mixed};
 use super::objects::Objects;
-use super::parts::{Order, Updates, Watching};
-use super::watchers::{Want, Watchers};
-use super::{Plan, Scenario, names};
-use crate::cli::bench::args::{Args, Common, Flag, flag};
+use super::parts::{Order, Updates, WatchPart};
+use super::watchers::{WatchOptions, Watchers};
+use super::{BenchPlan, Scenario, names};
+use crate::cli::bench::args::{BenchArgs, Common, ToolFlag, flag};
 use crate::cli::bench::engine::{Load, Pace};
 use crate::cli::bench::recorder::SeriesId;
 use crate::cli::bench::schedule::Share;
-use crate::cli::bench::values::{Shape, Sizes, Values};
+use crate::cli::bench::values::{SizeRange, ValueShape, Values};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "leases",
@@ -29,19 +29,19 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan,
 };
 
-pub(super) const NODES_FLAG: Flag = flag("nodes", "5000", "nodes");
+pub(super) const NODES_FLAG: ToolFlag = flag("nodes", "5000", "nodes");
 
 /// The flags of lease renewals, which other scenarios have too.
 #[derive(Clone, Debug)]
 pub(super) struct Renewals {
     pub(super) nodes: u64,
-    pub(super) sizes: Sizes,
+    pub(super) sizes: SizeRange,
     pub(super) rate: f64,
 }
 
 impl Renewals {
     /// At `rate`, or as often as nodes do if that is 0.
-    pub(super) fn new(nodes: usize, sizes: Sizes, rate: f64, every_ms: u64) -> Renewals {
+    pub(super) fn new(nodes: usize, sizes: SizeRange, rate: f64, every_ms: u64) -> Renewals {
         let nodes = nodes as u64;
         let natural = nodes as f64 * 1_000.0 / every_ms.max(1) as f64;
         Renewals { nodes, sizes, rate: if rate > 0.0 { rate } else { natural } }
@@ -50,7 +50,7 @@ impl Renewals {
     /// A thread's part of it.
     pub(super) fn part(&self, common: &Common, share: Share, series: SeriesId) -> Updates {
         let seed = common.seed + share.worker as u64;
-        let values = Values::new(Shape::Object("Lease"), self.sizes, seed, common.run);
+        let values = Values::new(ValueShape::Object("Lease"), self.sizes, seed, common.run);
         Updates {
             objects: Objects::new(self.nodes, names::lease(), values, share),
             order: Order::Turns,
@@ -62,12 +62,12 @@ impl Renewals {
     }
 }
 
-pub(super) fn sizes(args: &Args) -> Result<Sizes, String> {
+pub(super) fn sizes(args: &BenchArgs) -> Result<SizeRange, String> {
     let (min, max) = (args.bytes("val-min")?, args.bytes("val-max")?);
     if min > max {
         return Err(format!("--val-min is above --val-max: {min} and {max}"));
     }
-    Ok(Sizes { min, max })
+    Ok(SizeRange { min, max })
 }
 
 /// Watchers of a prefix as API servers are, one on each stream.
@@ -76,18 +76,18 @@ pub(super) fn watching(
     watchers: usize,
     lag: SeriesId,
     (common, share): (&Common, Share),
-) -> Box<dyn Part> {
-    let want = Want {
+) -> Box<dyn LoadPart> {
+    let want = WatchOptions {
         prefix: prefix.as_bytes().to_vec(),
         prev_kv: true,
         progress: true,
         streams: watchers,
         per_stream: 1,
     };
-    Box::new(Watching(Watchers::new(want, lag, common.run, share)))
+    Box::new(WatchPart(Watchers::new(want, lag, common.run, share)))
 }
 
-fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
+fn plan(args: &BenchArgs, common: &Common) -> Result<BenchPlan, String> {
     let renewals =
         Renewals::new(args.count("nodes")?, sizes(args)?, common.rate, args.ms("renew-every")?);
     let watchers: usize = args.number("watchers")?;
@@ -99,5 +99,5 @@ fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
         let watch = watching(names::LEASES, watchers, SeriesId(1), (&common, share));
         Mixed::load(vec![Box::new(renew), watch])
     };
-    Ok(Plan::new(phases, vec!["renew", "watch lag"], Box::new(load)).derived(&["watch lag"]))
+    Ok(BenchPlan::new(phases, vec!["renew", "watch lag"], Box::new(load)).derived(&["watch lag"]))
 }

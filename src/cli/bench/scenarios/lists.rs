@@ -1,10 +1,10 @@
 //! Lists of everything below a prefix, in one of the ways that API servers have for it.
 
 use super::prefix_end;
-use crate::cli::bench::engine::{CallId, Io, Op};
+use crate::cli::bench::engine::{BenchCallId, BenchOp, Io};
 use crate::cli::bench::recorder::SeriesId;
-use crate::wire::client::Status;
-use crate::wire::client::message::{Range, RangeAnswer, path};
+use crate::wire::client::CallStatus;
+use crate::wire::client::message::{Range, RangeSummary, path};
 
 /// How a list is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub(super) const REQUEST: u32 = 102;
 #[derive(Debug)]
 struct Under {
     serial: u64,
-    call: CallId,
+    call: BenchCallId,
     way: Way,
     link: usize,
     revision: i64,
@@ -49,11 +49,11 @@ impl Lists {
     }
 
     /// Begins a list on one connection; the next one goes to the next.
-    pub(super) fn begin(&mut self, way: Way, link: Option<usize>, op: Op, io: &mut Io) {
+    pub(super) fn begin(&mut self, way: Way, link: Option<usize>, op: BenchOp, io: &mut Io) {
         self.serial += 1;
         let serial = self.serial;
         let link = link.unwrap_or(serial as usize % io.links());
-        let call = io.parts(Op { kind: LIST, key: serial, ..op });
+        let call = io.parts(BenchOp { kind: LIST, key: serial, ..op });
         let (revision, keys, next) = (0, 0, None);
         self.under.push(Under { serial, call, way, link, revision, keys, next });
         self.ask(serial, io);
@@ -77,21 +77,21 @@ impl Lists {
         let mut request = Vec::new();
         range.write(&mut request);
         let path = if under.way == Way::Stream { path::RANGE_STREAM } else { path::RANGE };
-        let op = Op { series: requests, intended: io.now(), kind: REQUEST, key: serial };
+        let op = BenchOp { series: requests, intended: io.now(), kind: REQUEST, key: serial };
         io.call_on(Some(under.link), op, path, &request);
     }
 
     /// A message of a request.
     pub(super) fn message(
         &mut self,
-        op: Op,
+        op: BenchOp,
         message: &[u8],
         io: &mut Io,
     ) -> Result<(), &'static str> {
         let Some(under) = self.find(op.key) else { return Ok(()) };
         let read = match under.way {
-            Way::Stream => RangeAnswer::read_streamed(message),
-            Way::Pages(_) | Way::Unary => RangeAnswer::read(message),
+            Way::Stream => RangeSummary::read_streamed(message),
+            Way::Pages(_) | Way::Unary => RangeSummary::read(message),
         };
         let read = read.map_err(|_| "an answer that cannot be read")?;
         io.add_bytes(under.call, message.len() as u64);
@@ -105,7 +105,7 @@ impl Lists {
     }
 
     /// A request or a whole list is over.
-    pub(super) fn ended(&mut self, op: Op, status: &Status, io: &mut Io) {
+    pub(super) fn ended(&mut self, op: BenchOp, status: &CallStatus, io: &mut Io) {
         if op.kind == LIST {
             self.under.retain(|under| under.serial != op.key);
             return;
@@ -117,7 +117,7 @@ impl Lists {
         }
         let is_whole = under.keys == expected;
         let call = under.call;
-        let cut = || Status::new(Status::UNKNOWN, "the list is not whole");
+        let cut = || CallStatus::new(CallStatus::UNKNOWN, "the list is not whole");
         let status = if status.is_ok() && !is_whole { cut() } else { status.clone() };
         io.finish(call, status);
     }

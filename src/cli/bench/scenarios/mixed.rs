@@ -1,31 +1,31 @@
 //! A load that is several at once: leases renewed while somebody watches and somebody reads.
 
 use crate::cli::bench::args::Common;
-use crate::cli::bench::engine::{CallId, Io, Load, Op, Phase, Source};
-use crate::wire::client::Status;
+use crate::cli::bench::engine::{BenchCallId, BenchOp, Io, Load, LoadSource, Phase};
+use crate::wire::client::CallStatus;
 
 /// One of several loads. As [`Load`], with two preparations that all parts begin together.
-pub(super) trait Part: Send {
+pub(super) trait LoadPart: Send {
     /// What it does in the preparation of this number.
-    fn prepare(&mut self, _number: usize, _io: &mut Io) -> Option<Source> {
+    fn prepare(&mut self, _number: usize, _io: &mut Io) -> Option<LoadSource> {
         None
     }
 
     /// What it does while it counts. Without a source it is driven by timers, or by others.
-    fn source(&mut self, _io: &mut Io) -> Option<Source> {
+    fn source(&mut self, _io: &mut Io) -> Option<LoadSource> {
         None
     }
 
     /// The next operation, of a preparation or not.
-    fn start(&mut self, _is_preparing: bool, _op: Op, _io: &mut Io) -> bool {
+    fn start(&mut self, _is_preparing: bool, _op: BenchOp, _io: &mut Io) -> bool {
         false
     }
 
     /// A message of one of its operations.
     fn message(
         &mut self,
-        _call: CallId,
-        _op: Op,
+        _call: BenchCallId,
+        _op: BenchOp,
         _message: &[u8],
         _io: &mut Io,
     ) -> Result<(), &'static str> {
@@ -33,7 +33,7 @@ pub(super) trait Part: Send {
     }
 
     /// One of its operations is over.
-    fn ended(&mut self, _call: CallId, _op: Op, _status: &Status, _io: &mut Io) {}
+    fn ended(&mut self, _call: BenchCallId, _op: BenchOp, _status: &CallStatus, _io: &mut Io) {}
 
     /// One of its timers.
     fn timer(&mut self, _token: u32, _io: &mut Io) {}
@@ -44,7 +44,7 @@ pub(super) trait Part: Send {
 
 /// Several parts as one load.
 pub(super) struct Mixed {
-    parts: Vec<Box<dyn Part>>,
+    parts: Vec<Box<dyn LoadPart>>,
     /// The part behind each source of the phase.
     sources: Vec<usize>,
     is_preparing: bool,
@@ -54,7 +54,7 @@ pub(super) struct Mixed {
 const PREPARATIONS: usize = 2;
 
 impl Mixed {
-    pub(super) fn load(parts: Vec<Box<dyn Part>>) -> Box<dyn Load> {
+    pub(super) fn load(parts: Vec<Box<dyn LoadPart>>) -> Box<dyn Load> {
         Box::new(Mixed { parts, sources: Vec::new(), is_preparing: true })
     }
 
@@ -64,15 +64,15 @@ impl Mixed {
     }
 
     /// The part of an operation, and the operation as that part knows it.
-    fn of(&mut self, op: Op, io: &mut Io) -> (&mut dyn Part, Op) {
+    fn of(&mut self, op: BenchOp, io: &mut Io) -> (&mut dyn LoadPart, BenchOp) {
         let (part, kind) = Io::lane_of(op.kind);
         io.set_lane(part);
-        (&mut *self.parts[part as usize], Op { kind, ..op })
+        (&mut *self.parts[part as usize], BenchOp { kind, ..op })
     }
 }
 
 impl Load for Mixed {
-    fn sources(&mut self, phase: usize, io: &mut Io) -> Vec<Source> {
+    fn sources(&mut self, phase: usize, io: &mut Io) -> Vec<LoadSource> {
         self.is_preparing = phase < PREPARATIONS;
         self.sources.clear();
         let mut sources = Vec::new();
@@ -87,7 +87,7 @@ impl Load for Mixed {
         sources
     }
 
-    fn start(&mut self, source: usize, op: Op, io: &mut Io) -> bool {
+    fn start(&mut self, source: usize, op: BenchOp, io: &mut Io) -> bool {
         let part = self.sources[source];
         io.set_lane(part as u32);
         self.parts[part].start(self.is_preparing, op, io)
@@ -95,8 +95,8 @@ impl Load for Mixed {
 
     fn message(
         &mut self,
-        call: CallId,
-        op: Op,
+        call: BenchCallId,
+        op: BenchOp,
         message: &[u8],
         io: &mut Io,
     ) -> Result<(), &'static str> {
@@ -104,7 +104,7 @@ impl Load for Mixed {
         part.message(call, op, message, io)
     }
 
-    fn ended(&mut self, call: CallId, op: Op, status: &Status, io: &mut Io) {
+    fn ended(&mut self, call: BenchCallId, op: BenchOp, status: &CallStatus, io: &mut Io) {
         let (part, op) = self.of(op, io);
         part.ended(call, op, status, io);
     }

@@ -30,9 +30,9 @@ mod watch_scale;
 mod watched_writes;
 mod watchers;
 
-use super::args::{Args, Common, Defaults, Flag};
+use super::args::{BenchArgs, Common, Defaults, ToolFlag};
 use super::engine::{Load, Phase};
-use super::result::{Figure, Run};
+use super::result::{BenchRun, Figure};
 use super::schedule::Share;
 
 /// A kind of load that can be asked for by name.
@@ -45,22 +45,22 @@ pub struct Scenario {
     /// Which load it represents, in two to four sentences.
     pub about: &'static str,
     /// Its own flags.
-    pub flags: &'static [Flag],
+    pub flags: &'static [ToolFlag],
     /// Its defaults for the flags of all scenarios.
     pub defaults: &'static Defaults,
     /// Values of the short form.
     pub short: &'static Defaults,
     /// Makes the plan.
-    pub plan: fn(&Args, &Common) -> Result<Plan, String>,
+    pub plan: fn(&BenchArgs, &Common) -> Result<BenchPlan, String>,
 }
 
 /// Makes a thread's load.
 pub type MakeLoad = Box<dyn Fn(Share) -> Box<dyn Load>>;
 /// Adds what only this scenario knows to the result.
-pub type Figures = Box<dyn Fn(&Run) -> Vec<Figure>>;
+pub type Figures = Box<dyn Fn(&BenchRun) -> Vec<Figure>>;
 
 /// A scenario with its flags read.
-pub struct Plan {
+pub struct BenchPlan {
     /// What follows what.
     pub phases: Vec<Phase>,
     /// What is counted apart.
@@ -73,18 +73,18 @@ pub struct Plan {
     pub figures: Figures,
 }
 
-impl Plan {
+impl BenchPlan {
     /// A plan without figures of its own.
-    fn new(phases: Vec<Phase>, series: Vec<&'static str>, load: MakeLoad) -> Plan {
-        Plan { phases, series, derived: &[], load, figures: Box::new(|_| Vec::new()) }
+    fn new(phases: Vec<Phase>, series: Vec<&'static str>, load: MakeLoad) -> BenchPlan {
+        BenchPlan { phases, series, derived: &[], load, figures: Box::new(|_| Vec::new()) }
     }
 
-    fn derived(mut self, names: &'static [&'static str]) -> Plan {
+    fn derived(mut self, names: &'static [&'static str]) -> BenchPlan {
         self.derived = names;
         self
     }
 
-    fn figures(mut self, figures: impl Fn(&Run) -> Vec<Figure> + 'static) -> Plan {
+    fn figures(mut self, figures: impl Fn(&BenchRun) -> Vec<Figure> + 'static) -> BenchPlan {
         self.figures = Box::new(figures);
         self
     }
@@ -121,7 +121,7 @@ fn figure(name: impl Into<String>, value: f64, unit: &str) -> Figure {
 }
 
 /// The series of this name, which is one of the plan.
-fn series<'r>(run: &'r Run, name: &str) -> Option<&'r super::result::Series> {
+fn series<'r>(run: &'r BenchRun, name: &str) -> Option<&'r super::result::Series> {
     run.series.iter().find(|series| series.name == name)
 }
 

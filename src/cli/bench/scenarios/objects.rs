@@ -1,9 +1,9 @@
 //! A set of keys that are updated by compare and swap, as Kubernetes updates its objects.
 
-use crate::cli::bench::engine::{Io, Op};
+use crate::cli::bench::engine::{BenchOp, Io};
 use crate::cli::bench::schedule::Share;
 use crate::cli::bench::values::Values;
-use crate::wire::client::message::{Put, TxnAnswer, cas_put, path};
+use crate::wire::client::message::{Put, TxnSummary, cas_put, path};
 
 /// Writes the key of an object by its number.
 pub(super) type KeyOf = Box<dyn Fn(u64, &mut Vec<u8>) + Send>;
@@ -51,7 +51,7 @@ impl Objects {
     }
 
     /// Creates the next object, or finds where it stands.
-    pub(super) fn create(&mut self, op: Op, io: &mut Io) -> bool {
+    pub(super) fn create(&mut self, op: BenchOp, io: &mut Io) -> bool {
         if self.created == self.len() {
             return false;
         }
@@ -62,7 +62,7 @@ impl Objects {
     }
 
     /// Updates the next object that is not being updated. False if there is none.
-    pub(super) fn update(&mut self, op: Op, io: &mut Io) -> bool {
+    pub(super) fn update(&mut self, op: BenchOp, io: &mut Io) -> bool {
         for _ in 0..self.len() {
             let own = self.cursor;
             self.cursor = if own + 1 < self.len() { own + 1 } else { 0 };
@@ -75,25 +75,25 @@ impl Objects {
     }
 
     /// Updates an object drawn at random, or one behind it that is free.
-    pub(super) fn update_any(&mut self, op: Op, io: &mut Io) -> bool {
+    pub(super) fn update_any(&mut self, op: BenchOp, io: &mut Io) -> bool {
         self.cursor = io.prng().below(self.len() as u64) as usize;
         self.update(op, io)
     }
 
-    fn swap(&mut self, own: usize, op: Op, io: &mut Io) {
+    fn swap(&mut self, own: usize, op: BenchOp, io: &mut Io) {
         self.is_busy[own] = true;
         self.write_key(own);
         let value = self.values.of(&self.key, op.intended);
         self.scratch.clear();
         let put = Put { key: &self.key, value, lease: 0 };
         cas_put(&mut self.scratch, &put, self.revisions[own]);
-        io.call(Op { key: own as u64, ..op }, path::TXN, &self.scratch);
+        io.call(BenchOp { key: own as u64, ..op }, path::TXN, &self.scratch);
     }
 
     /// The answer to a create or an update.
-    pub(super) fn answered(&mut self, op: Op, answer: &[u8]) -> Result<(), &'static str> {
+    pub(super) fn answered(&mut self, op: BenchOp, answer: &[u8]) -> Result<(), &'static str> {
         let was_created = self.revisions[op.key as usize] > 0;
-        let read = TxnAnswer::read(answer).map_err(|_| "an answer that cannot be read")?;
+        let read = TxnSummary::read(answer).map_err(|_| "an answer that cannot be read")?;
         if read.succeeded {
             self.revisions[op.key as usize] = read.revision;
             return Ok(());
@@ -104,7 +104,7 @@ impl Objects {
     }
 
     /// The create or update is over.
-    pub(super) fn ended(&mut self, op: Op) {
+    pub(super) fn ended(&mut self, op: BenchOp) {
         self.is_busy[op.key as usize] = false;
     }
 }

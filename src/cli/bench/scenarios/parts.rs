@@ -5,16 +5,16 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use prost::Message as _;
 
-use super::mixed::Part;
+use super::mixed::LoadPart;
 use super::objects::{KeyOf, Objects};
 use super::put::revision_of;
 use super::watchers::Watchers;
 use crate::base::Tick;
-use crate::cli::bench::engine::{CallId, Io, Op, Pace, Source};
+use crate::cli::bench::engine::{BenchCallId, BenchOp, Io, LoadSource, Pace};
 use crate::cli::bench::recorder::SeriesId;
 use crate::cli::bench::values::Values;
-use crate::wire::client::Status;
-use crate::wire::client::message::{Put, Range, RangeAnswer, lease_and_ttl, path};
+use crate::wire::client::CallStatus;
+use crate::wire::client::message::{Put, Range, RangeSummary, lease_and_ttl, path};
 use crate::wire::etcdserverpb::{CompactionRequest, LeaseGrantRequest};
 
 /// Clients of a thread that prepare data.
@@ -46,19 +46,19 @@ pub(super) struct Updates {
 /// Counts operations again, by whether something disturbed them.
 #[derive(Clone)]
 pub(super) struct Disturbance {
-    pub(super) window: Arc<Window>,
+    pub(super) window: Arc<LastDisturbance>,
     pub(super) inside: SeriesId,
     pub(super) outside: SeriesId,
 }
 
 /// The last disturbance, shared by all threads.
 #[derive(Debug, Default)]
-pub(super) struct Window {
+pub(super) struct LastDisturbance {
     from: AtomicU64,
     until: AtomicU64,
 }
 
-impl Window {
+impl LastDisturbance {
     fn begin(&self, now: Tick) {
         self.from.store(now.0, Relaxed);
         self.until.store(u64::MAX, Relaxed);
@@ -74,20 +74,20 @@ impl Window {
     }
 }
 
-impl Part for Updates {
-    fn prepare(&mut self, number: usize, _io: &mut Io) -> Option<Source> {
+impl LoadPart for Updates {
+    fn prepare(&mut self, number: usize, _io: &mut Io) -> Option<LoadSource> {
         let total = Some(self.objects.len() as u64);
-        let source = Source { pace: Pace::Closed(CREATORS), total, series: self.series };
+        let source = LoadSource { pace: Pace::Closed(CREATORS), total, series: self.series };
         (number == DATA).then_some(source)
     }
 
-    fn source(&mut self, _io: &mut Io) -> Option<Source> {
+    fn source(&mut self, _io: &mut Io) -> Option<LoadSource> {
         // A thread that has no objects has nothing to update.
         let (pace, total, series) = (self.pace.clone(), self.total, self.series);
-        (self.objects.len() > 0).then_some(Source { pace, total, series })
+        (self.objects.len() > 0).then_some(LoadSource { pace, total, series })
     }
 
-    fn start(&mut self, is_preparing: bool, op: Op, io: &mut Io) -> bool {
+    fn start(&mut self, is_preparing: bool, op: BenchOp, io: &mut Io) -> bool {
         match self.order {
             _ if is_preparing => self.objects.create(op, io),
             Order::Turns => self.objects.update(op, io),
@@ -97,15 +97,15 @@ impl Part for Updates {
 
     fn message(
         &mut self,
-        _call: CallId,
-        op: Op,
+        _call: BenchCallId,
+        op: BenchOp,
         answer: &[u8],
         _io: &mut Io,
     ) -> Result<(), &'static str> {
         self.objects.answered(op, answer)
     }
 
-    fn ended(&mut self, _call: CallId, op: Op, status: &Status, io: &mut Io) {
+    fn ended(&mut self, _call: BenchCallId, op: BenchOp, status: &CallStatus, io: &mut Io) {
         self.objects.ended(op);
         if let Some(disturbance) = self.disturbance.as_ref().filter(|_| status.is_ok()) {
             let is_inside = disturbance.window.meets(op.intended, io.now());
@@ -116,15 +116,15 @@ impl Part for Updates {
 }
 
 /// Watches as a part.
-pub(super) struct Watching(pub(super) Watchers);
+pub(super) struct WatchPart(pub(super) Watchers);
 
-impl Part for Watching {
-    fn prepare(&mut self, number: usize, _io: &mut Io) -> Option<Source> {
-        let source = Source { pace: Pace::Closed(1), total: Some(1), series: self.0.series() };
+impl LoadPart for WatchPart {
+    fn prepare(&mut self, number: usize, _io: &mut Io) -> Option<LoadSource> {
+        let source = LoadSource { pace: Pace::Closed(1), total: Some(1), series: self.0.series() };
         (number == WATCHES).then_some(source)
     }
 
-    fn start(&mut self, is_preparing: bool, op: Op, io: &mut Io) -> bool {
+    fn start(&mut self, is_preparing: bool, op: BenchOp, io: &mut Io) -> bool {
         if is_preparing {
             self.0.begin(op, io);
         }
@@ -133,15 +133,15 @@ impl Part for Watching {
 
     fn message(
         &mut self,
-        _call: CallId,
-        op: Op,
+        _call: BenchCallId,
+        op: BenchOp,
         message: &[u8],
         io: &mut Io,
     ) -> Result<(), &'static str> {
         self.0.message(op, message, io)
     }
 
-    fn ended(&mut self, call: CallId, op: Op, status: &Status, io: &mut Io) {
+    fn ended(&mut self, call: BenchCallId, op: BenchOp, status: &CallStatus, io: &mut Io) {
         self.0.ended(call, op, status, io);
     }
 
@@ -151,7 +151,7 @@ impl Part for Watching {
 }
 
 /// Stamped values put to a few keys in turn.
-pub(super) struct Puts {
+pub(super) struct StampedPuts {
     pub(super) key_of: KeyOf,
     pub(super) keys: u64,
     pub(super) values: Values,
@@ -167,14 +167,14 @@ pub(super) struct Puts {
     scratch: Vec<u8>,
 }
 
-impl Puts {
+impl StampedPuts {
     pub(super) fn new(
         (key_of, keys): (KeyOf, u64),
         values: Values,
         pace: Pace,
         series: SeriesId,
-    ) -> Puts {
-        Puts {
+    ) -> StampedPuts {
+        StampedPuts {
             key_of,
             keys,
             values,
@@ -190,17 +190,17 @@ impl Puts {
     }
 }
 
-impl Part for Puts {
-    fn prepare(&mut self, number: usize, _io: &mut Io) -> Option<Source> {
+impl LoadPart for StampedPuts {
+    fn prepare(&mut self, number: usize, _io: &mut Io) -> Option<LoadSource> {
         let lease = self.lease.as_ref().filter(|_| number == DATA)?;
         Some(lease.source(self.series))
     }
 
-    fn source(&mut self, _io: &mut Io) -> Option<Source> {
-        Some(Source { pace: self.pace.clone(), total: self.total, series: self.series })
+    fn source(&mut self, _io: &mut Io) -> Option<LoadSource> {
+        Some(LoadSource { pace: self.pace.clone(), total: self.total, series: self.series })
     }
 
-    fn start(&mut self, is_preparing: bool, op: Op, io: &mut Io) -> bool {
+    fn start(&mut self, is_preparing: bool, op: BenchOp, io: &mut Io) -> bool {
         if let Some(lease) = self.lease.as_ref().filter(|_| is_preparing) {
             lease.ask(op, io);
             return true;
@@ -220,8 +220,8 @@ impl Part for Puts {
 
     fn message(
         &mut self,
-        _call: CallId,
-        op: Op,
+        _call: BenchCallId,
+        op: BenchOp,
         answer: &[u8],
         _io: &mut Io,
     ) -> Result<(), &'static str> {
@@ -252,16 +252,16 @@ impl SharedLease {
     }
 
     /// The preparation that grants it.
-    pub(super) fn source(&self, series: SeriesId) -> Source {
-        Source { pace: Pace::Closed(1), total: Some(1), series }
+    pub(super) fn source(&self, series: SeriesId) -> LoadSource {
+        LoadSource { pace: Pace::Closed(1), total: Some(1), series }
     }
 
-    pub(super) fn ask(&self, op: Op, io: &mut Io) {
+    pub(super) fn ask(&self, op: BenchOp, io: &mut Io) {
         let request = LeaseGrantRequest { id: 0, ttl: self.ttl_s };
-        io.call(Op { kind: GRANT, ..op }, path::LEASE_GRANT, &request.encode_to_vec());
+        io.call(BenchOp { kind: GRANT, ..op }, path::LEASE_GRANT, &request.encode_to_vec());
     }
 
-    pub(super) fn is_answer(&self, op: Op) -> bool {
+    pub(super) fn is_answer(&self, op: BenchOp) -> bool {
         op.kind == GRANT
     }
 
@@ -287,12 +287,12 @@ impl Reads {
     }
 }
 
-impl Part for Reads {
-    fn source(&mut self, _io: &mut Io) -> Option<Source> {
-        Some(Source { pace: self.pace.clone(), total: None, series: self.series })
+impl LoadPart for Reads {
+    fn source(&mut self, _io: &mut Io) -> Option<LoadSource> {
+        Some(LoadSource { pace: self.pace.clone(), total: None, series: self.series })
     }
 
-    fn start(&mut self, _is_preparing: bool, op: Op, io: &mut Io) -> bool {
+    fn start(&mut self, _is_preparing: bool, op: BenchOp, io: &mut Io) -> bool {
         let number = io.prng().below(self.keys);
         self.key.clear();
         (self.key_of)(number, &mut self.key);
@@ -304,12 +304,12 @@ impl Part for Reads {
 
     fn message(
         &mut self,
-        _call: CallId,
-        _op: Op,
+        _call: BenchCallId,
+        _op: BenchOp,
         answer: &[u8],
         _io: &mut Io,
     ) -> Result<(), &'static str> {
-        let read = RangeAnswer::read(answer).map_err(|_| "an answer that cannot be read")?;
+        let read = RangeSummary::read(answer).map_err(|_| "an answer that cannot be read")?;
         if read.keys == 1 { Ok(()) } else { Err("the key is not there") }
     }
 }
@@ -319,7 +319,7 @@ pub(super) struct Compactions {
     every_ms: u64,
     /// Behind its end a compaction still counts as a disturbance for so long.
     settle_ms: u64,
-    window: Arc<Window>,
+    window: Arc<LastDisturbance>,
     ask: SeriesId,
     series: SeriesId,
     before: i64,
@@ -331,15 +331,15 @@ const COMPACT: u32 = 2;
 impl Compactions {
     pub(super) fn new(
         (every_ms, settle_ms): (u64, u64),
-        window: Arc<Window>,
+        window: Arc<LastDisturbance>,
         (ask, series): (SeriesId, SeriesId),
     ) -> Compactions {
         Compactions { every_ms, settle_ms, window, ask, series, before: 0 }
     }
 }
 
-impl Part for Compactions {
-    fn source(&mut self, io: &mut Io) -> Option<Source> {
+impl LoadPart for Compactions {
+    fn source(&mut self, io: &mut Io) -> Option<LoadSource> {
         if io.share().is_first() {
             io.after(io.now(), 0);
         }
@@ -353,15 +353,15 @@ impl Part for Compactions {
         }
         let mut request = Vec::new();
         Range { key: b"compact_rev_key", ..Range::default() }.write(&mut request);
-        let op = Op { series: self.ask, intended: now, kind: ASK, key: 0 };
+        let op = BenchOp { series: self.ask, intended: now, kind: ASK, key: 0 };
         io.call(op, path::RANGE, &request);
         io.after(now.plus_ms(self.every_ms), 0);
     }
 
     fn message(
         &mut self,
-        _call: CallId,
-        op: Op,
+        _call: BenchCallId,
+        op: BenchOp,
         answer: &[u8],
         io: &mut Io,
     ) -> Result<(), &'static str> {
@@ -371,14 +371,14 @@ impl Part for Compactions {
             if before > 0 && before < revision {
                 self.window.begin(io.now());
                 let request = CompactionRequest { revision: before, physical: true };
-                let op = Op { series: self.series, intended: io.now(), kind: COMPACT, key: 0 };
+                let op = BenchOp { series: self.series, intended: io.now(), kind: COMPACT, key: 0 };
                 io.call(op, path::COMPACT, &request.encode_to_vec());
             }
         }
         Ok(())
     }
 
-    fn ended(&mut self, _call: CallId, op: Op, _status: &Status, io: &mut Io) {
+    fn ended(&mut self, _call: BenchCallId, op: BenchOp, _status: &CallStatus, io: &mut Io) {
         if op.kind == COMPACT {
             self.window.end(io.now().plus_ms(self.settle_ms));
         }

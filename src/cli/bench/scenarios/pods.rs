@@ -1,17 +1,17 @@
 //! `pods`: pods that come, change and go.
 
 use super::leases::{sizes, watching};
-use super::mixed::{Mixed, Part};
+use super::mixed::{LoadPart, Mixed};
 use super::parts::{DATA, SharedLease};
-use super::{Plan, Scenario, names};
+use super::{BenchPlan, Scenario, names};
 use crate::base::Tick;
-use crate::cli::bench::args::{Args, Common, flag};
-use crate::cli::bench::engine::{CallId, Io, Load, Op, Pace, Source};
+use crate::cli::bench::args::{BenchArgs, Common, flag};
+use crate::cli::bench::engine::{BenchCallId, BenchOp, Io, Load, LoadSource, Pace};
 use crate::cli::bench::recorder::SeriesId;
 use crate::cli::bench::schedule::Share;
-use crate::cli::bench::values::{Shape, Sizes, Values};
-use crate::wire::client::Status;
-use crate::wire::client::message::{Put, TxnAnswer, cas_delete, cas_put, path};
+use crate::cli::bench::values::{SizeRange, ValueShape, Values};
+use crate::wire::client::CallStatus;
+use crate::wire::client::message::{Put, TxnSummary, cas_delete, cas_put, path};
 use slab::Slab;
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -37,7 +37,7 @@ const SERIES: [&str; 6] = ["create", "bind", "status", "event", "delete", "watch
 /// TTL of the lease that all events of a thread have.
 const EVENT_TTL_S: i64 = 3_660;
 
-fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
+fn plan(args: &BenchArgs, common: &Common) -> Result<BenchPlan, String> {
     if common.rate == 0.0 {
         return Err("pods come at a rate: --rate must be above 0".to_owned());
     }
@@ -52,8 +52,13 @@ fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
             pace: common.pace(share),
             total: common.total.map(|total| share.of(total)),
             life: life.clone(),
-            values: Values::new(Shape::Object("Pod"), sizes, seed, common.run),
-            event_values: Values::new(Shape::Object("Event"), Sizes::fixed(700), seed, common.run),
+            values: Values::new(ValueShape::Object("Pod"), sizes, seed, common.run),
+            event_values: Values::new(
+                ValueShape::Object("Event"),
+                SizeRange::fixed(700),
+                seed,
+                common.run,
+            ),
             lease: SharedLease::new(EVENT_TTL_S),
             // Other runs' pods have other numbers.
             next_number: common.run % 1_000_000 * 1_000_000 + share.worker as u64,
@@ -64,37 +69,37 @@ fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
         let watch = watching(names::PODS, watchers, SeriesId(5), (&common, share));
         Mixed::load(vec![Box::new(pods), watch])
     };
-    Ok(Plan::new(phases, SERIES.to_vec(), Box::new(load)).derived(&["watch lag"]))
+    Ok(BenchPlan::new(phases, SERIES.to_vec(), Box::new(load)).derived(&["watch lag"]))
 }
 
 /// What happens to a pod behind its creation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Step {
+enum PodStep {
     Bind,
     Status,
     Event(u64),
     Delete,
 }
 
-impl Step {
+impl PodStep {
     fn series(self) -> SeriesId {
         SeriesId(match self {
-            Step::Bind => 1,
-            Step::Status => 2,
-            Step::Event(_) => 3,
-            Step::Delete => 4,
+            PodStep::Bind => 1,
+            PodStep::Status => 2,
+            PodStep::Event(_) => 3,
+            PodStep::Delete => 4,
         })
     }
 }
 
 /// The steps with the time of each from the creation on, in order.
-fn life(updates: u64, events: u64, step_ms: u64) -> Vec<(u64, Step)> {
-    let mut life = vec![(step_ms, Step::Bind)];
-    life.extend((0..updates).map(|at| (step_ms * (at + 2), Step::Status)));
+fn life(updates: u64, events: u64, step_ms: u64) -> Vec<(u64, PodStep)> {
+    let mut life = vec![(step_ms, PodStep::Bind)];
+    life.extend((0..updates).map(|at| (step_ms * (at + 2), PodStep::Status)));
     // Spread over the same time.
     let span_ms = step_ms * (updates + 1);
-    life.extend((0..events).map(|at| (span_ms * (at + 1) / events.max(1), Step::Event(at))));
-    life.push((step_ms * (updates + 2), Step::Delete));
+    life.extend((0..events).map(|at| (span_ms * (at + 1) / events.max(1), PodStep::Event(at))));
+    life.push((step_ms * (updates + 2), PodStep::Delete));
     life.sort_unstable();
     life
 }
@@ -114,7 +119,7 @@ struct Pod {
 struct Pods {
     pace: Pace,
     total: Option<u64>,
-    life: Vec<(u64, Step)>,
+    life: Vec<(u64, PodStep)>,
     values: Values,
     event_values: Values,
     lease: SharedLease,
@@ -129,7 +134,7 @@ const EVENT: u32 = 2;
 const DELETE: u32 = 3;
 
 impl Pods {
-    fn write(&mut self, place: usize, op: Op, io: &mut Io) {
+    fn write(&mut self, place: usize, op: BenchOp, io: &mut Io) {
         let pod = &mut self.pods[place];
         pod.is_busy = true;
         self.key.clear();
@@ -141,10 +146,10 @@ impl Pods {
             let value = self.values.of(&self.key, op.intended);
             cas_put(&mut self.scratch, &Put { key: &self.key, value, lease: 0 }, pod.revision);
         }
-        io.call(Op { key: place as u64, ..op }, path::TXN, &self.scratch);
+        io.call(BenchOp { key: place as u64, ..op }, path::TXN, &self.scratch);
     }
 
-    fn report(&mut self, number: u64, event: u64, op: Op, io: &mut Io) {
+    fn report(&mut self, number: u64, event: u64, op: BenchOp, io: &mut Io) {
         self.key.clear();
         names::write_event(number, event, &mut self.key);
         self.scratch.clear();
@@ -171,7 +176,7 @@ impl Pods {
         let Some(pod) = self.pods.get_mut(place) else { return };
         let (offset_ms, step) = self.life[pod.at];
         pod.is_due = true;
-        if pod.is_busy && !matches!(step, Step::Event(_)) {
+        if pod.is_busy && !matches!(step, PodStep::Event(_)) {
             // Its answer goes on with it.
             return;
         }
@@ -179,26 +184,26 @@ impl Pods {
         pod.at += 1;
         let intended = pod.created.plus_ms(offset_ms);
         let number = pod.number;
-        let op = |kind| Op { series: step.series(), intended, kind, key: 0 };
+        let op = |kind| BenchOp { series: step.series(), intended, kind, key: 0 };
         match step {
-            Step::Event(event) => self.report(number, event, op(EVENT), io),
-            Step::Bind | Step::Status => self.write(place, op(WRITE), io),
-            Step::Delete => return self.write(place, op(DELETE), io),
+            PodStep::Event(event) => self.report(number, event, op(EVENT), io),
+            PodStep::Bind | PodStep::Status => self.write(place, op(WRITE), io),
+            PodStep::Delete => return self.write(place, op(DELETE), io),
         }
         self.await_next(place, io);
     }
 }
 
-impl Part for Pods {
-    fn prepare(&mut self, number: usize, _io: &mut Io) -> Option<Source> {
+impl LoadPart for Pods {
+    fn prepare(&mut self, number: usize, _io: &mut Io) -> Option<LoadSource> {
         (number == DATA).then(|| self.lease.source(SeriesId(3)))
     }
 
-    fn source(&mut self, _io: &mut Io) -> Option<Source> {
-        Some(Source { pace: self.pace.clone(), total: self.total, series: SeriesId(0) })
+    fn source(&mut self, _io: &mut Io) -> Option<LoadSource> {
+        Some(LoadSource { pace: self.pace.clone(), total: self.total, series: SeriesId(0) })
     }
 
-    fn start(&mut self, is_preparing: bool, op: Op, io: &mut Io) -> bool {
+    fn start(&mut self, is_preparing: bool, op: BenchOp, io: &mut Io) -> bool {
         if is_preparing {
             self.lease.ask(op, io);
             return true;
@@ -207,22 +212,22 @@ impl Part for Pods {
         self.next_number += io.share().workers as u64;
         let pod = Pod { number, created, revision: 0, is_busy: false, at: 0, is_due: false };
         let place = self.pods.insert(pod);
-        self.write(place, Op { kind: WRITE, ..op }, io);
+        self.write(place, BenchOp { kind: WRITE, ..op }, io);
         self.await_next(place, io);
         true
     }
 
     fn message(
         &mut self,
-        _call: CallId,
-        op: Op,
+        _call: BenchCallId,
+        op: BenchOp,
         answer: &[u8],
         _io: &mut Io,
     ) -> Result<(), &'static str> {
         if self.lease.is_answer(op) {
             return self.lease.answered(answer);
         }
-        let read = TxnAnswer::read(answer).map_err(|_| "an answer that cannot be read")?;
+        let read = TxnSummary::read(answer).map_err(|_| "an answer that cannot be read")?;
         if let (WRITE, Some(pod)) = (op.kind, self.pods.get_mut(op.key as usize)) {
             let found = read.found_mod_revision.unwrap_or(0);
             pod.revision = if read.succeeded { read.revision } else { found };
@@ -230,7 +235,7 @@ impl Part for Pods {
         if read.succeeded { Ok(()) } else { Err("the compare failed") }
     }
 
-    fn ended(&mut self, _call: CallId, op: Op, _status: &Status, io: &mut Io) {
+    fn ended(&mut self, _call: BenchCallId, op: BenchOp, _status: &CallStatus, io: &mut Io) {
         let place = op.key as usize;
         match op.kind {
             WRITE => {
@@ -260,10 +265,10 @@ mod tests {
     fn a_pod_is_bound_first_and_deleted_last() {
         let life = life(3, 7, 100);
         assert_eq!(life.len(), 12);
-        assert_eq!(life.last(), Some(&(500, Step::Delete)));
+        assert_eq!(life.last(), Some(&(500, PodStep::Delete)));
         assert!(life.is_sorted_by_key(|(ms, _)| *ms));
-        let bind = life.iter().position(|(_, step)| *step == Step::Bind).expect("bound");
-        let status = life.iter().position(|(_, step)| *step == Step::Status).expect("updated");
+        let bind = life.iter().position(|(_, step)| *step == PodStep::Bind).expect("bound");
+        let status = life.iter().position(|(_, step)| *step == PodStep::Status).expect("updated");
         assert!(bind < status);
     }
 }

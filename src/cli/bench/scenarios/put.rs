@@ -1,11 +1,11 @@
 //! `put`: as etcd's own benchmark tool puts.
 
-use super::{Plan, Scenario};
-use crate::cli::bench::args::{Args, Common, flag};
-use crate::cli::bench::engine::{CallId, Io, Load, Op, Pace, Phase, Source};
+use super::{BenchPlan, Scenario};
+use crate::cli::bench::args::{BenchArgs, Common, flag};
+use crate::cli::bench::engine::{BenchCallId, BenchOp, Io, Load, LoadSource, Pace, Phase};
 use crate::cli::bench::recorder::SeriesId;
 use crate::cli::bench::schedule::Share;
-use crate::cli::bench::values::{Shape, Sizes, Values};
+use crate::cli::bench::values::{SizeRange, ValueShape, Values};
 use crate::wire::client::message::{self, Put, path};
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -27,14 +27,14 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan,
 };
 
-fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
-    let keys = Keys::read(args)?;
-    let (common, sizes) = (common.clone(), Sizes::fixed(args.bytes("val-size")?));
+fn plan(args: &BenchArgs, common: &Common) -> Result<BenchPlan, String> {
+    let keys = KeyGenerator::read(args)?;
+    let (common, sizes) = (common.clone(), SizeRange::fixed(args.bytes("val-size")?));
     let shape = match args.text("values") {
-        "random" => Shape::Random,
-        "lease" => Shape::Object("Lease"),
-        "pod" => Shape::Object("Pod"),
-        "event" => Shape::Object("Event"),
+        "random" => ValueShape::Random,
+        "lease" => ValueShape::Object("Lease"),
+        "pod" => ValueShape::Object("Pod"),
+        "event" => ValueShape::Object("Event"),
         other => return Err(format!("--values is random, lease, pod or event, not {other:?}")),
     };
     let mut phases = vec![common.measured("put")];
@@ -44,27 +44,27 @@ fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
     }
     let load = move |share: Share| -> Box<dyn Load> {
         let seed = common.seed + share.worker as u64;
-        Box::new(Puts {
+        Box::new(PutLoad {
             putter: Putter::new(keys.clone(), Values::new(shape, sizes, seed, common.run)),
             common: common.clone(),
             populates,
             is_populating: false,
         })
     };
-    Ok(Plan::new(phases, vec!["put"], Box::new(load)))
+    Ok(BenchPlan::new(phases, vec!["put"], Box::new(load)))
 }
 
 /// Keys as etcd's tool makes them: a number as a varint, filled up with zeros.
 #[derive(Clone, Debug)]
-pub(super) struct Keys {
+pub(super) struct KeyGenerator {
     prefix: Vec<u8>,
     key_bytes: usize,
     pub(super) space: u64,
     is_sequential: bool,
 }
 
-impl Keys {
-    pub(super) fn read(args: &Args) -> Result<Keys, String> {
+impl KeyGenerator {
+    pub(super) fn read(args: &BenchArgs) -> Result<KeyGenerator, String> {
         let key_bytes = args.count("key-size")?;
         let space = args.count("key-space-size")? as u64;
         let mut longest = Vec::new();
@@ -73,7 +73,7 @@ impl Keys {
             let needed = longest.len();
             return Err(format!("--key-size must be at least {needed} for {space} different keys"));
         }
-        Ok(Keys {
+        Ok(KeyGenerator {
             prefix: args.text("prefix").as_bytes().to_vec(),
             key_bytes,
             space,
@@ -112,7 +112,7 @@ fn varint(out: &mut Vec<u8>, number: u64) {
 
 /// Puts keys, one call each.
 pub(super) struct Putter {
-    pub(super) keys: Keys,
+    pub(super) keys: KeyGenerator,
     values: Values,
     count: u64,
     key: Vec<u8>,
@@ -120,7 +120,7 @@ pub(super) struct Putter {
 }
 
 impl Putter {
-    pub(super) fn new(keys: Keys, values: Values) -> Putter {
+    pub(super) fn new(keys: KeyGenerator, values: Values) -> Putter {
         Putter { keys, values, count: 0, key: Vec::new(), scratch: Vec::new() }
     }
 
@@ -138,26 +138,26 @@ impl Putter {
     }
 
     /// Puts the next key.
-    pub(super) fn put(&mut self, op: Op, io: &mut Io) {
+    pub(super) fn put(&mut self, op: BenchOp, io: &mut Io) {
         self.next_key(io);
         self.send(op, io);
     }
 
     /// What puts this thread's share of all keys, each once.
-    pub(super) fn population(&self, share: Share) -> Source {
+    pub(super) fn population(&self, share: Share) -> LoadSource {
         let total = Some(share.of(self.keys.space));
-        Source { pace: Pace::Closed(64), total, series: SeriesId(0) }
+        LoadSource { pace: Pace::Closed(64), total, series: SeriesId(0) }
     }
 
     /// Puts the next key of that.
-    pub(super) fn populate(&mut self, op: Op, io: &mut Io) {
+    pub(super) fn populate(&mut self, op: BenchOp, io: &mut Io) {
         let share = io.share();
         self.keys.write(self.count * share.workers as u64 + share.worker as u64, &mut self.key);
         self.count += 1;
         self.send(op, io);
     }
 
-    fn send(&mut self, op: Op, io: &mut Io) {
+    fn send(&mut self, op: BenchOp, io: &mut Io) {
         let value = self.values.of(&self.key, op.intended);
         self.scratch.clear();
         Put { key: &self.key, value, lease: 0 }.write(&mut self.scratch);
@@ -165,15 +165,15 @@ impl Putter {
     }
 }
 
-struct Puts {
+struct PutLoad {
     common: Common,
     putter: Putter,
     populates: bool,
     is_populating: bool,
 }
 
-impl Load for Puts {
-    fn sources(&mut self, phase: usize, io: &mut Io) -> Vec<Source> {
+impl Load for PutLoad {
+    fn sources(&mut self, phase: usize, io: &mut Io) -> Vec<LoadSource> {
         self.putter.restart();
         self.is_populating = self.populates && phase == 0;
         vec![if self.is_populating {
@@ -183,7 +183,7 @@ impl Load for Puts {
         }]
     }
 
-    fn start(&mut self, _source: usize, op: Op, io: &mut Io) -> bool {
+    fn start(&mut self, _source: usize, op: BenchOp, io: &mut Io) -> bool {
         if self.is_populating {
             self.putter.populate(op, io);
         } else {
@@ -194,8 +194,8 @@ impl Load for Puts {
 
     fn message(
         &mut self,
-        _call: CallId,
-        _op: Op,
+        _call: BenchCallId,
+        _op: BenchOp,
         answer: &[u8],
         _io: &mut Io,
     ) -> Result<(), &'static str> {
@@ -218,8 +218,12 @@ mod tests {
 
     #[test]
     fn keys_are_signed_varints_of_one_length() {
-        let keys =
-            Keys { prefix: b"p/".to_vec(), key_bytes: 8, space: 100_000, is_sequential: true };
+        let keys = KeyGenerator {
+            prefix: b"p/".to_vec(),
+            key_bytes: 8,
+            space: 100_000,
+            is_sequential: true,
+        };
         let mut key = Vec::new();
         keys.write(300, &mut key);
         assert_eq!(key, b"p/\xd8\x04\0\0\0\0\0\0");

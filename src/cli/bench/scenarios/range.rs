@@ -1,13 +1,13 @@
 //! `range`: reads of one key or of many.
 
-use super::put::{Keys, Putter};
-use super::{Plan, Scenario, prefix_end};
-use crate::cli::bench::args::{Args, Common, flag};
-use crate::cli::bench::engine::{CallId, Io, Load, Op, Phase, Source};
+use super::put::{KeyGenerator, Putter};
+use super::{BenchPlan, Scenario, prefix_end};
+use crate::cli::bench::args::{BenchArgs, Common, flag};
+use crate::cli::bench::engine::{BenchCallId, BenchOp, Io, Load, LoadSource, Phase};
 use crate::cli::bench::recorder::SeriesId;
 use crate::cli::bench::schedule::Share;
-use crate::cli::bench::values::{Shape, Sizes, Values};
-use crate::wire::client::message::{Range, RangeAnswer, path};
+use crate::cli::bench::values::{SizeRange, ValueShape, Values};
+use crate::wire::client::message::{Range, RangeSummary, path};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "range",
@@ -33,7 +33,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 #[derive(Clone, Debug)]
-struct Want {
+struct RangeOptions {
     is_serializable: bool,
     is_whole: bool,
     limit: i64,
@@ -42,8 +42,8 @@ struct Want {
     prefix: Vec<u8>,
 }
 
-fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
-    let want = Want {
+fn plan(args: &BenchArgs, common: &Common) -> Result<BenchPlan, String> {
+    let want = RangeOptions {
         is_serializable: match args.text("consistency") {
             "l" => false,
             "s" => true,
@@ -55,8 +55,8 @@ fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
         is_keys_only: args.is_on("keys-only")?,
         prefix: args.text("prefix").as_bytes().to_vec(),
     };
-    let keys = Keys::read(args)?;
-    let (common, sizes) = (common.clone(), Sizes::fixed(args.bytes("val-size")?));
+    let keys = KeyGenerator::read(args)?;
+    let (common, sizes) = (common.clone(), SizeRange::fixed(args.bytes("val-size")?));
     let mut phases = vec![common.measured("range")];
     let populates = args.is_on("populate")?;
     if populates {
@@ -65,7 +65,10 @@ fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
     let load = move |share: Share| -> Box<dyn Load> {
         let seed = common.seed + share.worker as u64;
         Box::new(Ranges {
-            putter: Putter::new(keys.clone(), Values::new(Shape::Random, sizes, seed, common.run)),
+            putter: Putter::new(
+                keys.clone(),
+                Values::new(ValueShape::Random, sizes, seed, common.run),
+            ),
             common: common.clone(),
             want: want.clone(),
             populates,
@@ -73,20 +76,20 @@ fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
             scratch: Vec::new(),
         })
     };
-    Ok(Plan::new(phases, vec!["range"], Box::new(load)))
+    Ok(BenchPlan::new(phases, vec!["range"], Box::new(load)))
 }
 
 struct Ranges {
     common: Common,
     putter: Putter,
-    want: Want,
+    want: RangeOptions,
     populates: bool,
     is_putting: bool,
     scratch: Vec<u8>,
 }
 
 impl Load for Ranges {
-    fn sources(&mut self, phase: usize, io: &mut Io) -> Vec<Source> {
+    fn sources(&mut self, phase: usize, io: &mut Io) -> Vec<LoadSource> {
         self.putter.restart();
         self.is_putting = self.populates && phase == 0;
         if self.is_putting {
@@ -95,7 +98,7 @@ impl Load for Ranges {
         vec![self.common.source(io.share(), SeriesId(0))]
     }
 
-    fn start(&mut self, _source: usize, op: Op, io: &mut Io) -> bool {
+    fn start(&mut self, _source: usize, op: BenchOp, io: &mut Io) -> bool {
         if self.is_putting {
             self.putter.populate(op, io);
             return true;
@@ -119,15 +122,15 @@ impl Load for Ranges {
 
     fn message(
         &mut self,
-        _call: CallId,
-        _op: Op,
+        _call: BenchCallId,
+        _op: BenchOp,
         answer: &[u8],
         _io: &mut Io,
     ) -> Result<(), &'static str> {
         if self.is_putting {
             return Ok(());
         }
-        let read = RangeAnswer::read(answer).map_err(|_| "an answer that cannot be read")?;
+        let read = RangeSummary::read(answer).map_err(|_| "an answer that cannot be read")?;
         if read.count == 0 { Err("the key is not there") } else { Ok(()) }
     }
 }

@@ -3,8 +3,8 @@
 use super::leases::{NODES_FLAG, Renewals, sizes};
 use super::mixed::Mixed;
 use super::parts::Reads;
-use super::{Plan, Scenario, names};
-use crate::cli::bench::args::{Args, Common, flag};
+use super::{BenchPlan, Scenario, names};
+use crate::cli::bench::args::{BenchArgs, Common, flag};
 use crate::cli::bench::engine::{Load, Pace};
 use crate::cli::bench::recorder::SeriesId;
 use crate::cli::bench::schedule::Share;
@@ -31,7 +31,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan,
 };
 
-fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
+fn plan(args: &BenchArgs, common: &Common) -> Result<BenchPlan, String> {
     let renewals =
         Renewals::new(args.count("nodes")?, sizes(args)?, common.rate, args.ms("renew-every")?);
     let readers = args.count("readers")? as u64;
@@ -51,5 +51,5 @@ fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
         let renew = renewals.part(&common, share, SeriesId(1));
         Mixed::load(vec![Box::new(read), Box::new(renew)])
     };
-    Ok(Plan::new(phases, vec!["read", "renew"], Box::new(load)))
+    Ok(BenchPlan::new(phases, vec!["read", "renew"], Box::new(load)))
 }

@@ -1,15 +1,15 @@
 //! `steady`: what a large cluster writes when nothing happens.
 
 use super::leases::{Renewals, watching};
-use super::mixed::{Mixed, Part};
+use super::mixed::{LoadPart, Mixed};
 use super::objects::Objects;
-use super::parts::{Order, Puts, Reads, SharedLease, Updates};
-use super::{Plan, Scenario, names};
-use crate::cli::bench::args::{Args, Common, flag};
+use super::parts::{Order, Reads, SharedLease, StampedPuts, Updates};
+use super::{BenchPlan, Scenario, names};
+use crate::cli::bench::args::{BenchArgs, Common, flag};
 use crate::cli::bench::engine::Load;
 use crate::cli::bench::recorder::SeriesId;
 use crate::cli::bench::schedule::Share;
-use crate::cli::bench::values::{Shape, Sizes, Values};
+use crate::cli::bench::values::{SizeRange, ValueShape, Values};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "steady",
@@ -43,7 +43,7 @@ const READ: f64 = 0.005;
 
 const SERIES: [&str; 6] = ["renew", "pod status", "node status", "event", "read", "watch lag"];
 
-fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
+fn plan(args: &BenchArgs, common: &Common) -> Result<BenchPlan, String> {
     let scale: f64 = args.number("scale")?;
     if !(0.0001..=100.0).contains(&scale) {
         return Err("--scale is from 0.0001 to 100".to_owned());
@@ -58,9 +58,10 @@ fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
     let phases = Mixed::phases(&common, "steady");
     let load = move |share: Share| -> Box<dyn Load> {
         let seed = common.seed + share.worker as u64;
-        let values =
-            |kind, min, max| Values::new(Shape::Object(kind), Sizes { min, max }, seed, common.run);
-        let lease_sizes = Sizes { min: 450, max: 650 };
+        let values = |kind, min, max| {
+            Values::new(ValueShape::Object(kind), SizeRange { min, max }, seed, common.run)
+        };
+        let lease_sizes = SizeRange { min: 450, max: 650 };
         let renewals = Renewals { nodes, sizes: lease_sizes, rate: rate * RENEW };
         let update = |objects, order, rate, series| Updates {
             objects,
@@ -78,10 +79,11 @@ fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
         };
         let pace = common.open(rate * EVENT, share);
         let event_values = values("Event", 600, 800);
-        let mut events = Puts::new((Box::new(event_of), u64::MAX), event_values, pace, SeriesId(3));
+        let mut events =
+            StampedPuts::new((Box::new(event_of), u64::MAX), event_values, pace, SeriesId(3));
         events.lease = Some(SharedLease::new(3_660));
         let reads = Reads::new((names::pod(), pods), common.open(rate * READ, share), SeriesId(4));
-        let parts: Vec<Box<dyn Part>> = vec![
+        let parts: Vec<Box<dyn LoadPart>> = vec![
             Box::new(renewals.part(&common, share, SeriesId(0))),
             Box::new(update(pod_set, Order::Random, rate * POD_STATUS, 1)),
             Box::new(update(node_set, Order::Turns, rate * NODE_STATUS, 2)),
@@ -93,5 +95,5 @@ fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
         ];
         Mixed::load(parts)
     };
-    Ok(Plan::new(phases, SERIES.to_vec(), Box::new(load)).derived(&["watch lag"]))
+    Ok(BenchPlan::new(phases, SERIES.to_vec(), Box::new(load)).derived(&["watch lag"]))
 }

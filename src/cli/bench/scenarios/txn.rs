@@ -1,14 +1,14 @@
 //! `txn`: updates by compare and swap, or transactions of puts as etcd's tool sends them.
 
 use super::objects::Objects;
-use super::put::{Keys, revision_of};
-use super::{Plan, Scenario};
-use crate::cli::bench::args::{Args, Common, flag};
-use crate::cli::bench::engine::{CallId, Io, Load, Op, Phase, Source};
+use super::put::{KeyGenerator, revision_of};
+use super::{BenchPlan, Scenario};
+use crate::cli::bench::args::{BenchArgs, Common, flag};
+use crate::cli::bench::engine::{BenchCallId, BenchOp, Io, Load, LoadSource, Phase};
 use crate::cli::bench::recorder::SeriesId;
 use crate::cli::bench::schedule::Share;
-use crate::cli::bench::values::{Shape, Sizes, Values};
-use crate::wire::client::Status;
+use crate::cli::bench::values::{SizeRange, ValueShape, Values};
+use crate::wire::client::CallStatus;
 use crate::wire::client::message::{self, Put, path};
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -31,22 +31,22 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan,
 };
 
-fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
+fn plan(args: &BenchArgs, common: &Common) -> Result<BenchPlan, String> {
     let is_cas = match args.text("shape") {
         "cas" => true,
         "plain" => false,
         other => return Err(format!("--shape is cas or plain, not {other:?}")),
     };
-    let keys = Keys::read(args)?;
+    let keys = KeyGenerator::read(args)?;
     let puts = args.count("txn-ops")?;
-    let (common, sizes) = (common.clone(), Sizes::fixed(args.bytes("val-size")?));
+    let (common, sizes) = (common.clone(), SizeRange::fixed(args.bytes("val-size")?));
     let mut phases = vec![common.measured("txn")];
     if is_cas {
         phases.insert(0, Phase::setup("create the keys"));
     }
     let load = move |share: Share| -> Box<dyn Load> {
         let seed = common.seed + share.worker as u64;
-        let values = Values::new(Shape::Random, sizes, seed, common.run);
+        let values = Values::new(ValueShape::Random, sizes, seed, common.run);
         let (common, keys) = (common.clone(), keys.clone());
         if is_cas {
             let space = keys.space;
@@ -54,9 +54,9 @@ fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
             return Box::new(Swaps { common, objects: Objects::new(space, key_of, values, share) });
         }
         let (key, scratch, all_keys) = (Vec::new(), Vec::new(), Vec::new());
-        Box::new(Plain { common, keys, values, puts, count: 0, key, all_keys, scratch })
+        Box::new(PlainTxns { common, keys, values, puts, count: 0, key, all_keys, scratch })
     };
-    Ok(Plan::new(phases, vec!["txn"], Box::new(load)))
+    Ok(BenchPlan::new(phases, vec!["txn"], Box::new(load)))
 }
 
 struct Swaps {
@@ -67,7 +67,7 @@ struct Swaps {
 const CREATE: usize = 0;
 
 impl Load for Swaps {
-    fn sources(&mut self, phase: usize, io: &mut Io) -> Vec<Source> {
+    fn sources(&mut self, phase: usize, io: &mut Io) -> Vec<LoadSource> {
         let share = io.share();
         if phase == CREATE {
             return vec![create_all(&self.objects, &self.common, share)];
@@ -75,21 +75,21 @@ impl Load for Swaps {
         vec![self.common.source(share, SeriesId(0))]
     }
 
-    fn start(&mut self, _source: usize, op: Op, io: &mut Io) -> bool {
+    fn start(&mut self, _source: usize, op: BenchOp, io: &mut Io) -> bool {
         self.objects.create(op, io) || self.objects.update(op, io)
     }
 
     fn message(
         &mut self,
-        _call: CallId,
-        op: Op,
+        _call: BenchCallId,
+        op: BenchOp,
         answer: &[u8],
         _io: &mut Io,
     ) -> Result<(), &'static str> {
         self.objects.answered(op, answer)
     }
 
-    fn ended(&mut self, _call: CallId, op: Op, _status: &Status, _io: &mut Io) {
+    fn ended(&mut self, _call: BenchCallId, op: BenchOp, _status: &CallStatus, _io: &mut Io) {
         self.objects.ended(op);
     }
 }
@@ -98,15 +98,15 @@ impl Load for Swaps {
 const CREATORS: usize = 32;
 
 /// The source that creates all objects.
-pub(super) fn create_all(objects: &Objects, common: &Common, share: Share) -> Source {
+pub(super) fn create_all(objects: &Objects, common: &Common, share: Share) -> LoadSource {
     let connections = share.of(common.connections as u64) as usize;
     let pace = crate::cli::bench::engine::Pace::Closed((connections * CREATORS).min(256));
-    Source { pace, total: Some(objects.len() as u64), series: SeriesId(0) }
+    LoadSource { pace, total: Some(objects.len() as u64), series: SeriesId(0) }
 }
 
-struct Plain {
+struct PlainTxns {
     common: Common,
-    keys: Keys,
+    keys: KeyGenerator,
     values: Values,
     puts: usize,
     count: u64,
@@ -115,12 +115,12 @@ struct Plain {
     scratch: Vec<u8>,
 }
 
-impl Load for Plain {
-    fn sources(&mut self, _phase: usize, io: &mut Io) -> Vec<Source> {
+impl Load for PlainTxns {
+    fn sources(&mut self, _phase: usize, io: &mut Io) -> Vec<LoadSource> {
         vec![self.common.source(io.share(), SeriesId(0))]
     }
 
-    fn start(&mut self, _source: usize, op: Op, io: &mut Io) -> bool {
+    fn start(&mut self, _source: usize, op: BenchOp, io: &mut Io) -> bool {
         self.all_keys.clear();
         while self.all_keys.len() < self.puts {
             let number = self.keys.pick(self.count, io);
@@ -142,8 +142,8 @@ impl Load for Plain {
 
     fn message(
         &mut self,
-        _call: CallId,
-        _op: Op,
+        _call: BenchCallId,
+        _op: BenchOp,
         answer: &[u8],
         _io: &mut Io,
     ) -> Result<(), &'static str> {

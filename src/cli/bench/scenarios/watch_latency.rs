@@ -1,14 +1,14 @@
 //! `watch-latency`: from when a write was due to when watchers saw it.
 
-use super::put::{Keys, Putter, revision_of};
-use super::watchers::{WATCH, Want, Watchers};
-use super::{Plan, Scenario};
-use crate::cli::bench::args::{Args, Common, flag};
-use crate::cli::bench::engine::{CallId, Io, Load, Op, Pace, Phase, Source};
+use super::put::{KeyGenerator, Putter, revision_of};
+use super::watchers::{WATCH, WatchOptions, Watchers};
+use super::{BenchPlan, Scenario};
+use crate::cli::bench::args::{BenchArgs, Common, flag};
+use crate::cli::bench::engine::{BenchCallId, BenchOp, Io, Load, LoadSource, Pace, Phase};
 use crate::cli::bench::recorder::SeriesId;
 use crate::cli::bench::schedule::Share;
-use crate::cli::bench::values::{Shape, Sizes, Values};
-use crate::wire::client::Status;
+use crate::cli::bench::values::{SizeRange, ValueShape, Values};
+use crate::wire::client::CallStatus;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "watch-latency",
@@ -31,16 +31,16 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan,
 };
 
-fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
-    let keys = Keys::read(args)?;
-    let want = Want {
+fn plan(args: &BenchArgs, common: &Common) -> Result<BenchPlan, String> {
+    let keys = KeyGenerator::read(args)?;
+    let want = WatchOptions {
         prefix: args.text("prefix").as_bytes().to_vec(),
         prev_kv: args.is_on("prevkv")?,
         progress: false,
         streams: args.count("watch-streams")?,
         per_stream: args.count("watchers-per-stream")?,
     };
-    let sizes = Sizes::fixed(args.bytes("val-size")?);
+    let sizes = SizeRange::fixed(args.bytes("val-size")?);
     if sizes.min < 16 {
         return Err("--val-size must be at least 16: the value says when it was due".to_owned());
     }
@@ -52,13 +52,13 @@ fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
             common: common.clone(),
             putter: Putter::new(
                 keys.clone(),
-                Values::new(Shape::Random, sizes, common.seed + share.worker as u64, run),
+                Values::new(ValueShape::Random, sizes, common.seed + share.worker as u64, run),
             ),
             watchers: Watchers::new(want.clone(), LAG, run, share),
             is_setup: true,
         })
     };
-    Ok(Plan::new(phases, vec!["put", "watch lag"], Box::new(load)).derived(&["watch lag"]))
+    Ok(BenchPlan::new(phases, vec!["put", "watch lag"], Box::new(load)).derived(&["watch lag"]))
 }
 
 const PUT: SeriesId = SeriesId(0);
@@ -72,15 +72,15 @@ struct Watched {
 }
 
 impl Load for Watched {
-    fn sources(&mut self, phase: usize, io: &mut Io) -> Vec<Source> {
+    fn sources(&mut self, phase: usize, io: &mut Io) -> Vec<LoadSource> {
         self.is_setup = phase == 0;
         if self.is_setup {
-            return vec![Source { pace: Pace::Closed(1), total: Some(1), series: LAG }];
+            return vec![LoadSource { pace: Pace::Closed(1), total: Some(1), series: LAG }];
         }
         vec![self.common.source(io.share(), PUT)]
     }
 
-    fn start(&mut self, _source: usize, op: Op, io: &mut Io) -> bool {
+    fn start(&mut self, _source: usize, op: BenchOp, io: &mut Io) -> bool {
         if self.is_setup {
             self.watchers.begin(op, io);
             return true;
@@ -91,8 +91,8 @@ impl Load for Watched {
 
     fn message(
         &mut self,
-        _call: CallId,
-        op: Op,
+        _call: BenchCallId,
+        op: BenchOp,
         message: &[u8],
         io: &mut Io,
     ) -> Result<(), &'static str> {
@@ -102,7 +102,7 @@ impl Load for Watched {
         }
     }
 
-    fn ended(&mut self, call: CallId, op: Op, status: &Status, io: &mut Io) {
+    fn ended(&mut self, call: BenchCallId, op: BenchOp, status: &CallStatus, io: &mut Io) {
         if op.kind == WATCH {
             self.watchers.ended(call, op, status, io);
         }

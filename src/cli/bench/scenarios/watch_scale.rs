@@ -2,15 +2,15 @@
 
 use super::leases::sizes;
 use super::mixed::Mixed;
-use super::parts::{Puts, Watching};
-use super::watchers::{Want, Watchers};
-use super::{Plan, Scenario, figure, names, series};
-use crate::cli::bench::args::{Args, Common, flag};
+use super::parts::{StampedPuts, WatchPart};
+use super::watchers::{WatchOptions, Watchers};
+use super::{BenchPlan, Scenario, figure, names, series};
+use crate::cli::bench::args::{BenchArgs, Common, flag};
 use crate::cli::bench::engine::Load;
 use crate::cli::bench::recorder::SeriesId;
-use crate::cli::bench::result::{Figure, Run};
+use crate::cli::bench::result::{BenchRun, Figure};
 use crate::cli::bench::schedule::Share;
-use crate::cli::bench::values::{Shape, Values};
+use crate::cli::bench::values::{ValueShape, Values};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "watch-scale",
@@ -33,14 +33,14 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 const PREFIX: &str = "/registry/configmaps/";
 
-fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
+fn plan(args: &BenchArgs, common: &Common) -> Result<BenchPlan, String> {
     let (watchers, streams) = (args.count("watchers")?, args.count("watch-streams")?);
     if watchers % streams != 0 {
         return Err(format!(
             "--watchers must be a multiple of --watch-streams: {watchers}, {streams}"
         ));
     }
-    let want = Want {
+    let want = WatchOptions {
         prefix: PREFIX.as_bytes().to_vec(),
         prev_kv: args.is_on("prevkv")?,
         progress: false,
@@ -52,19 +52,20 @@ fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
     let phases = Mixed::phases(&common, "put");
     let load = move |share: Share| -> Box<dyn Load> {
         let seed = common.seed + share.worker as u64;
-        let values = Values::new(Shape::Object("ConfigMap"), sizes, seed, common.run);
+        let values = Values::new(ValueShape::Object("ConfigMap"), sizes, seed, common.run);
         let keys = (names::plain(PREFIX), objects);
-        let mut puts = Puts::new(keys, values, common.pace(share), SeriesId(0));
+        let mut puts = StampedPuts::new(keys, values, common.pace(share), SeriesId(0));
         puts.total = common.total.map(|total| share.of(total));
         let watchers = Watchers::new(want.clone(), SeriesId(1), common.run, share);
-        Mixed::load(vec![Box::new(puts), Box::new(Watching(watchers))])
+        Mixed::load(vec![Box::new(puts), Box::new(WatchPart(watchers))])
     };
-    let plan = Plan::new(phases, vec!["put", "watch lag"], Box::new(load)).derived(&["watch lag"]);
+    let plan =
+        BenchPlan::new(phases, vec!["put", "watch lag"], Box::new(load)).derived(&["watch lag"]);
     Ok(plan.figures(move |run| figures(run, watchers)))
 }
 
 /// Events per second and what each costs the server.
-fn figures(run: &Run, watchers: usize) -> Vec<Figure> {
+fn figures(run: &BenchRun, watchers: usize) -> Vec<Figure> {
     let (Some(put), Some(lag)) = (series(run, "put"), series(run, "watch lag")) else {
         return Vec::new();
     };

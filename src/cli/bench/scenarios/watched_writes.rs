@@ -1,15 +1,15 @@
 //! `watched-writes`: updates of objects that many watch.
 
 use super::leases::{sizes, watching};
-use super::mixed::{Mixed, Part};
+use super::mixed::{LoadPart, Mixed};
 use super::objects::Objects;
 use super::parts::{Order, Updates};
-use super::{Plan, Scenario, names};
-use crate::cli::bench::args::{Args, Common, flag};
+use super::{BenchPlan, Scenario, names};
+use crate::cli::bench::args::{BenchArgs, Common, flag};
 use crate::cli::bench::engine::Load;
 use crate::cli::bench::recorder::SeriesId;
 use crate::cli::bench::schedule::Share;
-use crate::cli::bench::values::{Shape, Values};
+use crate::cli::bench::values::{ValueShape, Values};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "watched-writes",
@@ -28,15 +28,15 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan,
 };
 
-fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
+fn plan(args: &BenchArgs, common: &Common) -> Result<BenchPlan, String> {
     let (objects, watchers) = (args.count("objects")? as u64, args.count("watchers")?);
     let sizes = sizes(args)?;
     let common = common.clone();
     let phases = Mixed::phases(&common, "update");
     let load = move |share: Share| -> Box<dyn Load> {
         let seed = common.seed + share.worker as u64;
-        let values = Values::new(Shape::Object("Pod"), sizes, seed, common.run);
-        let update: Box<dyn Part> = Box::new(Updates {
+        let values = Values::new(ValueShape::Object("Pod"), sizes, seed, common.run);
+        let update: Box<dyn LoadPart> = Box::new(Updates {
             objects: Objects::new(objects, names::pod(), values, share),
             order: Order::Random,
             pace: common.pace(share),
@@ -46,5 +46,5 @@ fn plan(args: &Args, common: &Common) -> Result<Plan, String> {
         });
         Mixed::load(vec![update, watching(names::PODS, watchers, SeriesId(1), (&common, share))])
     };
-    Ok(Plan::new(phases, vec!["update", "watch lag"], Box::new(load)).derived(&["watch lag"]))
+    Ok(BenchPlan::new(phases, vec!["update", "watch lag"], Box::new(load)).derived(&["watch lag"]))
 }

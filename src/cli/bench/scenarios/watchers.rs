@@ -1,11 +1,11 @@
 //! Watches that time what they see.
 
 use super::prefix_end;
-use crate::cli::bench::engine::{CallId, Io, Op};
+use crate::cli::bench::engine::{BenchCallId, BenchOp, Io};
 use crate::cli::bench::recorder::SeriesId;
 use crate::cli::bench::schedule::Share;
 use crate::cli::bench::values::stamp;
-use crate::wire::client::Status;
+use crate::wire::client::CallStatus;
 use crate::wire::client::message::{WatchAnswer, path};
 use crate::wire::etcdserverpb::watch_request::RequestUnion;
 use crate::wire::etcdserverpb::{WatchCreateRequest, WatchRequest};
@@ -16,7 +16,7 @@ pub(super) const WATCH: u32 = 1_000;
 
 /// What all watches of a set ask for.
 #[derive(Clone, Debug)]
-pub(super) struct Want {
+pub(super) struct WatchOptions {
     pub(super) prefix: Vec<u8>,
     pub(super) prev_kv: bool,
     pub(super) progress: bool,
@@ -27,8 +27,8 @@ pub(super) struct Want {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Stream {
-    call: Option<CallId>,
+struct BenchStream {
+    call: Option<BenchCallId>,
     created: usize,
     /// Where to go on after a lost connection.
     next_revision: i64,
@@ -36,21 +36,21 @@ struct Stream {
 
 /// One thread's part of a set.
 pub(super) struct Watchers {
-    want: Want,
+    want: WatchOptions,
     lag: SeriesId,
     run: u64,
-    streams: Vec<Stream>,
+    streams: Vec<BenchStream>,
     /// The only connection for them, if not any.
     link: Option<usize>,
     /// Waits for all watches to be there.
-    ready: Option<CallId>,
+    ready: Option<BenchCallId>,
 }
 
 impl Watchers {
     /// A thread's share, on its connections in turn.
-    pub(super) fn new(want: Want, lag: SeriesId, run: u64, share: Share) -> Watchers {
+    pub(super) fn new(want: WatchOptions, lag: SeriesId, run: u64, share: Share) -> Watchers {
         let own = share.of(want.streams as u64) as usize;
-        let streams = vec![Stream::default(); own];
+        let streams = vec![BenchStream::default(); own];
         Watchers { want, lag, run, streams, link: None, ready: None }
     }
 
@@ -66,18 +66,18 @@ impl Watchers {
     }
 
     /// An operation that is over when all watches are there.
-    pub(super) fn begin(&mut self, op: Op, io: &mut Io) {
+    pub(super) fn begin(&mut self, op: BenchOp, io: &mut Io) {
         let call = io.parts(op);
         self.ready = Some(call);
         self.settle(io);
     }
 
     fn settle(&mut self, io: &mut Io) {
-        let is_there = |stream: &Stream| stream.created >= self.want.per_stream;
+        let is_there = |stream: &BenchStream| stream.created >= self.want.per_stream;
         if self.streams.iter().all(is_there)
             && let Some(call) = self.ready.take()
         {
-            io.finish(call, Status::OK);
+            io.finish(call, CallStatus::OK);
         }
     }
 
@@ -102,7 +102,7 @@ impl Watchers {
         };
         let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
             .encode_to_vec();
-        let op = Op { series: self.lag, intended: io.now(), kind: WATCH, key: at as u64 };
+        let op = BenchOp { series: self.lag, intended: io.now(), kind: WATCH, key: at as u64 };
         let metadata = [("hasleader", "true")];
         let call = io.open_stream(link, op, path::WATCH, &metadata, Some(&request));
         let Some(call) = call else { return };
@@ -117,7 +117,7 @@ impl Watchers {
     /// A message of a watch stream.
     pub(super) fn message(
         &mut self,
-        op: Op,
+        op: BenchOp,
         message: &[u8],
         io: &mut Io,
     ) -> Result<(), &'static str> {
@@ -145,7 +145,13 @@ impl Watchers {
     }
 
     /// A watch stream is over. The next connection opens it again from where it was.
-    pub(super) fn ended(&mut self, call: CallId, op: Op, status: &Status, io: &mut Io) {
+    pub(super) fn ended(
+        &mut self,
+        call: BenchCallId,
+        op: BenchOp,
+        status: &CallStatus,
+        io: &mut Io,
+    ) {
         if op.kind != WATCH {
             // The preparation, over or timed out.
             self.ready = self.ready.filter(|ready| *ready != call);
@@ -157,7 +163,7 @@ impl Watchers {
         io.fail(self.lag, now, &format!("a watch stream ended: {status}"));
         // Not on a connection that is gone: that one says when it is there again.
         let link = self.link.unwrap_or(at % io.links());
-        if io.is_link_ready(link) && status.code == Status::UNAVAILABLE {
+        if io.is_link_ready(link) && status.code == CallStatus::UNAVAILABLE {
             self.open(at, link, io);
         }
     }

@@ -2,7 +2,7 @@
 
 use std::fmt::{Display, Write as _};
 
-use super::Answer;
+use super::Printable;
 use super::json::{self, Json};
 use crate::cli::ctl::quote::quoted;
 use crate::wire::etcdserverpb as pb;
@@ -11,14 +11,14 @@ use crate::wire::mvccpb::KeyValue;
 
 /// Lines that are being written.
 #[derive(Debug)]
-pub(in crate::cli::ctl) struct Fields {
+pub(in crate::cli::ctl) struct FieldLines {
     out: String,
     is_hex: bool,
 }
 
-impl Fields {
-    pub(in crate::cli::ctl) fn new(is_hex: bool) -> Fields {
-        Fields { out: String::new(), is_hex }
+impl FieldLines {
+    pub(in crate::cli::ctl) fn new(is_hex: bool) -> FieldLines {
+        FieldLines { out: String::new(), is_hex }
     }
 
     pub(in crate::cli::ctl) fn into_bytes(self) -> Vec<u8> {
@@ -74,7 +74,7 @@ impl Fields {
     }
 }
 
-impl Fields {
+impl FieldLines {
     fn members(&mut self, members: &[pb::Member]) {
         for member in members {
             self.member("ID", member.id);
@@ -110,8 +110,8 @@ impl Fields {
 /// type of its own for the message, how that one looks in JSON.
 macro_rules! fields {
     ($($message:ident => |$answer:ident, $out:ident| $more:block $($json:path)?;)*) => {
-        $(impl Answer for pb::$message {
-            fn fields(&self, $out: &mut Fields) {
+        $(impl Printable for pb::$message {
+            fn fields(&self, $out: &mut FieldLines) {
                 let $answer = self;
                 $out.header($answer.header.as_ref());
                 $more

@@ -14,21 +14,21 @@ pub(super) mod table;
 
 use prost::{Message, Name};
 
-use super::args::Args;
-use super::{BAD_FEATURE, Ctl, Failure};
-use fields::Fields;
+use super::args::CtlArgs;
+use super::{BAD_FEATURE, Ctl, CtlError};
+use fields::FieldLines;
 use json::Json;
 
 /// How answers are shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Format {
-    pub(super) kind: Kind,
+    pub(super) kind: OutputFormat,
     /// Keys, values and IDs in hexadecimal.
     pub(super) is_hex: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum OutputFormat {
     Simple,
     Fields,
     Json,
@@ -36,34 +36,34 @@ pub(super) enum Kind {
     Table,
 }
 
-const KINDS: [(&str, Kind); 5] = [
-    ("simple", Kind::Simple),
-    ("fields", Kind::Fields),
-    ("json", Kind::Json),
-    ("protobuf", Kind::Protobuf),
-    ("table", Kind::Table),
+const KINDS: [(&str, OutputFormat); 5] = [
+    ("simple", OutputFormat::Simple),
+    ("fields", OutputFormat::Fields),
+    ("json", OutputFormat::Json),
+    ("protobuf", OutputFormat::Protobuf),
+    ("table", OutputFormat::Table),
 ];
 
 impl Format {
-    pub(super) fn read(args: &Args) -> Result<Format, Failure> {
+    pub(super) fn read(args: &CtlArgs) -> Result<Format, CtlError> {
         let wanted = args.text("write-out");
         let found = KINDS.iter().find(|(name, _)| *name == wanted);
-        let unknown = || Failure::new(BAD_FEATURE, "unsupported output format");
+        let unknown = || CtlError::new(BAD_FEATURE, "unsupported output format");
         let (_, kind) = found.ok_or_else(unknown)?;
         Ok(Format { kind: *kind, is_hex: args.is_on("hex") })
     }
 
-    pub(super) fn unsupported(self) -> Failure {
+    pub(super) fn unsupported(self) -> CtlError {
         let found = KINDS.iter().find(|(_, kind)| *kind == self.kind);
         let name = found.map_or("", |(name, _)| name);
-        Failure::new(BAD_FEATURE, format!("{name} not supported as output format"))
+        CtlError::new(BAD_FEATURE, format!("{name} not supported as output format"))
     }
 }
 
 /// An answer that can be shown.
-pub(super) trait Answer: Message + Name + Sized {
+pub(super) trait Printable: Message + Name + Sized {
     /// Its fields, line by line.
-    fn fields(&self, out: &mut Fields);
+    fn fields(&self, out: &mut FieldLines);
 
     /// What Go's client makes of it.
     fn json(&self, _is_hex: bool) -> Json {
@@ -75,20 +75,20 @@ impl Ctl<'_> {
     /// Shows an answer; `simple` writes the simple form.
     pub(super) fn show(
         &mut self,
-        answer: &impl Answer,
+        answer: &impl Printable,
         simple: impl FnOnce(&mut Vec<u8>),
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CtlError> {
         let mut out = Vec::new();
         match self.format.kind {
-            Kind::Simple => simple(&mut out),
-            Kind::Json => out = answer.json(self.format.is_hex).line(),
-            Kind::Protobuf => out = answer.encode_to_vec(),
-            Kind::Fields => {
-                let mut fields = Fields::new(self.format.is_hex);
+            OutputFormat::Simple => simple(&mut out),
+            OutputFormat::Json => out = answer.json(self.format.is_hex).line(),
+            OutputFormat::Protobuf => out = answer.encode_to_vec(),
+            OutputFormat::Fields => {
+                let mut fields = FieldLines::new(self.format.is_hex);
                 answer.fields(&mut fields);
                 out = fields.into_bytes();
             }
-            Kind::Table => return Err(self.format.unsupported()),
+            OutputFormat::Table => return Err(self.format.unsupported()),
         }
         self.say(out)
     }

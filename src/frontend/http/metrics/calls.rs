@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::super::super::meters::MethodMeters;
 use super::super::super::methods::METHODS;
 use super::super::super::status::CODE_NAMES;
-use super::{Buckets, Kind, Sample, Text};
+use super::{Buckets, Exposition, MetricKind, Sample};
 
 /// Methods with their name in `etcd_server_request_duration_seconds`.
 const REQUESTS: [(&str, &str); 8] = [
@@ -20,7 +20,7 @@ const REQUESTS: [(&str, &str); 8] = [
     ("Alarm", "Alarm"),
 ];
 
-pub(super) fn write(sample: &Sample, text: &mut Text) {
+pub(super) fn write(sample: &Sample, text: &mut Exposition) {
     by_method(sample, text, "grpc_server_started_total", "Calls begun, by method.", |meters| {
         meters.started.value()
     });
@@ -43,7 +43,7 @@ pub(super) fn write(sample: &Sample, text: &mut Text) {
     clients(sample, text);
 }
 
-fn ranges(sample: &Sample, text: &mut Text) {
+fn ranges(sample: &Sample, text: &mut Exposition) {
     let name = "etcd_server_range_duration_seconds";
     let mut has_head = false;
     for (index, success) in ["false", "true"].into_iter().enumerate() {
@@ -53,14 +53,14 @@ fn ranges(sample: &Sample, text: &mut Text) {
             continue;
         }
         if !has_head {
-            text.head(name, Kind::Histogram, "Time from a Range to the store's answer.");
+            text.head(name, MetricKind::Histogram, "Time from a Range to the store's answer.");
             has_head = true;
         }
         text.buckets(name, &[("success", success)], &buckets);
     }
 }
 
-fn clients(sample: &Sample, text: &mut Text) {
+fn clients(sample: &Sample, text: &mut Exposition) {
     let mut by_version: BTreeMap<&str, [u64; 2]> = BTreeMap::new();
     for (version, counts) in sample.meters.iter().flat_map(|core| core.clients.counts()) {
         let sum = by_version.entry(version).or_default();
@@ -69,7 +69,7 @@ fn clients(sample: &Sample, text: &mut Text) {
     let name = "etcd_server_client_requests_total";
     by_version.retain(|_, counts| *counts != [0, 0]);
     if !by_version.is_empty() {
-        text.head(name, Kind::Counter, "Calls by the API version that the client names.");
+        text.head(name, MetricKind::Counter, "Calls by the API version that the client names.");
     }
     for (version, counts) in by_version {
         for (kind, count) in ["unary", "stream"].into_iter().zip(counts) {
@@ -87,12 +87,12 @@ fn of<T: std::iter::Sum>(sample: &Sample, method: usize, count: impl Fn(&MethodM
 
 fn by_method(
     sample: &Sample,
-    text: &mut Text,
+    text: &mut Exposition,
     name: &str,
     help: &str,
     count: impl Fn(&MethodMeters) -> u64,
 ) {
-    text.head(name, Kind::Counter, help);
+    text.head(name, MetricKind::Counter, help);
     for (index, method) in METHODS.iter().enumerate() {
         let labels = [
             ("grpc_method", method.name),
@@ -103,9 +103,9 @@ fn by_method(
     }
 }
 
-fn handled(sample: &Sample, text: &mut Text) {
+fn handled(sample: &Sample, text: &mut Exposition) {
     let name = "grpc_server_handled_total";
-    text.head(name, Kind::Counter, "Calls ended, by method and code.");
+    text.head(name, MetricKind::Counter, "Calls ended, by method and code.");
     for (index, method) in METHODS.iter().enumerate() {
         for (code, code_name) in CODE_NAMES.iter().enumerate() {
             let labels = [
@@ -121,9 +121,9 @@ fn handled(sample: &Sample, text: &mut Text) {
 }
 
 /// How long calls took from their begin to their end, with `--metrics=extensive`.
-fn handling(sample: &Sample, text: &mut Text) {
+fn handling(sample: &Sample, text: &mut Exposition) {
     let name = "grpc_server_handling_seconds";
-    text.head(name, Kind::Histogram, "Time from the begin of a call to its end.");
+    text.head(name, MetricKind::Histogram, "Time from the begin of a call to its end.");
     for (index, method) in METHODS.iter().enumerate() {
         let mut buckets = Buckets::default();
         for core in &sample.meters {
@@ -138,7 +138,7 @@ fn handling(sample: &Sample, text: &mut Text) {
     }
 }
 
-fn durations(sample: &Sample, text: &mut Text) {
+fn durations(sample: &Sample, text: &mut Exposition) {
     let name = "etcd_server_request_duration_seconds";
     let mut has_head = false;
     for (method, kind) in REQUESTS {
@@ -157,7 +157,7 @@ fn durations(sample: &Sample, text: &mut Text) {
                 continue;
             }
             if !has_head {
-                text.head(name, Kind::Histogram, "Time from a request to its answer.");
+                text.head(name, MetricKind::Histogram, "Time from a request to its answer.");
                 has_head = true;
             }
             let truth = if success { "true" } else { "false" };

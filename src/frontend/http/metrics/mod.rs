@@ -280,7 +280,7 @@ impl Buckets {
 /// The text of a scrape.
 #[must_use]
 pub fn exposition(sample: &Sample, health: &HealthMeters) -> String {
-    let mut text = Text { out: String::with_capacity(128 << 10) };
+    let mut text = Exposition { out: String::with_capacity(128 << 10) };
     table::write(sample, &mut text);
     names::write(sample, &mut text);
     peers::write(sample, &mut text);
@@ -321,7 +321,7 @@ fn put_json(out: &mut String, text: &str) {
 
 /// How a family's values behave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum MetricKind {
     Counter,
     Gauge,
     Histogram,
@@ -331,16 +331,16 @@ enum Kind {
 type Label<'a> = (&'static str, &'a str);
 
 /// Prometheus' text format in the making.
-struct Text {
+struct Exposition {
     out: String,
 }
 
-impl Text {
-    fn head(&mut self, name: &str, kind: Kind, help: &str) {
+impl Exposition {
+    fn head(&mut self, name: &str, kind: MetricKind, help: &str) {
         let kind = match kind {
-            Kind::Counter => "counter",
-            Kind::Gauge => "gauge",
-            Kind::Histogram => "histogram",
+            MetricKind::Counter => "counter",
+            MetricKind::Gauge => "gauge",
+            MetricKind::Histogram => "histogram",
         };
         // Writing into a string cannot fail.
         let _ = writeln!(self.out, "# HELP {name} {help}\n# TYPE {name} {kind}");

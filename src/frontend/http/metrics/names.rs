@@ -2,10 +2,10 @@
 
 use super::super::super::{ETCD_STORAGE_VERSION, ETCD_VERSION};
 use super::super::probe::HealthMeters;
-use super::{Kind, Sample, Text};
+use super::{Exposition, MetricKind, Sample};
 use crate::base::effect::AlarmKind;
 
-pub(super) fn write(sample: &Sample, text: &mut Text) {
+pub(super) fn write(sample: &Sample, text: &mut Exposition) {
     let id = format!("{:x}", sample.member_id);
     let cluster = ETCD_STORAGE_VERSION.rsplit_once('.').map_or("", |(minor, _)| minor);
     let ours = env!("CARGO_PKG_VERSION");
@@ -16,20 +16,20 @@ pub(super) fn write(sample: &Sample, text: &mut Text) {
         ("ringbolt_version", "version", ours, "The version of Ringbolt."),
     ];
     for (name, label, value, help) in named {
-        text.head(name, Kind::Gauge, help);
+        text.head(name, MetricKind::Gauge, help);
         text.row(name, &[(label, value)], 1);
     }
     applies(sample, text);
     if !sample.gates.is_empty() {
         let name = "etcd_server_feature_enabled";
-        text.head(name, Kind::Gauge, "Whether a feature gate is on: 1 or 0.");
+        text.head(name, MetricKind::Gauge, "Whether a feature gate is on: 1 or 0.");
         for (gate, stage, is_on) in &sample.gates {
             text.row(name, &[("name", gate), ("stage", stage)], u8::from(*is_on));
         }
     }
     if let Some(alarms) = &sample.group.alarms {
         let name = "etcd_debugging_server_alarms";
-        text.head(name, Kind::Gauge, "Alarms in force.");
+        text.head(name, MetricKind::Gauge, "Alarms in force.");
         for (member, kind) in alarms {
             let kind = match kind {
                 AlarmKind::NoSpace => "NOSPACE",
@@ -42,12 +42,12 @@ pub(super) fn write(sample: &Sample, text: &mut Text) {
 }
 
 /// Only what is applied is counted, and that cannot fail.
-fn applies(sample: &Sample, text: &mut Text) {
+fn applies(sample: &Sample, text: &mut Exposition) {
     let name = "etcd_server_apply_duration_seconds";
     let mut counted = sample.group.applies.iter().filter(|(_, took)| took.count() > 0).peekable();
     if counted.peek().is_some() {
         let help = "Time from committed to visible of the operations that the log holds.";
-        text.head(name, Kind::Histogram, help);
+        text.head(name, MetricKind::Histogram, help);
     }
     for (op, took) in counted {
         text.buckets(name, &[("op", op), ("success", "true"), ("version", "v3")], took);
@@ -55,13 +55,13 @@ fn applies(sample: &Sample, text: &mut Text) {
 }
 
 /// Writes what the probes have found, and the scrapes before this one.
-pub(super) fn write_health(health: &HealthMeters, text: &mut Text) {
+pub(super) fn write_health(health: &HealthMeters, text: &mut Exposition) {
     let (under_way, done) = health.scrapes();
     let name = "promhttp_metric_handler_requests_in_flight";
-    text.head(name, Kind::Gauge, "Scrapes under way.");
+    text.head(name, MetricKind::Gauge, "Scrapes under way.");
     text.row(name, &[], under_way);
     let name = "promhttp_metric_handler_requests_total";
-    text.head(name, Kind::Counter, "Scrapes by the code of their answer.");
+    text.head(name, MetricKind::Counter, "Scrapes by the code of their answer.");
     // A scrape is answered from memory: none fails.
     for (code, count) in [("200", done), ("500", 0), ("503", 0)] {
         text.row(name, &[("code", code)], count);
@@ -71,7 +71,7 @@ pub(super) fn write_health(health: &HealthMeters, text: &mut Text) {
         ("etcd_server_health_success", healthy, "Health checks that succeeded."),
         ("etcd_server_health_failures", unhealthy, "Health checks that failed."),
     ] {
-        text.head(name, Kind::Counter, help);
+        text.head(name, MetricKind::Counter, help);
         text.row(name, &[], count);
     }
     let made: Vec<_> = health.made().collect();
@@ -79,13 +79,13 @@ pub(super) fn write_health(health: &HealthMeters, text: &mut Text) {
         return;
     }
     let name = "etcd_server_healthcheck";
-    text.head(name, Kind::Gauge, "The last outcome of each check: 1 or 0.");
+    text.head(name, MetricKind::Gauge, "The last outcome of each check: 1 or 0.");
     for check in &made {
         let labels = [("name", check.name), ("type", check.probe)];
         text.row(name, &labels, u8::from(check.is_fine));
     }
     let name = "etcd_server_healthchecks_total";
-    text.head(name, Kind::Counter, "Checks made, by outcome.");
+    text.head(name, MetricKind::Counter, "Checks made, by outcome.");
     for check in &made {
         for (status, count) in [("success", check.succeeded), ("error", check.failed)] {
             if count > 0 {

@@ -1,6 +1,6 @@
 //! Families about the other members: connections, bytes, round trips and copied stores.
 
-use super::{Buckets, Kind, Sample, Text};
+use super::{Buckets, Exposition, MetricKind, Sample};
 use crate::base::metrics::{Counter, Gauge, Histogram};
 
 /// What is counted about one other member.
@@ -107,11 +107,15 @@ const FAMILIES: [(&str, &str, PeerValue, &str); 15] = [
         Times(|m| Buckets::in_s(&m.copies_received.took)), "Time in which a store was copied."),
 ];
 
-pub(super) fn write(sample: &Sample, text: &mut Text) {
+pub(super) fn write(sample: &Sample, text: &mut Exposition) {
     let (group, local) = (&sample.group, format!("{:x}", sample.member_id));
     let name = "etcd_network_known_peers";
     if !group.members.is_empty() {
-        text.head(name, Kind::Gauge, "1 for each member, this one included; 0 for a removed one.");
+        text.head(
+            name,
+            MetricKind::Gauge,
+            "1 for each member, this one included; 0 for a removed one.",
+        );
     }
     let removed = group.peers.keys().filter(|id| !group.members.contains(id));
     for id in group.members.iter().chain(removed) {
@@ -121,9 +125,9 @@ pub(super) fn write(sample: &Sample, text: &mut Text) {
     for (name, label, value, help) in FAMILIES.iter().filter(|_| !group.peers.is_empty()) {
         let name = format!("etcd_network_{name}");
         let kind = match value {
-            Count(_) => Kind::Counter,
-            Level(_) => Kind::Gauge,
-            Times(_) => Kind::Histogram,
+            Count(_) => MetricKind::Counter,
+            Level(_) => MetricKind::Gauge,
+            Times(_) => MetricKind::Histogram,
         };
         text.head(&name, kind, help);
         for (id, meters) in &group.peers {
@@ -139,7 +143,11 @@ pub(super) fn write(sample: &Sample, text: &mut Text) {
     let name = "etcd_server_learner_promote_failures";
     let mut refused = group.refused_promotions.iter().filter(|(_, count)| *count > 0).peekable();
     if refused.peek().is_some() {
-        text.head(name, Kind::Counter, "Promotions that this member has refused as the leader.");
+        text.head(
+            name,
+            MetricKind::Counter,
+            "Promotions that this member has refused as the leader.",
+        );
     }
     refused.for_each(|(reason, count)| text.row(name, &[("Reason", reason)], count));
 }

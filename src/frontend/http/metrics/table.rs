@@ -1,6 +1,6 @@
 //! The families that a sample fills, one line each.
 
-use super::{Buckets, Kind, Sample, Text};
+use super::{Buckets, Exposition, MetricKind, Sample};
 use crate::base::metrics::Histogram;
 
 /// Where a family's single value comes from.
@@ -16,7 +16,7 @@ enum From {
 
 struct Family {
     name: &'static str,
-    kind: Kind,
+    kind: MetricKind,
     help: &'static str,
     from: From,
 }
@@ -26,11 +26,11 @@ const fn counter(
     from: fn(&Sample) -> Option<u64>,
     help: &'static str,
 ) -> Family {
-    Family { name, kind: Kind::Counter, help, from: Count(from) }
+    Family { name, kind: MetricKind::Counter, help, from: Count(from) }
 }
 
 const fn gauge(name: &'static str, from: From, help: &'static str) -> Family {
-    Family { name, kind: Kind::Gauge, help, from }
+    Family { name, kind: MetricKind::Gauge, help, from }
 }
 
 const fn histogram(
@@ -38,7 +38,7 @@ const fn histogram(
     from: fn(&Sample) -> Option<&Buckets>,
     help: &'static str,
 ) -> Family {
-    Family { name, kind: Kind::Histogram, help, from: From::Buckets(from) }
+    Family { name, kind: MetricKind::Histogram, help, from: From::Buckets(from) }
 }
 
 /// A histogram of a part that this build does not have, as etcd shows it before its first use:
@@ -48,7 +48,7 @@ const fn empty<const N: usize, const FIRST_MS: u64>(
     help: &'static str,
 ) -> Family {
     let from = Empty(|| Buckets::in_s(&Histogram::<N>::new(FIRST_MS * 1_000_000)));
-    Family { name, kind: Kind::Histogram, help, from }
+    Family { name, kind: MetricKind::Histogram, help, from }
 }
 
 /// The same for durations in milliseconds.
@@ -57,7 +57,7 @@ const fn empty_ms<const N: usize, const FIRST_MS: u64>(
     help: &'static str,
 ) -> Family {
     let from = Empty(|| Buckets::in_ms(&Histogram::<N>::new(FIRST_MS * 1_000_000)));
-    Family { name, kind: Kind::Histogram, help, from }
+    Family { name, kind: MetricKind::Histogram, help, from }
 }
 
 use From::{Count, Empty, Real, Signed, Truth};
@@ -153,7 +153,7 @@ const FAMILIES: [Family; 89] = [
         "Files open."),
     Family {
         name: "process_cpu_seconds_total",
-        kind: Kind::Counter,
+        kind: MetricKind::Counter,
         help: "CPU time of the process in seconds.",
         from: Real(|s| s.process.cpu_s),
     },
@@ -276,7 +276,7 @@ fn floods(sample: &Sample) -> Option<u64> {
 }
 
 /// Writes the families with a single value.
-pub(super) fn write(sample: &Sample, text: &mut Text) {
+pub(super) fn write(sample: &Sample, text: &mut Exposition) {
     for family in &FAMILIES {
         let name = family.name;
         let mut one = |value: Option<&dyn std::fmt::Display>| {

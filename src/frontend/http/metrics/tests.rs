@@ -209,7 +209,7 @@ fn what_nobody_counts_is_left_out() {
 
 #[test]
 fn labels_are_escaped_and_histograms_add_up() {
-    let mut text = Text { out: String::new() };
+    let mut text = Exposition { out: String::new() };
     text.row("a", &[("x", "q\"\\\n")], 1);
     assert_eq!(text.out, "a{x=\"q\\\"\\\\\\n\"} 1\n");
     let mut sum = Buckets::default();

@@ -12,9 +12,9 @@ use rustls::{
     CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, Error, SignatureScheme,
 };
 
-use super::reason::{Peer, reason};
+use super::reason::{TlsSide, reason};
 use super::trust::{
-    Certificate, ChainVerifier, Purpose, TrustAnchors, matches_host, verify_handshake,
+    Certificate, CertificatePurpose, ChainVerifier, TrustAnchors, matches_host, verify_handshake,
 };
 use super::verifier::Rules;
 use super::{files, system};
@@ -54,7 +54,7 @@ impl Files<'_> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
         let builder = builder.with_safe_default_protocol_versions().map_err(broken)?;
-        let verifier = Verifier {
+        let verifier = ServerVerifier {
             anchors: (!self.is_unverified).then(|| self.trust_anchors(&ca_flag)).transpose()?,
             domain: domain.map(domain_name).transpose()?,
             rules: Rules::default(),
@@ -120,7 +120,7 @@ pub(in crate::runtime) fn for_peers(tls: &Tls, dir: &Path) -> Result<Arc<ClientC
         }
     };
     let domain = tls.domain.as_deref().map(domain_name).transpose()?;
-    let verifier = Verifier {
+    let verifier = ServerVerifier {
         anchors,
         domain,
         rules: Rules::load(tls)?,
@@ -155,7 +155,7 @@ pub(in crate::runtime) fn decrypt(
 ) -> io::Result<()> {
     loop {
         let state = tls.process_new_packets();
-        let state = state.map_err(|error| io::Error::other(reason(&error, Peer::Server)))?;
+        let state = state.map_err(|error| io::Error::other(reason(&error, TlsSide::Server)))?;
         let (from, length) = (plain.len(), state.plaintext_bytes_to_read());
         plain.resize(from + length, 0);
         tls.reader().read_exact(&mut plain[from..])?;
@@ -168,7 +168,7 @@ pub(in crate::runtime) fn decrypt(
 
 /// Verifies the certificates of servers.
 #[derive(Debug)]
-struct Verifier {
+struct ServerVerifier {
     /// `None`: any certificate is accepted, if the server has its key.
     anchors: Option<TrustAnchors>,
     /// What a certificate must name in place of the server's host.
@@ -177,7 +177,7 @@ struct Verifier {
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for Verifier {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -193,7 +193,8 @@ impl ServerCertVerifier for Verifier {
         let leaf = read(end_entity)?;
         let others = intermediates.iter().map(|der| read(der)).collect::<Result<Vec<_>, _>>()?;
         let algorithms = &self.algorithms;
-        let verifier = ChainVerifier { anchors, purpose: Purpose::Server, now, algorithms };
+        let verifier =
+            ChainVerifier { anchors, purpose: CertificatePurpose::Server, now, algorithms };
         verifier.verify(&leaf, &others)?;
         let server_name = self.domain.as_ref().unwrap_or(server_name);
         if !matches_host(leaf.names(), server_name) {

@@ -33,10 +33,10 @@ use crate::log;
 use crate::runtime::clock::Clock;
 pub(in crate::runtime) use files::read as read_file;
 use files::{Stamp, stamps};
-pub(in crate::runtime) use reason::{Peer, reason, reason_of_io};
+pub(in crate::runtime) use reason::{TlsSide, reason, reason_of_io};
 pub(in crate::runtime) use session::{Scratch, Secure, Session};
 use trust::{Certificate, TrustAnchors};
-use verifier::{Rules, Verifier};
+use verifier::{ClientVerifier, Rules};
 
 const SUITES: &str = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, \
                       TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, \
@@ -62,24 +62,24 @@ struct Loaded {
 }
 
 /// The TLS of one kind of port, as its files stand.
-pub(in crate::runtime) struct Credentials {
+pub(in crate::runtime) struct PortTls {
     tls: Tls,
     stamps: Vec<Option<Stamp>>,
     loaded: Loaded,
 }
 
-impl Credentials {
+impl PortTls {
     /// Reads the files for the first time. A certificate that is to be made goes below `dir`.
     ///
     /// # Errors
     /// A sentence that names the flag and the file.
-    pub(in crate::runtime) fn load(tls: &Tls, dir: &Path) -> Result<Credentials, String> {
+    pub(in crate::runtime) fn load(tls: &Tls, dir: &Path) -> Result<PortTls, String> {
         let mut tls = tls.clone();
         let (cert, key) = pair_files(&tls, dir)?;
         tls.pair = Pair::Files { cert, key };
         let stamps = stamps(&tls);
         let loaded = load(&tls)?;
-        Ok(Credentials { tls, stamps, loaded })
+        Ok(PortTls { tls, stamps, loaded })
     }
 
     /// What counts for a handshake that begins now.
@@ -219,12 +219,12 @@ fn provider(wanted: &[String]) -> Result<CryptoProvider, String> {
     Ok(provider)
 }
 
-fn verifier(tls: &Tls, provider: &CryptoProvider) -> Result<Option<Verifier>, String> {
+fn verifier(tls: &Tls, provider: &CryptoProvider) -> Result<Option<ClientVerifier>, String> {
     if !tls.demands_certificate {
         return Ok(None);
     }
     let anchors = trust_anchors(tls)?;
-    Ok(Some(Verifier {
+    Ok(Some(ClientVerifier {
         // Those of the system are too many to list in a handshake.
         subjects: if tls.trusted_ca.is_some() { anchors.subjects() } else { Vec::new() },
         anchors,

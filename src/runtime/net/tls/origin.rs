@@ -27,7 +27,7 @@ const REMEDY: &str = "add the caller's address to its certificate, or give this 
 
 /// That an address belongs to one of some host names.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in super::super) struct Claim {
+pub(in super::super) struct AddressClaim {
     from: IpAddr,
     hosts: Vec<String>,
 }
@@ -37,7 +37,7 @@ pub(in super::super) struct Claim {
 pub(in super::super) fn check(
     tls: &ServerConnection,
     from: IpAddr,
-) -> Result<Option<Claim>, String> {
+) -> Result<Option<AddressClaim>, String> {
     let Some([leaf, ..]) = tls.peer_certificates() else { return Ok(None) };
     let leaf = Certificate::read(leaf).ok_or("certificate is malformed")?;
     if matches_host(leaf.names(), &from.into()) {
@@ -54,11 +54,11 @@ pub(in super::super) fn check(
     match (&hosts[..], &addresses[..]) {
         ([], []) => Ok(None),
         ([], _) => Err(format!("{}; {REMEDY}", wrong_name(&addresses, &from.to_string()))),
-        _ => Ok(Some(Claim { from, hosts })),
+        _ => Ok(Some(AddressClaim { from, hosts })),
     }
 }
 
-impl Claim {
+impl AddressClaim {
     /// Asks DNS, which blocks. No question begins after `until`.
     fn is_true(&self, clock: Clock, until: Tick) -> bool {
         let leads_here = |host: &String| {
@@ -79,7 +79,7 @@ impl Claim {
     }
 
     fn refusal(&self, note: &str) -> String {
-        let Claim { from, hosts } = self;
+        let AddressClaim { from, hosts } = self;
         format!("tls: \"{from}\" does not match any of DNSNames {hosts:?}{note}; {REMEDY}")
     }
 }
@@ -109,9 +109,9 @@ fn name_of(address: IpAddr) -> Option<String> {
 /// and again takes only one.
 pub(in super::super) struct LookUps {
     /// With their deadlines. None: that has passed, and the thread still waits for the resolver.
-    running: BTreeMap<Claim, Option<Tick>>,
-    answer: Sender<(Claim, bool)>,
-    answers: Receiver<(Claim, bool)>,
+    running: BTreeMap<AddressClaim, Option<Tick>>,
+    answer: Sender<(AddressClaim, bool)>,
+    answers: Receiver<(AddressClaim, bool)>,
     waker: Arc<Waker>,
     clock: Clock,
 }
@@ -124,7 +124,7 @@ impl LookUps {
     }
 
     /// Sees to it that a verdict on the claim follows.
-    pub(in super::super) fn begin(&mut self, claim: &Claim) -> Result<(), String> {
+    pub(in super::super) fn begin(&mut self, claim: &AddressClaim) -> Result<(), String> {
         let (clock, until) = (self.clock, self.clock.now().plus_ms(LOOK_UP_MS));
         if let Some(deadline) = self.running.get_mut(claim) {
             deadline.get_or_insert(until);
@@ -146,7 +146,7 @@ impl LookUps {
     }
 
     /// The next claim that is answered or overdue.
-    pub(in super::super) fn verdict(&mut self) -> Option<(Claim, Result<(), String>)> {
+    pub(in super::super) fn verdict(&mut self) -> Option<(AddressClaim, Result<(), String>)> {
         if let Ok((claim, is_true)) = self.answers.try_recv() {
             self.running.remove(&claim);
             let verdict = if is_true { Ok(()) } else { Err(claim.refusal("")) };

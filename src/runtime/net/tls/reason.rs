@@ -8,7 +8,7 @@ use crate::runtime::log::date;
 
 /// The other end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::runtime) enum Peer {
+pub(in crate::runtime) enum TlsSide {
     Client,
     Server,
     /// Another member, whichever of the two has called.
@@ -28,20 +28,20 @@ impl std::fmt::Display for Date {
 }
 
 /// Explains a failed handshake with `peer`.
-pub(in crate::runtime) fn reason(error: &Error, peer: Peer) -> String {
+pub(in crate::runtime) fn reason(error: &Error, peer: TlsSide) -> String {
     match (error, peer) {
-        (Error::InvalidCertificate(why), Peer::Member) => member_refusal(why),
-        (Error::AlertReceived(alert), Peer::Member) => member_alert(*alert),
+        (Error::InvalidCertificate(why), TlsSide::Member) => member_refusal(why),
+        (Error::AlertReceived(alert), TlsSide::Member) => member_alert(*alert),
         (Error::InvalidCertificate(why), _) => refusal(why),
-        (Error::AlertReceived(alert), Peer::Server) => server_alert(*alert),
-        (Error::AlertReceived(alert), Peer::Client) => client_alert(*alert),
-        (Error::NoCertificatesPresented, Peer::Client | Peer::Member) => {
+        (Error::AlertReceived(alert), TlsSide::Server) => server_alert(*alert),
+        (Error::AlertReceived(alert), TlsSide::Client) => client_alert(*alert),
+        (Error::NoCertificatesPresented, TlsSide::Client | TlsSide::Member) => {
             "the client gave no certificate, and has to".to_owned()
         }
-        (Error::InvalidMessage(InvalidMessage::InvalidContentType), Peer::Server) => {
+        (Error::InvalidMessage(InvalidMessage::InvalidContentType), TlsSide::Server) => {
             "the server does not speak TLS there; http:// may reach it".to_owned()
         }
-        (Error::InvalidMessage(InvalidMessage::InvalidContentType), Peer::Member) => {
+        (Error::InvalidMessage(InvalidMessage::InvalidContentType), TlsSide::Member) => {
             "it does not speak TLS; use the scheme of its --listen-peer-urls".to_owned()
         }
         _ => error.to_string(),
@@ -49,7 +49,7 @@ pub(in crate::runtime) fn reason(error: &Error, peer: Peer) -> String {
 }
 
 /// Explains an error of a socket with TLS.
-pub(in crate::runtime) fn reason_of_io(error: &io::Error, peer: Peer) -> String {
+pub(in crate::runtime) fn reason_of_io(error: &io::Error, peer: TlsSide) -> String {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     match (inner, error.kind()) {
         (Some(error), _) => reason(error, peer),
@@ -205,7 +205,7 @@ mod tests {
             let expected = "etcd-0".try_into().expect("a name");
             let presented = presented.iter().map(ToString::to_string).collect();
             let error = CertificateError::NotValidForNameContext { expected, presented };
-            reason(&error.into(), Peer::Server)
+            reason(&error.into(), TlsSide::Server)
         };
         assert_eq!(
             explain(&["localhost", "127.0.0.1"]),
@@ -219,7 +219,7 @@ mod tests {
 
     #[test]
     fn errors_of_sockets_are_explained() {
-        let explain = |error| reason_of_io(&error, Peer::Server);
+        let explain = |error| reason_of_io(&error, TlsSide::Server);
         let alert = Error::AlertReceived(Alert::CertificateRequired);
         let alert = explain(io::Error::new(io::ErrorKind::InvalidData, alert));
         assert!(alert.starts_with("the server demands a client certificate"), "{alert}");

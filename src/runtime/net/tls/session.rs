@@ -136,7 +136,7 @@ impl Session {
         socket: &mut Socket,
     ) -> Poll<io::Result<()>> {
         while self.tls.wants_write() {
-            match self.tls.write_tls(&mut Sending { socket, cx }) {
+            match self.tls.write_tls(&mut SocketWriter { socket, cx }) {
                 Ok(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Poll::Pending,
@@ -159,7 +159,7 @@ impl Session {
 }
 
 /// The socket as the library writes to it.
-struct Sending<'a, 'b> {
+struct SocketWriter<'a, 'b> {
     socket: &'a mut Socket,
     cx: &'a mut Context<'b>,
 }
@@ -171,7 +171,7 @@ fn at_once(polled: Poll<io::Result<usize>>) -> io::Result<usize> {
     }
 }
 
-impl Write for Sending<'_, '_> {
+impl Write for SocketWriter<'_, '_> {
     fn write(&mut self, from: &[u8]) -> io::Result<usize> {
         at_once(self.socket.poll_write(self.cx, &[IoSlice::new(from)]))
     }

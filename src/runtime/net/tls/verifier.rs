@@ -14,13 +14,13 @@ use webpki::CertRevocationList;
 
 use super::files;
 use super::trust::{
-    Certificate, ChainVerifier, Purpose, TrustAnchors, matches_host, verify_handshake,
+    Certificate, CertificatePurpose, ChainVerifier, TrustAnchors, matches_host, verify_handshake,
 };
 use crate::config::Tls;
 
 /// Why a certificate with a valid chain is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Refusal {
+enum NameRefusal {
     /// It has none of the allowed host names. The text is what the flag begins with.
     Host(&'static str),
     /// Its common name is not allowed.
@@ -29,21 +29,21 @@ enum Refusal {
     Revoked(Vec<u8>),
 }
 
-impl std::fmt::Display for Refusal {
+impl std::fmt::Display for NameRefusal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // Tools match how these texts begin.
         match self {
-            Refusal::Host(side) => write!(
+            NameRefusal::Host(side) => write!(
                 f,
                 "client certificate authentication failed: the certificate holds none of the \
                  allowed host names; add one to --{side}-cert-allowed-hostname, or replace it"
             ),
-            Refusal::CommonName(side, name) => write!(
+            NameRefusal::CommonName(side, name) => write!(
                 f,
                 "client certificate authentication failed: the common name {name:?} is not \
                  allowed; add it to --{side}-cert-allowed-cn, or replace the certificate"
             ),
-            Refusal::Revoked(serial) => {
+            NameRefusal::Revoked(serial) => {
                 f.write_str("transport: certificate serial ")?;
                 for byte in serial.iter().skip_while(|byte| **byte == 0) {
                     write!(f, "{byte:02x}")?;
@@ -54,11 +54,11 @@ impl std::fmt::Display for Refusal {
     }
 }
 
-impl std::error::Error for Refusal {}
+impl std::error::Error for NameRefusal {}
 
 /// Verifies the certificates of clients.
 #[derive(Debug)]
-pub(super) struct Verifier {
+pub(super) struct ClientVerifier {
     pub(super) anchors: TrustAnchors,
     /// Subjects of the trust anchors. Clients choose a certificate by them.
     pub(super) subjects: Vec<DistinguishedName>,
@@ -110,11 +110,11 @@ impl Rules {
         leaf: &Certificate<'a>,
         others: &[Certificate<'a>],
     ) -> Result<(), CertificateError> {
-        let refused = |why: Refusal| CertificateError::Other(OtherError(Arc::new(why)));
+        let refused = |why: NameRefusal| CertificateError::Other(OtherError(Arc::new(why)));
         for certificate in std::iter::once(leaf).chain(others) {
             if self.is_revoked(certificate)? {
                 return Err(match self.is_for_peers {
-                    true => refused(Refusal::Revoked(certificate.serial.to_vec())),
+                    true => refused(NameRefusal::Revoked(certificate.serial.to_vec())),
                     false => CertificateError::Revoked,
                 });
             }
@@ -128,20 +128,20 @@ impl Rules {
         found.map(|found| found.is_some()).map_err(|_| CertificateError::UnknownRevocationStatus)
     }
 
-    fn check_names(&self, certificate: &Certificate<'_>) -> Result<(), Refusal> {
+    fn check_names(&self, certificate: &Certificate<'_>) -> Result<(), NameRefusal> {
         let is_match = |host: &ServerName<'_>| matches_host(certificate.names(), host);
         if !self.hosts.is_empty() && !self.hosts.iter().any(is_match) {
-            return Err(Refusal::Host(self.side()));
+            return Err(NameRefusal::Host(self.side()));
         }
         match certificate.common_name() {
             _ if self.common_names.is_empty() => Ok(()),
             Some(name) if self.common_names.contains(&name) => Ok(()),
-            name => Err(Refusal::CommonName(self.side(), name.unwrap_or_default())),
+            name => Err(NameRefusal::CommonName(self.side(), name.unwrap_or_default())),
         }
     }
 }
 
-impl ClientCertVerifier for Verifier {
+impl ClientCertVerifier for ClientVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &self.subjects
     }
@@ -156,7 +156,8 @@ impl ClientCertVerifier for Verifier {
         let leaf = read(end_entity)?;
         let others = intermediates.iter().map(|der| read(der)).collect::<Result<Vec<_>, _>>()?;
         let (anchors, algorithms) = (&self.anchors, &self.algorithms);
-        let verifier = ChainVerifier { anchors, purpose: Purpose::Client, now, algorithms };
+        let verifier =
+            ChainVerifier { anchors, purpose: CertificatePurpose::Client, now, algorithms };
         verifier.verify(&leaf, &others)?;
         self.rules.check(&leaf, &others)?;
         Ok(ClientCertVerified::assertion())

@@ -12,16 +12,16 @@ const LOG: &str = "ringbolt/wal";
 
 /// Where a data directory and its log lie.
 #[derive(Clone, Copy, Debug)]
-pub struct Location<'a> {
+pub struct DataLocation<'a> {
     /// The data directory.
     pub root: &'a Path,
     /// The folder of the log, if `--wal-dir` names one.
     pub wal_dir: Option<&'a Path>,
 }
 
-impl<'a, P: AsRef<Path> + ?Sized> From<&'a P> for Location<'a> {
-    fn from(root: &'a P) -> Location<'a> {
-        Location { root: root.as_ref(), wal_dir: None }
+impl<'a, P: AsRef<Path> + ?Sized> From<&'a P> for DataLocation<'a> {
+    fn from(root: &'a P) -> DataLocation<'a> {
+        DataLocation { root: root.as_ref(), wal_dir: None }
     }
 }
 
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     fn open(root: &Path, wal_dir: &Path) -> Result<DataDir, String> {
-        let location = Location { root, wal_dir: Some(wal_dir) };
+        let location = DataLocation { root, wal_dir: Some(wal_dir) };
         DataDir::open(location, || Ok::<NewMember, String>(member()))
     }
 

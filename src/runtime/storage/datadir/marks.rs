@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use super::{DataDir, Folders, sync_folder};
-use crate::base::members::{Members, Role};
+use crate::base::members::{MemberRole, Members};
 use crate::shard::wal::SegmentId;
 
 /// Exists while the member has to copy a store.
@@ -63,7 +63,8 @@ pub fn mark_lost(root: &Path, is_lost: bool) -> Result<(), String> {
 /// # Errors
 /// A sentence.
 pub fn note_peers(root: &Path, members: &Members, own: u64) -> Result<(), String> {
-    let others = members.iter().filter(|(id, member)| *id != own && member.role == Role::Voter);
+    let others =
+        members.iter().filter(|(id, member)| *id != own && member.role == MemberRole::Voter);
     let lines = others.map(|(id, member)| format!("{id:016x} {}\n", member.peer_urls.join(",")));
     let (folders, text) = (Folders::new(root), lines.collect::<Vec<_>>().concat());
     if !members.is_recorded() || folders.read_mark(PEERS).is_some_and(|known| known == text) {

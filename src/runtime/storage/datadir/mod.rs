@@ -42,7 +42,7 @@ use std::path::{Path, PathBuf};
 
 pub use copied::{CopiedStore, CopyFolder};
 pub use identity::{Identity, NewMember};
-pub use log_folder::Location;
+pub use log_folder::DataLocation;
 pub use marks::{mark_behind, mark_damaged, mark_lost, note_peers};
 pub use staging::Staged;
 
@@ -83,7 +83,7 @@ impl DataDir {
     /// # Errors
     /// A sentence that names the directory and says why it is not opened.
     pub fn open<'a>(
-        location: impl Into<Location<'a>>,
+        location: impl Into<DataLocation<'a>>,
         new_member: impl FnOnce() -> Result<NewMember, String>,
     ) -> Result<DataDir, String> {
         let places = Folders::new(location);
@@ -131,7 +131,7 @@ impl DataDir {
     /// # Errors
     /// A sentence: there is something already, or it cannot be made.
     pub fn make_unsealed<'a>(
-        location: impl Into<Location<'a>>,
+        location: impl Into<DataLocation<'a>>,
         member: NewMember,
     ) -> Result<DataDir, String> {
         let places = Folders::new(location);
@@ -250,8 +250,8 @@ fn failed(what: &str, path: &Path, why: &io::Error) -> String {
 }
 
 impl<'a> Folders<'a> {
-    fn new(location: impl Into<Location<'a>>) -> Folders<'a> {
-        let Location { root, wal_dir } = location.into();
+    fn new(location: impl Into<DataLocation<'a>>) -> Folders<'a> {
+        let DataLocation { root, wal_dir } = location.into();
         Folders { root, wal_dir }
     }
 

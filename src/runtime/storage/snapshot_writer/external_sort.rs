@@ -25,7 +25,7 @@ use zstd_safe::{CCtx, DCtx};
 
 use crate::base::record::Record;
 use crate::base::{ChangeId, Revision, Sub};
-use crate::bolt::write::{Shape, Sizes, Writer};
+use crate::bolt::write::{BoltShape, BoltWriter, ShapeBuilder};
 use crate::node::Bucket;
 use crate::shard::mvcc::hash::bucket_key;
 use crate::wire::call::SnapshotPart;
@@ -55,16 +55,16 @@ pub(super) struct ExternalSort {
     /// Where each run begins and ends.
     runs: Vec<(u64, u64)>,
     compressor: CCtx<'static>,
-    output: Option<Output>,
+    output: Option<BoltOutput>,
 }
 
 /// The bolt file as it is made.
-struct Output {
-    shape: Shape,
-    writer: Option<Writer>,
+struct BoltOutput {
+    shape: BoltShape,
+    writer: Option<BoltWriter>,
     buckets: VecDeque<Bucket>,
     entries: std::vec::IntoIter<(Bytes, Bytes)>,
-    records: Option<Merge>,
+    records: Option<RunMerge>,
     /// Pages that were made and not taken.
     pages: Vec<u8>,
     taken: u64,
@@ -161,12 +161,12 @@ impl ExternalSort {
         self.close_run()?;
         // What a run took in memory is for the merge now.
         (self.open, self.text) = (Vec::new(), Vec::new());
-        let mut sizes = Sizes::new();
+        let mut sizes = ShapeBuilder::new();
         for bucket in &buckets {
             sizes.bucket(bucket.name.as_bytes());
             bucket.entries.iter().for_each(|(key, value)| sizes.entry(key.len(), value.len()));
             if bucket.is_of_records() {
-                let mut merge = Merge::new(&self.file, &self.runs)?;
+                let mut merge = RunMerge::new(&self.file, &self.runs)?;
                 while let Some((key, value)) = merge.first() {
                     sizes.entry(key.1, value.len());
                     merge.next(&self.file)?;
@@ -175,8 +175,8 @@ impl ExternalSort {
         }
         let shape = sizes.finish();
         let mut pages = Vec::new();
-        let writer = Some(Writer::new(shape, &mut pages));
-        self.output = Some(Output {
+        let writer = Some(BoltWriter::new(shape, &mut pages));
+        self.output = Some(BoltOutput {
             shape,
             writer,
             buckets: buckets.into(),
@@ -211,7 +211,7 @@ impl ExternalSort {
     }
 }
 
-impl Output {
+impl BoltOutput {
     /// Writes one entry more, or what follows behind the last.
     fn go_on(&mut self, file: &File, runs: &[(u64, u64)]) -> io::Result<()> {
         let writer = self.writer.as_mut().ok_or(damaged("the file was ended already"))?;
@@ -227,7 +227,7 @@ impl Output {
         } else if let Some(bucket) = self.buckets.pop_front() {
             writer.bucket(bucket.name.as_bytes(), &mut self.pages);
             if bucket.is_of_records() {
-                self.records = Some(Merge::new(file, runs)?);
+                self.records = Some(RunMerge::new(file, runs)?);
             }
             self.entries = bucket.entries.into_iter();
         } else {
@@ -241,8 +241,8 @@ impl Output {
 }
 
 /// All runs side by side.
-struct Merge {
-    runs: Vec<Run>,
+struct RunMerge {
+    runs: Vec<SortedRun>,
     /// The next record of each run that has one.
     next: BinaryHeap<Reverse<(ChangeId, usize)>>,
     last: Option<ChangeId>,
@@ -250,29 +250,29 @@ struct Merge {
 }
 
 /// A run as it is read.
-struct Run {
+struct SortedRun {
     at: u64,
     end: u64,
     block: Bytes,
-    head: Head,
+    head: RunHead,
 }
 
 #[derive(Clone, Copy, Default)]
-struct Head {
+struct RunHead {
     at: ChangeId,
     is_tombstone: bool,
     len: usize,
 }
 
-impl Merge {
-    fn new(file: &File, runs: &[(u64, u64)]) -> io::Result<Merge> {
-        let open = |(at, end): &(u64, u64)| Run {
+impl RunMerge {
+    fn new(file: &File, runs: &[(u64, u64)]) -> io::Result<RunMerge> {
+        let open = |(at, end): &(u64, u64)| SortedRun {
             at: *at,
             end: *end,
             block: Bytes::new(),
-            head: Head::default(),
+            head: RunHead::default(),
         };
-        let mut merge = Merge {
+        let mut merge = RunMerge {
             runs: runs.iter().map(open).collect(),
             next: BinaryHeap::new(),
             last: None,
@@ -287,7 +287,7 @@ impl Merge {
     /// The first record that is left: its key with its length, and its value.
     fn first(&self) -> Option<(BucketKey, &[u8])> {
         let Reverse((_, run)) = self.next.peek()?;
-        let Run { block, head, .. } = &self.runs[*run];
+        let SortedRun { block, head, .. } = &self.runs[*run];
         Some((bucket_key(head.at, head.is_tombstone), &block[..head.len]))
     }
 
@@ -297,7 +297,7 @@ impl Merge {
         if self.last.replace(at).is_some_and(|last| last >= at) {
             return Err(damaged("two records of a snapshot have the same revision"));
         }
-        let Run { block, head, .. } = &mut self.runs[run];
+        let SortedRun { block, head, .. } = &mut self.runs[run];
         block.advance(head.len);
         self.read(file, run)
     }
@@ -321,13 +321,13 @@ impl Merge {
         if run.block.len() < len {
             return Err(damaged("a record in the scratch file is cut short"));
         }
-        run.head = Head { at, is_tombstone, len };
+        run.head = RunHead { at, is_tombstone, len };
         self.next.push(Reverse((at, number)));
         Ok(())
     }
 }
 
-impl Run {
+impl SortedRun {
     fn read_block(&mut self, file: &File, expander: &mut DCtx<'static>) -> io::Result<()> {
         let mut head = [0; BLOCK_HEAD_BYTES];
         file.read_exact_at(&mut head, self.at)?;
@@ -379,7 +379,7 @@ mod tests {
     /// The file that records in order make.
     fn expected(records: &[Record]) -> Vec<u8> {
         let key_of = |record: &Record| bucket_key(record.at(), record.is_tombstone());
-        let mut sizes = Sizes::new();
+        let mut sizes = ShapeBuilder::new();
         for bucket in buckets() {
             sizes.bucket(bucket.name.as_bytes());
             bucket.entries.iter().for_each(|(key, value)| sizes.entry(key.len(), value.len()));
@@ -388,7 +388,7 @@ mod tests {
             }
         }
         let mut out = Vec::new();
-        let mut writer = Writer::new(sizes.finish(), &mut out);
+        let mut writer = BoltWriter::new(sizes.finish(), &mut out);
         for bucket in buckets() {
             writer.bucket(bucket.name.as_bytes(), &mut out);
             bucket.entries.iter().for_each(|(key, value)| writer.entry(key, value, &mut out));

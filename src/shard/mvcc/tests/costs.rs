@@ -9,26 +9,28 @@ use crate::base::range::{Direction, KeyRange};
 use crate::base::record::{PutFields, Record};
 use crate::base::{LeaseId, Revision, Sub};
 use crate::shard::mvcc::range::ask;
-use crate::shard::mvcc::run::{Run, ShardRange};
-use crate::shard::mvcc::source::{AsOf, CountState, Counted, Source, Stop, Visitor, Walk};
+use crate::shard::mvcc::run::{ShardRange, ShardRun};
+use crate::shard::mvcc::source::{
+    AsOf, CountState, PartialCount, ReadStop, VersionSource, VersionVisitor, Walk,
+};
 use crate::shard::store::tests::Paged;
 use crate::wire::etcdserverpb as pb;
 
 /// Counts the keys that are visited.
 struct Visits<'a> {
-    below: &'a dyn Source,
+    below: &'a dyn VersionSource,
     count: Cell<usize>,
 }
 
-impl Source for Visits<'_> {
+impl VersionSource for Visits<'_> {
     fn walk(
         &self,
         range: &KeyRange,
         direction: Direction,
         after: Option<&[u8]>,
         as_of: AsOf,
-        visit: &mut Visitor<'_>,
-    ) -> Result<Walk, Stop> {
+        visit: &mut VersionVisitor<'_>,
+    ) -> Result<Walk, ReadStop> {
         self.below.walk(range, direction, after, as_of, &mut |key, live| {
             self.count.set(self.count.get() + 1);
             visit(key, live)
@@ -41,7 +43,7 @@ impl Source for Visits<'_> {
         as_of: AsOf,
         from: CountState,
         budget: usize,
-    ) -> Result<Counted, Stop> {
+    ) -> Result<PartialCount, ReadStop> {
         self.below.count_slice(range, as_of, from, budget)
     }
 
@@ -77,7 +79,7 @@ fn everything() -> pb::RangeRequest {
 }
 
 /// A run, and how many keys were visited for it.
-fn read(shard: &mut Paged, request: &pb::RangeRequest, as_of: AsOf) -> (Run, usize) {
+fn read(shard: &mut Paged, request: &pb::RangeRequest, as_of: AsOf) -> (ShardRun, usize) {
     shard.read(|store| {
         let source = Visits { below: store, count: Cell::new(0) };
         let run = ShardRange::run(ask(request, as_of), &source)?;

@@ -88,24 +88,24 @@ fn the_damage_is_told() {
     let mut codec = Codec::new(place(), PLAIN);
     let logical = content(1, 9_000);
     let (at, bytes) = sealed(&mut codec, &logical);
-    assert_eq!(codec.open(at, &bytes[..at.stored as usize - 1]), Err(Damage::Short));
-    assert_eq!(codec.open(at, &vec![0; bytes.len()]), Err(Damage::NoPage));
+    assert_eq!(codec.open(at, &bytes[..at.stored as usize - 1]), Err(PageDamage::Short));
+    assert_eq!(codec.open(at, &vec![0; bytes.len()]), Err(PageDamage::NoPage));
     let mut changed = bytes.clone();
     changed[60] ^= 1;
-    assert_eq!(codec.open(at, &changed), Err(Damage::Changed { sequence: 9 }));
+    assert_eq!(codec.open(at, &changed), Err(PageDamage::Changed { sequence: 9 }));
 
     let elsewhere = PageRef { unit: 41, ..at };
-    let misplaced = Damage::Misplaced { shard: IDENTITY.shard, unit: 40 };
+    let misplaced = PageDamage::Misplaced { shard: IDENTITY.shard, unit: 40 };
     assert_eq!(codec.open(elsewhere, &bytes), Err(misplaced));
     let mut of_shard = Codec::new(PageOwner { shard: ShardId(3), ..place() }, PLAIN);
     assert_eq!(of_shard.open(at, &bytes), Err(misplaced));
     let mut foreign = Codec::new(PageOwner { data_dir: 1, ..place() }, PLAIN);
-    assert_eq!(foreign.open(at, &bytes), Err(Damage::Foreign));
+    assert_eq!(foreign.open(at, &bytes), Err(PageDamage::Foreign));
 
     let mut newer = bytes.clone();
     newer[8] = 3;
     let checksum = crc32c::crc32c(&newer[..at.stored as usize]);
-    assert_eq!(codec.open(PageRef { checksum, ..at }, &newer), Err(Damage::Version(3)));
+    assert_eq!(codec.open(PageRef { checksum, ..at }, &newer), Err(PageDamage::Version(3)));
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn a_body_expands_to_what_the_reference_says_or_not_at_all() {
         lying[40..44].copy_from_slice(&logical.to_le_bytes());
         let checksum = crc32c::crc32c(&lying[..at.stored as usize]);
         let reference = PageRef { logical, checksum, ..at };
-        assert_eq!(codec.open(reference, &lying), Err(Damage::Body), "{logical}");
+        assert_eq!(codec.open(reference, &lying), Err(PageDamage::Body), "{logical}");
     }
     assert_eq!(codec.open(at, &bytes).map(|page| page.len()), Ok(100_000));
 }

@@ -68,12 +68,12 @@ impl Life {
     fn finish(&mut self, at: usize) {
         let is_page = matches!(
             self.rig.pending[at].0.action,
-            Action::Write { unit, .. } if unit >= SUPERBLOCK_UNITS
+            PageAction::Write { unit, .. } if unit >= SUPERBLOCK_UNITS
         );
         let has_space = !is_page || !self.prng.percent(1);
         let result = if has_space { Ok(()) } else { Err(DiskFault::NoSpace) };
         self.rig.finish_with(at, result).unwrap_or_else(|fault| panic!("{fault}"));
-        if self.rig.done.pop() == Some(Done::NoSpace) {
+        if self.rig.done.pop() == Some(PageCompletion::NoSpace) {
             self.abandoned += 1;
             self.edits = None;
             self.leaves = self.sealed[&self.sequence()].clone();

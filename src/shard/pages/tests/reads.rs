@@ -20,7 +20,7 @@ fn equal_wishes_are_read_once() {
     }
     assert_eq!(rig.pending.len(), 2);
     rig.settle();
-    assert_eq!(rig.reads, [Read::Page(refs[0]), Read::Page(refs[1])]);
+    assert_eq!(rig.reads, [ReadOutcome::Page(refs[0]), ReadOutcome::Page(refs[1])]);
     assert_eq!(rig.file.page(refs[1]).as_deref(), Some(&content(1, 10_000)[..]));
     assert_eq!(rig.file.page(refs[2]), None);
     assert!(rig.file.request_page(refs[0]));
@@ -49,8 +49,8 @@ fn a_damaged_page_is_not_served() {
     assert!(rig.load(refs[0]).is_ok());
     let fault = rig.load(refs[1]).expect_err("a bit has flipped");
     let file = FileId(IDENTITY.shard);
-    let damage = Damage::Changed { sequence: 1 };
-    assert_eq!(fault, Fault::Damaged { file, at: refs[1], damage });
+    let damage = PageDamage::Changed { sequence: 1 };
+    assert_eq!(fault, PageFault::Damaged { file, at: refs[1], damage });
     let text = fault.to_string();
     assert!(text.contains(&format!("shards/2.pages: the page of {}", refs[1].extent())), "{text}");
     assert_eq!(rig.file.page(refs[1]), None);
@@ -73,15 +73,15 @@ fn a_read_of_a_place_that_was_freed_comes_to_nothing() {
     // The last ones wait for the first to end.
     assert!(refs.iter().all(|at| rig.file.request_page(*at)));
     rig.submit_pending();
-    let reads: Vec<(DiskOp, usize)> = rig.pending.drain(..).collect();
+    let reads: Vec<(PageOp, usize)> = rig.pending.drain(..).collect();
     rig.checkpoint(&[content(50, 10_000)], &[refs[0], refs[39]]);
     let taken = rig.checkpoint(&[content(51, 10_000)], &[]);
     assert_eq!(taken[0].unit, refs[0].unit, "another page lies there now");
     rig.reads.clear();
     rig.pending.extend(reads);
     rig.settle();
-    assert!(rig.reads.contains(&Read::Void(refs[0])));
-    assert!(rig.reads.contains(&Read::Page(refs[1])));
+    assert!(rig.reads.contains(&ReadOutcome::Void(refs[0])));
+    assert!(rig.reads.contains(&ReadOutcome::Page(refs[1])));
     assert_eq!(rig.reads.len(), 39, "the last one was not read any more");
     assert_eq!(rig.file.page(refs[0]), None);
     assert_eq!(rig.load(taken[0]).as_deref(), Ok(&content(51, 10_000)[..]));
@@ -117,12 +117,15 @@ fn a_scrub_reads_past_the_cache_at_its_pace() {
     let second = 1_000_000_000;
     assert!((second - 10..=second).contains(&now.0), "all of it in a second, {}", now.0);
     assert_eq!(scrub.progress(), (10, bytes));
-    assert_eq!(rig.reads[10..], refs.iter().map(|at| Read::Checked(*at)).collect::<Vec<_>>());
+    assert_eq!(
+        rig.reads[10..],
+        refs.iter().map(|at| ReadOutcome::Checked(*at)).collect::<Vec<_>>()
+    );
 
     let offset = refs[4].extent().offset() as usize;
     rig.disk.bytes[offset + 60] ^= 1;
     assert!(rig.file.page(refs[4]).is_some(), "the cache has it");
     scrub.offer(now, refs[4], &mut rig.file);
     rig.submit_pending();
-    assert!(matches!(rig.finish(0), Err(Fault::Damaged { .. })));
+    assert!(matches!(rig.finish(0), Err(PageFault::Damaged { .. })));
 }

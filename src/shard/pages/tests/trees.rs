@@ -9,11 +9,11 @@ use super::*;
 use crate::base::range::KeyRange;
 use crate::base::record::{PutFields, Record};
 use crate::base::{LeaseId, Sub};
-use crate::shard::tree::{self, Kind, Merge, Reader, Step, Stop};
+use crate::shard::tree::{self, MergeStep, ReadStop, TreeKind, TreeMerge, TreeReader};
 
 /// Two pages of each level, and little more.
 const CACHE_BYTES: usize = 400 << 10;
-const KINDS: [Kind; 2] = [Kind::Current, Kind::Meta];
+const KINDS: [TreeKind; 2] = [TreeKind::Current, TreeKind::Meta];
 /// Keys begin with so many equal bytes, which separators have to hold, too.
 const COMMON_BYTES: usize = 1_500;
 const NUMBERS: u64 = 1_500;
@@ -75,7 +75,7 @@ impl World {
         key.into()
     }
 
-    fn any_value(&mut self, kind: Kind, key: &Bytes) -> Option<Bytes> {
+    fn any_value(&mut self, kind: TreeKind, key: &Bytes) -> Option<Bytes> {
         self.revision += 1;
         let len = match self.prng.below(200) {
             0 => 80_000 + self.prng.below(20_000),
@@ -86,7 +86,7 @@ impl World {
         let value = content(self.revision as u64, len as usize);
         match (kind, self.prng.below(10)) {
             (_, 0..2) => None,
-            (Kind::Current, _) => {
+            (TreeKind::Current, _) => {
                 let revision = Revision(self.revision);
                 let (create, sub, lease) = (revision, Sub(0), LeaseId::NONE);
                 let fields =
@@ -97,7 +97,7 @@ impl World {
         }
     }
 
-    fn any_changes(&mut self, kind: Kind) -> BTreeMap<Bytes, Option<Bytes>> {
+    fn any_changes(&mut self, kind: TreeKind) -> BTreeMap<Bytes, Option<Bytes>> {
         let size = self.prng.below(3) as usize;
         let count = self.prng.below([3, 40, 400][size]);
         let keys: Vec<Bytes> = (0..count).map(|_| self.any_key()).collect();
@@ -142,7 +142,7 @@ impl World {
         let [current, meta] = trees.map(|root| root.map(|root| root.stored()));
         let roots = Roots { current, meta, ..Roots::default() };
         let sequence = self.sequence() + 1;
-        self.rig.file.seal(State { roots, ..state(sequence as i64, None) });
+        self.rig.file.seal(CheckpointState { roots, ..state(sequence as i64, None) });
         self.sealed.insert(sequence, plain);
         self.rig.submit_pending();
         while !self.rig.file.is_idle() {
@@ -158,20 +158,20 @@ impl World {
 
     fn merge(
         &mut self,
-        kind: Kind,
+        kind: TreeKind,
         root: Option<tree::Root>,
         changes: &BTreeMap<Bytes, Option<Bytes>>,
         plain: &Plain,
     ) -> Result<Option<tree::Root>, Cut> {
         let mut seen = 0;
-        let mut take = |change: &tree::Change, old: Option<Bytes>| {
+        let mut take = |change: &tree::TreeChange, old: Option<Bytes>| {
             assert_eq!(old.as_ref(), plain.get(&change.key), "what the merge replaced");
             seen += 1;
             change.value.clone()
         };
         let all = changes.iter().map(|(key, value)| (key.clone(), value.clone()));
-        let all = all.map(|(key, value)| tree::Change { key, value: value.map(Into::into) });
-        let mut merge = Merge::new((kind, Sizes::default()), root, Revision(0), all);
+        let all = all.map(|(key, value)| tree::TreeChange { key, value: value.map(Into::into) });
+        let mut merge = TreeMerge::new((kind, PageSizes::default()), root, Revision(0), all);
         let root = loop {
             while !self.rig.file.has_room() || self.prng.percent(30) {
                 self.rig.submit_pending();
@@ -182,9 +182,9 @@ impl World {
             }
             let budget = [1_000, 100_000, 400_000][self.prng.below(3) as usize];
             match merge.step(&mut self.rig.file, &mut take, budget).expect("an intact tree") {
-                Step::Paused => {}
-                Step::Wanted(pages) => self.load(&pages),
-                Step::Done(root) => break root,
+                MergeStep::Paused => {}
+                MergeStep::Wanted(pages) => self.load(&pages),
+                MergeStep::Done(root) => break root,
             }
         };
         assert_eq!(seen, changes.len());
@@ -199,7 +199,7 @@ impl World {
         let at = self.prng.below(self.rig.pending.len() as u64) as usize;
         let is_page = matches!(
             self.rig.pending[at].0.action,
-            Action::Write { unit, .. } if unit >= SUPERBLOCK_UNITS
+            PageAction::Write { unit, .. } if unit >= SUPERBLOCK_UNITS
         );
         let has_space = !is_page || self.prng.below(100) > 0;
         let result = if has_space { Ok(()) } else { Err(DiskFault::NoSpace) };
@@ -224,7 +224,7 @@ impl World {
             assert!(self.rig.file.request_page(*at), "few pages are wished for");
         }
         self.rig.submit_pending();
-        let is_read = |(op, _): &(DiskOp, usize)| matches!(op.action, Action::Read { .. });
+        let is_read = |(op, _): &(PageOp, usize)| matches!(op.action, PageAction::Read { .. });
         while let Some(read) = self.rig.pending.iter().position(is_read) {
             self.rig.finish(read).unwrap_or_else(|fault| panic!("{fault}"));
         }
@@ -267,17 +267,17 @@ impl World {
             for call in 0.. {
                 assert!(call < 2_000, "a walk that never ends, at {last:?} of {root:?}");
                 let behind = last.clone();
-                let mut visit = |entry: tree::Entry<'_>| {
+                let mut visit = |entry: tree::LeafEntry<'_>| {
                     let (key, value) = expected.next().expect("an entry that was put in");
                     assert!(key == entry.key() && value == entry.value(), "{kind:?}: {key:?}");
                     last = Some(key.clone());
                     ControlFlow::Continue(())
                 };
-                let reader = Reader::new(kind, root, &self.rig.file);
+                let reader = TreeReader::new(kind, root, &self.rig.file);
                 match reader.walk(&KeyRange::all(), behind.as_deref(), &mut visit) {
                     Ok(_) => break,
-                    Err(Stop::Wanted(pages)) => self.load(&pages),
-                    Err(Stop::Damaged(damaged)) => panic!("{damaged}"),
+                    Err(ReadStop::Wanted(pages)) => self.load(&pages),
+                    Err(ReadStop::Damaged(damaged)) => panic!("{damaged}"),
                 }
             }
             assert_eq!(expected.next(), None, "an entry that the walk did not find");
@@ -310,7 +310,7 @@ fn a_page_that_no_tree_wrote_is_not_served() {
     let written = rig.checkpoint(&[b"intact, and no page of a tree".to_vec()], &[]);
     let mut rig = rig.crash(&mut Prng::new(1)).expect("a whole file");
     let fault = rig.load(written[0]).expect_err("a page that is none");
-    let damage = Damage::Contents("a page above the height of any tree");
-    assert_eq!(fault, Fault::Damaged { file: FileId(IDENTITY.shard), at: written[0], damage });
+    let damage = PageDamage::Contents("a page above the height of any tree");
+    assert_eq!(fault, PageFault::Damaged { file: FileId(IDENTITY.shard), at: written[0], damage });
     assert!(fault.to_string().contains("its checksum holds and it is a page above"), "{fault}");
 }

@@ -6,13 +6,13 @@ use crate::base::limits::{
 };
 
 fn kinds(rig: &Rig) -> Vec<&'static str> {
-    let kind = |(op, _): &(DiskOp, usize)| match op.action {
-        Action::Read { .. } => "read",
-        Action::Write { unit, .. } if unit < SUPERBLOCK_UNITS => "superblock",
-        Action::Write { .. } => "page",
-        Action::Sync => "sync",
-        Action::Cut { .. } => "cut",
-        Action::Punch { .. } => "punch",
+    let kind = |(op, _): &(PageOp, usize)| match op.action {
+        PageAction::Read { .. } => "read",
+        PageAction::Write { unit, .. } if unit < SUPERBLOCK_UNITS => "superblock",
+        PageAction::Write { .. } => "page",
+        PageAction::Sync => "sync",
+        PageAction::Cut { .. } => "cut",
+        PageAction::Punch { .. } => "punch",
     };
     rig.pending.iter().map(kind).collect()
 }
@@ -44,7 +44,7 @@ fn the_superblock_follows_the_pages() {
     }
     rig.finish(0).expect("a good disk");
     let written = pages.iter().map(|at| at.extent().bytes()).sum();
-    assert_eq!(rig.done.last(), Some(&Done::Durable { written }));
+    assert_eq!(rig.done.last(), Some(&PageCompletion::Durable { written }));
     assert_eq!(rig.file.newest().state, state(2, Some(pages[2])));
     rig.settle();
     assert!(rig.file.is_idle());
@@ -102,7 +102,7 @@ fn a_failed_operation_is_final() {
         }
         let cause = DiskFault::Os(5);
         let fault = rig.finish_with(0, Err(cause)).expect_err("it failed");
-        assert!(matches!(fault, Fault::Failed { cause: DiskFault::Os(5), .. }), "{fault}");
+        assert!(matches!(fault, PageFault::Failed { cause: DiskFault::Os(5), .. }), "{fault}");
         assert_eq!((rig.file.fault(), rig.file.is_idle()), (Some(fault), false));
         rig.submit_pending();
         while !rig.pending.is_empty() {
@@ -129,13 +129,13 @@ fn want_of_space_gives_up_the_checkpoint_alone() {
     rig.file.seal(state(3, Some(late)));
     rig.submit_pending();
     while !rig.pending.is_empty() {
-        assert_ne!(rig.done.last(), Some(&Done::NoSpace), "others are in flight");
+        assert_ne!(rig.done.last(), Some(&PageCompletion::NoSpace), "others are in flight");
         rig.finish(0).expect("no fault");
         if rig.file.is_clearing() {
             break;
         }
     }
-    assert_eq!(rig.done.last(), Some(&Done::NoSpace));
+    assert_eq!(rig.done.last(), Some(&PageCompletion::NoSpace));
     rig.settle();
     cut(&mut rig);
     assert_eq!((rig.file.used_units(), rig.file.file_units()), (used, units), "as before");
@@ -202,8 +202,8 @@ fn much_space_is_given_back_piece_by_piece() {
         let before = rig.file.file_units();
         rig.submit_pending();
         match &rig.pending[0].0.action {
-            Action::Cut { units } => cuts.push(*units),
-            Action::Punch { extent } => {
+            PageAction::Cut { units } => cuts.push(*units),
+            PageAction::Punch { extent } => {
                 assert!(
                     (PAGE_PUNCH_UNITS_MIN..PAGE_TRIM_UNITS + PAGE_PUNCH_UNITS_MIN)
                         .contains(&extent.units)

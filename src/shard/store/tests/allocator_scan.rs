@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use crate::base::limits::ADOPT_SLICE_PAGES;
-use crate::shard::mvcc::source::Stop;
+use crate::shard::mvcc::source::ReadStop;
 use crate::shard::pages::{PageRef, Pages};
 use crate::shard::store::Trees;
 use crate::shard::store::allocator_scan::AllocatorScan;
@@ -60,7 +60,7 @@ fn a_tree_of_more_pages_than_its_file_has_units_is_told() {
             Err(stop) => break stop,
         }
     };
-    let Stop::Damaged(damaged) = stop else { panic!("{stop:?}") };
+    let ReadStop::Damaged(damaged) = stop else { panic!("{stop:?}") };
     assert_eq!(damaged.what, "of trees with more pages than their file has units");
     assert!(same.read.get() < 1_000);
 }

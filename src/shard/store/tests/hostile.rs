@@ -31,11 +31,11 @@ fn paged() -> Paged {
 /// What is wrong, as a read tells it.
 fn wrong<T: std::fmt::Debug>(
     paged: &mut Paged,
-    mut read: impl FnMut(&Store) -> Result<T, Stop>,
+    mut read: impl FnMut(&Store) -> Result<T, ReadStop>,
 ) -> String {
     for _ in 0..100 {
         match read(&paged.store) {
-            Err(Stop::Damaged(damaged)) => return damaged.to_string(),
+            Err(ReadStop::Damaged(damaged)) => return damaged.to_string(),
             Err(stop) => paged.bring(stop),
             Ok(found) => panic!("{found:?} was read"),
         }

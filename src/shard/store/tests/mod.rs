@@ -11,12 +11,12 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::{ScrubSettings, Settings, Store, WorkError};
+use super::{ScrubSettings, Store, StoreSettings, WorkError};
 use crate::base::prng::Prng;
 use crate::base::{RaftIndex, ShardId, Term, Tick};
-use crate::shard::Sizes;
-use crate::shard::mvcc::source::Stop;
-use crate::shard::pages::{Action, DiskOp, Identity, PageRef, Superblock, UNIT_BYTES};
+use crate::shard::PageSizes;
+use crate::shard::mvcc::source::ReadStop;
+use crate::shard::pages::{FileIdentity, PageAction, PageOp, PageRef, Superblock, UNIT_BYTES};
 use crate::shard::wal::ChainPoint;
 
 /// A store, its file's bytes and the operations under way.
@@ -24,7 +24,7 @@ use crate::shard::wal::ChainPoint;
 pub(in crate::shard) struct Paged {
     pub(in crate::shard) store: Store,
     file: Vec<u8>,
-    pending: Vec<DiskOp>,
+    pending: Vec<PageOp>,
     index: u64,
     /// A slice of work takes a millisecond.
     now: Tick,
@@ -33,7 +33,7 @@ pub(in crate::shard) struct Paged {
 impl Paged {
     /// An empty one with a cache of so many bytes.
     pub(in crate::shard) fn new(seed: u64, cache_bytes: usize) -> Paged {
-        let identity = Identity {
+        let identity = FileIdentity {
             data_dir: 5,
             cluster: 6,
             member: 7,
@@ -42,13 +42,13 @@ impl Paged {
             hash_seed: seed,
         };
         let scrub = ScrubSettings { rest_ms: None, bytes_per_s: 1 };
-        let settings = Settings {
+        let settings = StoreSettings {
             cache_bytes,
             cache_pages: 0,
             memtable_bytes: 1 << 30,
             seed,
             scrub,
-            sizes: Sizes::default(),
+            sizes: PageSizes::default(),
         };
         let store = Store::open(Superblock::fresh(identity), 16 << 10, BTreeSet::new(), settings);
         let store = store.expect("an empty superblock");
@@ -58,7 +58,7 @@ impl Paged {
     /// Reads until nothing is missing.
     pub(in crate::shard) fn read<T>(
         &mut self,
-        mut read: impl FnMut(&Store) -> Result<T, Stop>,
+        mut read: impl FnMut(&Store) -> Result<T, ReadStop>,
     ) -> T {
         for _ in 0..10_000 {
             match read(&self.store) {
@@ -70,8 +70,8 @@ impl Paged {
     }
 
     /// Brings what a read lacks.
-    pub(in crate::shard) fn bring(&mut self, stop: Stop) {
-        let Stop::Wanted(pages) = stop else { panic!("{stop:?}") };
+    pub(in crate::shard) fn bring(&mut self, stop: ReadStop) {
+        let ReadStop::Wanted(pages) = stop else { panic!("{stop:?}") };
         self.request_pages(&pages);
         while self.pending.iter().any(is_read) {
             let at = self.pending.iter().position(is_read).expect("a read under way");
@@ -124,15 +124,15 @@ impl Paged {
     }
 
     fn finish(&mut self, at: usize) {
-        let DiskOp { token, action } = self.pending.swap_remove(at);
+        let PageOp { token, action } = self.pending.swap_remove(at);
         let unit = usize::try_from(UNIT_BYTES).expect("a small unit");
         let read = match action {
-            Action::Read { extent } => {
+            PageAction::Read { extent } => {
                 let start = extent.unit as usize * unit;
                 let end = (start + extent.units as usize * unit).min(self.file.len());
                 Some(Bytes::copy_from_slice(&self.file[start.min(end)..end]))
             }
-            Action::Write { unit: first, blocks } => {
+            PageAction::Write { unit: first, blocks } => {
                 let start = first as usize * unit;
                 let len = self.file.len().max(start + blocks.padded_len());
                 self.file.resize(len, 0);
@@ -142,12 +142,12 @@ impl Paged {
                 }
                 None
             }
-            Action::Sync => None,
-            Action::Cut { units } => {
+            PageAction::Sync => None,
+            PageAction::Cut { units } => {
                 self.file.truncate(units as usize * unit);
                 None
             }
-            Action::Punch { extent } => {
+            PageAction::Punch { extent } => {
                 let start = extent.unit as usize * unit;
                 self.file[start..start + extent.units as usize * unit].fill(0);
                 None
@@ -166,6 +166,6 @@ impl Paged {
     }
 }
 
-fn is_read(op: &DiskOp) -> bool {
-    matches!(op.action, Action::Read { .. })
+fn is_read(op: &PageOp) -> bool {
+    matches!(op.action, PageAction::Read { .. })
 }

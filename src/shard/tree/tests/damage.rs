@@ -8,18 +8,18 @@ use crate::base::range::KeyRange;
 fn tree(disk: &Disk) -> Option<Root> {
     let name = |number: u64| format!("{}{number:06}", "k".repeat(1_500)).into_bytes();
     let one = |number| change(&name(number), Some(put(&name(number), 2, &[1; 100])));
-    merge(disk, Kind::Current, None, 0, (0..1_500).map(one).collect(), usize::MAX).0
+    merge(disk, TreeKind::Current, None, 0, (0..1_500).map(one).collect(), usize::MAX).0
 }
 
 /// Reads and merges all of a tree; errors are welcome, panics and endless loops are not.
 fn use_all(disk: &Disk, root: Option<Root>) -> bool {
     let mut is_damaged = false;
-    let mut call = |call: &mut dyn FnMut() -> Result<(), Stop>| {
+    let mut call = |call: &mut dyn FnMut() -> Result<(), ReadStop>| {
         loop {
             match call() {
                 Ok(()) => return,
-                Err(Stop::Wanted(pages)) => disk.load(&pages),
-                Err(Stop::Damaged(damaged)) => {
+                Err(ReadStop::Wanted(pages)) => disk.load(&pages),
+                Err(ReadStop::Damaged(damaged)) => {
                     assert!(damaged.to_string().contains("is damaged: "));
                     is_damaged = true;
                     return;
@@ -27,12 +27,12 @@ fn use_all(disk: &Disk, root: Option<Root>) -> bool {
             }
         }
     };
-    let reader = disk.reader(Kind::Current, root);
+    let reader = disk.reader(TreeKind::Current, root);
     let some = Bytes::from("k".repeat(1_500) + "000700");
     let range = KeyRange::from_request(some.clone(), Bytes::from_static(&[0]));
     call(&mut || reader.get(&some).map(|_| ()));
     call(&mut || reader.digest(&range).map(|_| ()));
-    let visit = &mut |_: Entry<'_>| ControlFlow::Continue(());
+    let visit = &mut |_: LeafEntry<'_>| ControlFlow::Continue(());
     call(&mut || reader.walk(&KeyRange::all(), None, visit).map(|_| ()));
     call(&mut || reader.walk_back(&range, None, visit).map(|_| ()));
     is_damaged
@@ -70,14 +70,18 @@ fn damaged_pages_are_named_and_never_panic() {
         }
         damaged += u32::from(use_all(&disk, root));
         let every = tree_changes();
-        let mut merge =
-            Merge::new((Kind::Current, Sizes::default()), root, Revision(0), every.into_iter());
+        let mut merge = TreeMerge::new(
+            (TreeKind::Current, PageSizes::default()),
+            root,
+            Revision(0),
+            every.into_iter(),
+        );
         let mut sink = Loose(disk.clone());
         loop {
             match merge.step(&mut sink, &mut |change, _| change.value.clone(), usize::MAX) {
-                Ok(Step::Wanted(pages)) => disk.load(&pages),
-                Ok(Step::Paused) => {}
-                Ok(Step::Done(_)) | Err(_) => break,
+                Ok(MergeStep::Wanted(pages)) => disk.load(&pages),
+                Ok(MergeStep::Paused) => {}
+                Ok(MergeStep::Done(_)) | Err(_) => break,
             }
         }
     }
@@ -105,7 +109,7 @@ impl PageSink for Loose {
     fn free(&mut self, _: PageRef) {}
 }
 
-fn tree_changes() -> Vec<Change> {
+fn tree_changes() -> Vec<TreeChange> {
     let name = |number: u64| format!("{}{number:06}", "k".repeat(1_500)).into_bytes();
     let one = |number| change(&name(number), Some(put(&name(number), 3, &[1; 50])));
     (0..1_500).step_by(7).map(one).collect()
@@ -122,7 +126,7 @@ fn reachable(disk: &Disk, root: Option<Root>) -> Vec<PageRef> {
         if level == 0 {
             continue;
         }
-        let Ok(page) = Page::open(bytes.clone(), Kind::Current, level) else { continue };
+        let Ok(page) = Page::open(bytes.clone(), TreeKind::Current, level) else { continue };
         let children = (0..page.len()).filter_map(|place| page.child(place).ok());
         open.extend(children.flat_map(|child| child.pages()).map(|at| (at, level - 1)));
     }

@@ -15,7 +15,7 @@ use super::page::Page;
 use super::*;
 use crate::base::limits::PAGE_LOGICAL_BYTES_MAX;
 use crate::base::prng::Prng;
-use crate::base::record::{PutFields, Record, Turn};
+use crate::base::record::{KeyTransition, PutFields, Record};
 use crate::base::{LeaseId, Revision, Sub};
 use crate::shard::pages::{HEADER_BYTES, PageRef, PageSink, Pages, SUPERBLOCK_UNITS};
 use bytes::Bytes;
@@ -105,23 +105,23 @@ impl Disk {
     }
 
     /// Calls until nothing is missing.
-    fn wait<T>(&self, mut call: impl FnMut() -> Result<T, Stop>) -> T {
+    fn wait<T>(&self, mut call: impl FnMut() -> Result<T, ReadStop>) -> T {
         let mut last = Vec::new();
         for _ in 0..10_000 {
             match call() {
                 Ok(found) => return found,
-                Err(Stop::Wanted(pages)) => {
+                Err(ReadStop::Wanted(pages)) => {
                     self.load(&pages);
                     last = pages;
                 }
-                Err(Stop::Damaged(damaged)) => panic!("{damaged}"),
+                Err(ReadStop::Damaged(damaged)) => panic!("{damaged}"),
             }
         }
         panic!("a call that never ends, last for {last:?}");
     }
 
-    fn reader(&self, kind: Kind, root: Option<Root>) -> Reader<'_> {
-        Reader::new(kind, root, self)
+    fn reader(&self, kind: TreeKind, root: Option<Root>) -> TreeReader<'_> {
+        TreeReader::new(kind, root, self)
     }
 
     /// Has the next merge move some pages, or none.
@@ -143,26 +143,30 @@ type Old = Vec<(Bytes, Option<Bytes>)>;
 /// A merge from end to end, then the check of all pages.
 fn merge(
     disk: &Disk,
-    kind: Kind,
+    kind: TreeKind,
     root: Option<Root>,
     drop_below: i64,
-    changes: Vec<Change>,
+    changes: Vec<TreeChange>,
     budget: usize,
 ) -> (Option<Root>, Old) {
     let mut old = Old::new();
-    let mut merge =
-        Merge::new((kind, Sizes::default()), root, Revision(drop_below), changes.into_iter());
+    let mut merge = TreeMerge::new(
+        (kind, PageSizes::default()),
+        root,
+        Revision(drop_below),
+        changes.into_iter(),
+    );
     let mut sink = disk.clone();
     let (moves_from, new) = (disk.moves_from(), SUPERBLOCK_UNITS + disk.0.borrow().units);
     let root = loop {
-        let mut take = |change: &Change, value: Option<Bytes>| {
+        let mut take = |change: &TreeChange, value: Option<Bytes>| {
             old.push((change.key.clone(), value));
             change.value.clone()
         };
         match merge.step(&mut sink, &mut take, budget).expect("an intact tree") {
-            Step::Paused => {}
-            Step::Wanted(pages) => disk.load(&pages),
-            Step::Done(root) => break root,
+            MergeStep::Paused => {}
+            MergeStep::Wanted(pages) => disk.load(&pages),
+            MergeStep::Done(root) => break root,
         }
     };
     check_all(disk, kind, root);
@@ -172,7 +176,7 @@ fn merge(
 }
 
 /// Checks every page below `root`, and that all other pages were freed; then forgets those.
-fn check_all(disk: &Disk, kind: Kind, root: Option<Root>) {
+fn check_all(disk: &Disk, kind: TreeKind, root: Option<Root>) {
     let inner = &mut *disk.0.borrow_mut();
     let mut reached = BTreeSet::new();
     if let Some(root) = root {
@@ -190,7 +194,7 @@ fn check_all(disk: &Disk, kind: Kind, root: Option<Root>) {
 
 fn check_below(
     inner: &Inner,
-    kind: Kind,
+    kind: TreeKind,
     level: u8,
     child: &Child,
     (lower, upper): (&[u8], Option<&[u8]>),
@@ -198,7 +202,7 @@ fn check_below(
 ) {
     let is_inside = |key: &[u8]| key >= lower && upper.is_none_or(|upper| key < upper);
     let mut total = Aggregate::EMPTY;
-    let mut add = |entry: Entry<'_>| {
+    let mut add = |entry: LeafEntry<'_>| {
         let all = entry.key_and_value();
         total.add(&measure_and_hash(kind, level, all, entry.key().len()).expect("checked"));
     };
@@ -230,7 +234,7 @@ fn check_below(
     assert_eq!(total, child.total, "a branch says what is below it");
 }
 
-fn check_page(inner: &Inner, kind: Kind, level: u8, at: PageRef) -> Page {
+fn check_page(inner: &Inner, kind: TreeKind, level: u8, at: PageRef) -> Page {
     let (written, bytes) = &inner.pages[&at.unit];
     assert_eq!(*written, at);
     check(bytes).expect("a page that was written");
@@ -238,7 +242,7 @@ fn check_page(inner: &Inner, kind: Kind, level: u8, at: PageRef) -> Page {
 }
 
 /// Entries and bytes of each leaf, in order, but for its patch.
-fn leaves(disk: &Disk, kind: Kind, root: Option<Root>) -> Vec<(usize, usize)> {
+fn leaves(disk: &Disk, kind: TreeKind, root: Option<Root>) -> Vec<(usize, usize)> {
     let entries = |at: PageRef| {
         let bytes = disk.0.borrow().pages[&at.unit].1.clone();
         Page::open(bytes, kind, 0).expect("checked").len()
@@ -248,8 +252,8 @@ fn leaves(disk: &Disk, kind: Kind, root: Option<Root>) -> Vec<(usize, usize)> {
 }
 
 /// Each leaf, in order, as its branch holds it.
-fn children(disk: &Disk, kind: Kind, root: Option<Root>) -> Vec<Child> {
-    fn below(inner: &Inner, kind: Kind, level: u8, child: Child, out: &mut Vec<Child>) {
+fn children(disk: &Disk, kind: TreeKind, root: Option<Root>) -> Vec<Child> {
+    fn below(inner: &Inner, kind: TreeKind, level: u8, child: Child, out: &mut Vec<Child>) {
         if level == 0 {
             return out.push(child);
         }
@@ -282,6 +286,6 @@ fn tombstone(key: &[u8], revision: i64) -> Bytes {
     Record::tombstone(key, Revision(revision), Sub(0)).log().clone()
 }
 
-fn change<V: Into<Value>>(key: &[u8], value: Option<V>) -> Change {
-    Change { key: Bytes::copy_from_slice(key), value: value.map(V::into) }
+fn change<V: Into<LeafValue>>(key: &[u8], value: Option<V>) -> TreeChange {
+    TreeChange { key: Bytes::copy_from_slice(key), value: value.map(V::into) }
 }

@@ -12,7 +12,7 @@ type Plain = BTreeMap<Bytes, Bytes>;
 struct World {
     prng: Prng,
     disk: Disk,
-    kind: Kind,
+    kind: TreeKind,
     root: Option<Root>,
     plain: Plain,
     revision: i64,
@@ -22,7 +22,7 @@ struct World {
 }
 
 impl World {
-    fn new(seed: u64, kind: Kind, common: usize, numbers: u64) -> World {
+    fn new(seed: u64, kind: TreeKind, common: usize, numbers: u64) -> World {
         let (prng, disk) = (Prng::new(seed), Disk::new(10));
         World { prng, disk, kind, root: None, plain: Plain::new(), revision: 1, common, numbers }
     }
@@ -52,9 +52,9 @@ impl World {
         };
         let value = vec![self.revision as u8; len as usize];
         match (self.kind, self.prng.below(10)) {
-            (Kind::Current, 0) => None,
-            (Kind::Current, 1..3) => Some(tombstone(key, self.revision)),
-            (Kind::Current, _) => Some(put(key, self.revision, &value)),
+            (TreeKind::Current, 0) => None,
+            (TreeKind::Current, 1..3) => Some(tombstone(key, self.revision)),
+            (TreeKind::Current, _) => Some(put(key, self.revision, &value)),
             (_, 0..3) => None,
             _ => Some(value.into()),
         }
@@ -103,7 +103,7 @@ impl World {
                 None => self.plain.remove(key),
             };
         }
-        if self.kind == Kind::Current {
+        if self.kind == TreeKind::Current {
             let is_needed = |log: &Bytes| {
                 let record = Record::decode(log.clone()).unwrap();
                 !record.is_tombstone() || record.revision.0 >= drop_below
@@ -177,7 +177,7 @@ impl World {
             let ended = self.disk.wait(|| {
                 let last = found.last().map(|(key, _)| key.clone()).or(from.cloned());
                 let last = last.as_deref();
-                let mut visit = |entry: Entry<'_>| {
+                let mut visit = |entry: LeafEntry<'_>| {
                     let key = Bytes::copy_from_slice(entry.key());
                     assert_eq!(entry.value(), entry.value_bytes());
                     found.push((key, entry.value_bytes()));
@@ -202,11 +202,11 @@ impl World {
 type Plain2 = BTreeMap<Bytes, Option<Bytes>>;
 
 /// The sums of plain entries, from first principles.
-fn sum<'a>(kind: Kind, entries: impl Iterator<Item = (&'a Bytes, &'a Bytes)>) -> Aggregate {
+fn sum<'a>(kind: TreeKind, entries: impl Iterator<Item = (&'a Bytes, &'a Bytes)>) -> Aggregate {
     let mut sum = Aggregate::EMPTY;
     for (key, value) in entries {
         let hash = xxh3_64(&[&key[..], &value[..]].concat());
-        if kind != Kind::Current {
+        if kind != TreeKind::Current {
             sum.live += 1;
             sum.bytes += value.len() as u64;
             sum.hash = sum.hash.wrapping_add(hash);
@@ -225,7 +225,13 @@ fn sum<'a>(kind: Kind, entries: impl Iterator<Item = (&'a Bytes, &'a Bytes)>) ->
     sum
 }
 
-fn run(seeds: std::ops::Range<u64>, kind: Kind, common: usize, numbers: u64, rounds: usize) -> u8 {
+fn run(
+    seeds: std::ops::Range<u64>,
+    kind: TreeKind,
+    common: usize,
+    numbers: u64,
+    rounds: usize,
+) -> u8 {
     let mut highest = 0;
     for seed in seeds {
         let mut world = World::new(seed, kind, common, numbers);
@@ -242,17 +248,17 @@ fn run(seeds: std::ops::Range<u64>, kind: Kind, common: usize, numbers: u64, rou
 
 #[test]
 fn current_follows_a_plain_map() {
-    assert!(run(0..3, Kind::Current, 20, 20_000, 60) >= 1);
+    assert!(run(0..3, TreeKind::Current, 20, 20_000, 60) >= 1);
 }
 
 #[test]
 fn current_follows_a_plain_map_in_a_high_tree() {
-    assert!(run(10..13, Kind::Current, 3_000, 3_000, 40) >= 2);
+    assert!(run(10..13, TreeKind::Current, 3_000, 3_000, 40) >= 2);
 }
 
 #[test]
 fn meta_follows_a_plain_map_in_a_high_tree() {
-    assert!(run(20..23, Kind::Meta, 6_000, 2_000, 60) >= 2);
+    assert!(run(20..23, TreeKind::Meta, 6_000, 2_000, 60) >= 2);
 }
 
 #[test]
@@ -269,11 +275,11 @@ fn keys_longer_than_pages_make_a_tree_all_the_same() {
             plain.insert(key.clone().into(), value.clone());
             changes.push(change(&key, Some(value)));
         }
-        root = merge(&disk, Kind::Meta, root, 0, changes, usize::MAX).0;
+        root = merge(&disk, TreeKind::Meta, root, 0, changes, usize::MAX).0;
     }
     assert!(root.is_some_and(|root| root.height >= 5));
     for (key, value) in &plain {
-        let reader = disk.reader(Kind::Meta, root);
+        let reader = disk.reader(TreeKind::Meta, root);
         assert_eq!(disk.wait(|| reader.get(key)).as_ref(), Some(value));
         let before = KeyRange { start: Bytes::new(), end: RangeEnd::Before(key.clone()) };
         let rank = plain.range::<Bytes, _>((Bound::Unbounded, Bound::Excluded(key))).count();

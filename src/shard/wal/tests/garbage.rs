@@ -103,7 +103,7 @@ fn a_thousand_mutations() {
                 for read in &recovered.entries {
                     assert!(written.contains(read), "seed {seed}: an entry nobody wrote");
                 }
-                counts[usize::from(recovered.verdict != Verdict::Clean)] += 1;
+                counts[usize::from(recovered.verdict != LogVerdict::Clean)] += 1;
             }
             Err(damage) => {
                 assert!(damage.to_string().len() > 80);
@@ -120,7 +120,7 @@ fn an_undamaged_log_is_clean() {
     for seed in 0..50 {
         let (rig, _) = valid_log(seed);
         let recovered = rig.recover().expect("an undamaged log");
-        assert_eq!(recovered.verdict, Verdict::Clean, "seed {seed}");
+        assert_eq!(recovered.verdict, LogVerdict::Clean, "seed {seed}");
         assert_eq!(recovered.last(), rig.wal.last(), "seed {seed}");
     }
 }

@@ -21,7 +21,7 @@ fn what_was_written_reads_back_over_segments_lanes_and_depths() {
         rig.finish_all();
         assert!(rig.wal.is_idle());
         let (verdict, read) = rig.restart().expect("an undamaged log");
-        assert_eq!((verdict, read), (Verdict::Clean, written), "{lanes} lanes, depth {depth}");
+        assert_eq!((verdict, read), (LogVerdict::Clean, written), "{lanes} lanes, depth {depth}");
         rig.append(small(61, 4));
         rig.finish_all();
         assert_eq!(rig.restart().expect("an undamaged log").1.len(), 61);
@@ -90,7 +90,7 @@ fn a_new_leader_overwrites_by_chain_in_whatever_lane() {
     rig.finish_all();
     assert_eq!(rig.wal.durable(), RaftIndex(6));
     let (verdict, read) = rig.restart().expect("what was replaced is no loss");
-    assert_eq!((verdict, read), (Verdict::Clean, expect));
+    assert_eq!((verdict, read), (LogVerdict::Clean, expect));
     assert_eq!(rig.wal.durable_hard_state(), hard_state(5, 0, 4));
 }
 
@@ -119,7 +119,7 @@ fn an_entry_chains_to_one_frame_not_to_a_term() {
     rig.append(entry(3, 1, 1, 300));
     rig.crash(|order, _| order == 1);
     let (verdict, read) = rig.restart().expect("the second 2 was not acknowledged");
-    assert!(matches!(verdict, Verdict::Torn { .. }));
+    assert!(matches!(verdict, LogVerdict::Torn { .. }));
     assert_eq!(read, [small(1, 1), small(2, 1)]);
 }
 
@@ -135,7 +135,7 @@ fn a_frame_behind_a_hole_stays_dead() {
     // 4 is lost, 5 and 6 are whole.
     rig.crash(|order, _| order > 0);
     let (verdict, read) = rig.restart().expect("nothing was acknowledged beyond 3");
-    assert!(matches!(verdict, Verdict::Torn { .. }));
+    assert!(matches!(verdict, LogVerdict::Torn { .. }));
     assert_eq!(indexes(&read), [(1, 1), (2, 1), (3, 1)]);
     // The very same entry comes again: its frame must not be the predecessor that 5 waits for.
     rig.append(small(4, 1));
@@ -143,7 +143,7 @@ fn a_frame_behind_a_hole_stays_dead() {
     rig.crash(|_, _| true);
     let (verdict, read) = rig.restart().expect("4 was acknowledged");
     assert_eq!(indexes(&read), [(1, 1), (2, 1), (3, 1), (4, 1)]);
-    assert_eq!(verdict, Verdict::Clean);
+    assert_eq!(verdict, LogVerdict::Clean);
     rig.append(small(5, 2));
     rig.crash(|_, _| false);
     assert_eq!(rig.restart().expect("4 was acknowledged").1.len(), 4);
@@ -157,7 +157,7 @@ fn a_lone_frame_behind_a_hole_stays_dead_when_nothing_was_written_since() {
     rig.crash(|order, _| order == 1);
     for _ in 0..3 {
         let (verdict, read) = rig.restart().expect("nothing was acknowledged");
-        assert!(matches!(verdict, Verdict::Torn { .. }));
+        assert!(matches!(verdict, LogVerdict::Torn { .. }));
         assert!(read.is_empty());
         rig.append(small(1, 1));
         rig.crash(|_, _| false);
@@ -230,7 +230,7 @@ fn beside_long_writes_zeros_are_promised_and_beside_short_ones_written() {
             index += 1;
             rig.append(entry(index, 1, 0, bytes));
             while let Some(op) = rig.pending.first() {
-                if let Action::Zero { may_promise, .. } = op.action {
+                if let LogAction::Zero { may_promise, .. } = op.action {
                     (seen, last) = (seen + 1, Some(may_promise));
                 }
                 rig.finish(0);
@@ -258,9 +258,9 @@ fn released_segments_are_used_again_and_their_old_frames_stay_away() {
     assert!(rig.disk.files.keys().all(|id| id.sequence > 20), "old numbers are gone");
     // What a checkpoint covers is not read any more, but for the segment in which it ends.
     let oldest = *rig.disk.files.keys().next().expect("a spare segment");
-    rig.disk.unreadable = Some(Location { segment: oldest, offset: 4096 });
+    rig.disk.unreadable = Some(LogPosition { segment: oldest, offset: 4096 });
     let (verdict, read) = rig.restart().expect("an undamaged log");
-    assert_eq!(verdict, Verdict::Clean);
+    assert_eq!(verdict, LogVerdict::Clean);
     assert_eq!(indexes(&read), (596..=600).map(|index| (index, 1)).collect::<Vec<_>>());
 }
 
@@ -330,9 +330,9 @@ fn lanes_may_come_and_go_between_starts() {
         rig.layout.lanes = lanes;
         let (verdict, read) = rig.restart().unwrap_or_else(|_| {
             assert_eq!(next, 1, "a log in use is read");
-            (Verdict::Clean, Vec::new())
+            (LogVerdict::Clean, Vec::new())
         });
-        assert_eq!((verdict, read.len() as u64), (Verdict::Clean, next - 1));
+        assert_eq!((verdict, read.len() as u64), (LogVerdict::Clean, next - 1));
         for _ in 0..10 {
             while rig.wal.has_free_lane() {
                 rig.append(small(next, 1));

@@ -76,7 +76,7 @@ fn the_table_of_verdicts() {
         let label = format!("{third:?} {second:?} {is_followed} {is_witnessed}");
         let got = rig
             .recover()
-            .map(|recovered| (recovered.verdict == Verdict::Clean, recovered.last().index.0));
+            .map(|recovered| (recovered.verdict == LogVerdict::Clean, recovered.last().index.0));
         match (got, expect) {
             (Ok(got), Ok(expect)) => assert_eq!(got, *expect, "{label}"),
             (Err(Corrupt::Entry { index, .. }), Err(expect)) => {
@@ -123,7 +123,7 @@ fn every_subset_of_damaged_frames_gets_the_verdict_that_the_witnesses_left_deman
         let mut counts = [0; 3];
         for subset in 0..1u32 << rig.notes.len() {
             let is_spoilt = |at: usize| {
-                let is_stamp = rig.notes[at].preamble.head.kind == Kind::Stamp;
+                let is_stamp = rig.notes[at].preamble.head.kind == FrameKind::Stamp;
                 // A stamp has no payload to spoil.
                 subset & (1 << at) != 0 && !(is_stamp && fate == Fate::Payload)
             };
@@ -147,9 +147,9 @@ fn every_subset_of_damaged_frames_gets_the_verdict_that_the_witnesses_left_deman
                     assert!(agree as u64 >= witnessed, "{subset:b}: {read:?}, {witnessed}");
                     // The other branch may stand only if nothing speaks for the true one.
                     assert!(agree == read.len() || agree == first_of_two, "{subset:b}");
-                    counts[usize::from(recovered.verdict != Verdict::Clean)] += 1;
+                    counts[usize::from(recovered.verdict != LogVerdict::Clean)] += 1;
                     if subset == 0 {
-                        assert_eq!((read.len(), recovered.verdict), (6, Verdict::Clean));
+                        assert_eq!((read.len(), recovered.verdict), (6, LogVerdict::Clean));
                     }
                 }
                 Err(Corrupt::Entry { .. } | Corrupt::Empty) => counts[2] += 1,
@@ -193,7 +193,7 @@ fn a_tear_at_every_byte_of_the_last_frame() {
         // The identity's last byte that is not zero is the segment's number.
         let is_seen = landed > 32;
         assert_eq!(recovered.last().index.0, if is_there { 2 } else { 1 }, "{landed}");
-        assert_eq!(recovered.verdict != Verdict::Clean, is_seen && !is_there, "{landed}");
+        assert_eq!(recovered.verdict != LogVerdict::Clean, is_seen && !is_there, "{landed}");
 
         let mut disk = stamped.clone();
         disk.bytes_mut(note.at, padded)[landed..].fill(0);
@@ -224,7 +224,7 @@ fn damage_has_a_sentence_that_says_where_and_what_to_do() {
         rig.append(small(index, 1));
         rig.finish_all();
     }
-    let check = |disk: &MemoryDisk, known: Known, parts: &[&str]| {
+    let check = |disk: &MemoryDisk, known: LogExpectation, parts: &[&str]| {
         let sentence = recover(disk, &known).expect_err("damage").to_string();
         for part in parts.iter().chain(&["; "]) {
             assert!(sentence.contains(part), "{sentence} lacks {part}");
@@ -235,10 +235,10 @@ fn damage_has_a_sentence_that_says_where_and_what_to_do() {
     let segment = SegmentId { lane: 0, sequence: 1 };
 
     let mut disk = rig.disk.clone();
-    disk.bytes_mut(Location { segment, offset: 8192 }, 4096)[200] ^= 1;
+    disk.bytes_mut(LogPosition { segment, offset: 8192 }, 4096)[200] ^= 1;
     let place = "wal/0-1.seg at offset 8192: the frame of entry 3 is damaged";
     check(&disk, plain, &[place, "durable up to entry 19", "wal/0-2.seg at offset 12288", remedy]);
-    disk.bytes_mut(Location { segment, offset: 8192 }, 4096).fill(0);
+    disk.bytes_mut(LogPosition { segment, offset: 8192 }, 4096).fill(0);
     check(&disk, plain, &["no intact frame of entry 3 is left", "entry 19", remedy]);
 
     let mut disk = rig.disk.clone();
@@ -246,10 +246,10 @@ fn damage_has_a_sentence_that_says_where_and_what_to_do() {
     check(&disk, plain, &["wal/0-2.seg is missing between two others", remedy]);
 
     let mut disk = rig.disk.clone();
-    disk.unreadable = Some(Location { segment, offset: 4096 });
+    disk.unreadable = Some(LogPosition { segment, offset: 4096 });
     check(&disk, plain, &["wal/0-1.seg at offset 0: the log cannot be read: error 5", remedy]);
 
-    let foreign = Known { data_dir: 1, ..plain };
+    let foreign = LogExpectation { data_dir: 1, ..plain };
     check(&rig.disk, foreign, &["not one intact frame of this data directory", remedy]);
     check(&MemoryDisk::default(), plain, &["not one intact frame", remedy]);
 
@@ -323,7 +323,7 @@ fn what_a_replaced_branch_witnessed_does_not_count_below_a_base() {
         rig.disk.bytes_mut(at, 4096).fill(0);
     }
     let (verdict, read) = rig.restart().expect("the base covers all of it");
-    assert_eq!((verdict, read.len()), (Verdict::Clean, 0));
+    assert_eq!((verdict, read.len()), (LogVerdict::Clean, 0));
     rig.append(small(5, 2));
     rig.finish_all();
     assert_eq!(indexes(&rig.restart().expect("an undamaged log").1), [(5, 2)]);
@@ -334,16 +334,16 @@ fn a_frame_out_of_its_lanes_order_is_damaged() {
     let mut rig = Rig::new(layout(1, 1));
     rig.append(small(1, 1));
     rig.finish_all();
-    let at = Location { segment: SegmentId { lane: 0, sequence: 1 }, offset: 4096 };
+    let at = LogPosition { segment: SegmentId { lane: 0, sequence: 1 }, offset: 4096 };
     let place = FrameAddress { data_dir: DATA_DIR, segment: at.segment, offset: at.offset };
     let first = rig.noted(1).preamble.head;
-    let head = Head { kind: Kind::Stamp, hard_state: hard_state(9, 9, 9), ..first };
+    let head = FrameHeader { kind: FrameKind::Stamp, hard_state: hard_state(9, 9, 9), ..first };
     let mut blocks = Blocks::new();
     frame::seal(&place, head, Chunks::new()).write(&mut blocks);
     let bytes: Vec<u8> = blocks.iter().flatten().copied().collect();
     rig.disk.bytes_mut(at, 4096).copy_from_slice(&bytes);
     let recovered = rig.recover().expect("no witness speaks against it");
     assert_eq!(recovered.last().index, RaftIndex(1));
-    assert_eq!(recovered.verdict, Verdict::Torn { at });
+    assert_eq!(recovered.verdict, LogVerdict::Torn { at });
     assert_eq!(recovered.hard_state, HardState::default());
 }

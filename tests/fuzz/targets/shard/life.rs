@@ -9,15 +9,15 @@ use ringbolt::base::block::BLOCK_BYTES;
 use ringbolt::base::range::{Direction, KeyRange, RangeEnd};
 use ringbolt::base::record::{PutFields, Record};
 use ringbolt::base::{LeaseId, RaftIndex, Revision, Sub, Term, Tick};
-use ringbolt::node::{Boot, Whose};
-use ringbolt::shard::Sizes;
+use ringbolt::node::{Boot, Ownership};
+use ringbolt::shard::PageSizes;
 use ringbolt::shard::disk::DiskFault;
 use ringbolt::shard::mvcc::hash::HashOf;
-use ringbolt::shard::mvcc::source::{AsOf, CountState, Source, Stop};
-use ringbolt::shard::pages::{Action, DiskOp, Extent, FileId, PageMedium, Superblock};
+use ringbolt::shard::mvcc::source::{AsOf, CountState, ReadStop, VersionSource};
+use ringbolt::shard::pages::{Extent, FileId, PageAction, PageMedium, PageOp, Superblock};
 use ringbolt::shard::store::{
-    Ended, HashList, HistoryCursor, LeaseKeysAt, LeasedBelow, ScrubSettings, Settings, Store,
-    WorkError,
+    CheckpointEnd, HashList, HistoryCursor, LeaseKeysAt, LeasedBelow, ScrubSettings, Store,
+    StoreSettings, WorkError,
 };
 use ringbolt::shard::wal::{ChainPoint, Layout, Medium, SegmentId};
 
@@ -69,7 +69,7 @@ impl PageMedium for Bytewise {
 pub struct Shard {
     pub store: Store,
     file: Bytewise,
-    ops: Vec<DiskOp>,
+    ops: Vec<PageOp>,
     revision: Revision,
     index: u64,
     clock_ms: u64,
@@ -88,7 +88,7 @@ impl Shard {
 
     /// A shard over a file, as a member starts it. `None`: it refuses to.
     pub fn start(file: Vec<u8>) -> Option<Shard> {
-        let whose = Whose {
+        let whose = Ownership {
             data_dir: OURS.data_dir,
             store: OURS.data_dir,
             cluster: OURS.cluster,
@@ -113,13 +113,13 @@ impl Shard {
 
     fn over(superblock: Superblock, file: Vec<u8>, leases: BTreeSet<LeaseId>) -> Option<Shard> {
         let scrub = ScrubSettings { rest_ms: Some(1), bytes_per_s: 1 << 40 };
-        let settings = Settings {
+        let settings = StoreSettings {
             cache_bytes: 1 << 20,
             cache_pages: 0,
             memtable_bytes: 1 << 20,
             seed: 3,
             scrub,
-            sizes: Sizes::default(),
+            sizes: PageSizes::default(),
         };
         let store = Store::open(superblock, file.len() as u64, leases, settings).ok()?;
         let state = superblock.state;
@@ -156,7 +156,7 @@ impl Shard {
     }
 
     /// Calls until nothing is missing. `None`: something is damaged.
-    fn call<T>(&mut self, mut call: impl FnMut(&Store) -> Result<T, Stop>) -> Option<T> {
+    fn call<T>(&mut self, mut call: impl FnMut(&Store) -> Result<T, ReadStop>) -> Option<T> {
         for _ in 0..CALLS_MAX {
             if self.is_stopped {
                 return None;
@@ -170,9 +170,9 @@ impl Shard {
     }
 
     /// Brings what is missing.
-    fn stop(&mut self, stop: Stop) -> Option<()> {
+    fn stop(&mut self, stop: ReadStop) -> Option<()> {
         match stop {
-            Stop::Wanted(pages) => {
+            ReadStop::Wanted(pages) => {
                 assert!(!pages.is_empty(), "nothing is wanted");
                 self.store.request_pages(&pages, &mut self.ops);
                 while let Some(at) = self.ops.iter().position(is_read) {
@@ -180,7 +180,7 @@ impl Shard {
                 }
                 Some(())
             }
-            Stop::Damaged(damaged) => {
+            ReadStop::Damaged(damaged) => {
                 assert!(damaged.to_string().contains("is damaged: "));
                 self.is_damaged = true;
                 None
@@ -189,14 +189,14 @@ impl Shard {
     }
 
     fn finish(&mut self, at: usize) {
-        let DiskOp { token, action } = self.ops.swap_remove(at);
-        if let Action::Read { extent } = &action {
+        let PageOp { token, action } = self.ops.swap_remove(at);
+        if let PageAction::Read { extent } = &action {
             let bytes = Bytes::copy_from_slice(self.file.part(*extent));
             self.is_stopped |= self.store.on_read(token, Ok(bytes), &mut self.ops).is_err();
             return;
         }
         match action {
-            Action::Write { unit, blocks } => {
+            PageAction::Write { unit, blocks } => {
                 let start = unit as usize * BLOCK_BYTES;
                 let file = &mut self.file.0;
                 file.resize(file.len().max(start + blocks.padded_len()), 0);
@@ -204,12 +204,12 @@ impl Shard {
                     file[start + place * BLOCK_BYTES..][..BLOCK_BYTES].copy_from_slice(block);
                 }
             }
-            Action::Cut { units } => self.file.0.truncate(units as usize * BLOCK_BYTES),
-            Action::Read { .. } | Action::Sync | Action::Punch { .. } => {}
+            PageAction::Cut { units } => self.file.0.truncate(units as usize * BLOCK_BYTES),
+            PageAction::Read { .. } | PageAction::Sync | PageAction::Punch { .. } => {}
         }
         match self.store.on_done(token, Ok(()), &mut self.ops) {
-            Ok(None | Some(Ended::Durable { .. })) => {}
-            Ok(Some(Ended::NoSpace)) => panic!("there was space"),
+            Ok(None | Some(CheckpointEnd::Durable { .. })) => {}
+            Ok(Some(CheckpointEnd::NoSpace)) => panic!("there was space"),
             Err(fault) => {
                 assert!(!fault.to_string().is_empty());
                 self.is_stopped = true;
@@ -391,6 +391,6 @@ fn key(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-fn is_read(op: &DiskOp) -> bool {
-    matches!(op.action, Action::Read { .. })
+fn is_read(op: &PageOp) -> bool {
+    matches!(op.action, PageAction::Read { .. })
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::der::{
-    BIT_STRING, BOOLEAN, IA5_STRING, INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, PRINTABLE_STRING,
-    Reader, SEQUENCE, SET, T61_STRING, UTF8_STRING, boolean, date, field, group, number,
+    BIT_STRING, BOOLEAN, DerReader, IA5_STRING, INTEGER, OBJECT_IDENTIFIER, OCTET_STRING,
+    PRINTABLE_STRING, SEQUENCE, SET, T61_STRING, UTF8_STRING, boolean, date, field, group, number,
     whole_bytes,
 };
 use super::names::{Constraints, Name, read_names};
@@ -20,19 +20,19 @@ const ANY_PURPOSE: &[u8] = &[0x55, 0x1d, 37, 0];
 
 /// What a certificate is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in super::super) enum Purpose {
+pub(in super::super) enum CertificatePurpose {
     /// To authenticate a server.
     Server,
     /// To authenticate a client.
     Client,
 }
 
-impl Purpose {
+impl CertificatePurpose {
     /// Object identifiers 1.3.6.1.5.5.7.3.1 and 1.3.6.1.5.5.7.3.2.
     fn identifier(self) -> &'static [u8] {
         match self {
-            Purpose::Server => &[0x2b, 6, 1, 5, 5, 7, 3, 1],
-            Purpose::Client => &[0x2b, 6, 1, 5, 5, 7, 3, 2],
+            CertificatePurpose::Server => &[0x2b, 6, 1, 5, 5, 7, 3, 1],
+            CertificatePurpose::Client => &[0x2b, 6, 1, 5, 5, 7, 3, 2],
         }
     }
 }
@@ -86,15 +86,15 @@ pub(super) struct Extensions<'a> {
 impl<'a> Certificate<'a> {
     /// Reads a certificate. Returns `None` if it is malformed.
     pub(in super::super) fn read(der: &'a [u8]) -> Option<Certificate<'a>> {
-        let mut outer = Reader(der);
-        let mut parts = Reader(outer.take(SEQUENCE)?);
+        let mut outer = DerReader(der);
+        let mut parts = DerReader(outer.take(SEQUENCE)?);
         let signed_part = parts.element(SEQUENCE)?;
         let signature_algorithm = parts.take(SEQUENCE)?;
         let signature = whole_bytes(parts.take(BIT_STRING)?)?;
-        let mut body = Reader(signed_part.content);
+        let mut body = DerReader(signed_part.content);
         let version = match body.take_if(group(0))? {
             Some(version) => {
-                number(Reader(version).take(INTEGER)?).filter(|version| *version < 3)?
+                number(DerReader(version).take(INTEGER)?).filter(|version| *version < 3)?
             }
             None => 0,
         };
@@ -105,11 +105,11 @@ impl<'a> Certificate<'a> {
             return None;
         }
         let issuer = body.element(SEQUENCE)?.whole;
-        let mut validity = Reader(body.take(SEQUENCE)?);
+        let mut validity = DerReader(body.take(SEQUENCE)?);
         let (not_before, not_after) = (date(validity.next()?)?, date(validity.next()?)?);
         let subject = body.element(SEQUENCE)?.whole;
         let key_info = body.element(SEQUENCE)?;
-        let mut key_parts = Reader(key_info.content);
+        let mut key_parts = DerReader(key_info.content);
         Some(Certificate {
             der,
             signed_part: signed_part.whole,
@@ -134,12 +134,12 @@ impl<'a> Certificate<'a> {
 
     /// The common name of the subject, if there is exactly one and it is text.
     pub(in super::super) fn common_name(&self) -> Option<String> {
-        let mut subject = Reader(Reader(self.subject).take(SEQUENCE)?);
+        let mut subject = DerReader(DerReader(self.subject).take(SEQUENCE)?);
         let mut found = None;
         while !subject.is_empty() {
-            let mut parts = Reader(subject.take(SET)?);
+            let mut parts = DerReader(subject.take(SET)?);
             while !parts.is_empty() {
-                let mut part = Reader(parts.take(SEQUENCE)?);
+                let mut part = DerReader(parts.take(SEQUENCE)?);
                 if part.take(OBJECT_IDENTIFIER)? != COMMON_NAME {
                     continue;
                 }
@@ -163,7 +163,7 @@ impl<'a> Certificate<'a> {
 
 impl<'a> Extensions<'a> {
     /// Reads the fields after the public key.
-    fn read(mut body: Reader<'a>, version: usize) -> Option<Extensions<'a>> {
+    fn read(mut body: DerReader<'a>, version: usize) -> Option<Extensions<'a>> {
         let mut extensions = Extensions::default();
         if version > 0 {
             // Unique identifiers of issuer and subject.
@@ -172,10 +172,10 @@ impl<'a> Extensions<'a> {
         }
         let list = if version == 2 { body.take_if(group(3))? } else { None };
         let Some(list) = list else { return Some(extensions) };
-        let mut list = Reader(Reader(list).take(SEQUENCE)?);
+        let mut list = DerReader(DerReader(list).take(SEQUENCE)?);
         let mut seen = BTreeSet::new();
         while !list.is_empty() {
-            let mut extension = Reader(list.take(SEQUENCE)?);
+            let mut extension = DerReader(list.take(SEQUENCE)?);
             let identifier = extension.take(OBJECT_IDENTIFIER)?;
             let is_critical = extension.take_if(BOOLEAN)?.map_or(Some(false), boolean)?;
             let value = extension.take(OCTET_STRING)?;
@@ -195,7 +195,7 @@ impl<'a> Extensions<'a> {
             [first, second, kind] if [*first, *second] == STANDARD => *kind,
             _ => return Some(false),
         };
-        let mut value = Reader(value);
+        let mut value = DerReader(value);
         match kind {
             // Key identifiers must not be critical.
             14 | 35 if is_critical => return None,
@@ -210,7 +210,7 @@ impl<'a> Extensions<'a> {
                 return Some(!self.names.is_empty());
             }
             19 => {
-                let mut parts = Reader(value.take(SEQUENCE)?);
+                let mut parts = DerReader(value.take(SEQUENCE)?);
                 self.is_authority = Some(parts.take_if(BOOLEAN)?.map_or(Some(false), boolean)?);
                 if let Some(digits) = parts.take_if(INTEGER)? {
                     self.intermediates_max = Some(number(digits)?);
@@ -221,11 +221,11 @@ impl<'a> Extensions<'a> {
                 return Some(!self.constraints.has_unsupported);
             }
             36 => {
-                let mut parts = Reader(value.take(SEQUENCE)?);
+                let mut parts = DerReader(value.take(SEQUENCE)?);
                 self.requires_policies = parts.take_if(field(0))?.is_some();
             }
             37 => {
-                let mut list = Reader(value.take(SEQUENCE)?);
+                let mut list = DerReader(value.take(SEQUENCE)?);
                 while !list.is_empty() {
                     self.purposes.push(list.take(OBJECT_IDENTIFIER)?);
                 }
@@ -237,7 +237,7 @@ impl<'a> Extensions<'a> {
         Some(true)
     }
 
-    pub(super) fn allow(&self, purpose: Purpose) -> bool {
+    pub(super) fn allow(&self, purpose: CertificatePurpose) -> bool {
         let fits = |found: &&[u8]| *found == ANY_PURPOSE || *found == purpose.identifier();
         self.purposes.is_empty() || self.purposes.iter().any(fits)
     }

@@ -9,8 +9,8 @@ use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer, UnixTime, alg_i
 use rustls::{DigitallySignedStruct, DistinguishedName, PeerMisbehaved};
 use webpki::RawPublicKeyEntity;
 
-use super::certificate::{Certificate, Purpose};
-use super::der::{INTEGER, Reader, SEQUENCE};
+use super::certificate::{Certificate, CertificatePurpose};
+use super::der::{DerReader, INTEGER, SEQUENCE};
 use super::{ChainError, chain_error};
 
 /// Certificates tried as the issuer of another one in a handshake. One more: the chain is refused.
@@ -46,7 +46,7 @@ impl TrustAnchors {
 
     /// The subjects. A server sends them, so that the client can choose a certificate.
     pub(in super::super) fn subjects(&self) -> Vec<DistinguishedName> {
-        let contents = self.0.iter().filter_map(|anchor| Reader(&anchor.subject).take(SEQUENCE));
+        let contents = self.0.iter().filter_map(|anchor| DerReader(&anchor.subject).take(SEQUENCE));
         contents.map(DistinguishedName::in_sequence).collect()
     }
 
@@ -64,7 +64,7 @@ impl TrustAnchors {
 #[derive(Clone, Copy, Debug)]
 pub(in super::super) struct ChainVerifier<'a> {
     pub(in super::super) anchors: &'a TrustAnchors,
-    pub(in super::super) purpose: Purpose,
+    pub(in super::super) purpose: CertificatePurpose,
     pub(in super::super) now: UnixTime,
     pub(in super::super) algorithms: &'a WebPkiSupportedAlgorithms,
 }
@@ -79,7 +79,7 @@ impl<'a> ChainVerifier<'a> {
     ) -> Result<(), Error> {
         self.check_certificate(leaf, false)?;
         self.check_key(leaf)?;
-        let mut search = Search { verifier: self, intermediates, tried: 0, error: None };
+        let mut search = ChainSearch { verifier: self, intermediates, tried: 0, error: None };
         let mut chain = vec![leaf.clone()];
         let is_found = if self.anchors.contains(leaf) {
             search.accepts_chain(&chain)
@@ -120,7 +120,7 @@ impl<'a> ChainVerifier<'a> {
             return Err(chain_error(ChainError::KeyType));
         }
         let is_rsa = found.key_algorithm == alg_id::RSA_ENCRYPTION.as_ref();
-        let modulus = || Reader(Reader(found.key).take(SEQUENCE)?).take(INTEGER);
+        let modulus = || DerReader(DerReader(found.key).take(SEQUENCE)?).take(INTEGER);
         let bytes = || modulus().map_or(0, |digits| digits.iter().skip_while(|b| **b == 0).count());
         if is_rsa && bytes() < RSA_BYTES_MIN {
             return Err(chain_error(ChainError::ShortKey));
@@ -163,7 +163,7 @@ impl<'a> ChainVerifier<'a> {
 }
 
 /// The search for a chain.
-struct Search<'v, 'a> {
+struct ChainSearch<'v, 'a> {
     verifier: &'v ChainVerifier<'a>,
     intermediates: &'v [Certificate<'a>],
     tried: u32,
@@ -171,7 +171,7 @@ struct Search<'v, 'a> {
     error: Option<Error>,
 }
 
-impl<'a> Search<'_, 'a> {
+impl<'a> ChainSearch<'_, 'a> {
     /// Extends the chain until it ends at a trust anchor. Each step counts as a try, so the limit
     /// of tries also limits the depth.
     fn extend(&mut self, chain: &mut Vec<Certificate<'a>>) -> bool {

@@ -27,7 +27,7 @@ pub(super) const fn group(number: u8) -> u8 {
 
 /// One element.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Element<'a> {
+pub(super) struct DerElement<'a> {
     pub(super) tag: u8,
     pub(super) content: &'a [u8],
     /// With its tag and its length.
@@ -36,14 +36,14 @@ pub(super) struct Element<'a> {
 
 /// Elements that follow each other. Every method gives `None` if the bytes are malformed.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Reader<'a>(pub(super) &'a [u8]);
+pub(super) struct DerReader<'a>(pub(super) &'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> DerReader<'a> {
     pub(super) fn is_empty(self) -> bool {
         self.0.is_empty()
     }
 
-    pub(super) fn next(&mut self) -> Option<Element<'a>> {
+    pub(super) fn next(&mut self) -> Option<DerElement<'a>> {
         let &[tag, first, ..] = self.0 else { return None };
         // Tags above 30 take more bytes. Certificates have none.
         if tag & 0x1f == 0x1f {
@@ -64,11 +64,11 @@ impl<'a> Reader<'a> {
         };
         let (whole, rest) = self.0.split_at_checked(head.checked_add(length)?)?;
         self.0 = rest;
-        Some(Element { tag, content: &whole[head..], whole })
+        Some(DerElement { tag, content: &whole[head..], whole })
     }
 
     /// The next element, which has to have this tag.
-    pub(super) fn element(&mut self, tag: u8) -> Option<Element<'a>> {
+    pub(super) fn element(&mut self, tag: u8) -> Option<DerElement<'a>> {
         self.next().filter(|element| element.tag == tag)
     }
 
@@ -109,7 +109,7 @@ pub(super) fn whole_bytes(content: &[u8]) -> Option<&[u8]> {
 }
 
 /// A date, in seconds since 1970.
-pub(super) fn date(element: Element<'_>) -> Option<i64> {
+pub(super) fn date(element: DerElement<'_>) -> Option<i64> {
     let digits = element.content.strip_suffix(b"Z")?;
     if !digits.iter().all(u8::is_ascii_digit) {
         return None;
@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     fn only_the_one_encoding_is_read() {
-        let read = |bytes: &[u8]| Reader(bytes).next().map(|element| element.content.len());
+        let read = |bytes: &[u8]| DerReader(bytes).next().map(|element| element.content.len());
         assert_eq!(read(&[4, 1, 7]), Some(1));
         let long = [[4, 0x81, 0x80].as_slice(), &[0; 128]].concat();
         assert_eq!(read(&long), Some(128));
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn dates_are_seconds() {
-        let read = |tag, text: &str| date(Element { tag, content: text.as_bytes(), whole: &[] });
+        let read = |tag, text: &str| date(DerElement { tag, content: text.as_bytes(), whole: &[] });
         for (tag, text, expect) in [
             (UTC_TIME, "700101000000Z", Some(0)),
             (UTC_TIME, "491231235959Z", Some(2_524_607_999)),

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use rustls::{CertificateError, OtherError};
 
-pub(super) use certificate::{Certificate, Purpose};
+pub(super) use certificate::{Certificate, CertificatePurpose};
 pub(super) use chain::{ChainVerifier, TrustAnchors, verify_handshake};
 pub(super) use names::{Name, matches_host};
 

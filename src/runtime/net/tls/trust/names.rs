@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use rustls::pki_types::ServerName;
 
-use super::der::{Reader, SEQUENCE, field, group};
+use super::der::{DerReader, SEQUENCE, field, group};
 
 /// Names of a certificate times constraints of an authority above it. More: it is refused.
 const NAME_COMPARISONS_MAX: usize = 250_000;
@@ -52,7 +52,7 @@ impl<'a> Name<'a> {
 
 /// Reads the extension that holds a certificate's names. Returns `None` if it is malformed.
 pub(super) fn read_names(extension: &[u8]) -> Option<Vec<Name<'_>>> {
-    let mut list = Reader(Reader(extension).take(SEQUENCE)?);
+    let mut list = DerReader(DerReader(extension).take(SEQUENCE)?);
     let mut names = Vec::new();
     while !list.is_empty() {
         let name = list.next()?;
@@ -112,8 +112,8 @@ pub(super) struct Constraints<'a> {
 
 impl<'a> Constraints<'a> {
     pub(super) fn read(extension: &'a [u8]) -> Option<Constraints<'a>> {
-        let mut outer = Reader(extension);
-        let mut lists = Reader(outer.take(SEQUENCE)?);
+        let mut outer = DerReader(extension);
+        let mut lists = DerReader(outer.take(SEQUENCE)?);
         let (permitted, excluded) = (lists.take_if(group(0))?, lists.take_if(group(1))?);
         let mut constraints = Constraints::default();
         constraints.permitted = constraints.subtrees(permitted.unwrap_or_default())?;
@@ -123,9 +123,9 @@ impl<'a> Constraints<'a> {
     }
 
     fn subtrees(&mut self, list: &'a [u8]) -> Option<Vec<Name<'a>>> {
-        let (mut list, mut subtrees) = (Reader(list), Vec::new());
+        let (mut list, mut subtrees) = (DerReader(list), Vec::new());
         while !list.is_empty() {
-            let base = Reader(list.take(SEQUENCE)?).next()?;
+            let base = DerReader(list.take(SEQUENCE)?).next()?;
             match Name::read(base.tag, base.content)? {
                 Some(subtree) if is_subtree(subtree) => subtrees.push(subtree),
                 Some(_) => return None,

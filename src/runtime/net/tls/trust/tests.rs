@@ -10,7 +10,7 @@ use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
-use super::super::reason::{Peer, reason};
+use super::super::reason::{TlsSide, reason};
 use super::*;
 
 type Issued = CertifiedIssuer<'static, KeyPair>;
@@ -69,7 +69,7 @@ fn unknown_extension(params: &mut CertificateParams) {
 fn refusal(
     sent: &[CertificateDer<'_>],
     trusted: &[CertificateDer<'_>],
-    purpose: Purpose,
+    purpose: CertificatePurpose,
 ) -> String {
     let mut anchors = TrustAnchors::default();
     for one in trusted {
@@ -81,13 +81,15 @@ fn refusal(
     let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(NOW));
     let verifier = ChainVerifier { anchors: &anchors, purpose, now, algorithms: &algorithms };
     let result = verifier.verify(&sent[0], &sent[1..]);
-    result.err().map(|why| reason(&why.into(), Peer::Client)).unwrap_or_default()
+    result.err().map(|why| reason(&why.into(), TlsSide::Client)).unwrap_or_default()
 }
 
 #[track_caller]
 fn expect(name: &str, (sent, trusted): (&[&Issued], &[&Issued]), client: &str, server: &str) {
     let ders = |all: &[&Issued]| all.iter().map(|one| one.der().clone()).collect::<Vec<_>>();
-    for (purpose, expect) in [(Purpose::Client, client), (Purpose::Server, server)] {
+    for (purpose, expect) in
+        [(CertificatePurpose::Client, client), (CertificatePurpose::Server, server)]
+    {
         let why = refusal(&ders(sent), &ders(trusted), purpose);
         let is_right = if expect.is_empty() { why.is_empty() } else { why.contains(expect) };
         assert!(is_right, "{name}, {purpose:?}: {why:?}, not {expect:?}");
@@ -222,7 +224,7 @@ fn the_search_for_a_chain_is_limited() {
         }
     }
     let root = issue(None, &[authority]).der().clone();
-    let why = refusal(&sent, &[root], Purpose::Client);
+    let why = refusal(&sent, &[root], CertificatePurpose::Client);
     assert_eq!(why, "the certificate's chain takes too much work to verify");
 }
 
@@ -243,7 +245,7 @@ fn odd_keys_signatures_and_versions() {
     ];
     assert_eq!(sent.len(), expect.len());
     for (one, expect) in sent.iter().zip(expect) {
-        let why = refusal(std::slice::from_ref(one), trusted, Purpose::Client);
+        let why = refusal(std::slice::from_ref(one), trusted, CertificatePurpose::Client);
         let is_right = if expect.is_empty() { why.is_empty() } else { why.contains(expect) };
         assert!(is_right, "{why:?}, not {expect:?}");
     }
