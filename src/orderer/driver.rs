@@ -251,6 +251,14 @@ impl Driver {
         let (committed, sent) = (self.committed_index(), self.raft.raft.msgs.len());
         // What the crate refuses is a message that came too late.
         let _ = self.raft.step(to_raft(message));
+        // Two members that ask at the same moment would split the vote. The lower ID gives way.
+        let raft = &mut self.raft.raft;
+        if (message.kind, raft.state) == (MessageKind::PreVote, StateRole::PreCandidate)
+            && message.from > raft.id
+            && raft.msgs.get(sent).is_some_and(|answer| !answer.reject)
+        {
+            raft.become_follower(raft.term, 0);
+        }
         self.set_election();
         // An append that only tells of a commit needs no answer. If the leader has missed the
         // acknowledgement before, its next append brings no news and is answered.
@@ -498,13 +506,17 @@ impl Driver {
     fn set_election(&mut self) {
         let raft = &self.raft.raft;
         let role = (raft.term, raft.state, raft.leader_id);
-        if std::mem::replace(&mut self.role, role) == role {
+        let before = std::mem::replace(&mut self.role, role);
+        if before == role {
             return;
         }
+        let has_lost = matches!(before.1, StateRole::PreCandidate | StateRole::Candidate)
+            && (raft.term, raft.leader_id) == (before.0, 0);
         if raft.leader_id != 0 {
             self.election.reset_attempts();
         }
         match raft.state {
+            StateRole::Follower if has_lost => self.election.set(ElectionWait::Retry),
             StateRole::Follower => self.election.set(ElectionWait::Heartbeat),
             StateRole::PreCandidate => self.election.set(ElectionWait::PreVotes),
             StateRole::Candidate => self.election.set(ElectionWait::Votes),

@@ -8,8 +8,8 @@ use crate::base::prng::Prng;
 /// What a member waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ElectionWait {
-    /// The first word of a leader after a start.
-    Start,
+    /// The first word of a leader after a start, or after an election that it did not win.
+    Retry,
     /// The next heartbeat, or the result of another member's election.
     Heartbeat,
     /// Answers to the question whether it could win.
@@ -33,7 +33,7 @@ impl ElectionTimer {
     pub(super) fn new(timeout: usize, seed: u64) -> ElectionTimer {
         let (prng, timeout) = (Prng::new(seed), timeout as u64);
         let mut timer = ElectionTimer { prng, timeout, attempts: 0, due: 0 };
-        timer.set(ElectionWait::Start);
+        timer.set(ElectionWait::Retry);
         timer
     }
 
@@ -41,7 +41,7 @@ impl ElectionTimer {
     pub(super) fn set(&mut self, awaiting: ElectionWait) {
         let fifth = self.timeout.div_ceil(5);
         let (least, spread) = match awaiting {
-            ElectionWait::Start => (2, 2 * fifth),
+            ElectionWait::Retry => (2, 2 * fifth),
             ElectionWait::Heartbeat => (self.timeout, fifth + 1),
             ElectionWait::PreVotes => (1, fifth + 1),
             // A split vote is repeated soon. Slow disks and links get more time with each attempt.

@@ -6,7 +6,7 @@
 //! - Nothing is committed before it is durable on a quorum, and handed out before it is durable on
 //!   this member.
 //! - An operation that spans several entries takes effect with the last one.
-//! - An answer of an entry that another one replaced waits until an entry commits at its index.
+//! - An answer of an entry that another one replaced waits until that entry can no longer commit.
 //!
 //! Must not: read a record's payload or a clock.
 //!
@@ -569,6 +569,11 @@ impl Orderer {
             let has_committed = of == term || is_planted(Canary::ReplacedEntryAnswered);
             if has_committed { answers.extend(waited) } else { out.refuse(waited) }
         }
+        // No entry of an earlier term can follow this one.
+        self.replaced.retain(|_, waiting| {
+            waiting.extract_if(.., |(of, _)| *of < term).for_each(|(_, lost)| out.refuse(lost));
+            !waiting.is_empty()
+        });
         answers.extend(unchanged);
         self.committed = index;
         if let Some(batch) = self.assembly.take((index, term), body) {

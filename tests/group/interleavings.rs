@@ -204,6 +204,20 @@ fn paused_leader_prolongs_a_lease() {
 }
 
 #[test]
+fn followers_show_a_revision_before_their_leader() {
+    let mut group = Script::new(3);
+    group.stall_disk(0);
+    group.call(0, Caller::Nobody, put("k"));
+    group.run(50);
+    assert!(is_found(&group.ask(1, get("k"))));
+    let call = group.compare(0, "other");
+    group.run(50);
+    group.resume(0);
+    let Some(Ok(Answer::Txn(txn))) = group.reply(call, 100) else { panic!("no answer") };
+    assert_eq!(txn.revision, group.revision(1));
+}
+
+#[test]
 fn answer_from_before_a_pause() {
     needs(Canary::OldAnswerEndsRound, "stale", || {
         let mut group = Script::new(3);
@@ -444,6 +458,17 @@ fn founder_still_believes_it_is_alone() {
 }
 
 #[test]
+fn learner_forwards_a_keepalive_to_a_lone_voter() {
+    let mut group = Script::new(1);
+    group.ask(0, Request::LeaseGrant(pb::LeaseGrantRequest { ttl: 60, id: 7 })).expect("a lease");
+    let add = MemberRequest::Add { peer_urls: vec!["http://a:1".to_owned()], is_learner: true };
+    group.ask(0, Request::ChangeMembers(add)).expect("a learner");
+    group.settle();
+    let renewed = group.ask(1, Request::LeaseKeepAlive(LeaseId(7)));
+    assert!(matches!(renewed, Ok(Answer::LeaseKeepAlive { ttl_s: 60, .. })));
+}
+
+#[test]
 fn leader_joined_while_i_was_away() {
     let mut group = Script::new(3);
     group.kill(2);
@@ -515,7 +540,7 @@ fn only_a_quorum_of_full_disks_stops_writes() {
     };
     group.fill_disk(0);
     assert_eq!(write_many(&mut group, "a"), None);
-    assert!(group.last_index(0) < group.last_index(2), "its log takes no more");
+    assert!(group.revision(0) < group.revision(2), "its log takes no more");
     group.fill_disk(1);
     assert_eq!(write_many(&mut group, "b"), Some(Reject::NoSpace));
     expect_kept(&mut group, "a79");

@@ -207,6 +207,10 @@ impl Evaluator {
     /// stand after revisions that others may have taken, so the answer shows the newest one:
     /// what it read has not changed up to there.
     fn rests(&self, shard: &ShardState, ctx: &StepContext, read: DependsOn) -> DependsOn {
+        if !ctx.is_alone() {
+            // Followers with quicker disks may have shown revisions that this member has not.
+            return DependsOn::on(ctx.shared.newest_taken());
+        }
         let is_settled =
             self.alarms == shard.alarms && self.compact <= shard.store.compact_revision();
         match is_settled {

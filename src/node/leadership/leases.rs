@@ -10,10 +10,10 @@ use crate::base::prng::Prng;
 use crate::base::reject::Reject;
 use crate::base::{LeaseId, Revision, ShardId, Tick};
 use crate::lease::{Cause, Renewal};
-use crate::node::StepContext;
 use crate::node::access::Guard;
 use crate::node::mail::{DependsOn, LeaseAsk, LeaseLeft, Origin, Submission, ToCore};
 use crate::node::member_log::MemberState;
+use crate::node::{StepContext, Topology};
 use crate::orderer::{LogOrder, Proposal, placed};
 use crate::shard::eval::ReadKey;
 use crate::wire::call::{Answer, Request};
@@ -221,7 +221,8 @@ impl Leadership {
             Renewal::Renewed(ttl_s) => {
                 ctx.metrics.renewals.one();
                 // With other members each renewal needs a round, so no core renews by itself.
-                let deadline = state.leases.shared_deadline(id).filter(|_| ctx.is_alone());
+                let is_own = ctx.is_alone() && origin.core != Topology::MEMBERS;
+                let deadline = state.leases.shared_deadline(id).filter(|_| is_own);
                 if let Some(deadline) = deadline {
                     ctx.send_core(origin.core, ToCore::SharedDeadline(id, deadline), out);
                 }

@@ -259,9 +259,9 @@ impl Leadership {
     }
 
     /// What an answer that changes nothing rests on, beside what it read: on all that was taken,
-    /// if anything is unsettled.
+    /// if anything is unsettled or other members may have shown it already.
     fn rests(&self, state: &MemberState, ctx: &StepContext, read: DependsOn) -> DependsOn {
-        match self.is_unsettled(state, ctx) {
+        match self.is_unsettled(state, ctx) || !ctx.is_alone() {
             true => read.and(DependsOn::on(ctx.shared.newest_taken())),
             false => read,
         }

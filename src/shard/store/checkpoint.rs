@@ -212,9 +212,10 @@ impl Store {
                 }
                 self.file.begin(self.length == Length::Shortening);
                 checkpoint.trees = self.trees;
-                checkpoint.cut = self.cut;
                 let frozen = self.frozen.as_ref().expect("a checkpoint merges a layer");
-                checkpoint.gathered = UndoBuilder::new(&frozen.table, self.cut);
+                // A member that starts from this checkpoint may not know of a later compaction yet.
+                checkpoint.cut = self.cut.min(frozen.compact);
+                checkpoint.gathered = UndoBuilder::new(&frozen.table, checkpoint.cut);
                 checkpoint.progress = CheckpointProgress::of_layer(&frozen.table);
                 checkpoint.versions = undo_len(&self.trees) + frozen.table.version_count() as u64;
                 self.merge_next(checkpoint, TreeKind::Current);

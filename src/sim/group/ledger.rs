@@ -16,7 +16,7 @@ use crate::base::log::HardState;
 use crate::base::members::Members;
 use crate::base::{LeaseId, RaftIndex, Revision, Term, Tick};
 use crate::node::PeerMessage;
-use crate::orderer::MessageKind;
+use crate::orderer::{Message, MessageKind};
 
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
@@ -126,6 +126,13 @@ impl Group {
     /// Looks at a message that a member sends.
     pub(super) fn see_departure(&mut self, at: usize, message: &PeerMessage) {
         let PeerMessage::Raft(message) = message else { return };
+        if matches!(
+            message.kind,
+            MessageKind::PreVote | MessageKind::PreVoteResponse | MessageKind::Vote
+        ) {
+            let Message { kind, to, term, reject, .. } = message;
+            self.note(|| format!("member {at} to ID {to}: {kind:?} {term:?}, rejects: {reject}"));
+        }
         let vote = match message.kind {
             MessageKind::Vote => message.from,
             MessageKind::VoteResponse if !message.reject => message.to,

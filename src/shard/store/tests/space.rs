@@ -69,3 +69,22 @@ fn the_file_gets_shorter_when_most_of_it_is_deleted() {
         assert_eq!(found.map(|one| one.log().clone()), expect.map(|one| one.log().clone()));
     }
 }
+
+#[test]
+fn a_checkpoint_keeps_the_history_of_a_compaction_that_follows_it() {
+    let versions = |is_compacted: bool| {
+        let mut shard = Paged::new(1, 1 << 20);
+        (2..10).for_each(|revision| shard.store.apply(put(0, revision)));
+        shard.begin(Revision(9));
+        if is_compacted {
+            shard.store.compact(Revision(9));
+            shard.store.cut(Revision(9));
+        }
+        let mut prng = Prng::new(1);
+        while shard.store.has_checkpoint() {
+            shard.work(&mut prng);
+        }
+        shard.store.into_file().newest().state.roots.undo.map(|root| root.page.logical)
+    };
+    assert_eq!(versions(true), versions(false));
+}
