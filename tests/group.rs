@@ -1,7 +1,8 @@
 //! Random lives of groups of members, each from a seed.
 //!
 //! `cargo test --test group` runs the seeds of every commit. `SEEDS=1000..2000` runs others,
-//! `SEED=7 cargo test --test group -- --nocapture` one of them with its whole trace.
+//! `SEED=7 cargo test --test group -- --nocapture` one of them with its whole trace. Many are run
+//! with optimisations: `SEEDS=1..10001 cargo test --profile seeds --test group -- --nocapture`.
 
 #![expect(clippy::print_stdout, reason = "what the seeds reached, and the trace of one")]
 

@@ -4,8 +4,7 @@
 //! `SEED=7 cargo test --test sim -- --nocapture` one of them with its whole trace. Many are run
 //! with optimisations, and with the planted bugs of `sim/canaries.rs` still there:
 //!
-//! `export CARGO_PROFILE_QUICK_DEBUG_ASSERTIONS=true`
-//! `SEEDS=1..10001 cargo test --profile quick --test sim -- --nocapture`
+//! `SEEDS=1..10001 cargo test --profile seeds --test sim -- --nocapture`
 
 #![expect(clippy::print_stdout, reason = "the line that replays a failing seed")]
 

@@ -14,21 +14,21 @@ use crate::shard::tree::{self, Root};
 use crate::shard::wal::{ChainPoint, Recovered};
 
 /// Units of the pages that are asked for at once. One page may be larger.
-const BATCH_UNITS: u32 = 1_024;
+const BATCH_UNITS: u32 = 512;
 
 /// One shard's page file here, and the member that lends the original.
 pub trait CopiedFile {
-    /// Reads from the file here. What was never written may read as anything.
+    /// Reads from the file here. What was never written may read as anything, or as nothing.
     ///
     /// # Errors
     /// [`CopyError::Own`].
     fn read(&mut self, extent: Extent) -> Result<Vec<u8>, CopyError>;
 
-    /// Gets extents from the other member and writes them to the file here.
+    /// Gets extents from the other member, writes them to the file here, and returns their bytes.
     ///
     /// # Errors
     /// [`CopyError`].
-    fn fetch(&mut self, extents: &[Extent]) -> Result<(), CopyError>;
+    fn fetch(&mut self, extents: &[Extent]) -> Result<Vec<u8>, CopyError>;
 }
 
 /// Why a copy did not end.
@@ -71,7 +71,7 @@ pub fn copy_pages(
             if !is_inside || !all.insert(*page) {
                 return Err(damaged("a page lies outside its file, or has two references"));
             }
-            if !known.contains(page) && !holds(file, *page)? {
+            if !known.contains(page) && !begins_with(&file.read(page.extent())?, *page) {
                 missing.push(*page);
             }
         }
@@ -90,11 +90,8 @@ pub fn copy_pages(
     Ok(all)
 }
 
-fn holds(file: &mut dyn CopiedFile, page: PageRef) -> Result<bool, CopyError> {
-    let bytes = file.read(page.extent())?;
-    Ok(bytes
-        .get(..page.stored as usize)
-        .is_some_and(|bytes| crc32c::crc32c(bytes) == page.checksum))
+fn begins_with(bytes: &[u8], page: PageRef) -> bool {
+    bytes.get(..page.stored as usize).is_some_and(|bytes| crc32c::crc32c(bytes) == page.checksum)
 }
 
 /// Fetches pages, which are sorted. Returns the first one that is not what its reference says.
@@ -111,11 +108,12 @@ fn fetch_checked(
             }
             (units, count) = (units + page.units, count + 1);
         }
-        file.fetch(&extents)?;
+        let (bytes, mut at) = (file.fetch(&extents)?, 0);
         for page in &pages[..count] {
-            if !holds(file, *page)? {
+            if !begins_with(bytes.get(at..).unwrap_or_default(), *page) {
                 return Ok(Some(*page));
             }
+            at += page.extent().bytes() as usize;
         }
         pages = &pages[count..];
     }

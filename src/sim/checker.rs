@@ -85,6 +85,9 @@ struct CheckedLease {
 #[derive(Debug, Default)]
 pub struct Checker {
     log: Vec<(Effect, Tick)>,
+    /// Leases that were due when a client revoked them, each with the revision. That call may have
+    /// ended the next lease of the same ID at the same revision instead.
+    revoked_when_due: BTreeMap<LeaseId, Revision>,
     /// What the present life began with of it, has committed in all, and up to each position.
     begun: usize,
     seen: usize,
@@ -374,7 +377,10 @@ impl Checker {
             (Request::LeaseKeepAlive(id), Ok(Answer::LeaseKeepAlive { ttl_s, .. })) => {
                 let Some(lease) = self.leases.get_mut(id) else { return *ttl_s == 0 };
                 let renewed = *ttl_s == lease.ttl_s;
-                if renewed {
+                // It may have renewed a later lease of the same ID instead.
+                let is_grant = |(effect, _): &(Effect, Tick)| matches!(effect, Effect::Grant { id: it, .. } if it == id);
+                let later = self.log.get(self.done..op.upto().min(self.log.len()));
+                if renewed && !later.unwrap_or_default().iter().any(is_grant) {
                     lease.floor = lease.floor.max(after_s(op.sent_at, lease.ttl_s));
                 }
                 renewed

@@ -3,8 +3,8 @@
 //!
 //! A change of the simulator may make such a seed find nothing. Then look for another one:
 //!
-//! `CANARIES=1..5001 cargo test --test sim canaries -- --nocapture` prints the whole file anew,
-//! `CANARIES=1..5001 CANARY=PatchIgnored cargo test ...` one line of it.
+//! `CANARIES=1..5001 cargo test --profile seeds --test sim canaries -- --nocapture` prints all
+//! lines, `CANARIES=1..5001 CANARY=PatchIgnored cargo test ...` one of them.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};

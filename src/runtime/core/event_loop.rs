@@ -54,7 +54,7 @@ pub(in crate::runtime) struct EventLoop {
     /// Mail for boxes that were full.
     unsent: RefCell<VecDeque<(CoreId, Mail)>>,
     mailboxes: Arc<Mailboxes>,
-    shared: Arc<Shared>,
+    pub(in crate::runtime) shared: Arc<Shared>,
     clock: Clock,
     applies: Arc<ApplyMetrics>,
     disk: RefCell<Option<LogDisk>>,

@@ -11,7 +11,9 @@ use std::os::unix::fs::FileExt;
 use std::thread;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
+use nix::errno::Errno;
+use nix::unistd::{Whence, lseek};
 
 use super::call::{BlockingPipe, call};
 use super::greeting::{Setup, check};
@@ -23,6 +25,7 @@ use crate::peers::{FrameDecoder, Hello, PeerFrame, Store, encode};
 use crate::runtime::clock::Clock;
 use crate::runtime::process::notify;
 use crate::runtime::storage::datadir::{CopiedStore, CopyFolder, DataDir};
+use crate::runtime::storage::direct::{self, Aligned};
 use crate::shard::pages::{Extent, PageRef, Superblock, UNIT_BYTES};
 use crate::shard::wal::{ChainPoint, Recovered};
 
@@ -31,7 +34,7 @@ const RETRY_MS: u64 = 500;
 /// Failed attempts after which a member that has sent pages is given up for another one.
 const ATTEMPTS_MAX: u32 = 20;
 /// A pass that fetches its pages within this time is the last one.
-const LAST_PASS_MS: u64 = 1_500;
+const LAST_PASS_MS: u64 = 2_000;
 /// Passes after which the copy ends in any case.
 const PASSES_MAX: u32 = 6;
 /// Time between two lines of the log that say how far the copy is.
@@ -180,7 +183,7 @@ impl Copier<'_> {
             let (loan, progress) = (&mut loan, &mut self.progress);
             let mut copy = ShardCopy { shard, file, loan, progress };
             self.known.push(copy_pages(superblock, &known.next().unwrap_or_default(), &mut copy)?);
-            file.write_all_at(&superblock.head(), 0).and_then(|()| file.sync_all()).map_err(own)?;
+            write_at(file, &superblock.head(), 0).and_then(|()| file.sync_all()).map_err(own)?;
         }
         let identity = superblocks[0].identity;
         let store = CopiedStore {
@@ -256,29 +259,39 @@ struct ShardCopy<'a> {
 
 impl CopiedFile for ShardCopy<'_> {
     fn read(&mut self, extent: Extent) -> Result<Vec<u8>, CopyError> {
-        let mut bytes = vec![0; extent.bytes() as usize];
-        self.file.read_exact_at(&mut bytes, extent.offset()).map_err(own)?;
-        Ok(bytes)
+        // Most pages are missing at first. Asking for holes is cheaper than reading them.
+        let start = extent.offset().cast_signed();
+        if lseek(self.file, start, Whence::SeekData)
+            .map_or_else(|why| why == Errno::ENXIO, |data| data > start)
+        {
+            return Ok(Vec::new());
+        }
+        let bytes = direct::read(self.file, extent.offset(), extent.bytes() as usize);
+        Ok(bytes.map_err(own)?.as_ref().to_vec())
     }
 
-    fn fetch(&mut self, extents: &[Extent]) -> Result<(), CopyError> {
+    fn fetch(&mut self, extents: &[Extent]) -> Result<Vec<u8>, CopyError> {
         let (mut frame, pipe) = (BytesMut::new(), &mut self.loan.pipe);
         encode(PeerFrame::Wanted(self.shard, extents.to_vec()), &mut frame);
         pipe.write_all(&frame).and_then(|()| pipe.flush()).map_err(theirs)?;
-        // While the other member reads, the pages before go to the disk. So no sync is long.
-        self.file.sync_data().map_err(own)?;
-        let mut bytes = bytes::Bytes::new();
+        let mut all = Vec::with_capacity(extents.iter().map(|one| one.bytes() as usize).sum());
+        let mut bytes = Bytes::new();
         for extent in extents {
             let (mut at, end) = (extent.offset(), extent.offset() + extent.bytes());
             while at < end {
                 if bytes.is_empty() {
-                    let PeerFrame::Pages(more) = self.loan.next()? else {
-                        return Err(theirs("it sends no pages"));
+                    bytes = match self.loan.next()? {
+                        PeerFrame::Pages(more)
+                            if (more.len() as u64).is_multiple_of(UNIT_BYTES) =>
+                        {
+                            more
+                        }
+                        _ => return Err(theirs("it sends no pages")),
                     };
-                    bytes = more;
+                    all.extend_from_slice(&bytes);
                 }
                 let piece = bytes.split_to(bytes.len().min((end - at) as usize));
-                self.file.write_all_at(&piece, at).map_err(own)?;
+                write_at(self.file, &piece, at).map_err(own)?;
                 at += piece.len() as u64;
                 self.progress.fetched += piece.len() as u64;
             }
@@ -293,6 +306,12 @@ impl CopiedFile for ShardCopy<'_> {
                 *bytes >> 20
             ));
         }
-        Ok(())
+        Ok(all)
     }
+}
+
+fn write_at(file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
+    let mut aligned = Aligned::new(bytes.len());
+    aligned.rest(0).copy_from_slice(bytes);
+    file.write_all_at(aligned.as_ref(), offset)
 }

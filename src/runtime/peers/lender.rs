@@ -11,6 +11,7 @@ use glommio::channels::local_channel::{LocalSender, new_bounded};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::base::ShardId;
+use crate::base::shared::Shared;
 use crate::frontend::http::metrics::PeerMeters;
 use crate::log;
 use crate::node::Input;
@@ -22,10 +23,12 @@ use crate::runtime::storage::direct;
 use crate::runtime::storage::page_files::PageDir;
 use crate::shard::pages::{Extent, FileId, HeldPages, UNIT_BYTES};
 
-/// Units that are read and sent at once, and the time that this takes at least: clients of this
-/// member have the rest of the disk and of the core.
-const PIECE_UNITS: u32 = 64;
-const PIECE_MS: u64 = 2;
+/// Units that are read and sent at once.
+const PIECE_UNITS: u32 = 32;
+/// The time that a piece takes at least: 125 MiB/s.
+const PIECE_MS: u64 = 1;
+/// The same if a write was committed since the piece before: 31 MiB/s. Writers keep the disk.
+const BUSY_PIECE_MS: u64 = 4;
 
 /// Time for a member to take one piece, or to ask for more. Then its checkpoint is held no longer.
 const SILENCE_MS: u64 = 60_000;
@@ -38,14 +41,15 @@ pub(super) struct Lender {
     /// The folder of the page files.
     shards: PathBuf,
     clock: Clock,
+    shared: Arc<Shared>,
     newest: Cell<u64>,
     /// Those that wait for a checkpoint.
     waiting: RefCell<BTreeMap<u64, LocalSender<HeldCheckpoint>>>,
 }
 
 impl Lender {
-    pub(super) fn new(shards: PathBuf, clock: Clock) -> Lender {
-        Lender { shards, clock, newest: Cell::new(0), waiting: RefCell::default() }
+    pub(super) fn new(shards: PathBuf, clock: Clock, shared: Arc<Shared>) -> Lender {
+        Lender { shards, clock, shared, newest: Cell::new(0), waiting: RefCell::default() }
     }
 
     /// The member holds a checkpoint, or does not lend any now.
@@ -133,8 +137,9 @@ impl Lender {
         let dir = PageDir::new(self.shards.clone());
         let file = Arc::new(reactor::blocking(move || dir.open(FileId(shard), false)).await?);
         let (mut rest, mut sent) = (extents.into_iter().flat_map(pieces).peekable(), 0);
+        let mut seen = self.shared.committed_index();
         while rest.peek().is_some() {
-            let next = self.clock.now().plus_ms(PIECE_MS);
+            let begun = self.clock.now();
             let (file, mut together, mut units) = (Arc::clone(&file), Vec::new(), 0);
             while let Some(piece) = rest.next_if(|piece| units + piece.units <= PIECE_UNITS) {
                 units += piece.units;
@@ -154,7 +159,10 @@ impl Lender {
             });
             send(pipe, PeerFrame::Pages(read.await?)).await?;
             sent += u64::from(units) * UNIT_BYTES;
-            reactor::until(next).await;
+            let is_busy = std::mem::replace(&mut seen, self.shared.committed_index()) != seen;
+            let piece_ns = 1_000_000 * if is_busy { BUSY_PIECE_MS } else { PIECE_MS };
+            reactor::until(begun.plus_ns(piece_ns * u64::from(units) / u64::from(PIECE_UNITS)))
+                .await;
         }
         Ok(sent)
     }

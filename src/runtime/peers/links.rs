@@ -98,7 +98,7 @@ impl Links {
             mailboxes: Arc::clone(mailboxes),
             members: RefCell::default(),
             others: RefCell::default(),
-            lender: Lender::new(setup.shards.clone(), clock),
+            lender: Lender::new(setup.shards.clone(), clock, Arc::clone(&event_loop.shared)),
             scratch: Rc::new(RefCell::new(vec![0; TLS_READ_BYTES].into_boxed_slice())),
             setup,
         });

@@ -122,15 +122,19 @@ impl Checker {
         let is_it = |request: &Request| matches!(request, Request::LeaseRevoke(it) if *it == id);
         let asked = self.claim(start, end, is_it, said);
         self.done = end;
-        if asked {
-            return;
-        }
         let ended = self.log[start].1;
         let reopened = self.opened.iter().rfind(|(len, _)| *len <= start);
         let reopened = reopened.filter(|(len, _)| *len > lease.granted_at);
         let floor = reopened.map_or(Tick(0), |(_, at)| after_s(*at, lease.ttl_s));
         let floor = floor.max(lease.floor);
-        assert!(ended >= floor, "lease {id} expired at {ended}, not due before {floor}");
+        let was_asked = self.revoked_when_due.remove(&id) == Some(header);
+        if asked && ended >= floor {
+            self.revoked_when_due.insert(id, header);
+        }
+        assert!(
+            asked || was_asked || ended >= floor,
+            "lease {id} expired at {ended}, not due before {floor}"
+        );
     }
 
     fn take_grant(&mut self, id: LeaseId, ttl_s: i64) {

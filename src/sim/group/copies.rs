@@ -33,12 +33,14 @@ impl CopiedFile for SimulatedCopy<'_> {
         Ok(self.bytes[extent.offset() as usize..][..extent.bytes() as usize].to_vec())
     }
 
-    fn fetch(&mut self, extents: &[Extent]) -> Result<(), CopyError> {
+    fn fetch(&mut self, extents: &[Extent]) -> Result<Vec<u8>, CopyError> {
+        let mut all = Vec::new();
         for extent in extents {
             let read = self.source.read(self.file, *extent).expect("a file of the lender");
             self.bytes[extent.offset() as usize..][..read.len()].copy_from_slice(&read);
+            all.extend_from_slice(&read);
         }
-        Ok(())
+        Ok(all)
     }
 }
 

@@ -21,7 +21,9 @@ impl World {
         self.report.page_reads += usize::from(is_read);
         let mut fault = self.disk_fault();
         // A large checkpoint would never end on a disk that is full again and again.
-        let is_tight = self.hazards.is_none() || self.is_busy;
+        // All clients may wait for one, so the disk has space after a minute in any case.
+        let is_early = self.clock.now().0 < 60_000 * MS;
+        let is_tight = self.hazards.is_none() || self.is_busy && is_early;
         let percent = if is_tight { self.plan.page_no_space_percent } else { 0 };
         if is_page_write && percent > 0 && self.prng.percent(percent) {
             fault = fault.or(Some(DiskFault::NoSpace));

@@ -47,13 +47,14 @@ pub struct CopyFolder {
 }
 
 impl CopyFolder {
-    /// Opens the page file of a shard with what an earlier attempt has left in it.
+    /// Opens a shard's page file past the page cache, with what an earlier attempt has left in it.
     ///
     /// # Errors
     /// Whatever the file system says.
     pub fn page_file(&self, shard: ShardId) -> io::Result<File> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false).mode(0o600);
+        options.custom_flags(libc::O_DIRECT);
         options.open(self.path.join(FileId(shard).file_name()))
     }
 }
