@@ -22,7 +22,7 @@ impl HardState {
     /// index may be lost: the entries prove it again.
     #[must_use]
     pub fn covers(&self, other: &HardState) -> bool {
-        self.term > other.term || (self.term, self.vote) == (other.term, other.vote)
+        self.term > other.term || self.term == other.term && [0, self.vote].contains(&other.vote)
     }
 }
 
@@ -55,5 +55,20 @@ impl Unwritten for VecDeque<Entry> {
 
     fn take(&mut self) -> Option<Entry> {
         self.pop_front()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_vote_covers_its_term_without_a_vote() {
+        let state = |term, vote| HardState { term: Term(term), vote, commit: RaftIndex(0) };
+        assert!(state(5, 7).covers(&state(5, 0)));
+        assert!(state(6, 0).covers(&state(5, 7)));
+        assert!(!state(5, 0).covers(&state(5, 7)));
+        assert!(!state(5, 8).covers(&state(5, 7)));
+        assert!(!state(4, 7).covers(&state(5, 0)));
     }
 }

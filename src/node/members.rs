@@ -57,6 +57,13 @@ pub enum PeerMessage {
     TokenKnown(Secret),
 }
 
+impl PeerMessage {
+    /// Whether only the process that asked may hear this, and no later start of its member.
+    pub(super) fn is_for_one_life(&self) -> bool {
+        matches!(self, Self::Answer(..) | Self::Unevaluated(_) | Self::Admitted(..))
+    }
+}
+
 /// How a member describes itself, before anything else that it says in its present life.
 #[derive(Clone, Debug)]
 pub struct Greeting {
@@ -118,17 +125,25 @@ impl ForwardedCalls {
     pub(super) fn answered(
         &mut self,
         ctx: &mut StepContext,
+        member: u64,
         (number, reply, index): (u32, Reply, RaftIndex),
         out: &mut Outbox,
     ) {
-        let Some(call) = self.calls.remove(&number) else { return };
+        let Some(call) = self.take(member, number) else { return };
         self.answers.insert((index, number), (call.submission.origin(), reply));
         self.release(ctx, out);
     }
 
     /// The member that was asked does not lead.
-    pub(super) fn unevaluated(&mut self, number: u32) {
-        self.returned.extend(self.calls.remove(&number).map(|call| call.submission));
+    pub(super) fn unevaluated(&mut self, member: u64, number: u32) {
+        let call = self.take(member, number);
+        self.returned.extend(call.map(|call| call.submission));
+    }
+
+    /// Takes a call out, if it was sent to this member.
+    fn take(&mut self, member: u64, number: u32) -> Option<Forwarded> {
+        self.calls.get(&number).filter(|call| call.member == member)?;
+        self.calls.remove(&number)
     }
 
     /// Gives unevaluated calls back to the cores that took them.
@@ -186,11 +201,14 @@ pub(super) struct PeerCallers {
 }
 
 impl PeerCallers {
-    pub(super) fn greeted(&mut self, member: u64, life: u64) {
-        if self.lives.get(&member).is_none_or(|(known, _)| *known != life) {
+    /// True if the member has started since it last greeted.
+    pub(super) fn greeted(&mut self, member: u64, life: u64) -> bool {
+        let is_new = self.lives.get(&member).is_none_or(|(known, _)| *known != life);
+        if is_new {
             self.newest = self.newest.wrapping_add(1);
             self.lives.insert(member, (life, self.newest));
         }
+        is_new
     }
 
     /// Names a call of another member as if a client of this one had made it.

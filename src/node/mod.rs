@@ -569,7 +569,7 @@ impl Core {
                 role.on_page_done(ctx, token, result, out);
             }
             Input::Peer(member, message) => self.receive(member, message, out),
-            Input::Greeted(greeting) => self.log_mut().greeted(greeting),
+            Input::Greeted(greeting) => self.log_mut().greeted(greeting, out),
             Input::Lend(copy) => self.log_mut().lend(copy, out),
             Input::TakeBack(copy) => {
                 let member_log = self.member_log.as_mut().expect("only the first core has a log");

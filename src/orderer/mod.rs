@@ -327,7 +327,9 @@ impl Orderer {
     /// Whether this member has ever voted.
     #[must_use]
     pub fn has_voted(&self) -> bool {
-        self.driver.hard_state().vote != 0
+        // A higher term has erased the vote of a lower one.
+        let hard_state = self.driver.hard_state();
+        hard_state.vote != 0 || hard_state.term > Term(1)
     }
 
     /// Forgets what another member has acknowledged: it may have lost it.

@@ -97,14 +97,17 @@ impl Admission {
 
 impl MemberLog {
     /// A member says who it is, before anything else that it says in its present life.
-    pub(in crate::node) fn greeted(&mut self, greeting: Greeting) {
+    pub(in crate::node) fn greeted(&mut self, greeting: Greeting, out: &mut Outbox) {
         let is_fresh = self.admission.standing == AdmissionState::Fresh;
         if is_fresh && (self.orderer.has_voted() || self.last_index() > RaftIndex(0)) {
             self.admission.standing = AdmissionState::Member;
         } else if is_fresh && greeting.has_entries {
             self.admission.lose();
         }
-        self.callers.greeted(greeting.member, greeting.life);
+        if self.callers.greeted(greeting.member, greeting.life) {
+            self.admission.disconnected(greeting.member);
+            out.peers.retain(|(to, message)| *to != greeting.member || !message.is_for_one_life());
+        }
         let described = (greeting.name, greeting.client_urls);
         self.state.introduced.insert(greeting.member, described);
         self.look_at_members();

@@ -38,10 +38,10 @@ impl MemberLog {
                 out.peers.push((member, PeerMessage::Unevaluated(number)));
             }
             PeerMessage::Answer(number, reply, index) => {
-                self.forwarded.answered(ctx, (number, reply, index), out);
+                self.forwarded.answered(ctx, member, (number, reply, index), out);
             }
             PeerMessage::Unevaluated(number) => {
-                self.forwarded.unevaluated(number);
+                self.forwarded.unevaluated(member, number);
                 if self.followed != Some(member) {
                     self.forwarded.send_again(ctx, out);
                 }
