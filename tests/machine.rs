@@ -156,19 +156,20 @@ fn members_of_a_user_share_what_may_be_locked() {
         return skip("one user's members", "only root can become a user whose limit is known");
     }
     let limits = Limits::new(MIB);
-    let start = |name| {
+    let start = |name, cores| {
         let folder = Folder::new(name);
-        let member = launch(&folder, &Ports::free(), &["--cores=2"], limits, 61_200);
+        let member = launch(&folder, &Ports::free(), &[cores], limits, 61_200);
         (folder, member)
     };
-    let (_first_folder, mut first) = start("first");
+    let (_first_folder, mut first) = start("first", "--cores=2");
     check_every_connection(&first, 8);
     assert!(!first.has_logged(SHORT), "{}", first.log_text());
-    let line = refusal(start("second").1);
+    // Three cores fit alone. Beside the first member they fit on no kernel, whatever it counts.
+    let line = refusal(start("second", "--cores=3").1);
     assert!(line.contains("all processes of this user"), "{line}");
     // The kernel takes back what a process had locked a moment after its end.
     first.kill();
-    let (_third_folder, third) = start("third");
+    let (_third_folder, third) = start("third", "--cores=2");
     check_every_connection(&third, 8);
     assert!(!third.has_logged(SHORT), "{}", third.log_text());
 }
