@@ -378,7 +378,10 @@ impl Checker {
                 let Some(lease) = self.leases.get_mut(id) else { return *ttl_s == 0 };
                 let renewed = *ttl_s == lease.ttl_s;
                 // It may have renewed a later lease of the same ID instead.
-                let is_grant = |(effect, _): &(Effect, Tick)| matches!(effect, Effect::Grant { id: it, .. } if it == id);
+                let is_grant = |(effect, _): &(Effect, Tick)| match effect {
+                    Effect::Grant { id: granted, .. } => granted == id,
+                    _ => false,
+                };
                 let later = self.log.get(self.done..op.upto().min(self.log.len()));
                 if renewed && !later.unwrap_or_default().iter().any(is_grant) {
                     lease.floor = lease.floor.max(after_s(op.sent_at, lease.ttl_s));

@@ -196,6 +196,7 @@ func TestMembersMetrics(t *testing.T) {
 			atLeast(1, "etcd_server_leader_changes_seen_total"),
 			atLeast(float64(status.RaftIndex), "etcd_server_proposals_committed_total"),
 			atLeast(float64(status.RaftAppliedIndex), "etcd_server_proposals_applied_total"),
+			atLeast(1, "etcd_server_apply_duration_seconds_count"),
 			exactly(0, "etcd_server_proposals_pending"),
 			atLeast(0, "etcd_server_proposals_failed_total"),
 			atLeast(0, "etcd_server_heartbeat_send_failures_total"),

@@ -112,11 +112,11 @@ impl Applied {
     pub const NAMES: [&'static str; 7] =
         ["Put", "DeleteRange", "Txn", "Compaction", "LeaseGrant", "LeaseRevoke", "Alarm"];
 
-    /// Counts a batch. A write of keys is counted by its answer, as its effects do not tell;
-    /// everything else by its effect, since not all of it is asked for by a client.
-    pub(super) fn of(committed: Tick, effects: &[Placed], answers: &[Prepared]) -> Applied {
+    /// Counts a batch. The leader counts a write of keys by its answer. A follower has no answers,
+    /// and counts each revision by its first change. Everything else is counted by its effect.
+    pub(super) fn of(committed: Tick, effects: &[Placed], answers: Option<&[Prepared]>) -> Applied {
         let mut counts = [0; 7];
-        for prepared in answers {
+        for prepared in answers.unwrap_or_default() {
             match &prepared.reply {
                 Ok(Answer::Put(_)) => counts[0] += 1,
                 Ok(Answer::DeleteRange(_)) => counts[1] += 1,
@@ -126,6 +126,9 @@ impl Applied {
         }
         for placed in effects {
             match &placed.effect {
+                Effect::Record(record) if answers.is_none() && record.sub.0 == 0 => {
+                    counts[usize::from(record.is_tombstone())] += 1;
+                }
                 Effect::Record(_) | Effect::Access(_) | Effect::Member(_) => {}
                 Effect::Compact { .. } => counts[3] += 1,
                 Effect::Grant { .. } => counts[4] += 1,

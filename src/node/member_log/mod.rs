@@ -460,7 +460,8 @@ impl MemberLog {
             self.checkpoints.passed(&batch);
             let (index, term, shards) = (batch.index, batch.term, batch.shards);
             let is_new = index > self.found;
-            let applied = is_new.then(|| Applied::of(ctx.now, &batch.effects, &answers));
+            let evaluated = (Some(term) == self.leading).then_some(&answers[..]);
+            let applied = is_new.then(|| Applied::of(ctx.now, &batch.effects, evaluated));
             let is_own = batch.effects.is_empty() && Some(term) == self.leading;
             self.published = ctx.shared.publish(batch);
             if is_own && self.own_entry.is_none() {
