@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::answer;
 use super::header::Header;
 use super::http_call::{HttpHandler, HttpStep, plain};
-use super::machine::{CallMachine, MachineAction, MachineActions, Sub};
+use super::machine::{CallMachine, MachineAction, MachineActions, SubcallId};
 use super::message::{GrpcMessage, MESSAGE_BYTES_MAX};
 use super::methods::{Flow, METHODS, RANGE};
 use super::port::{Delivery, FrontendContext, Inbox};
@@ -129,7 +129,7 @@ impl Connection {
     pub(super) fn submit(
         &mut self,
         slot: Option<usize>,
-        sub: Sub,
+        sub: SubcallId,
         credentials: &Credentials,
         request: Request,
     ) {
@@ -176,7 +176,7 @@ impl Connection {
     }
 
     /// Too many writes are under way: the answer comes as any other, later.
-    fn refuse_request(&mut self, index: usize, sub: Sub) {
+    fn refuse_request(&mut self, index: usize, sub: SubcallId) {
         let slot = Some(index);
         let call = NodeCall { slot, sub, is_admitted: false, deadline: Tick(u64::MAX) };
         let number = self.calls.insert(call);
@@ -191,7 +191,7 @@ impl Connection {
         CallId { connection: self.id, call: number }
     }
 
-    fn call_of(&mut self, index: usize, sub: Sub) -> Option<u32> {
+    fn call_of(&mut self, index: usize, sub: SubcallId) -> Option<u32> {
         let stream = self.slots.stream(index)?;
         stream.subs.iter().find(|(known, _)| *known == sub).map(|(_, number)| *number)
     }
@@ -339,7 +339,7 @@ impl Connection {
         }
     }
 
-    pub(super) fn drain_watch(&mut self, index: usize, sub: Sub, bytes: usize) {
+    pub(super) fn drain_watch(&mut self, index: usize, sub: SubcallId, bytes: usize) {
         if let Some(number) = self.call_of(index, sub) {
             self.ctx.port.drained(self.call_id(number), bytes);
         }
@@ -381,7 +381,7 @@ impl Connection {
                 if let Some(Stream { kind: StreamKind::Http(state), .. }) = self.slots.stream(index)
                 {
                     *state = PlainRequest::Waiting(next);
-                    self.submit(Some(index), Sub(0), &Credentials::Member, request);
+                    self.submit(Some(index), SubcallId(0), &Credentials::Member, request);
                 }
             }
         }
@@ -507,7 +507,7 @@ impl Connection {
         &mut self,
         index: usize,
         message: GrpcMessage,
-        drains: Option<(Sub, usize)>,
+        drains: Option<(SubcallId, usize)>,
     ) {
         if message.remaining() > MESSAGE_BYTES_MAX {
             return self.end_early(index, Status::answer_too_large(message.remaining()));
@@ -612,7 +612,7 @@ impl Connection {
         self.is_stopping = true;
         let calls = &self.calls;
         let ends_by_itself = |stream: &Stream| {
-            let is_timed = |(_, number): &(Sub, u32)| {
+            let is_timed = |(_, number): &(SubcallId, u32)| {
                 calls.find(*number).is_some_and(|call| call.deadline != Tick(u64::MAX))
             };
             let is_asking = !stream.subs.is_empty() && stream.subs.iter().all(is_timed);

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::machine::{CallMachine, MachineActions, Sub};
+use super::machine::{CallMachine, MachineActions, SubcallId};
 use super::message::generated;
 use super::request::decode;
 use super::status::{Code, Status};
@@ -45,7 +45,7 @@ impl CallMachine for Health {
         if self.is_watch { out.respond(response) } else { out.finish(response) }
     }
 
-    fn on_reply(&mut self, _sub: Sub, _reply: Reply, _out: &mut MachineActions<'_>) {
+    fn on_reply(&mut self, _sub: SubcallId, _reply: Reply, _out: &mut MachineActions<'_>) {
         unreachable!("health asks the node nothing");
     }
 }

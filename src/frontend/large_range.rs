@@ -5,7 +5,7 @@
 use bytes::Bytes;
 
 use super::kv::{kvs_len, range_response, write_range};
-use super::machine::{CallMachine, MachineActions, Sub};
+use super::machine::{CallMachine, MachineActions, SubcallId};
 use super::message::{MESSAGE_BYTES_MAX, MessageWriter, PREFIX_BYTES, int_len};
 use super::pages::RangePager;
 use super::status::{Code, Status};
@@ -19,7 +19,7 @@ use pb::range_request::{SortOrder, SortTarget};
 /// Keys of the first piece.
 const ANSWER_PIECE_FIRST_KEYS: i64 = 10;
 
-const PAGE: Sub = Sub(0);
+const PAGE: SubcallId = SubcallId(0);
 
 /// One such call.
 #[derive(Debug)]
@@ -137,7 +137,7 @@ impl CallMachine for LargeRange {
         unreachable!("the request was read before the answer was found to be large")
     }
 
-    fn on_reply(&mut self, _: Sub, reply: Reply, out: &mut MachineActions<'_>) {
+    fn on_reply(&mut self, _: SubcallId, reply: Reply, out: &mut MachineActions<'_>) {
         match reply {
             Ok(Answer::Range(page)) if self.is_sending => self.send(page, out),
             Ok(Answer::Range(page)) => self.measure(page, out),

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::check;
 use super::header::Header;
-use super::machine::{CallMachine, MachineActions, Sub};
+use super::machine::{CallMachine, MachineActions, SubcallId};
 use super::message::{GrpcMessage, MessageWriter, generated, int_len};
 use super::request::{check_size, decode};
 use super::settings::FrontendSettings;
@@ -126,7 +126,7 @@ impl CallMachine for KeepAlive {
         };
         let ahead = u32::try_from(self.answers.len()).unwrap_or(u32::MAX);
         self.answers.push_back(None);
-        let sub = Sub(self.first.wrapping_add(ahead));
+        let sub = SubcallId(self.first.wrapping_add(ahead));
         out.submit(sub, Request::LeaseKeepAlive(LeaseId(request.id)));
     }
 
@@ -135,7 +135,7 @@ impl CallMachine for KeepAlive {
         self.flush(out);
     }
 
-    fn on_reply(&mut self, sub: Sub, reply: Reply, out: &mut MachineActions<'_>) {
+    fn on_reply(&mut self, sub: SubcallId, reply: Reply, out: &mut MachineActions<'_>) {
         let index = sub.0.wrapping_sub(self.first) as usize;
         if let Some(answer) = self.answers.get_mut(index) {
             *answer = Some(reply);
@@ -191,7 +191,7 @@ mod tests {
         list
     }
 
-    fn ask(machine: &mut KeepAlive, id: i64) -> Sub {
+    fn ask(machine: &mut KeepAlive, id: i64) -> SubcallId {
         let message = pb::LeaseKeepAliveRequest { id }.encode_to_vec().into();
         let actions = run(machine, |machine, out| machine.on_message(message, out));
         match &actions[..] {
@@ -200,7 +200,7 @@ mod tests {
         }
     }
 
-    fn answer(machine: &mut KeepAlive, sub: Sub, id: i64) -> Vec<MachineAction> {
+    fn answer(machine: &mut KeepAlive, sub: SubcallId, id: i64) -> Vec<MachineAction> {
         let answer = Answer::LeaseKeepAlive { revision: Revision(5), id: LeaseId(id), ttl_s: 1 };
         run(machine, |machine, out| machine.on_reply(sub, Ok(answer), out))
     }
@@ -245,7 +245,8 @@ mod tests {
     #[test]
     fn too_many_under_way_stop_the_reading() {
         let mut machine = KeepAlive::default();
-        let subs: Vec<Sub> = (0..KEEPALIVES_IN_FLIGHT_MAX).map(|_| ask(&mut machine, 7)).collect();
+        let subs: Vec<SubcallId> =
+            (0..KEEPALIVES_IN_FLIGHT_MAX).map(|_| ask(&mut machine, 7)).collect();
         assert!(!machine.wants_message());
         answer(&mut machine, subs[0], 7);
         assert!(machine.wants_message());

@@ -7,9 +7,9 @@
 //!     node ──reply, watch message──▶ └─────────┘ ──submit, give up──▶ node
 //! ```
 //!
-//! A machine names its requests by a [`Sub`] of its own choice. A `Sub` that was answered may be
-//! used again. A watch keeps its `Sub` until it is given up; all messages of one watch stream go
-//! under the same one.
+//! A machine names its requests by a [`SubcallId`] of its own choice. A `SubcallId` that was
+//! answered may be used again. A watch keeps its name until it is given up; all messages of one
+//! watch stream go under the same one.
 
 use bytes::Bytes;
 
@@ -22,21 +22,21 @@ use crate::wire::call::{Reply, Request, WatchMessage};
 
 /// A machine's name for one of its requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Sub(pub u32);
+pub struct SubcallId(pub u32);
 
 /// What a machine wants done.
 #[derive(Debug)]
 pub enum MachineAction {
     /// Ask the node.
-    Submit(Sub, Request),
+    Submit(SubcallId, Request),
     /// The answer is not wanted any more; ends a watch.
-    GiveUp(Sub),
+    GiveUp(SubcallId),
     /// Write a message. Once it has left, so many bytes of events are drained for the watch.
-    Respond(GrpcMessage, Option<(Sub, usize)>),
+    Respond(GrpcMessage, Option<(SubcallId, usize)>),
     /// Write a part of a message. More of it follows, and the last part is a `Respond`.
     RespondPart(GrpcMessage),
     /// So many bytes of a watch's events were used up here.
-    Drained(Sub, usize),
+    Drained(SubcallId, usize),
     /// End the call once everything is written. Running requests are given up.
     End(Status),
 }
@@ -63,12 +63,12 @@ impl<'a> MachineActions<'a> {
     }
 
     /// Asks the node.
-    pub fn submit(&mut self, sub: Sub, request: Request) {
+    pub fn submit(&mut self, sub: SubcallId, request: Request) {
         self.list.push(MachineAction::Submit(sub, request));
     }
 
     /// The answer is not wanted any more.
-    pub fn give_up(&mut self, sub: Sub) {
+    pub fn give_up(&mut self, sub: SubcallId) {
         self.list.push(MachineAction::GiveUp(sub));
     }
 
@@ -83,12 +83,12 @@ impl<'a> MachineActions<'a> {
     }
 
     /// Writes a message that passes a watch's events on.
-    pub fn respond_draining(&mut self, message: GrpcMessage, sub: Sub, bytes: usize) {
+    pub fn respond_draining(&mut self, message: GrpcMessage, sub: SubcallId, bytes: usize) {
         self.list.push(MachineAction::Respond(message, Some((sub, bytes))));
     }
 
     /// A watch's events were used up here.
-    pub fn drained(&mut self, sub: Sub, bytes: usize) {
+    pub fn drained(&mut self, sub: SubcallId, bytes: usize) {
         self.list.push(MachineAction::Drained(sub, bytes));
     }
 
@@ -122,10 +122,11 @@ pub trait CallMachine {
     fn on_end(&mut self, _out: &mut MachineActions<'_>) {}
 
     /// The answer to a request.
-    fn on_reply(&mut self, sub: Sub, reply: Reply, out: &mut MachineActions<'_>);
+    fn on_reply(&mut self, sub: SubcallId, reply: Reply, out: &mut MachineActions<'_>);
 
     /// A message of a watch.
-    fn on_watch(&mut self, _sub: Sub, _message: WatchMessage, _out: &mut MachineActions<'_>) {}
+    fn on_watch(&mut self, _sub: SubcallId, _message: WatchMessage, _out: &mut MachineActions<'_>) {
+    }
 
     /// Everything that was to be written has left.
     fn on_drained(&mut self, _out: &mut MachineActions<'_>) {}

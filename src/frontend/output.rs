@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 
 use super::connection::Connection;
 use super::intake::{grpc_response, trailers_only};
-use super::machine::Sub;
+use super::machine::SubcallId;
 use super::status::Status;
 use super::streams::{Ending, Listed, QueuedMessage, SendHalf, Stream, StreamKind, StreamSlot};
 use crate::base::limits::{BULK_SLICE_BYTES, CONNECTION_UNSENT_BYTES_MAX};
@@ -22,7 +22,7 @@ const JOINED_BYTES_MAX: usize = 16 << 10;
 const CORE_UNSENT_BYTES_MAX: usize = 64 << 20;
 
 /// Bytes of events that left, by the machine's name for the watch.
-type Drains = SmallVec<[(Sub, usize); 1]>;
+type Drains = SmallVec<[(SubcallId, usize); 1]>;
 
 /// What has left a queue.
 #[derive(Default)]

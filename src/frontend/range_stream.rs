@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::kv::{range_len, write_range};
-use super::machine::{CallMachine, MachineActions, Sub};
+use super::machine::{CallMachine, MachineActions, SubcallId};
 use super::message::{GrpcMessage, MessageWriter, field_len};
 use super::pages::RangePager;
 use super::request::decode;
@@ -19,7 +19,7 @@ use pb::range_request::{SortOrder, SortTarget};
 /// Keys of the first chunk of a RangeStream.
 const RANGE_STREAM_FIRST_KEYS: i64 = 10;
 
-const CHUNK: Sub = Sub(0);
+const CHUNK: SubcallId = SubcallId(0);
 
 /// One RangeStream call.
 #[derive(Debug, Default)]
@@ -86,7 +86,7 @@ impl CallMachine for RangeStream {
         }
     }
 
-    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut MachineActions<'_>) {
+    fn on_reply(&mut self, _sub: SubcallId, reply: Reply, out: &mut MachineActions<'_>) {
         match reply {
             Ok(Answer::Range(answer)) => self.take(answer, out),
             Ok(_) => unreachable!("a Range is answered by a Range"),

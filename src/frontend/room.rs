@@ -5,7 +5,7 @@ use h2::Reason;
 
 use super::connection::Connection;
 use super::large_range::{LargeRange, is_divisible};
-use super::machine::Sub;
+use super::machine::SubcallId;
 use super::streams::{CallRole, SendHalf, StreamKind};
 use crate::wire::auth::Credentials;
 use crate::wire::call::Request;
@@ -34,7 +34,7 @@ impl Connection {
                 return;
             }
         }
-        self.submit(Some(index), Sub(0), &credentials, request);
+        self.submit(Some(index), SubcallId(0), &credentials, request);
     }
 
     /// Answers a list in pieces. False if the call is none.

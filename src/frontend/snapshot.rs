@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::ETCD_STORAGE_VERSION;
-use super::machine::{CallMachine, MachineActions, Sub};
+use super::machine::{CallMachine, MachineActions, SubcallId};
 use super::message::generated;
 use super::request::decode;
 use crate::wire::call::{Answer, Reply, Request, SnapshotPart, SnapshotTicket};
@@ -15,7 +15,7 @@ use crate::wire::etcdserverpb as pb;
 /// Bytes of a snapshot's messages, as etcd cuts them.
 const SNAPSHOT_MESSAGE_BYTES: usize = 32 << 10;
 
-const PART: Sub = Sub(0);
+const PART: SubcallId = SubcallId(0);
 
 /// One Snapshot call.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl CallMachine for Snapshot {
         }
     }
 
-    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut MachineActions<'_>) {
+    fn on_reply(&mut self, _sub: SubcallId, reply: Reply, out: &mut MachineActions<'_>) {
         let SnapshotPart { mut bytes, remaining, is_digest } = match reply {
             Ok(Answer::Snapshot(part)) => part,
             Ok(_) => unreachable!("a Snapshot is answered by a part of it"),

@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use super::frame::Decoder;
 use super::gateway::JsonAnswers;
 use super::http_call::HttpContinuation;
-use super::machine::{CallMachine, Sub};
+use super::machine::{CallMachine, SubcallId};
 use super::message::GrpcMessage;
 use super::methods::{Flow, METHODS, SNAPSHOT};
 use super::slow::RequestSummary;
@@ -49,7 +49,7 @@ pub(super) struct Stream {
     /// Not read because the machine or the queue is full.
     pub(super) is_paused: bool,
     /// Requests under way, by the machine's name and the connection's number.
-    pub(super) subs: SmallVec<[(Sub, u32); 1]>,
+    pub(super) subs: SmallVec<[(SubcallId, u32); 1]>,
     pub(super) started: Tick,
     /// The request of a unary call, for the log.
     pub(super) asked: RequestSummary,
@@ -116,7 +116,7 @@ pub(super) enum Listed {
 #[derive(Debug)]
 pub(super) struct QueuedMessage {
     pub(super) message: GrpcMessage,
-    pub(super) drains: Option<(Sub, usize)>,
+    pub(super) drains: Option<(SubcallId, usize)>,
     /// More of the same gRPC message follows.
     pub(super) is_part: bool,
 }
@@ -285,7 +285,7 @@ impl Slots {
 pub(super) struct NodeCall {
     /// The stream that waits for it; none if nobody does any more.
     pub(super) slot: Option<usize>,
-    pub(super) sub: Sub,
+    pub(super) sub: SubcallId,
     /// It counts among the admitted writes.
     pub(super) is_admitted: bool,
     pub(super) deadline: Tick,

@@ -6,14 +6,14 @@ use std::borrow::Cow;
 use bytes::Bytes;
 
 use super::header::Header;
-use super::machine::{CallMachine, MachineActions, Sub};
+use super::machine::{CallMachine, MachineActions, SubcallId};
 use super::message::{GrpcMessage, MessageWriter, bytes_len, int_len};
 use super::request::decode;
 use super::status::{CODE_NAMES, Status};
 use crate::base::Revision;
 use crate::wire::call::{Reply, Request, WatchBody, WatchMessage, WatchRefusal};
 
-const STREAM: Sub = Sub(0);
+const STREAM: SubcallId = SubcallId(0);
 
 /// One watch stream.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ impl CallMachine for Watch {
         }
     }
 
-    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut MachineActions<'_>) {
+    fn on_reply(&mut self, _sub: SubcallId, reply: Reply, out: &mut MachineActions<'_>) {
         // A watch stream is answered by messages; a reply is the end of it.
         match reply {
             Ok(_) => unreachable!("a watch stream has no answer"),
@@ -35,7 +35,7 @@ impl CallMachine for Watch {
         }
     }
 
-    fn on_watch(&mut self, _sub: Sub, message: WatchMessage, out: &mut MachineActions<'_>) {
+    fn on_watch(&mut self, _sub: SubcallId, message: WatchMessage, out: &mut MachineActions<'_>) {
         let bytes = message.bytes();
         let response = watch_response(&out.header, message);
         out.respond_draining(response, STREAM, bytes);
@@ -116,7 +116,7 @@ mod tests {
     use crate::base::Term;
     use crate::base::record::{Record, put_varint};
     use crate::base::reject::AuthReject;
-    use crate::base::{Revision, Sub as Order};
+    use crate::base::{Revision, Sub};
     use crate::frontend::settings::FrontendSettings;
     use crate::wire::etcdserverpb as pb;
     use crate::wire::mvccpb;
@@ -130,7 +130,7 @@ mod tests {
     }
 
     fn event(revision: i64, value: usize) -> (mvccpb::Event, Bytes) {
-        let record = Record::tombstone(&vec![b'k'; value], Revision(revision), Order(0));
+        let record = Record::tombstone(&vec![b'k'; value], Revision(revision), Sub(0));
         let kv = mvccpb::KeyValue::decode(record.kv()).expect("own encoding");
         let event = mvccpb::Event { r#type: 1, kv: Some(kv), prev_kv: None };
         let body = event.encode_to_vec();

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::super::machine::{CallMachine, MachineActions, Sub};
+use super::super::machine::{CallMachine, MachineActions, SubcallId};
 use super::super::message::generated;
 use super::super::request::decode;
 use super::super::status::{Code, Status};
@@ -130,7 +130,7 @@ impl CallMachine for Campaign {
         }
     }
 
-    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut MachineActions<'_>) {
+    fn on_reply(&mut self, _sub: SubcallId, reply: Reply, out: &mut MachineActions<'_>) {
         let outcome = match std::mem::take(&mut self.stage) {
             ElectionStage::Idle => unreachable!("nothing was asked"),
             ElectionStage::Granting => granted(reply).map(|lease| self.queue(lease, out)),
@@ -147,7 +147,7 @@ impl CallMachine for Campaign {
         }
     }
 
-    fn on_watch(&mut self, _sub: Sub, message: WatchMessage, out: &mut MachineActions<'_>) {
+    fn on_watch(&mut self, _sub: SubcallId, message: WatchMessage, out: &mut MachineActions<'_>) {
         match std::mem::take(&mut self.stage) {
             ElectionStage::Waiting(mut turn) => {
                 let step = turn.on_watch(&message, out);
@@ -235,7 +235,7 @@ impl CallMachine for Proclaim {
         }
     }
 
-    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut MachineActions<'_>) {
+    fn on_reply(&mut self, _sub: SubcallId, reply: Reply, out: &mut MachineActions<'_>) {
         if let Err(status) = self.reply(reply, out) {
             out.end(status);
         }
@@ -258,7 +258,7 @@ impl CallMachine for Resign {
         submit_removal(&leader.key, Revision(leader.rev), out);
     }
 
-    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut MachineActions<'_>) {
+    fn on_reply(&mut self, _sub: SubcallId, reply: Reply, out: &mut MachineActions<'_>) {
         match txn_of(reply) {
             Ok(answer) => {
                 let header = out.header_message(answer.revision);
@@ -281,7 +281,7 @@ impl CallMachine for Leader {
         }
     }
 
-    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut MachineActions<'_>) {
+    fn on_reply(&mut self, _sub: SubcallId, reply: Reply, out: &mut MachineActions<'_>) {
         let answer = match range_of(reply) {
             Ok(answer) => answer,
             Err(status) => return out.end(status),

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::super::machine::{CallMachine, MachineActions, Sub};
+use super::super::machine::{CallMachine, MachineActions, SubcallId};
 use super::super::message::generated;
 use super::super::request::{check_size, decode};
 use super::super::status::{Code, Status};
@@ -107,7 +107,7 @@ impl CallMachine for Lock {
         }
     }
 
-    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut MachineActions<'_>) {
+    fn on_reply(&mut self, _sub: SubcallId, reply: Reply, out: &mut MachineActions<'_>) {
         let outcome = match std::mem::take(&mut self.stage) {
             LockStage::Idle => unreachable!("nothing was asked"),
             LockStage::Granting => granted(reply).map(|lease| {
@@ -126,7 +126,7 @@ impl CallMachine for Lock {
         }
     }
 
-    fn on_watch(&mut self, _sub: Sub, message: WatchMessage, out: &mut MachineActions<'_>) {
+    fn on_watch(&mut self, _sub: SubcallId, message: WatchMessage, out: &mut MachineActions<'_>) {
         match std::mem::take(&mut self.stage) {
             LockStage::Waiting(mut turn) => {
                 let step = turn.on_watch(&message, out);
@@ -167,7 +167,7 @@ impl CallMachine for Unlock {
         }
     }
 
-    fn on_reply(&mut self, _sub: Sub, reply: Reply, out: &mut MachineActions<'_>) {
+    fn on_reply(&mut self, _sub: SubcallId, reply: Reply, out: &mut MachineActions<'_>) {
         match reply {
             Ok(Answer::DeleteRange(answer)) => {
                 let header = out.header_message(answer.revision);

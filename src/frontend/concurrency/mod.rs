@@ -22,7 +22,7 @@ use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 
 use super::check;
-use super::machine::{CallMachine, MachineActions, Sub};
+use super::machine::{CallMachine, MachineActions, SubcallId};
 use super::request::check_size;
 use super::status::{Code, Status};
 use crate::base::record::Record;
@@ -38,9 +38,9 @@ use pb::request_op::Request as Op;
 const SESSION_TTL_S: i64 = 60;
 
 /// Requests of which at most one is under way.
-const ASK: Sub = Sub(0);
+const ASK: SubcallId = SubcallId(0);
 /// The watch stream.
-const WATCH: Sub = Sub(1);
+const WATCH: SubcallId = SubcallId(1);
 
 /// A machine for `v3lockpb.Lock/Lock`.
 #[must_use]

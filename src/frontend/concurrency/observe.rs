@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::super::machine::{CallMachine, MachineActions, Sub};
+use super::super::machine::{CallMachine, MachineActions, SubcallId};
 use super::super::message::{GrpcMessage, generated};
 use super::super::request::decode;
 use super::turn::{lost_watcher, watch};
@@ -133,7 +133,7 @@ impl CallMachine for Observe {
         }
     }
 
-    fn on_reply(&mut self, sub: Sub, reply: Reply, out: &mut MachineActions<'_>) {
+    fn on_reply(&mut self, sub: SubcallId, reply: Reply, out: &mut MachineActions<'_>) {
         if sub == WATCH {
             let status = reply.map_or_else(unknown, |_| lost_watcher());
             return out.end(status);
@@ -144,7 +144,7 @@ impl CallMachine for Observe {
         }
     }
 
-    fn on_watch(&mut self, _sub: Sub, message: WatchMessage, out: &mut MachineActions<'_>) {
+    fn on_watch(&mut self, _sub: SubcallId, message: WatchMessage, out: &mut MachineActions<'_>) {
         match &message.body {
             WatchBody::Created | WatchBody::Progress => out.drained(WATCH, message.bytes()),
             WatchBody::Events { events, .. } => self.events(&message, events, out),

@@ -7,7 +7,7 @@ use bytes::BufMut;
 
 use super::*;
 use crate::base::record::{PutFields, put_varint};
-use crate::base::{Sub as Order, Term};
+use crate::base::{Sub, Term};
 use crate::frontend::header::Header;
 use crate::frontend::machine::MachineAction;
 use crate::frontend::settings::FrontendSettings;
@@ -37,7 +37,7 @@ impl Model {
             key: &put.key,
             value: &put.value,
             revision,
-            sub: Order(0),
+            sub: Sub(0),
             create: before.map_or(revision, |record| record.create),
             version: before.map_or(1, |record| record.version + 1),
             lease: LeaseId(put.lease),
@@ -51,7 +51,7 @@ impl Model {
         if self.live.remove(key).is_none() {
             return 0;
         }
-        let record = Record::tombstone(key, Revision(self.revision + 1), Order(0));
+        let record = Record::tombstone(key, Revision(self.revision + 1), Sub(0));
         self.history.push((Arc::new(record), true));
         1
     }

@@ -5,7 +5,7 @@ use prost::Message as _;
 
 use crate::base::record::{PutFields, Record};
 use crate::base::reject::Reject;
-use crate::base::{LeaseId, Sub as Order, Term};
+use crate::base::{LeaseId, Sub, Term};
 use crate::frontend::machine::MachineAction;
 use crate::frontend::settings::FrontendSettings;
 
@@ -23,7 +23,7 @@ impl Store {
                 key: format!("k{index:06}").as_bytes(),
                 value: &vec![b'v'; value],
                 revision: Revision(5),
-                sub: Order(0),
+                sub: Sub(0),
                 create: Revision(5),
                 version: 1,
                 lease: LeaseId(0),
