@@ -10,8 +10,6 @@
 //!                            and comes back as a call; changes go to the coordinator
 //! ```
 
-use std::sync::Arc;
-
 use super::confirmations::is_linearizable;
 use super::mail::{Origin, SharedToken, Submission, ToOrderer};
 use super::{Core, Outbox, StepContext};
@@ -190,6 +188,3 @@ pub(super) fn cover_keys(
     let single = crate::base::range::KeyRange::single;
     keys.iter().all(|key| rights.cover(right, &single(key.clone())))
 }
-
-/// Rights that a call's leases have to be held against, if any.
-pub(super) type Guard = Option<Arc<crate::auth::Rights>>;

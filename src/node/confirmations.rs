@@ -79,7 +79,7 @@ impl Confirmations {
 pub(super) fn is_linearizable(request: &Request) -> bool {
     match request {
         Request::Range(range) => !range.serializable,
-        Request::Txn(txn) if super::reader::is_read_only(request) => {
+        Request::Txn(txn) if is_read_only(request) => {
             let mut ops = txn.success.iter().chain(&txn.failure);
             ops.any(
                 |op| matches!(&op.request, Some(Op::RequestRange(range)) if !range.serializable),
@@ -90,4 +90,10 @@ pub(super) fn is_linearizable(request: &Request) -> bool {
         | Request::Auth(AuthRequest::Authenticate { login: Login::Unchecked(_), .. }) => true,
         _ => false,
     }
+}
+
+/// Whether a request is a Txn of ranges only: a read as of one revision.
+pub(super) fn is_read_only(request: &Request) -> bool {
+    let Request::Txn(txn) = request else { return false };
+    txn.success.iter().chain(&txn.failure).all(|op| matches!(op.request, Some(Op::RequestRange(_))))
 }

@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::access::Guard;
-use super::snapshot::Saved;
 use crate::auth::Rights;
 use crate::base::answers::Reservation;
 use crate::base::change::HistoryWindow;
 use crate::base::effect::Effect;
 use crate::base::range::KeyRange;
 use crate::base::record::Record;
+use crate::base::reject::Reject;
 use crate::base::secret::Secret;
 use crate::base::shared::RingIndex;
 use crate::base::{CoreId, LeaseId, RaftIndex, Revision, ShardId, Term};
@@ -23,7 +22,13 @@ use crate::shard::mvcc::run::{ShardAsk, ShardRun};
 use crate::shard::pages::HeldPages;
 use crate::shard::wal::ChainPoint;
 use crate::wire::auth::Caller;
-use crate::wire::call::{CallId, Reply, Request, SnapshotTicket};
+use crate::wire::call::{CallId, Reply, Request, SnapshotPart, SnapshotTicket};
+
+/// Rights that a call's leases have to be held against, if any.
+pub(super) type Guard = Option<Arc<Rights>>;
+
+/// What came of work on a snapshot: a part, if one was asked for.
+pub type Saved = Result<Option<SnapshotPart>, Reject>;
 
 /// A call and the core that took it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

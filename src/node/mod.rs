@@ -23,6 +23,8 @@ pub mod import;
 mod leadership;
 mod mail;
 mod member_log;
+mod member_metrics;
+mod member_state;
 mod members;
 mod notice;
 pub mod offline;
@@ -57,11 +59,12 @@ use crate::wire::call::{Answer, CallId, MemberRequest, Reply, Request, WatchMess
 
 pub use access::PasswordWork;
 pub use boot::{Boot, Covered, Ownership, Refused, ShardStart};
-pub use mail::{Mail, Origin, SharedToken, Submission, ToCore, ToOrderer, ToShard};
-pub use member_log::{Applied, BootError, HashCheckSettings, MemberLog, MemberMetrics};
+pub use mail::{Mail, Origin, Saved, SharedToken, Submission, ToCore, ToOrderer, ToShard};
+pub use member_log::{BootError, HashCheckSettings, MemberLog};
+pub use member_metrics::{Applied, MemberMetrics};
 pub use members::{Greeting, PeerMessage, described};
 pub use notice::{HashCheck, Notice};
-pub use snapshot::{Bucket, Contents, SaveAction, SaveOp, Saved};
+pub use snapshot::{Bucket, Contents, SaveAction, SaveOp};
 pub use topology::Topology;
 
 use applier::Applier;
@@ -610,7 +613,7 @@ impl Core {
                     self.ctx.metrics.txns.one();
                 }
                 let named = shards::shards_named(&request, router);
-                if reader::is_read_only(&request) {
+                if confirmations::is_read_only(&request) {
                     let Request::Txn(txn) = request else { unreachable!("only a Txn reads only") };
                     self.reader.txn(&mut self.ctx, origin, txn, out);
                 } else if named.len() <= 1 {

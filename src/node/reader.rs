@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use super::access::{Guard, cover_keys};
+use super::access::cover_keys;
 use super::mail::{
-    LeaseAsk, LeaseLeft, Origin, ReadAsk, ReadId, ReadShare, ReadWhat, Submission, ToOrderer,
-    ToShard,
+    Guard, LeaseAsk, LeaseLeft, Origin, ReadAsk, ReadId, ReadShare, ReadWhat, Submission,
+    ToOrderer, ToShard,
 };
 use super::shards::shards_of_ask;
 use super::{Outbox, StepContext};
@@ -81,12 +81,6 @@ pub(super) struct Reader {
     summing: Vec<u64>,
     /// What is left of lists that are read page by page.
     remaining: Remaining,
-}
-
-/// Whether a request is a Txn of ranges only: a read as of one revision.
-pub(super) fn is_read_only(request: &Request) -> bool {
-    let Request::Txn(txn) = request else { return false };
-    txn.success.iter().chain(&txn.failure).all(|op| matches!(op.request, Some(Op::RequestRange(_))))
 }
 
 impl Reader {

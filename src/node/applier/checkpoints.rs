@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 
-use super::blocked::{Awaited, is_due};
-use super::{Applier, ShardState};
+use super::{Applier, Awaited, ShardState, is_due};
 use crate::base::shared::RingIndex;
 use crate::base::{Revision, Tick};
 use crate::node::mail::ToOrderer;

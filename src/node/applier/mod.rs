@@ -10,7 +10,6 @@
 //!
 //! Tests: tests/sim.rs, tests/write_path.rs.
 
-mod blocked;
 mod checkpoints;
 mod evaluator;
 mod reads;
@@ -28,13 +27,23 @@ use crate::base::reject::Reject;
 use crate::base::shared::RingIndex;
 use crate::base::{Revision, ShardId, Term};
 use crate::shard::eval::ReadKey;
+use crate::shard::pages::PageRef;
 use crate::shard::store::{Store, StoreSettings};
 use crate::wire::call::Request;
 
-use blocked::Awaited;
 use checkpoints::PageWork;
 use evaluator::Evaluator;
 use reads::ReadJob;
+
+/// A page that was requested; `None`: too many were, so it must be requested again when any read
+/// has ended.
+type Awaited = Option<PageRef>;
+
+/// Whether a page that was read concerns who waits for `awaited`; `read` is `None` if all must look
+/// again.
+fn is_due(awaited: Awaited, read: Awaited) -> bool {
+    read.is_none() || awaited.is_none() || awaited == read
+}
 
 /// The committed state of one shard.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use crate::base::reject::Reject;
 use crate::node::StepContext;
 use crate::node::applier::set_alarm;
 use crate::node::mail::{DependsOn, Origin};
-use crate::node::member_log::MemberState;
+use crate::node::member_state::MemberState;
 use crate::orderer::Proposal;
 use crate::wire::call::Answer;
 use crate::wire::etcdserverpb as pb;

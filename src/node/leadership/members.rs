@@ -15,7 +15,7 @@ use crate::base::members::{Member, MemberChange, MemberRole, Members};
 use crate::base::reject::Reject;
 use crate::node::StepContext;
 use crate::node::mail::{DependsOn, Origin, Submission};
-use crate::node::member_log::MemberState;
+use crate::node::member_state::MemberState;
 use crate::node::members::described;
 use crate::orderer::{LogOrder, Prepared, Proposal};
 use crate::wire::call::{Answer, MemberRequest, Request};

@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::mail::{DependsOn, OperationId, Origin, Submission, ToCore};
-use super::member_log::MemberState;
+use super::member_state::MemberState;
 use super::{Outbox, StepContext};
 use crate::base::access::Directory;
 use crate::base::effect::{AlarmKind, Effect};

@@ -23,10 +23,8 @@ mod lending;
 mod log_space;
 mod logins;
 mod messages;
-mod metrics;
 mod pruning;
 mod rounds;
-mod state;
 mod terms;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -41,6 +39,8 @@ use crate::base::{CoreId, RaftIndex, Term, Tick};
 use crate::lease::LeaseMetrics;
 use crate::node::leadership::Leadership;
 use crate::node::mail::{Mail, Origin, ToCore};
+use crate::node::member_metrics::{Applied, MemberMetrics};
+use crate::node::member_state::{MemberState, SnapshotMeta};
 use crate::node::members::{ForwardedCalls, PeerCallers, PeerMessage};
 use crate::node::{Boot, NodeConfig, Outbox, StepContext, Topology, election_ms};
 use crate::orderer::{Base, Committed, GroupConfig, Orderer, OrdererOutput, Prepared};
@@ -57,10 +57,8 @@ use hash_checks::HashChecks;
 use lending::Lending;
 use log_space::LogSpace;
 use logins::SharedLogin;
-pub use metrics::{Applied, MemberMetrics};
 use pruning::Pruning;
 use rounds::Rounds;
-pub(in crate::node) use state::{MemberState, SnapshotMeta};
 
 /// Why a member cannot start from what it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

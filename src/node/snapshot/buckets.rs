@@ -12,7 +12,7 @@ use crate::base::effect::AlarmKind;
 use crate::base::{RaftIndex, Revision, Sub, Term};
 use crate::frontend::ETCD_STORAGE_VERSION;
 use crate::node::etcd_access;
-use crate::node::member_log::SnapshotMeta;
+use crate::node::member_state::SnapshotMeta;
 use crate::shard::mvcc::hash::bucket_key;
 use crate::wire::etcdserverpb as pb;
 

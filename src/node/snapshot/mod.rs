@@ -19,7 +19,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 
-use super::mail::{Origin, ReadAsk, ReadId, ReadShare, ReadWhat, ToShard};
+use super::mail::{Origin, ReadAsk, ReadId, ReadShare, ReadWhat, Saved, ToShard};
 use super::member_log::MemberLog;
 use super::members::described;
 use super::reader::Reader;
@@ -29,7 +29,7 @@ use crate::base::record::Record;
 use crate::base::reject::Reject;
 use crate::base::shared::RingIndex;
 use crate::base::{Revision, ShardId, Tick};
-use crate::wire::call::{Answer, SnapshotPart, SnapshotTicket};
+use crate::wire::call::{Answer, SnapshotTicket};
 
 pub use buckets::{Bucket, Contents};
 
@@ -60,9 +60,6 @@ pub enum SaveAction {
     /// Nobody wants it any more.
     End,
 }
-
-/// What came of it: a part, if one was asked for.
-pub type Saved = Result<Option<SnapshotPart>, Reject>;
 
 /// Snapshots under way.
 #[derive(Debug, Default)]

@@ -70,7 +70,7 @@ impl MemberMetrics {
     ];
 
     /// Counts a promotion, or its refusal.
-    pub(in crate::node) fn count_promotion(&self, refusal: Option<Reject>) {
+    pub(super) fn count_promotion(&self, refusal: Option<Reject>) {
         let Some(refusal) = refusal else { return self.promotions.one() };
         if let Some(at) = Self::PROMOTION_REFUSALS.iter().position(|(known, _)| *known == refusal) {
             self.refused_promotions[at].one();

@@ -1,12 +1,18 @@
 //! Evaluates the writes of one shard, within one term of this member.
 //!
-//! The coordinator latches several shards when one operation concerns all of them. A latched shard
-//! evaluates nothing until it is released, and goes on applying and reading.
+//! The coordinator latches several shards when one operation concerns all of them.
+//!
+//! Invariants:
+//! - A latched shard evaluates nothing until it is released. It goes on applying and reading.
+//! - Nothing here outlasts its term.
+//!
+//! Tests: tests/sim.rs; tests/write_path.rs.
+
+mod blocked;
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
 
-use super::blocked::{Aside, Parked};
 use super::{ShardState, set_alarm};
 use crate::base::batch::Placed;
 use crate::base::effect::{AlarmKind, Effect};
@@ -19,6 +25,8 @@ use crate::node::{Outbox, StepContext};
 use crate::orderer::{LogOrder, Proposal};
 use crate::shard::eval::{self, Conditions, EvalStop, Missing, ReadKey, ReadValue, Write};
 use crate::wire::call::{Reply, Request};
+
+use blocked::{Aside, Parked};
 
 /// What waits for its turn to be evaluated.
 #[derive(Debug)]
@@ -47,9 +55,9 @@ pub(super) struct Evaluator {
     latch: Option<Latch>,
     queue: VecDeque<QueuedWork>,
     /// What the head of the queue, or the latched operation, waits for.
-    pub(super) parked: Option<Parked>,
+    parked: Option<Parked>,
     /// Writes that wait for a page while others pass.
-    pub(super) aside: Vec<Aside>,
+    aside: Vec<Aside>,
 }
 
 impl Evaluator {

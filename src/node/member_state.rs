@@ -3,63 +3,63 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::MemberMetrics;
+use super::applier::set_alarm;
+use super::member_metrics::MemberMetrics;
+use super::{Boot, NodeConfig, Outbox, StepContext};
 use crate::base::access::Directory;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::members::{MemberChange, Members};
 use crate::base::{LeaseId, RaftIndex, Revision, Term, Tick};
 use crate::lease::{LeaseMetrics, LeaseTable};
-use crate::node::applier::set_alarm;
-use crate::node::{Boot, NodeConfig, Outbox, StepContext};
 
 /// Election timeouts under a leader after which a removed member is told so in any case.
 const LEAVING_TIMEOUTS: usize = 4;
 
 /// The member's own state as of the newest published entry.
 #[derive(Debug)]
-pub(in crate::node) struct MemberState {
+pub(super) struct MemberState {
     /// Leases. They have deadlines while this member leads.
-    pub(in crate::node) leases: LeaseTable,
-    pub(in crate::node) alarms: BTreeSet<(u64, AlarmKind)>,
+    pub(super) leases: LeaseTable,
+    pub(super) alarms: BTreeSet<(u64, AlarmKind)>,
     /// Who may do what.
-    pub(in crate::node) directory: Arc<Directory>,
+    pub(super) directory: Arc<Directory>,
     /// The directory has changed since all cores were told.
     has_new_access: bool,
     /// Who belongs to the group.
-    pub(in crate::node) members: Arc<Members>,
+    pub(super) members: Arc<Members>,
     has_new_members: bool,
     /// Removed members that are not told so yet. Each has an entry that has to be committed first,
     /// and the ticks that have passed with a leader.
     leaving: BTreeMap<u64, (RaftIndex, usize)>,
     /// With `--force-new-cluster`: members that the start found, which have to go.
-    pub(in crate::node) forced_out: BTreeSet<u64>,
+    pub(super) forced_out: BTreeSet<u64>,
     /// The last entry that may name them.
     forced_upto: RaftIndex,
     /// This member's ID.
-    pub(in crate::node) own: u64,
+    pub(super) own: u64,
     /// Members by ID, and since when this one has a connection to each.
-    pub(in crate::node) connected: BTreeMap<u64, Tick>,
+    pub(super) connected: BTreeMap<u64, Tick>,
     /// Name and client URLs that members say they have, this one too.
-    pub(in crate::node) introduced: BTreeMap<u64, (String, Vec<String>)>,
+    pub(super) introduced: BTreeMap<u64, (String, Vec<String>)>,
     /// Members that have nearly all of the log, while this one leads.
-    pub(in crate::node) in_sync: BTreeSet<u64>,
-    pub(in crate::node) compact: Revision,
-    pub(in crate::node) metrics: Arc<MemberMetrics>,
-    pub(in crate::node) lease_metrics: Arc<LeaseMetrics>,
+    pub(super) in_sync: BTreeSet<u64>,
+    pub(super) compact: Revision,
+    pub(super) metrics: Arc<MemberMetrics>,
+    pub(super) lease_metrics: Arc<LeaseMetrics>,
     /// What the checkpoint of the start covers.
     covered: RaftIndex,
 }
 
 /// What a snapshot has beside the records.
 #[derive(Clone, Debug)]
-pub(in crate::node) struct SnapshotMeta {
+pub(super) struct SnapshotMeta {
     /// Leases and their TTLs.
-    pub(in crate::node) leases: Vec<(LeaseId, i64)>,
+    pub(super) leases: Vec<(LeaseId, i64)>,
     /// Alarms by member.
-    pub(in crate::node) alarms: Vec<(u64, AlarmKind)>,
+    pub(super) alarms: Vec<(u64, AlarmKind)>,
     /// The entry as of which this is.
-    pub(in crate::node) applied: (RaftIndex, Term),
+    pub(super) applied: (RaftIndex, Term),
 }
 
 impl MemberState {

@@ -16,25 +16,14 @@
 //! A write that waits has no revision yet, so clients cannot observe that others pass it. One that
 //! reads a range must not be passed: what it has read already would change.
 
-use super::ShardState;
-use super::evaluator::Evaluator;
+use super::Evaluator;
 use crate::base::Revision;
+use crate::node::applier::{Awaited, ShardState, is_due};
 use crate::node::mail::Origin;
 use crate::node::view::Blocked;
 use crate::node::{Outbox, StepContext};
 use crate::shard::eval::ReadKey;
-use crate::shard::pages::PageRef;
 use crate::wire::call::Request;
-
-/// A page that was requested; `None`: too many were, so it must be requested again when any read
-/// has ended.
-pub(super) type Awaited = Option<PageRef>;
-
-/// Whether a page that was read concerns who waits for `awaited`; `read` is `None` if all must look
-/// again.
-pub(super) fn is_due(awaited: Awaited, read: Awaited) -> bool {
-    read.is_none() || awaited.is_none() || awaited == read
-}
 
 #[derive(Debug)]
 enum Until {
@@ -61,7 +50,7 @@ pub(super) struct Aside {
 
 impl Evaluator {
     /// Whether the head of the queue waits for a revision to be applied.
-    pub(super) fn awaits_revision(&self) -> bool {
+    pub(in crate::node::applier) fn awaits_revision(&self) -> bool {
         matches!(self.parked, Some(Parked { until: Until::Applied(_), .. }))
     }
 
@@ -107,7 +96,7 @@ impl Evaluator {
     }
 
     /// Something was applied.
-    pub(super) fn on_applied(
+    pub(in crate::node::applier) fn on_applied(
         &mut self,
         shard: &mut ShardState,
         ctx: &mut StepContext,
@@ -124,7 +113,7 @@ impl Evaluator {
     }
 
     /// A page was read; `None`: all that wait for one look again.
-    pub(super) fn on_read(
+    pub(in crate::node::applier) fn on_read(
         &mut self,
         shard: &mut ShardState,
         ctx: &mut StepContext,
