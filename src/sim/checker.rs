@@ -85,9 +85,9 @@ struct CheckedLease {
 #[derive(Debug, Default)]
 pub struct Checker {
     log: Vec<(Effect, Tick)>,
-    /// Leases that were due when a client revoked them, each with the revision. That call may have
-    /// ended the next lease of the same ID at the same revision instead.
-    revoked_when_due: BTreeMap<LeaseId, Revision>,
+    /// Leases whose end an expiry or an unanswered call explains too, each with the revision. The
+    /// answered call may have ended the next lease of the same ID at the same revision instead.
+    ambiguous_revokes: BTreeMap<LeaseId, Revision>,
     /// What the present life began with of it, has committed in all, and up to each position.
     begun: usize,
     seen: usize,

@@ -127,9 +127,10 @@ impl Checker {
         let reopened = reopened.filter(|(len, _)| *len > lease.granted_at);
         let floor = reopened.map_or(Tick(0), |(_, at)| after_s(*at, lease.ttl_s));
         let floor = floor.max(lease.floor);
-        let was_asked = self.revoked_when_due.remove(&id) == Some(header);
-        if asked && ended >= floor {
-            self.revoked_when_due.insert(id, header);
+        let was_asked = self.ambiguous_revokes.remove(&id) == Some(header);
+        let fits = |op: &CheckedOp| op.is_lost() && is_it(&op.request) && op.may_be_at(start, end);
+        if asked && (ended >= floor || self.ops.values().any(fits)) {
+            self.ambiguous_revokes.insert(id, header);
         }
         assert!(
             asked || was_asked || ended >= floor,
