@@ -74,7 +74,11 @@ fn the_file_gets_shorter_when_most_of_it_is_deleted() {
 fn a_checkpoint_keeps_the_history_of_a_compaction_that_follows_it() {
     let versions = |is_compacted: bool| {
         let mut shard = Paged::new(1, 1 << 20);
-        (2..10).for_each(|revision| shard.store.apply(put(0, revision)));
+        for revision in [2, 4, 6, 8] {
+            shard.store.apply(put(0, revision));
+            let gone = Record::tombstone(key(0).as_bytes(), Revision(revision + 1), Sub(0));
+            shard.store.apply(Arc::new(gone));
+        }
         shard.begin(Revision(9));
         if is_compacted {
             shard.store.compact(Revision(9));
@@ -86,5 +90,6 @@ fn a_checkpoint_keeps_the_history_of_a_compaction_that_follows_it() {
         }
         shard.store.into_file().newest().state.roots.undo.map(|root| root.page.logical)
     };
+    assert!(versions(false).is_some(), "the checkpoint has history");
     assert_eq!(versions(true), versions(false));
 }
