@@ -150,15 +150,16 @@ fn a_watch_that_requires_a_leader_ends_when_there_is_none_for_long() {
         send.send_data(framed(&create(0)), false).expect("sent");
         settle().await;
         let call = rig.calls()[0];
-        for (has_leader, ms) in [(false, 2_900), (true, 500), (false, 2_900)] {
+        for (has_leader, ms) in [(false, 2_900), (true, 1_000), (false, 2_900)] {
             rig.port.shared.set_term(Term(3), has_leader);
-            rig.advance(500);
+            // A connection that has only watches looks for a leader once a second.
+            rig.advance(1_000);
             settle().await;
-            rig.advance(ms - 500);
+            rig.advance(ms - 1_000);
             settle().await;
             assert!(rig.port.gone.borrow().is_empty());
         }
-        rig.advance(1_000);
+        rig.advance(1_500);
         let (_, end) = answer::<pb::WatchResponse>(response).await;
         assert_eq!(end, ended(14, "etcdserver: no leader"));
         assert_eq!(*rig.port.gone.borrow(), [call]);
