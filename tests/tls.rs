@@ -11,6 +11,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use member::certificates::{Authority, Signed, pem};
@@ -494,4 +495,65 @@ fn files_of_no_use_are_refused_with_a_sentence() {
         let why = site.refusal(&flags);
         assert!(why.contains(expect), "{flags:?}: {why}");
     }
+}
+
+/// Work that keeps the server's cores busy, and costs a client little.
+async fn keep_busy(client: Client, stop: Arc<AtomicBool>) {
+    let sorted = pb::RangeRequest {
+        limit: 1,
+        sort_target: pb::range_request::SortTarget::Value.into(),
+        ..member::list("load/", "load0")
+    };
+    while !stop.load(Ordering::Relaxed) {
+        client.range(sorted.clone()).await.expect("a list");
+    }
+}
+
+#[test]
+fn connections_move_between_cores_with_their_sessions_calls_and_watches() {
+    let site = Site::new("tls-moves");
+    let metrics = Ports::free().client;
+    let listen = format!("--listen-metrics-urls=http://{metrics}");
+    let _member = site.start(&["--cores=3", "--shards=2", &listen]);
+    let moves = || -> u64 {
+        let page = http(TcpStream::connect(&metrics).expect("a port"), "/metrics").expect("a page");
+        let name = "ringbolt_client_connection_moves_total ";
+        page.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()).expect("the metric")
+    };
+    run(async {
+        let (mut clients, mut watches) = (Vec::new(), Vec::new());
+        for _ in 0..5 {
+            let client = site.client(&site.authority, None).await.expect("a connection");
+            let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
+            let mut watch = client.watch(create).await.expect("a stream");
+            assert!(watch.next().await.created);
+            clients.push(client);
+            watches.push(watch);
+        }
+        let puts = (0..1_000).map(|key| clients[0].put(put(&format!("load/{key}"), "v")));
+        futures_util::future::try_join_all(puts).await.expect("puts");
+        // The core of the log is home to one of the five, so four move with each change.
+        tokio::time::sleep(Duration::from_millis(2_500)).await;
+        for is_busy in [true, false, true, false] {
+            let (before, began) = (moves(), Instant::now());
+            let busy = clients.iter().cycle().take(if is_busy { 20 } else { 0 });
+            let stop = Arc::new(AtomicBool::new(false));
+            let load =
+                busy.map(|client| tokio::spawn(keep_busy(client.clone(), Arc::clone(&stop))));
+            let load: Vec<_> = load.collect();
+            for client in clients.iter().cycle().take_while(|_| moves() < before + 4) {
+                assert!(began.elapsed().as_secs() < 60, "nothing moves; busy: {is_busy}");
+                let written = client.put(put("k", "v")).await.expect("a put");
+                for watch in &mut watches {
+                    let events = watch.next().await.events.into_iter();
+                    let seen: Vec<_> =
+                        events.filter_map(|one| Some(one.kv?.mod_revision)).collect();
+                    assert_eq!(seen, [member::revision(written.header.as_ref())]);
+                }
+                tokio::time::sleep(Duration::from_millis(200)).await;
+            }
+            stop.store(true, Ordering::Relaxed);
+            futures_util::future::try_join_all(load).await.expect("every call is answered");
+        }
+    });
 }

@@ -18,13 +18,13 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::connection::Connection;
 use super::flood_guard::{Flood, FloodGuard, Pings};
 use super::http_call::HttpHandler;
+use super::migration::DetachedState;
 use super::pipe::Pipe;
 use super::port::{FrontendContext, Sleep};
 use super::settings::FrontendSettings;
 use super::streams::Listed;
 use super::wakes::{Wakes, connection_waker};
-use crate::base::Tick;
-use crate::base::limits;
+use crate::base::{CoreId, Tick, limits};
 
 /// Streams that the client opened and reset again before they were looked at. More of them: GOAWAY
 /// (rapid reset). A client may do so with all of its streams while the server stalls. What is read
@@ -48,6 +48,8 @@ const ROUNDS_MAX: usize = 8;
 const LINGER_BYTES_MAX: usize = 4 << 10;
 /// A timer that ends so soon is asked whether it has ended already.
 const TIMER_SLACK_NS: u64 = 5_000_000;
+/// A connection that could not move looks at its streams again after this.
+const MOVE_RETRY_MS: u64 = 100;
 
 /// What is known of a client before it says anything.
 #[derive(Clone, Debug)]
@@ -58,8 +60,7 @@ pub struct ClientInfo {
     pub pings: Pings,
 }
 
-/// Serves one HTTP/2 connection until it ends. `connection` is a free slot of this core; `http`
-/// answers what is not gRPC.
+/// Serves an [`Http2Connection`] on this core until it ends.
 pub async fn serve<P>(
     pipe: P,
     ctx: Rc<FrontendContext>,
@@ -69,26 +70,7 @@ pub async fn serve<P>(
 ) where
     P: AsyncRead + AsyncWrite + Unpin,
 {
-    let wakes = Arc::new(Wakes::default());
-    let state = Connection::open(ctx, connection, Arc::clone(&wakes), client.common_name, http);
-    let settings = state.ctx.settings.clone();
-    let pipe = Pipe::new(pipe, FloodGuard::new(client.pings, settings.ping_interval_min_ms));
-    let mut task = Task {
-        phase: ConnectionPhase::Handshake(Box::new(builder(&settings).handshake(pipe.clone()))),
-        pipe,
-        opened: state.now,
-        heard: state.now,
-        pinged: None,
-        ping_pong: None,
-        lingers: false,
-        timer: None,
-        waker: connection_waker(&wakes),
-        ready: Vec::new(),
-        state,
-        settings,
-        wakes,
-    };
-    poll_fn(|cx| task.poll(cx)).await;
+    Http2Connection::open(pipe, ctx, connection, client, http).run(|| None).await;
 }
 
 fn builder(settings: &FrontendSettings) -> Builder {
@@ -113,7 +95,8 @@ enum ConnectionPhase<P> {
 /// The connection is over.
 struct Over;
 
-struct Task<P> {
+/// The pipe and the HTTP/2 library above it.
+struct Transport<P> {
     phase: ConnectionPhase<P>,
     pipe: Pipe<P>,
     opened: Tick,
@@ -122,6 +105,35 @@ struct Task<P> {
     /// When it was pinged since.
     pinged: Option<Tick>,
     ping_pong: Option<PingPong>,
+}
+
+/// A connection between two cores.
+pub struct DetachedConnection<P> {
+    transport: Transport<P>,
+    state: DetachedState,
+}
+
+impl<P> std::fmt::Debug for DetachedConnection<P> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("DetachedConnection").finish_non_exhaustive()
+    }
+}
+
+impl<P: AsyncRead + AsyncWrite + Unpin> DetachedConnection<P> {
+    /// Goes on at the core of `ctx`, in the same slot.
+    #[must_use]
+    pub fn attach(
+        self,
+        ctx: Rc<FrontendContext>,
+        http: Option<Rc<dyn HttpHandler>>,
+    ) -> Http2Connection<P> {
+        Http2Connection::new(self.transport, self.state.attach(ctx, http))
+    }
+}
+
+/// A connection on the core that serves it.
+pub struct Http2Connection<P> {
+    transport: Transport<P>,
     /// What was gathered waits for the node's turn.
     lingers: bool,
     timer: Option<(Tick, Sleep)>,
@@ -132,12 +144,82 @@ struct Task<P> {
     wakes: Arc<Wakes>,
 }
 
-impl<P: AsyncRead + AsyncWrite + Unpin> Task<P> {
+impl<P> std::fmt::Debug for Http2Connection<P> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Http2Connection").field("slot", &self.state.id).finish_non_exhaustive()
+    }
+}
+
+impl<P: AsyncRead + AsyncWrite + Unpin> Http2Connection<P> {
+    /// A new connection in the free slot `connection`. `http` answers what is not gRPC.
+    #[must_use]
+    pub fn open(
+        pipe: P,
+        ctx: Rc<FrontendContext>,
+        connection: u32,
+        client: ClientInfo,
+        http: Option<Rc<dyn HttpHandler>>,
+    ) -> Http2Connection<P> {
+        ctx.meters.connections_opened.one();
+        let state = Connection::open(ctx, connection, Arc::default(), client.common_name, http);
+        let settings = &state.ctx.settings;
+        let pipe = Pipe::new(pipe, FloodGuard::new(client.pings, settings.ping_interval_min_ms));
+        let transport = Transport {
+            phase: ConnectionPhase::Handshake(Box::new(builder(settings).handshake(pipe.clone()))),
+            pipe,
+            opened: state.now,
+            heard: state.now,
+            pinged: None,
+            ping_pong: None,
+        };
+        Http2Connection::new(transport, state)
+    }
+
+    fn new(transport: Transport<P>, state: Connection) -> Http2Connection<P> {
+        Http2Connection {
+            transport,
+            lingers: false,
+            timer: None,
+            waker: connection_waker(&state.wakes),
+            ready: Vec::new(),
+            settings: state.ctx.settings.clone(),
+            wakes: Arc::clone(&state.wakes),
+            state,
+        }
+    }
+
+    /// Serves until the connection ends, or until it can move to the core that `elsewhere` names.
+    pub async fn run(&mut self, elsewhere: impl Fn() -> Option<CoreId>) -> Option<CoreId> {
+        let mut stays_until = Tick(0);
+        poll_fn(|cx| {
+            if self.poll(cx).is_ready() {
+                return Poll::Ready(None);
+            }
+            if let Some(core) = elsewhere().filter(|_| stays_until <= self.state.now) {
+                if self.state.may_move() {
+                    return Poll::Ready(Some(core));
+                }
+                stays_until = self.state.now.plus_ms(MOVE_RETRY_MS);
+            }
+            Poll::Pending
+        })
+        .await
+    }
+
+    /// Leaves for the core that [`Self::run`] has named. `release` ends what the pipe waits for on
+    /// this core.
+    #[must_use]
+    pub fn detach(self, to: CoreId, release: impl FnOnce(&mut P)) -> DetachedConnection<P> {
+        self.transport.pipe.with_inner(release);
+        self.wakes.forget_task();
+        DetachedConnection { transport: self.transport, state: self.state.detach(to) }
+    }
+
     /// One turn. Ready when the connection is over.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let is_new_waker = self.wakes.begin(cx.waker());
         self.state.now = self.state.ctx.port.now();
-        self.pipe.begin_turn(self.state.now);
+        self.transport.pipe.begin_turn(self.state.now);
         if self.turn().is_err() || self.keep_time(cx, is_new_waker).is_err() {
             return Poll::Ready(());
         }
@@ -149,7 +231,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Task<P> {
     fn turn(&mut self) -> Result<(), Over> {
         for _ in 0..ROUNDS_MAX {
             self.wakes.take_connection();
-            self.pipe.begin_round(self.state.slots.len() > 0);
+            self.transport.pipe.begin_round(self.state.slots.len() > 0);
             self.receive()?;
             self.poll_streams();
             self.state.take_mail();
@@ -178,16 +260,16 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Task<P> {
     fn receive(&mut self) -> Result<(), Over> {
         let waker = self.waker.clone();
         let mut cx = Context::from_waker(&waker);
-        if let ConnectionPhase::Handshake(handshake) = &mut self.phase {
+        if let ConnectionPhase::Handshake(handshake) = &mut self.transport.phase {
             match Pin::new(handshake).poll(&mut cx) {
                 Poll::Pending => return Ok(()),
                 Poll::Ready(Err(_)) => return Err(Over),
                 Poll::Ready(Ok(connection)) => {
-                    self.phase = ConnectionPhase::Open(Box::new(connection))
+                    self.transport.phase = ConnectionPhase::Open(Box::new(connection))
                 }
             }
         }
-        let ConnectionPhase::Open(connection) = &mut self.phase else {
+        let ConnectionPhase::Open(connection) = &mut self.transport.phase else {
             return Ok(());
         };
         loop {
@@ -198,7 +280,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Task<P> {
                 Poll::Pending => break,
             }
         }
-        match self.pipe.flood() {
+        match self.transport.pipe.flood() {
             Some(flood) => self.flooded(flood, &mut cx),
             None => Ok(()),
         }
@@ -206,9 +288,9 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Task<P> {
 
     fn flooded(&mut self, flood: Flood, cx: &mut Context<'_>) -> Result<(), Over> {
         self.state.ctx.meters.floods.one();
-        self.pipe.go_away(flood);
+        self.transport.pipe.go_away(flood);
         // One attempt: a client that floods is not waited for.
-        let _ = self.pipe.drain(cx);
+        let _ = self.transport.pipe.drain(cx);
         Err(Over)
     }
 
@@ -243,7 +325,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Task<P> {
 
     fn stop(&mut self) {
         if self.state.stop()
-            && let ConnectionPhase::Open(connection) = &mut self.phase
+            && let ConnectionPhase::Open(connection) = &mut self.transport.phase
         {
             connection.graceful_shutdown();
         }
@@ -254,7 +336,8 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Task<P> {
     /// its first answers leave in the same write. Once only, so that nothing waits for long.
     fn linger(&mut self) -> bool {
         let has_asked = self.state.take_asked();
-        let few = 0 < self.pipe.gathered() && self.pipe.gathered() <= LINGER_BYTES_MAX;
+        let few = 0 < self.transport.pipe.gathered()
+            && self.transport.pipe.gathered() <= LINGER_BYTES_MAX;
         self.lingers = has_asked && few && !self.lingers;
         if self.lingers {
             self.wakes.signal();
@@ -264,7 +347,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Task<P> {
 
     /// Writes out. True if everything has left.
     fn drain(&mut self) -> Result<bool, Over> {
-        match self.pipe.drain(&mut Context::from_waker(&self.waker)) {
+        match self.transport.pipe.drain(&mut Context::from_waker(&self.waker)) {
             Poll::Ready(Ok(())) => {
                 self.state.set_unsent(0);
                 Ok(true)
@@ -278,9 +361,9 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Task<P> {
 
     fn keep_time(&mut self, cx: &mut Context<'_>, is_new_waker: bool) -> Result<(), Over> {
         let now = self.state.now;
-        if self.pipe.take_heard() {
-            self.heard = now;
-            self.pinged = None;
+        if self.transport.pipe.take_heard() {
+            self.transport.heard = now;
+            self.transport.pinged = None;
         }
         let mut is_due = false;
         if let Some((at, sleep)) = &mut self.timer {
@@ -307,31 +390,31 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Task<P> {
 
     /// When something is to be looked at next.
     fn wake_at(&self) -> Tick {
-        if !self.pipe.has_settings() {
-            return self.opened.plus_ms(self.settings.preface_timeout_ms);
+        if !self.transport.pipe.has_settings() {
+            return self.transport.opened.plus_ms(self.settings.preface_timeout_ms);
         }
         if let Some(period_ms) = self.state.housekeeping_ms() {
             // All connections at the same moments: one wake-up of the core serves them together.
             return self.state.now.plus_ms(1).rounded_up_ms(period_ms);
         }
-        match self.pinged {
+        match self.transport.pinged {
             Some(pinged) => pinged.plus_ms(self.settings.keepalive_timeout_ms),
-            None => self.heard.plus_ms(self.settings.keepalive_interval_ms),
+            None => self.transport.heard.plus_ms(self.settings.keepalive_interval_ms),
         }
     }
 
     fn keep_house(&mut self) -> Result<(), Over> {
         let now = self.state.now;
-        let preface_end = self.opened.plus_ms(self.settings.preface_timeout_ms);
-        if !self.pipe.has_settings() && preface_end <= now {
+        let preface_end = self.transport.opened.plus_ms(self.settings.preface_timeout_ms);
+        if !self.transport.pipe.has_settings() && preface_end <= now {
             return Err(Over);
         }
         self.state.keep_house();
         // What was ended is written by the next turn, which follows at once.
         self.wakes.signal();
-        match self.pinged {
+        match self.transport.pinged {
             Some(pinged) if pinged.plus_ms(self.settings.keepalive_timeout_ms) <= now => Err(Over),
-            None if self.heard.plus_ms(self.settings.keepalive_interval_ms) <= now => {
+            None if self.transport.heard.plus_ms(self.settings.keepalive_interval_ms) <= now => {
                 self.ping();
                 Ok(())
             }
@@ -340,17 +423,17 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Task<P> {
     }
 
     fn ping(&mut self) {
-        let ConnectionPhase::Open(connection) = &mut self.phase else {
+        let ConnectionPhase::Open(connection) = &mut self.transport.phase else {
             return;
         };
-        if self.ping_pong.is_none() {
-            self.ping_pong = connection.ping_pong();
+        if self.transport.ping_pong.is_none() {
+            self.transport.ping_pong = connection.ping_pong();
         }
-        if let Some(ping_pong) = &mut self.ping_pong {
+        if let Some(ping_pong) = &mut self.transport.ping_pong {
             // The last pong, if it was not taken yet; any byte counts as a sign of life.
             let _ = ping_pong.poll_pong(&mut Context::from_waker(&self.waker));
             let _ = ping_pong.send_ping(Ping::opaque());
         }
-        self.pinged = Some(self.state.now);
+        self.transport.pinged = Some(self.state.now);
     }
 }

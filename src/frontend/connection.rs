@@ -19,9 +19,9 @@ use super::streams::{
     StreamKind,
 };
 use super::wakes::Wakes;
-use crate::base::Tick;
 use crate::base::limits::{ADMITTED_MAX, REQUEST_REST_MS};
 use crate::base::reject::Reject;
+use crate::base::{CoreId, Tick};
 use crate::wire::auth::Credentials;
 use crate::wire::call::{CallId, Reply, Request};
 
@@ -32,7 +32,8 @@ const IDLE_HOUSEKEEPING_MS: u64 = 1_000;
 /// Polls without a leader before a call that requires one ends.
 const LEADERLESS_POLLS: u64 = 3;
 
-/// The streams of one connection and what is under way for them.
+/// The streams of one connection and what is under way for them. A field that outlasts a turn
+/// belongs into `migration.rs` too.
 pub(super) struct Connection {
     pub(super) ctx: Rc<FrontendContext>,
     pub(super) id: u32,
@@ -55,11 +56,11 @@ pub(super) struct Connection {
     pub(super) http: Option<Rc<dyn HttpHandler>>,
     pub(super) calls: Calls,
     pub(super) room: Room,
-    inbox: Rc<Inbox>,
-    leaderless_since: Option<Tick>,
+    pub(super) inbox: Rc<Inbox>,
+    pub(super) leaderless_since: Option<Tick>,
     is_stopping: bool,
     /// A call with a deadline was made since the last housekeeping, or was under way then.
-    has_timed_calls: bool,
+    pub(super) has_timed_calls: bool,
     /// The node was asked something since this was last taken.
     has_asked: bool,
     /// Empty lists of actions, for reuse.
@@ -68,6 +69,8 @@ pub(super) struct Connection {
     pub(super) expanded: usize,
     /// Streams that are read on in the next turn.
     pub(super) postponed: Vec<usize>,
+    /// The core that has taken its streams over.
+    pub(super) moved_to: Option<CoreId>,
 }
 
 impl Connection {
@@ -80,7 +83,6 @@ impl Connection {
     ) -> Connection {
         let inbox = Rc::new(Inbox::new(Arc::clone(&wakes)));
         let first_call = ctx.open(id, Rc::clone(&inbox));
-        ctx.meters.connections_opened.one();
         let room = Room::new(ctx.port.shared().answers());
         Connection {
             now: ctx.port.now(),
@@ -106,6 +108,7 @@ impl Connection {
             scratch: Vec::new(),
             expanded: 0,
             postponed: Vec::new(),
+            moved_to: None,
         }
     }
 
@@ -648,7 +651,12 @@ impl Drop for Connection {
         let admitted = self.calls.iter().filter(|(_, call)| call.is_admitted).count();
         self.ctx.port.shared().release(i64::try_from(admitted).unwrap_or(i64::MAX));
         self.set_unsent(0);
-        self.ctx.close(self.id, self.calls.next_number());
-        self.ctx.meters.connections_closed.one();
+        if let Some(core) = self.moved_to {
+            self.ctx.forward(self.id, core);
+            self.ctx.meters.connections_moved.one();
+        } else {
+            self.ctx.close(self.id, self.calls.next_number());
+            self.ctx.meters.connections_closed.one();
+        }
     }
 }

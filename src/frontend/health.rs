@@ -31,6 +31,10 @@ impl Health {
 }
 
 impl CallMachine for Health {
+    fn may_move(&self) -> bool {
+        true
+    }
+
     fn on_message(&mut self, message: Bytes, out: &mut MachineActions<'_>) {
         let request: pb::HealthCheckRequest = match decode(message) {
             Ok(request) => request,

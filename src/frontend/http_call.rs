@@ -51,7 +51,7 @@ impl std::fmt::Debug for HttpStep {
 }
 
 /// A plain HTTP request that waits for the node.
-pub trait HttpContinuation {
+pub trait HttpContinuation: Send {
     /// Goes on with the node's answer.
     fn resume(self: Box<Self>, reply: Reply) -> HttpStep;
 }

@@ -133,6 +133,10 @@ impl LargeRange {
 }
 
 impl CallMachine for LargeRange {
+    fn may_move(&self) -> bool {
+        true
+    }
+
     fn on_message(&mut self, _: Bytes, _: &mut MachineActions<'_>) {
         unreachable!("the request was read before the answer was found to be large")
     }

@@ -119,6 +119,10 @@ impl KeepAlive {
 }
 
 impl CallMachine for KeepAlive {
+    fn may_move(&self) -> bool {
+        true
+    }
+
     fn on_message(&mut self, message: Bytes, out: &mut MachineActions<'_>) {
         let request: pb::LeaseKeepAliveRequest = match decode(message) {
             Ok(request) => request,

@@ -114,7 +114,7 @@ impl<'a> MachineActions<'a> {
 }
 
 /// One call that is more than a question and an answer.
-pub trait CallMachine {
+pub trait CallMachine: Send {
     /// A message of the client. A call that takes one message gets no second one.
     fn on_message(&mut self, message: Bytes, out: &mut MachineActions<'_>);
 
@@ -134,6 +134,12 @@ pub trait CallMachine {
     /// The client is gone, or the call took too long. Requests submitted now are carried out
     /// and their answers dropped; running ones are given up afterwards.
     fn on_cancel(&mut self, _out: &mut MachineActions<'_>) {}
+
+    /// Whether its connection may move to another core. Then a request may overtake an earlier one
+    /// that is still under way.
+    fn may_move(&self) -> bool {
+        false
+    }
 
     /// Whether the machine takes another message now. Else the stream is not read.
     fn wants_message(&self) -> bool {

@@ -148,6 +148,8 @@ pub struct Meters {
     pub connections_opened: Counter,
     /// Connections gone.
     pub connections_closed: Counter,
+    /// Connections that went on at another core.
+    pub connections_moved: Counter,
     /// Connections closed for flooding.
     pub floods: Counter,
 }
@@ -163,6 +165,7 @@ impl Default for Meters {
             sent_bytes: Counter::default(),
             connections_opened: Counter::default(),
             connections_closed: Counter::default(),
+            connections_moved: Counter::default(),
             floods: Counter::default(),
         }
     }

@@ -36,6 +36,7 @@ mod maintenance;
 pub mod message;
 pub mod meters;
 pub mod methods;
+mod migration;
 mod output;
 mod pages;
 mod pipe;

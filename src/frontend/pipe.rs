@@ -4,10 +4,9 @@
 //! The library flushes many times per turn; here a flush is nothing, and the connection's task
 //! writes out once at the end of its turn.
 
-use std::cell::RefCell;
 use std::io;
 use std::pin::Pin;
-use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -45,13 +44,14 @@ struct PipeState<P> {
     has_streams: bool,
 }
 
-/// A pipe that the library and the connection's task hold together.
+/// A pipe that the library and the connection's task hold together. Nobody ever waits for the lock:
+/// it only lets both move to another thread.
 #[derive(Debug)]
-pub struct Pipe<P>(Rc<RefCell<PipeState<P>>>);
+pub struct Pipe<P>(Arc<Mutex<PipeState<P>>>);
 
 impl<P> Clone for Pipe<P> {
     fn clone(&self) -> Pipe<P> {
-        Pipe(Rc::clone(&self.0))
+        Pipe(Arc::clone(&self.0))
     }
 }
 
@@ -59,7 +59,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Pipe<P> {
     /// Wraps `inner`.
     #[must_use]
     pub fn new(inner: P, meter: FloodGuard) -> Pipe<P> {
-        Pipe(Rc::new(RefCell::new(PipeState {
+        Pipe(Arc::new(Mutex::new(PipeState {
             inner,
             meter,
             authorities: AuthorityFilter::new(),
@@ -73,14 +73,23 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Pipe<P> {
         })))
     }
 
+    fn state(&self) -> MutexGuard<'_, PipeState<P>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the pipe that it wraps.
+    pub fn with_inner(&self, change: impl FnOnce(&mut P)) {
+        change(&mut self.state().inner);
+    }
+
     /// A turn begins.
     pub fn begin_turn(&self, now: Tick) {
-        self.0.borrow_mut().now = now;
+        self.state().now = now;
     }
 
     /// A round of a turn begins: the pipe may be asked again, for so much.
     pub fn begin_round(&self, has_streams: bool) {
-        let mut state = self.0.borrow_mut();
+        let mut state = self.state();
         state.is_read_dry = false;
         state.read_left = ROUND_READ_BYTES;
         state.has_streams = has_streams;
@@ -89,25 +98,25 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Pipe<P> {
     /// What the client does too much of.
     #[must_use]
     pub fn flood(&self) -> Option<Flood> {
-        self.0.borrow().meter.flood()
+        self.state().meter.flood()
     }
 
     /// Whether the client's first SETTINGS have come.
     #[must_use]
     pub fn has_settings(&self) -> bool {
-        self.0.borrow().meter.has_settings()
+        self.state().meter.has_settings()
     }
 
     /// Whether bytes came since this was last asked.
     #[must_use]
     pub fn take_heard(&self) -> bool {
-        std::mem::take(&mut self.0.borrow_mut().is_heard)
+        std::mem::take(&mut self.state().is_heard)
     }
 
     /// Bytes gathered and not written out.
     #[must_use]
     pub fn gathered(&self) -> usize {
-        let state = self.0.borrow();
+        let state = self.state();
         state.gathered.len() - state.written
     }
 
@@ -116,13 +125,13 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Pipe<P> {
     /// # Errors
     /// The pipe's.
     pub fn drain(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.0.borrow_mut().drain(cx)
+        self.state().drain(cx)
     }
 
     /// Puts a GOAWAY that says why at the end of what was gathered, unless the library is in
     /// the middle of a frame. It cannot say this itself: it sends no debug data.
     pub fn go_away(&self, flood: Flood) {
-        let mut state = self.0.borrow_mut();
+        let mut state = self.state();
         if !state.meter.is_between_sent_frames() {
             return;
         }
@@ -207,7 +216,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> AsyncRead for Pipe<P> {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let state = &mut *self.0.borrow_mut();
+        let state = &mut *self.state();
         loop {
             ready!(state.poll_missing(cx))?;
             if state.authorities.give(buf) {
@@ -231,7 +240,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Pipe<P> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let state = &mut *self.0.borrow_mut();
+        let state = &mut *self.state();
         if state.gathered.len() >= WRITE_BATCH_BYTES {
             ready!(state.drain(cx))?;
         }
@@ -246,7 +255,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Pipe<P> {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let state = &mut *self.0.borrow_mut();
+        let state = &mut *self.state();
         ready!(state.drain(cx))?;
         Pin::new(&mut state.inner).poll_shutdown(cx)
     }

@@ -3,7 +3,7 @@
 //! A [`Port`] is what the runtime implements over the node. Answers come back through the
 //! [`FrontendContext`]: the node's step delivers as many as it has and then rings once.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
@@ -15,9 +15,8 @@ use super::meters::Meters;
 use super::settings::FrontendSettings;
 use super::slow::SlowCall;
 use super::wakes::Wakes;
-use crate::base::Tick;
-use crate::base::limits::{self, CONNECTIONS_MAX};
 use crate::base::shared::Shared;
+use crate::base::{CoreId, Tick, limits};
 use crate::wire::auth::Credentials;
 use crate::wire::call::{CallId, Reply, Request, WatchMessage};
 
@@ -85,6 +84,10 @@ impl Inbox {
         Inbox { deliveries: RefCell::default(), wakes, rung: Cell::new(false) }
     }
 
+    pub(super) fn push(&self, delivery: Delivery) {
+        self.deliveries.borrow_mut().push_back(delivery);
+    }
+
     /// The oldest delivery.
     #[must_use]
     pub fn pop(&self) -> Option<Delivery> {
@@ -104,6 +107,8 @@ impl Inbox {
 struct ConnectionSlot {
     inbox: Option<Rc<Inbox>>,
     next_call: u32,
+    /// Where its last connection went from here.
+    moved_to: Option<CoreId>,
 }
 
 /// What the connections of one core have in common.
@@ -158,7 +163,7 @@ impl FrontendContext {
         let Some(inbox) = slot.and_then(|slot| slot.inbox.as_ref()) else {
             return;
         };
-        inbox.deliveries.borrow_mut().push_back(delivery);
+        inbox.push(delivery);
         if !inbox.rung.replace(true) {
             self.rings.borrow_mut().push(Rc::clone(inbox));
         }
@@ -195,26 +200,42 @@ impl FrontendContext {
         self.slots.borrow().iter().filter(|slot| slot.inbox.is_some()).count()
     }
 
+    /// The core that answers for a connection have to follow it to.
+    #[must_use]
+    pub fn moved_to(&self, connection: u32) -> Option<CoreId> {
+        self.slots.borrow().get(connection as usize)?.moved_to
+    }
+
+    /// The number of the first call of a closed slot's next connection.
+    #[must_use]
+    pub fn next_call(&self, connection: u32) -> u32 {
+        self.slot(connection).next_call
+    }
+
     /// Opens a connection's slot; the number of its first call.
     pub(super) fn open(&self, connection: u32, inbox: Rc<Inbox>) -> u32 {
-        let index = connection as usize;
-        assert!(index < CONNECTIONS_MAX, "connection slots are numbered below CONNECTIONS_MAX");
-        let mut slots = self.slots.borrow_mut();
-        if slots.len() <= index {
-            slots.resize_with(index + 1, ConnectionSlot::default);
-        }
-        let slot = &mut slots[index];
+        let mut slot = self.slot(connection);
         assert!(slot.inbox.is_none(), "connection slot {connection} is taken");
-        slot.inbox = Some(inbox);
+        (slot.inbox, slot.moved_to) = (Some(inbox), None);
         slot.next_call
     }
 
-    /// Closes a connection's slot.
-    pub(super) fn close(&self, connection: u32, next_call: u32) {
-        if let Some(slot) = self.slots.borrow_mut().get_mut(connection as usize) {
-            slot.inbox = None;
-            slot.next_call = next_call;
+    /// The last connection of a slot has ended, on this core or another.
+    pub fn close(&self, connection: u32, next_call: u32) {
+        *self.slot(connection) = ConnectionSlot { next_call, ..ConnectionSlot::default() };
+    }
+
+    /// A connection has moved to another core.
+    pub(super) fn forward(&self, connection: u32, to: CoreId) {
+        *self.slot(connection) = ConnectionSlot { moved_to: Some(to), ..ConnectionSlot::default() };
+    }
+
+    fn slot(&self, connection: u32) -> RefMut<'_, ConnectionSlot> {
+        let (index, mut slots) = (connection as usize, self.slots.borrow_mut());
+        if slots.len() <= index {
+            slots.resize_with(index + 1, ConnectionSlot::default);
         }
+        RefMut::map(slots, |slots| &mut slots[index])
     }
 
     /// Bytes of answers under way on this core.

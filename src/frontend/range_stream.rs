@@ -79,6 +79,10 @@ impl RangeStream {
 }
 
 impl CallMachine for RangeStream {
+    fn may_move(&self) -> bool {
+        true
+    }
+
     fn on_message(&mut self, message: Bytes, out: &mut MachineActions<'_>) {
         match self.start(message) {
             Ok(()) => self.ask(out),

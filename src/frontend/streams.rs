@@ -234,6 +234,19 @@ impl Slots {
         self.open
     }
 
+    /// Whether all streams can go on at another core.
+    pub(super) fn may_move(&self) -> bool {
+        self.iter().all(|(_, stream)| match &stream.kind {
+            StreamKind::Grpc(_, CallRole::Machine(machine)) => machine.may_move(),
+            _ => true,
+        })
+    }
+
+    /// What the core's account holds for all streams.
+    pub(super) fn request_bytes(&self) -> usize {
+        self.iter().map(|(_, stream)| stream.request_bytes).sum()
+    }
+
     /// Lays a message before a stream's client.
     pub(super) fn queue(&mut self, now: Tick, index: usize, queued: QueuedMessage) {
         let Some(slot) = self.slots.get_mut(index) else {

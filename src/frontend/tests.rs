@@ -5,6 +5,7 @@ mod abuse;
 mod authority;
 mod gateway;
 mod http1;
+mod migration;
 mod room;
 mod streaming;
 mod unary;
@@ -331,8 +332,10 @@ impl Messages {
 
 /// Runs a test on one thread, as a core does.
 fn run(test: impl Future<Output = ()>) {
-    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    tokio::task::LocalSet::new().block_on(&runtime, test);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+    let limited = async { tokio::time::timeout(std::time::Duration::from_secs(120), test).await };
+    let ended = tokio::task::LocalSet::new().block_on(&runtime.expect("a runtime"), limited);
+    ended.expect("the test waits for something that does not come");
 }
 
 /// Lets everyone else run until there is nothing more to do.

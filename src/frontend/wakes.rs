@@ -43,6 +43,11 @@ impl Wakes {
         }
     }
 
+    /// The task ends. Its waker must not reach another thread.
+    pub(super) fn forget_task(&self) {
+        self.task.lock().unwrap_or_else(PoisonError::into_inner).take();
+    }
+
     /// Whether anything asked to be polled.
     pub(super) fn is_wanted(&self) -> bool {
         self.connection.load(Ordering::Acquire)

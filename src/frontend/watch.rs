@@ -20,6 +20,10 @@ const STREAM: SubcallId = SubcallId(0);
 pub struct Watch;
 
 impl CallMachine for Watch {
+    fn may_move(&self) -> bool {
+        true
+    }
+
     fn on_message(&mut self, message: Bytes, out: &mut MachineActions<'_>) {
         match decode(message) {
             Ok(request) => out.submit(STREAM, Request::Watch(request)),

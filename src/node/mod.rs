@@ -53,7 +53,9 @@ use crate::shard::disk::{DiskFault, Token};
 use crate::shard::pages::HeldPages;
 use crate::shard::wal::LogOp;
 use crate::shard::{pages, store};
-use crate::watch::{AskId, Compacted, Hub, HubOutput, HubSettings, Interest, More, WatchMetrics};
+use crate::watch::{
+    AskId, Compacted, DetachedWatches, Hub, HubOutput, HubSettings, Interest, More, WatchMetrics,
+};
 use crate::wire::auth::Caller;
 use crate::wire::call::{Answer, CallId, MemberRequest, Reply, Request, WatchMessage};
 
@@ -475,6 +477,16 @@ impl Core {
         if let Some(member_log) = &mut self.member_log {
             member_log.hand_over();
         }
+    }
+
+    /// Takes out the watch streams of a connection that moves to another core.
+    pub fn detach_watches(&mut self, connection: u32) -> DetachedWatches {
+        self.hub.detach(connection, &mut self.hub_out)
+    }
+
+    /// Goes on with the watch streams of a connection that has moved here. A step has to follow.
+    pub fn attach_watches(&mut self, now: Tick, watches: DetachedWatches) {
+        self.hub.attach(now, watches, &self.ctx.shared, &mut self.hub_out);
     }
 
     /// The process is told to stop: no more work of the core's own, and a stamp behind the log.

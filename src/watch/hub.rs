@@ -114,18 +114,23 @@ impl Hub {
 
     /// The stream has ended; nothing more may be sent to it.
     pub fn on_gone(&mut self, call: CallId) {
-        let Some(slot) = self.streams.by_call.remove(&call) else {
-            return;
-        };
-        while let Some((_, watcher)) = self.streams.all[slot].watchers.pop_first() {
-            self.remove(watcher);
+        if let Some(&slot) = self.streams.by_call.get(&call) {
+            self.close_stream(slot);
         }
+    }
+
+    /// Takes a stream and its watchers out.
+    pub(super) fn close_stream(&mut self, slot: usize) -> (WatchStream, Vec<Watcher>) {
+        let watchers = std::mem::take(&mut self.streams.all[slot].watchers);
+        let watchers = watchers.into_values().map(|watcher| self.remove(watcher)).collect();
         let stream = self.streams.all.remove(slot);
+        self.streams.by_call.remove(&stream.call);
         if let Some(tick) = stream.tick {
-            self.ticks.remove(&(tick, call));
+            self.ticks.remove(&(tick, stream.call));
         }
         self.metrics.pending_events.add(-(stream.queued_events as i64));
         self.metrics.streams.add(-1);
+        (stream, watchers)
     }
 
     /// Messages of the stream with `bytes` in all, as [`WatchMessage::bytes`] counts, have left.
@@ -220,7 +225,7 @@ impl Hub {
     }
 
     /// Takes a watcher out of everything but its stream's list.
-    pub(super) fn remove(&mut self, slot: usize) {
+    pub(super) fn remove(&mut self, slot: usize) -> Watcher {
         let watcher = self.watchers.remove(slot);
         let stream = &mut self.streams.all[watcher.stream];
         match watcher.standing {
@@ -234,6 +239,7 @@ impl Hub {
         stream.unpark(watcher.start);
         self.windows.forget(slot);
         self.metrics.watchers.add(-1);
+        watcher
     }
 
     /// A live watcher lacks credit, or the ring does not have what follows: from here on it goes

@@ -15,6 +15,7 @@ mod event;
 mod hub;
 mod index;
 mod matching;
+mod migration;
 mod request;
 mod watcher;
 
@@ -28,6 +29,7 @@ use crate::base::range::KeyRange;
 use crate::wire::call::{CallId, WatchMessage};
 
 pub use hub::Hub;
+pub use migration::DetachedWatches;
 
 /// Events times watchers that a hub matches, and as many that it replays, before it yields.
 const WATCH_SLICE: usize = 4_096;

@@ -32,7 +32,7 @@ pub(super) struct WaitingRequest {
 
 /// A request, and why it is refused if whoever sent it may not make it.
 #[derive(Debug)]
-struct ScreenedRequest {
+pub(super) struct ScreenedRequest {
     request: RequestUnion,
     denied: Option<AuthReject>,
 }
@@ -53,7 +53,7 @@ impl Hub {
         }
     }
 
-    fn take(
+    pub(super) fn take(
         &mut self,
         now: Tick,
         call: CallId,
@@ -95,6 +95,18 @@ impl Hub {
         if let Some(request) = request.request_union {
             self.take(now, call, ScreenedRequest { request, denied: Some(reject) }, shared, out);
         }
+    }
+
+    /// Takes the waiting requests of a stream out, in their order.
+    pub(super) fn take_waiting(&mut self, slot: usize) -> Vec<ScreenedRequest> {
+        let stream = &self.streams.all[slot];
+        if stream.waiting == 0 {
+            return Vec::new();
+        }
+        let (own, others) =
+            self.waiting.drain(..).partition(|one| one.stream == (slot, stream.serial));
+        self.waiting = others;
+        own.into_iter().map(|one| one.asked).collect()
     }
 
     /// Serves the requests that waited for what is matched now.

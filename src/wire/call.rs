@@ -18,7 +18,7 @@ use crate::base::{LeaseId, RaftIndex, Revision, Term};
 /// Names a call on the core that took it: the connection's slot and the call's on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallId {
-    /// Slot of the connection, unique among the core's open ones.
+    /// Slot of the connection, unique among the open ones.
     pub connection: u32,
     /// Number of the call on its connection, never used twice.
     pub call: u32,

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread;
@@ -118,17 +118,17 @@ pub(in crate::runtime) fn random() -> Result<u128, Reject> {
 pub(in crate::runtime) struct ClientNetwork(u64);
 
 impl ClientNetwork {
-    pub(in crate::runtime) fn of(stream: &TcpStream) -> ClientNetwork {
-        match stream.peer_addr().map(|address| address.ip().to_canonical()) {
-            Ok(IpAddr::V4(address)) => ClientNetwork(u32::from(address).into()),
-            Ok(IpAddr::V6(address)) => ClientNetwork((u128::from(address) >> 64) as u64),
-            Err(_) => ClientNetwork::default(),
+    fn of(address: Option<SocketAddr>) -> ClientNetwork {
+        match address.map(|address| address.ip().to_canonical()) {
+            Some(IpAddr::V4(address)) => ClientNetwork(u32::from(address).into()),
+            Some(IpAddr::V6(address)) => ClientNetwork((u128::from(address) >> 64) as u64),
+            None => ClientNetwork::default(),
         }
     }
 }
 
 /// Peers of a core's connections, by slot, with their addresses.
-pub(in crate::runtime) type Peers = Rc<RefCell<BTreeMap<u32, (ClientNetwork, Option<SocketAddr>)>>>;
+pub(in crate::runtime) type Peers = Rc<RefCell<BTreeMap<u32, Option<SocketAddr>>>>;
 
 /// Where all cores bring their passwords: threads of their own, which come behind everything else
 /// that the machine has to do.
@@ -206,17 +206,17 @@ impl Passwords {
     /// The address of a connection's client, for the log.
     pub(in crate::runtime) fn address(&self, connection: u32) -> String {
         let peers = self.peers.borrow();
-        let address = peers.get(&connection).and_then(|(_, address)| *address);
+        let address = peers.get(&connection).copied().flatten();
         address.map_or_else(|| "unix".to_owned(), |address| address.to_string())
     }
 
     /// Takes work on. Its call comes in again, or is answered, through the event loop.
     pub(in crate::runtime) fn take(&self, event_loop: &Rc<EventLoop>, work: PasswordWork) {
         let (call, caller) = (work.call, work.caller.clone());
-        let peer = self.peers.borrow().get(&call.connection).map(|(peer, _)| *peer);
+        let peer = self.peers.borrow().get(&call.connection).copied().flatten();
         let ticket = Promise::new(Reactor::current().bell());
         let job = HashJob { work, index: event_loop.index(), ticket: Arc::clone(&ticket) };
-        self.hasher.enter(peer.unwrap_or_default(), job);
+        self.hasher.enter(ClientNetwork::of(peer), job);
         let event_loop = Rc::clone(event_loop);
         reactor::spawn(async move {
             match ticket.given().await {

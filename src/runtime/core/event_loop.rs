@@ -14,11 +14,12 @@ use crate::base::{CoreId, Tick};
 use crate::frontend::port::{Delivery, FrontendContext, Port, Sleep};
 use crate::frontend::slow::SlowCall;
 use crate::log;
-use crate::node::{Core, Input, Mail, Notice, Outbox};
+use crate::node::{Core, Input, Mail, Notice, Outbox, Topology};
 use crate::runtime::auth::logins::Passwords;
 use crate::runtime::clock::Clock;
-use crate::runtime::core::mailbox::{Arrival, Mailboxes};
+use crate::runtime::core::mailbox::{Arrival, Mailboxes, MovingConnection, Transfer};
 use crate::runtime::core::notices;
+use crate::runtime::core::placement::{LoadWindow, Placement};
 use crate::runtime::core::reactor::Reactor;
 use crate::runtime::log::{duration, time_before};
 use crate::runtime::peers::Links;
@@ -43,6 +44,14 @@ pub(in crate::runtime) enum Leaving {
     Damaged,
     /// Its store differs from those of the others.
     Differs,
+}
+
+/// Serves the connections that come to a core.
+pub(in crate::runtime) trait ConnectionSink {
+    /// Takes a new connection.
+    fn arrived(&self, arrival: Arrival);
+    /// Takes one from another core. Answers find it from the end of this call on.
+    fn moved_in(&self, moving: MovingConnection);
 }
 
 /// The node of one core, its clock and its disks.
@@ -70,6 +79,7 @@ pub(in crate::runtime) struct EventLoop {
     woken: Cell<bool>,
     reactor: Rc<Reactor>,
     wake_at: Cell<Option<Tick>>,
+    load: RefCell<LoadWindow>,
     halted: RefCell<Option<String>>,
     /// Why the member cannot stay as it is.
     leaving: Cell<Option<Leaving>>,
@@ -109,6 +119,7 @@ impl EventLoop {
             woken: Cell::new(true),
             reactor: Reactor::current(),
             wake_at: Cell::new(Some(Tick(0))),
+            load: RefCell::default(),
             halted: RefCell::new(None),
             leaving: Cell::new(None),
             noticed: Cell::new(false),
@@ -203,26 +214,66 @@ impl EventLoop {
         }
     }
 
-    /// Steps the node until the member halts. `arrived` takes connections for this core.
-    pub(in crate::runtime) async fn drive(self: Rc<EventLoop>, mut arrived: impl FnMut(Arrival)) {
+    pub(in crate::runtime) fn placement(&self) -> &Placement {
+        &self.mailboxes.placement
+    }
+
+    /// Sends a connection to another core, with all that the node has for it.
+    pub(in crate::runtime) fn move_out(&self, to: CoreId, moving: MovingConnection) {
+        let slot = moving.facts.slot;
+        let (own, others) = self.inputs.take().into_iter().partition(|input| match input {
+            Input::Call(call, ..) | Input::Gone(call) | Input::Drained(call, _) => {
+                call.connection == slot
+            }
+            _ => false,
+        });
+        self.inputs.replace(others);
+        self.with_core(|core| {
+            let watches = core.detach_watches(slot);
+            self.mailboxes
+                .transfer(to, Transfer::Connection(Box::new(moving), watches, own.into()));
+        });
+    }
+
+    fn take_connections(&self, sink: &impl ConnectionSink) {
+        while let Some(arrival) = self.mailboxes.take_arrival(self.id) {
+            sink.arrived(arrival);
+        }
+        while let Some(transfer) = self.mailboxes.take_transfer(self.id) {
+            match transfer {
+                Transfer::Connection(moving, watches, inputs) => {
+                    self.with_core(|core| core.attach_watches(self.clock.now(), watches));
+                    self.inputs.borrow_mut().extend(inputs);
+                    sink.moved_in(*moving);
+                }
+                Transfer::Reply(call, reply) => self.answer(call, reply),
+            }
+        }
+    }
+
+    /// Steps the node until the member halts.
+    pub(in crate::runtime) async fn drive(self: Rc<EventLoop>, sink: impl ConnectionSink) {
         let itself = Weak::clone(&self.itself);
         self.reactor.set_driver(Rc::new(move || {
             if let Some(event_loop) = itself.upgrade() {
                 event_loop.wake();
             }
         }));
-        poll_fn(|cx| self.turn(cx, &mut arrived)).await;
+        poll_fn(|cx| self.turn(cx, &sink)).await;
     }
 
-    fn turn(&self, cx: &mut Context<'_>, arrived: &mut impl FnMut(Arrival)) -> Poll<()> {
-        *self.waker.borrow_mut() = Some(cx.waker().clone());
+    fn turn(&self, cx: &mut Context<'_>, sink: &impl ConnectionSink) -> Poll<()> {
+        self.waker.borrow_mut().get_or_insert_with(|| cx.waker().clone());
         self.woken.set(false);
-        while let Some(arrival) = self.mailboxes.take_arrival(self.id) {
-            arrived(arrival);
+        self.take_connections(sink);
+        let now = self.clock.now();
+        self.placement().report(self.id, self.reactor.awake_ns(now));
+        if self.id == Topology::ORDERER {
+            self.placement().decide(now, &mut self.load.borrow_mut());
         }
         for step in 0..STEPS_PER_TURN {
             self.collect();
-            let due = self.wake_at.get().is_some_and(|at| at <= self.clock.now());
+            let due = self.wake_at.get().is_some_and(|at| at <= now);
             // One slice of long work a turn.
             let goes_on = step == 0 && self.out.borrow().more;
             if self.inputs.borrow().is_empty() && !due && !goes_on && !self.has_output() {
@@ -321,7 +372,7 @@ impl EventLoop {
         let frontend = self.frontend.borrow().upgrade();
         if let Some(frontend) = frontend.filter(|_| out.replies.len() + out.watch.len() > 0) {
             for (call, reply) in out.replies.drain(..) {
-                frontend.deliver(Delivery::Reply(call, reply));
+                self.deliver(&frontend, call, reply);
             }
             for (call, message) in out.watch.drain(..) {
                 frontend.deliver(Delivery::Watch(call, message));
@@ -348,8 +399,16 @@ impl EventLoop {
     /// Answers a call that the node does not hear of any more.
     pub(in crate::runtime) fn answer(&self, call: CallId, reply: Reply) {
         if let Some(frontend) = self.frontend.borrow().upgrade() {
-            frontend.deliver(Delivery::Reply(call, reply));
+            self.deliver(&frontend, call, reply);
             frontend.ring();
+        }
+    }
+
+    /// Gives an answer to its connection, wherever that is now.
+    fn deliver(&self, frontend: &FrontendContext, call: CallId, reply: Reply) {
+        match frontend.moved_to(call.connection) {
+            Some(core) => self.mailboxes.transfer(core, Transfer::Reply(call, reply)),
+            None => frontend.deliver(Delivery::Reply(call, reply)),
         }
     }
 
@@ -368,8 +427,9 @@ impl EventLoop {
                 Err(mail) => unsent.push_back((to, mail)),
             }
         }
-        for core in (0..64).filter(|core| posted & (1 << core) != 0) {
-            self.mailboxes.wake(CoreId(core));
+        while posted != 0 {
+            self.mailboxes.wake(CoreId(posted.trailing_zeros() as u16));
+            posted &= posted - 1;
         }
     }
 

@@ -1,17 +1,22 @@
 //! Mail between cores: one bounded queue per core, and its bell.
 
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crossbeam::queue::ArrayQueue;
+use crossbeam::queue::{ArrayQueue, SegQueue};
 
 use crate::base::CoreId;
 use crate::base::limits::MAIL_MAX;
-use crate::node::Mail;
+use crate::frontend::conn::DetachedConnection;
+use crate::node::{Input, Mail};
 use crate::peers::Channel;
 use crate::runtime::core::bell::Bell;
+use crate::runtime::core::placement::Placement;
+use crate::runtime::net::pipe::SocketPipe;
 use crate::runtime::net::tls::Secure;
+use crate::watch::DetachedWatches;
+use crate::wire::call::{CallId, Reply};
 
 /// Connections on their way to one core. One more is closed.
 const ARRIVALS_MAX: usize = 1_024;
@@ -24,6 +29,33 @@ pub(in crate::runtime) struct Arrival {
     pub(in crate::runtime) serves: Serves,
     /// Its TLS, if it has any.
     pub(in crate::runtime) secure: Option<Box<Secure>>,
+}
+
+/// What holds for a connection on whichever core.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::runtime) struct ConnectionFacts {
+    pub(in crate::runtime) slot: u32,
+    /// The core that it has arrived at.
+    pub(in crate::runtime) home: CoreId,
+    pub(in crate::runtime) serves: Serves,
+    pub(in crate::runtime) is_secure: bool,
+    /// The client's, unless it calls at a Unix socket.
+    pub(in crate::runtime) address: Option<SocketAddr>,
+}
+
+/// A connection on its way from one core to another.
+pub(in crate::runtime) struct MovingConnection {
+    pub(in crate::runtime) facts: ConnectionFacts,
+    pub(in crate::runtime) connection: DetachedConnection<SocketPipe>,
+}
+
+/// What a core passes on when a connection moves. One queue carries all of it, so that no answer
+/// arrives before its connection.
+pub(in crate::runtime) enum Transfer {
+    /// The connection, its watches, and what it has told the node since the last step.
+    Connection(Box<MovingConnection>, DetachedWatches, Vec<Input>),
+    /// The answer to a call that was under way.
+    Reply(CallId, Reply),
 }
 
 /// What a listener is for.
@@ -54,12 +86,15 @@ impl Serves {
 struct Mailbox {
     mail: ArrayQueue<(CoreId, Mail)>,
     arrivals: ArrayQueue<Arrival>,
+    /// The limits on connections and their calls bound it.
+    transfers: SegQueue<Transfer>,
     bell: Arc<Bell>,
 }
 
 /// All cores' boxes.
 pub(in crate::runtime) struct Mailboxes {
     boxes: Vec<Mailbox>,
+    pub(in crate::runtime) placement: Placement,
     /// The process stops: no new calls, those under way are answered.
     stopping: AtomicBool,
     /// The orderer's core is done: so is everyone.
@@ -71,10 +106,12 @@ impl Mailboxes {
         let boxes = (0..cores).map(|_| Mailbox {
             mail: ArrayQueue::new(MAIL_MAX),
             arrivals: ArrayQueue::new(ARRIVALS_MAX),
+            transfers: SegQueue::new(),
             bell: Arc::default(),
         });
         Mailboxes {
             boxes: boxes.collect(),
+            placement: Placement::new(cores),
             stopping: AtomicBool::new(false),
             ended: AtomicBool::new(false),
         }
@@ -96,6 +133,15 @@ impl Mailboxes {
         let fits = self.at(to).arrivals.push(arrival).is_ok();
         self.wake(to);
         fits
+    }
+
+    pub(in crate::runtime) fn transfer(&self, to: CoreId, transfer: Transfer) {
+        self.at(to).transfers.push(transfer);
+        self.wake(to);
+    }
+
+    pub(in crate::runtime) fn take_transfer(&self, core: CoreId) -> Option<Transfer> {
+        self.at(core).transfers.pop()
     }
 
     /// Makes a core look at its mail.

@@ -12,6 +12,7 @@ pub(in crate::runtime) mod executor;
 pub(in crate::runtime) mod fair_queue;
 pub(in crate::runtime) mod mailbox;
 mod notices;
+pub(in crate::runtime) mod placement;
 pub(in crate::runtime) mod reactor;
 pub(in crate::runtime) mod timerfd;
 pub(in crate::runtime) mod timers;

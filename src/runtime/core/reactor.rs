@@ -15,11 +15,12 @@ use std::io;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::task::{Context, Poll, Waker};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
+use futures_util::task::AtomicWaker;
 use io_uring::types::{Fd, Timespec};
 use io_uring::{IoUring, opcode, squeue};
 use slab::Slab;
@@ -39,8 +40,13 @@ const OF_TIMER: u64 = 1;
 /// Timers end at multiples of so many nanoseconds, so that a number holds their ends.
 const TIMER_STEP_NS: u64 = 256;
 const OF_BELL: u64 = 2;
+/// Nobody waits for it.
+const OF_NOBODY: u64 = 3;
 /// The first disk.
-const OF_DISK: u64 = 3;
+const OF_DISK: u64 = 4;
+/// So long after its sleep, a core keeps what it begins: most likely it falls asleep again, and one
+/// system call does both.
+const SUBMIT_DELAY_NS: u64 = 100_000;
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<Reactor>>> = const { RefCell::new(None) };
@@ -52,12 +58,10 @@ thread_local! {
 pub(in crate::runtime) type Ends = Rc<RefCell<Vec<(u64, i32)>>>;
 
 /// Where a task waits for an operation.
-#[derive(Debug)]
-enum Wait {
-    For(Waker),
-    Over,
-    /// The task does not wait any more, and the kernel still does.
-    GivenUp,
+#[derive(Debug, Default)]
+struct Wait {
+    task: AtomicWaker,
+    is_over: AtomicBool,
 }
 
 /// The reactor of one core.
@@ -66,7 +70,7 @@ pub(in crate::runtime) struct Reactor {
     ring: RefCell<IoUring>,
     /// Taken from the ring, and not looked at yet.
     ended: RefCell<Vec<(u64, i32)>>,
-    waits: RefCell<Slab<Wait>>,
+    waits: RefCell<Slab<Arc<Wait>>>,
     disks: RefCell<Vec<Ends>>,
     timers: Rc<TimerQueue>,
     /// Timers that the kernel has, by their ends in steps, and how long they take.
@@ -78,6 +82,9 @@ pub(in crate::runtime) struct Reactor {
     /// Hears that a disk has done something, that the bell has rung, or that it is time.
     driver: RefCell<Option<Rc<dyn Fn()>>>,
     driver_at: Cell<Option<Tick>>,
+    /// The end of the last sleep, and how long the core was awake before that sleep.
+    woke: Cell<Tick>,
+    awake_ns: Cell<u64>,
 }
 
 impl Reactor {
@@ -109,6 +116,8 @@ impl Reactor {
             listens: Cell::new(false),
             driver: RefCell::new(None),
             driver_at: Cell::new(None),
+            woke: Cell::new(clock.now()),
+            awake_ns: Cell::new(0),
         }))
     }
 
@@ -138,6 +147,11 @@ impl Reactor {
 
     pub(in crate::runtime) fn timers(&self) -> &Rc<TimerQueue> {
         &self.timers
+    }
+
+    /// How long the core has not slept, since its start.
+    pub(in crate::runtime) fn awake_ns(&self, now: Tick) -> u64 {
+        self.awake_ns.get() + now.since(self.woke.get())
     }
 
     /// `driver` is called when a disk has done something, and when the bell has rung.
@@ -173,7 +187,7 @@ impl Reactor {
         let has_work = !submission.is_empty() || submission.taskrun();
         drop(submission);
         drop(ring);
-        if has_work {
+        if has_work && self.clock.now().since(self.woke.get()) >= SUBMIT_DELAY_NS {
             self.enter(0);
         }
     }
@@ -212,17 +226,13 @@ impl Reactor {
         let (owner, number) = (number >> OWNER_SHIFT, number & NUMBER);
         match owner {
             OF_TASK => {
-                let mut waits = self.waits.borrow_mut();
                 let place = usize::try_from(number).expect("a place in memory");
-                match std::mem::replace(&mut waits[place], Wait::Over) {
-                    Wait::For(task) => {
-                        drop(waits);
-                        task.wake();
-                    }
-                    _ => drop(waits.remove(place)),
-                }
+                let wait = self.waits.borrow_mut().remove(place);
+                wait.is_over.store(true, Ordering::Relaxed);
+                wait.task.wake();
                 false
             }
+            OF_NOBODY => false,
             OF_TIMER => {
                 self.alarms.borrow_mut().remove(&number);
                 false
@@ -241,7 +251,8 @@ impl Reactor {
 
     /// Sleeps until an operation has ended, a timer among them, or the bell rings.
     fn sleep(&self) {
-        if !self.set_alarm() || !self.bell.fall_asleep() {
+        let now = self.clock.now();
+        if !self.set_alarm(now) || !self.bell.fall_asleep() {
             return;
         }
         if !self.listens.replace(true) {
@@ -254,14 +265,15 @@ impl Reactor {
                 self.push(&mut [read.user_data(OF_BELL << OWNER_SHIFT)]);
             }
         }
+        self.awake_ns.set(self.awake_ns(now));
         self.enter(1);
+        self.woke.set(self.clock.now());
     }
 
     /// Has the kernel end the sleep when the next timer ends; false if one has ended.
-    fn set_alarm(&self) -> bool {
+    fn set_alarm(&self, Tick(now): Tick) -> bool {
         let next = self.timers.next().into_iter().chain(self.driver_at.get()).min();
         let Some(Tick(next)) = next else { return true };
-        let Tick(now) = self.clock.now();
         if next <= now {
             return false;
         }
@@ -334,8 +346,8 @@ impl Reactor {
     // --- sockets ----------------------------------------------------------------------------
 
     /// Begins to wait until a socket is ready for `events`. The place of the wait.
-    fn begin_wait(&self, socket: Fd, events: u32, task: &Waker) -> usize {
-        let place = self.waits.borrow_mut().insert(Wait::For(task.clone()));
+    fn begin_wait(&self, socket: Fd, events: u32, wait: &Arc<Wait>) -> usize {
+        let place = self.waits.borrow_mut().insert(Arc::clone(wait));
         let entry = opcode::PollAdd::new(socket, events).build();
         // SAFETY: the operation names no memory.
         #[expect(unsafe_code, reason = "operations may name memory")]
@@ -344,25 +356,30 @@ impl Reactor {
         }
         place
     }
-}
 
-/// A task's wait for one direction of a socket.
-pub(in crate::runtime) struct Readiness {
-    reactor: Rc<Reactor>,
-    events: u32,
-    place: Option<usize>,
-}
-
-impl std::fmt::Debug for Readiness {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Readiness").field("events", &self.events).finish_non_exhaustive()
+    /// Makes a wait end soon.
+    fn cancel_wait(&self, place: usize) {
+        let entry = opcode::PollRemove::new(OF_TASK << OWNER_SHIFT | place as u64).build();
+        // SAFETY: the operation names no memory.
+        #[expect(unsafe_code, reason = "operations may name memory")]
+        unsafe {
+            self.push(&mut [entry.user_data(OF_NOBODY << OWNER_SHIFT)]);
+        }
     }
+}
+
+/// A task's wait for one direction of a socket. It is cancelled before it moves to another core.
+#[derive(Debug)]
+pub(in crate::runtime) struct Readiness {
+    events: u32,
+    wait: Arc<Wait>,
+    place: Option<usize>,
 }
 
 impl Readiness {
     /// Nobody waits yet for these events of poll(2).
-    pub(in crate::runtime) fn new(reactor: &Rc<Reactor>, events: u32) -> Readiness {
-        Readiness { reactor: Rc::clone(reactor), events, place: None }
+    pub(in crate::runtime) fn new(events: u32) -> Readiness {
+        Readiness { events, wait: Arc::default(), place: None }
     }
 
     /// A wait is under way.
@@ -372,34 +389,30 @@ impl Readiness {
 
     /// Begins a wait, or goes on with it, until the socket was ready since.
     pub(in crate::runtime) fn poll(&mut self, cx: &mut Context<'_>, socket: i32) -> Poll<()> {
-        let Some(place) = self.place else {
-            self.place = Some(self.reactor.begin_wait(Fd(socket), self.events, cx.waker()));
-            return Poll::Pending;
-        };
-        let mut waits = self.reactor.waits.borrow_mut();
-        if let Wait::For(task) = &mut waits[place] {
-            if !task.will_wake(cx.waker()) {
-                task.clone_from(cx.waker());
-            }
-            return Poll::Pending;
+        if self.wait.is_over.load(Ordering::Relaxed) {
+            self.wait.is_over.store(false, Ordering::Relaxed);
+            self.place = None;
+            return Poll::Ready(());
         }
-        waits.remove(place);
-        self.place = None;
-        Poll::Ready(())
+        self.wait.task.register(cx.waker());
+        if self.place.is_none() {
+            self.place = Some(Reactor::current().begin_wait(Fd(socket), self.events, &self.wait));
+        }
+        Poll::Pending
+    }
+
+    /// Ends the wait that is under way. It wakes nobody any more.
+    pub(in crate::runtime) fn cancel(&mut self) {
+        if let Some(place) = self.place.filter(|_| !self.wait.is_over.load(Ordering::Relaxed)) {
+            Reactor::current().cancel_wait(place);
+        }
+        *self = Readiness::new(self.events);
     }
 }
 
 impl Drop for Readiness {
     fn drop(&mut self) {
-        let Some(place) = self.place else { return };
-        let mut waits = self.reactor.waits.borrow_mut();
-        let before = match &waits[place] {
-            Wait::For(_) => std::mem::replace(&mut waits[place], Wait::GivenUp),
-            _ => waits.remove(place),
-        };
-        // A waker may own the last of a task, which waits as well.
-        drop(waits);
-        drop(before);
+        self.wait.task.take();
     }
 }
 

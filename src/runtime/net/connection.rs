@@ -1,40 +1,27 @@
-//! A new connection on the core that serves it: which protocol it speaks, and who goes on.
+//! A connection on the core that serves it: which protocol it speaks, who goes on with it, and
+//! when it moves to another core.
 
-use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::AsyncReadExt;
 
 use crate::base::CoreId;
-use crate::base::limits::{PREFACE_TIMEOUT_MS, TLS_READ_BYTES};
+use crate::base::limits::PREFACE_TIMEOUT_MS;
 use crate::frontend::Pings;
-use crate::frontend::conn;
+use crate::frontend::conn::{ClientInfo, Http2Connection};
 use crate::frontend::http;
 use crate::frontend::http_call::HttpHandler;
 use crate::frontend::port::FrontendContext;
 use crate::frontend::sniff::{PREFACE, Protocol, sniff};
-use crate::runtime::auth::logins::{ClientNetwork, Peers};
-use crate::runtime::core::mailbox::{Arrival, Serves};
+use crate::runtime::auth::logins::Peers;
+use crate::runtime::core::event_loop::{ConnectionSink, EventLoop};
+use crate::runtime::core::mailbox::{Arrival, ConnectionFacts, MovingConnection, Serves};
+use crate::runtime::core::placement::FreeSlot;
 use crate::runtime::core::reactor;
 use crate::runtime::net::pipe::SocketPipe;
-use crate::runtime::net::tls::{Scratch, Session};
+use crate::runtime::net::tls::Session;
 use crate::runtime::peers::Links;
-
-/// Bounds of a connection's first moments.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::runtime) struct ConnectionLimits {
-    /// Time until the protocol is known.
-    pub(in crate::runtime) first_bytes_ms: u64,
-}
-
-impl Default for ConnectionLimits {
-    fn default() -> ConnectionLimits {
-        ConnectionLimits { first_bytes_ms: PREFACE_TIMEOUT_MS }
-    }
-}
 
 /// Who answers plain HTTP, by listener.
 #[derive(Clone)]
@@ -47,8 +34,8 @@ pub(in crate::runtime) struct Sites {
 }
 
 impl Sites {
-    fn of(&self, serves: Serves, is_secure: bool) -> Option<Rc<dyn HttpHandler>> {
-        let site = match (serves, is_secure) {
+    fn of(&self, facts: &ConnectionFacts) -> Option<Rc<dyn HttpHandler>> {
+        let site = match (facts.serves, facts.is_secure) {
             (Serves::Grpc | Serves::Dialed(..), _) => return None,
             (Serves::Metrics, _) => &self.metrics,
             (Serves::Peers, _) => &self.peers,
@@ -59,106 +46,99 @@ impl Sites {
     }
 }
 
-/// Takes this core's connections in.
+/// Serves this core's connections.
 pub(in crate::runtime) struct ConnectionServer {
-    core: CoreId,
-    frontend: Rc<FrontendContext>,
-    loads: Arc<Vec<AtomicU32>>,
-    limits: ConnectionLimits,
-    sites: Sites,
+    pub(in crate::runtime) core: CoreId,
+    pub(in crate::runtime) event_loop: Rc<EventLoop>,
+    pub(in crate::runtime) frontend: Rc<FrontendContext>,
+    pub(in crate::runtime) sites: Sites,
     /// Connections to other members, on the core that has them.
-    links: Option<Rc<Links>>,
-    /// Slots that are free below the highest ever used.
-    free: Rc<RefCell<Vec<u32>>>,
-    used: RefCell<u32>,
-    peers: Peers,
-    scratch: Scratch,
+    pub(in crate::runtime) links: Option<Rc<Links>>,
+    pub(in crate::runtime) addresses: Peers,
 }
 
-impl ConnectionServer {
-    pub(in crate::runtime) fn new(
-        core: CoreId,
-        frontend: &Rc<FrontendContext>,
-        loads: &Arc<Vec<AtomicU32>>,
-        limits: ConnectionLimits,
-        sites: Sites,
-        (peers, links): (Peers, Option<Rc<Links>>),
-    ) -> ConnectionServer {
-        ConnectionServer {
-            core,
-            frontend: Rc::clone(frontend),
-            loads: Arc::clone(loads),
-            limits,
-            sites,
-            links,
-            free: Rc::default(),
-            used: RefCell::new(0),
-            peers,
-            scratch: Rc::new(RefCell::new(vec![0; TLS_READ_BYTES].into_boxed_slice())),
+impl ConnectionSink for Rc<ConnectionServer> {
+    fn arrived(&self, arrival: Arrival) {
+        if let (Serves::Dialed(member, channel), Some(links)) = (arrival.serves, &self.links) {
+            return links.dialed(member, channel, arrival);
         }
-    }
-
-    /// Serves a connection until it ends.
-    pub(in crate::runtime) fn take(&self, arrival: Arrival) {
         let Arrival { stream, serves, secure } = arrival;
-        let links = self.links.as_ref().filter(|_| serves == Serves::Peers).cloned();
-        let peer = (ClientNetwork::of(&stream), stream.peer_addr().ok());
-        let http = self.sites.of(serves, secure.is_some());
-        let pings = match secure.is_some() && serves != Serves::Grpc {
+        let FreeSlot { slot, next_call } = self.event_loop.placement().take_slot();
+        self.frontend.close(slot, next_call);
+        let (address, is_secure) = (stream.peer_addr().ok(), secure.is_some());
+        self.addresses.borrow_mut().insert(slot, address);
+        let facts = ConnectionFacts { slot, home: self.core, serves, is_secure, address };
+        let pings = match is_secure && serves != Serves::Grpc {
             true => Pings::Unlimited,
             false => Pings::Limited,
         };
         let (common_name, session) = match secure {
-            Some(secure) => (secure.common_name, Some(Session::new(secure.tls, &self.scratch))),
+            Some(secure) => (secure.common_name, Some(Session::new(secure.tls))),
             None => (None, None),
         };
-        let client = conn::ClientInfo { common_name, pings };
-        let pipe = SocketPipe::new(stream, session);
-        let slot = self.free.borrow_mut().pop().unwrap_or_else(|| {
-            let mut used = self.used.borrow_mut();
-            *used += 1;
-            *used - 1
-        });
-        self.peers.borrow_mut().insert(slot, peer);
-        let frontend = Rc::clone(&self.frontend);
-        let (free, loads) = (Rc::clone(&self.free), Arc::clone(&self.loads));
-        let (core, limits) = (usize::from(self.core.0), self.limits);
-        reactor::spawn(async move {
-            serve(pipe, (frontend, links), slot, serves, limits, client, http).await;
-            free.borrow_mut().push(slot);
-            // Only connections of clients are counted.
-            if serves != Serves::Peers {
-                loads[core].fetch_sub(1, Ordering::Relaxed);
-            }
-        })
-        .detach();
+        let (pipe, client) = (SocketPipe::new(stream, session), ClientInfo { common_name, pings });
+        reactor::spawn(Rc::clone(self).serve(facts, pipe, client)).detach();
+    }
+
+    fn moved_in(&self, MovingConnection { facts, connection }: MovingConnection) {
+        self.addresses.borrow_mut().insert(facts.slot, facts.address);
+        let connection = connection.attach(Rc::clone(&self.frontend), self.sites.of(&facts));
+        reactor::spawn(Rc::clone(self).serve_http2(facts, connection)).detach();
     }
 }
 
-async fn serve(
-    mut pipe: SocketPipe,
-    (frontend, links): (Rc<FrontendContext>, Option<Rc<Links>>),
-    slot: u32,
-    serves: Serves,
-    limits: ConnectionLimits,
-    client: conn::ClientInfo,
-    http: Option<Rc<dyn HttpHandler>>,
-) {
-    let told = reactor::within(limits.first_bytes_ms, tell(&mut pipe)).await;
-    let Some(Some((protocol, first))) = told else { return };
-    pipe.unread(first);
-    match (protocol, http) {
-        (Protocol::Member, _) => {
-            if let Some(links) = links {
-                links.accept(pipe).await;
+impl ConnectionServer {
+    async fn serve(
+        self: Rc<Self>,
+        facts: ConnectionFacts,
+        mut pipe: SocketPipe,
+        client: ClientInfo,
+    ) {
+        let told = reactor::within(PREFACE_TIMEOUT_MS, tell(&mut pipe)).await;
+        let Some(Some((protocol, first))) = told else { return self.ended(&facts) };
+        pipe.unread(first);
+        let (frontend, slot) = (Rc::clone(&self.frontend), facts.slot);
+        match (protocol, self.sites.of(&facts)) {
+            (Protocol::Member, _) => {
+                if let Some(links) = self.links.as_ref().filter(|_| facts.serves == Serves::Peers) {
+                    links.accept(pipe).await;
+                }
             }
+            (Protocol::Http2, http) if facts.serves.speaks_http2() => {
+                let connection = Http2Connection::open(pipe, frontend, slot, client, http);
+                return self.serve_http2(facts, connection).await;
+            }
+            // A port for probes and metrics speaks HTTP/1 only, one for gRPC none of it.
+            (Protocol::Http2, _) | (Protocol::Http1, None) => {}
+            (Protocol::Http1, Some(site)) => http::conn::serve(pipe, frontend, slot, site).await,
         }
-        (Protocol::Http2, http) if serves.speaks_http2() => {
-            conn::serve(pipe, frontend, slot, client, http).await;
+        self.ended(&facts);
+    }
+
+    /// Serves a connection until it ends or moves on.
+    async fn serve_http2(
+        self: Rc<Self>,
+        facts: ConnectionFacts,
+        mut connection: Http2Connection<SocketPipe>,
+    ) {
+        let placement = self.event_loop.placement();
+        let elsewhere = || Some(placement.core_for(facts.home)).filter(|core| *core != self.core);
+        if let Some(core) = connection.run(elsewhere).await {
+            let connection = connection.detach(core, SocketPipe::release);
+            self.event_loop.move_out(core, MovingConnection { facts, connection });
+        } else {
+            drop(connection);
+            self.ended(&facts);
         }
-        // A port for probes and metrics speaks HTTP/1 only, one for gRPC none of it.
-        (Protocol::Http2, _) | (Protocol::Http1, None) => {}
-        (Protocol::Http1, Some(site)) => http::conn::serve(pipe, frontend, slot, site).await,
+    }
+
+    fn ended(&self, facts: &ConnectionFacts) {
+        let (placement, slot) = (self.event_loop.placement(), facts.slot);
+        placement.free_slot(FreeSlot { slot, next_call: self.frontend.next_call(slot) });
+        // Only connections of clients are counted.
+        if facts.serves != Serves::Peers {
+            placement.close(facts.home);
+        }
     }
 }
 

@@ -26,6 +26,11 @@ impl SocketPipe {
         SocketPipe { first: Bytes::new(), socket, tls }
     }
 
+    /// Ends its waits on this core, before it moves to another.
+    pub(in crate::runtime) fn release(&mut self) {
+        self.socket.release();
+    }
+
     /// Puts bytes back that were read too early.
     pub(in crate::runtime) fn unread(&mut self, first: Bytes) {
         self.first = first;

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use socket2::SockRef;
 use tokio::io::ReadBuf;
 
-use crate::runtime::core::reactor::{Reactor, Readiness};
+use crate::runtime::core::reactor::Readiness;
 
 /// A stream socket, of either family.
 #[derive(Debug)]
@@ -24,11 +24,10 @@ pub(in crate::runtime) struct Socket {
 impl Socket {
     /// For a stream that does not block.
     pub(in crate::runtime) fn new(stream: TcpStream) -> Socket {
-        let reactor = Reactor::current();
         Socket {
             stream,
-            readable: Readiness::new(&reactor, libc::POLLIN as u32),
-            writable: Readiness::new(&reactor, libc::POLLOUT as u32),
+            readable: Readiness::new(libc::POLLIN as u32),
+            writable: Readiness::new(libc::POLLOUT as u32),
             is_drained: false,
         }
     }
@@ -104,6 +103,12 @@ impl Socket {
                 written => return Poll::Ready(written),
             }
         }
+    }
+
+    /// Ends its waits on this core, before it moves to another.
+    pub(in crate::runtime) fn release(&mut self) {
+        self.readable.cancel();
+        self.writable.cancel();
     }
 
     /// Says that nothing more comes.

@@ -10,7 +10,7 @@ use super::dialer::Dialer;
 use super::greeting::{Setup, check, is_empty, read_hello, write_hello};
 use super::lender::Lender;
 use super::link::{Link, WAITING_BYTES_MAX};
-use crate::base::limits::{PEER_FRAME_BYTES_MAX, PEER_GREETING_MS, TLS_READ_BYTES};
+use crate::base::limits::{PEER_FRAME_BYTES_MAX, PEER_GREETING_MS};
 use crate::base::members::Members;
 use crate::frontend::http::metrics::PeerMeters;
 use crate::log;
@@ -21,7 +21,7 @@ use crate::runtime::core::event_loop::{EventLoop, Leaving};
 use crate::runtime::core::mailbox::{Arrival, Mailboxes};
 use crate::runtime::core::reactor;
 use crate::runtime::net::pipe::SocketPipe;
-use crate::runtime::net::tls::{Scratch, Session};
+use crate::runtime::net::tls::Session;
 use crate::runtime::storage::datadir::{mark_lost, note_peers};
 use crate::shard::pages::HeldPages;
 
@@ -81,7 +81,6 @@ pub(in crate::runtime) struct Links {
     members: RefCell<Arc<Members>>,
     others: RefCell<BTreeMap<u64, Rc<Other>>>,
     lender: Lender,
-    scratch: Scratch,
 }
 
 impl Links {
@@ -99,7 +98,6 @@ impl Links {
             members: RefCell::default(),
             others: RefCell::default(),
             lender: Lender::new(setup.shards.clone(), clock, Arc::clone(&event_loop.shared)),
-            scratch: Rc::new(RefCell::new(vec![0; TLS_READ_BYTES].into_boxed_slice())),
             setup,
         });
         reactor::spawn(Rc::clone(&links).ping()).detach();
@@ -220,7 +218,7 @@ impl Links {
         arrival: Arrival,
     ) {
         let Arrival { stream, secure, .. } = arrival;
-        let session = secure.map(|secure| Session::new(secure.tls, &self.scratch));
+        let session = secure.map(|secure| Session::new(secure.tls));
         let (links, mut pipe) = (Rc::clone(self), SocketPipe::new(stream, session));
         let Some(other) = self.other(member) else { return };
         reactor::spawn(async move {

@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use super::ServerContext;
 use super::store::note_damage;
@@ -229,7 +228,7 @@ async fn stop(start: &ServerContext, event_loop: &Rc<EventLoop>) {
     let deadline = start.clock.now().plus_ms(STOP_MS);
     loop {
         let stopped = event_loop.look(|core| core.member_log().is_none_or(MemberLog::is_stopped));
-        let open: u32 = start.loads.iter().map(|load| load.load(Ordering::Relaxed)).sum();
+        let open = start.mailboxes.placement.connections();
         let late = start.clock.now() >= deadline || event_loop.halted().is_some();
         if late || (stopped && open == 0) {
             break;

@@ -13,7 +13,6 @@ mod store;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use self::lead::{Ports, log_removal};
 use self::set_up::run_core;
@@ -43,9 +42,6 @@ use crate::runtime::storage::snapshot_writer::SnapshotWriter;
 
 /// Handshakes under way for each core. One more: the oldest is hung up on.
 const HANDSHAKES_PER_CORE: usize = 256;
-/// Connections of another core that one on the orderer's counts for when a new one is placed: that
-/// core has the log and a shard to care for.
-const ORDERER_LOAD: u32 = 2;
 
 /// What every executor thread is started with.
 struct ServerContext {
@@ -60,8 +56,6 @@ struct ServerContext {
     data_dir: PathBuf,
     settings: FrontendSettings,
     clock: Clock,
-    /// Open connections per core.
-    loads: Arc<Vec<AtomicU32>>,
     metrics: Arc<ProcessMetrics>,
     cors: Option<Vec<String>>,
     callers: GatewayAccess,
@@ -190,7 +184,7 @@ fn accept(
 ) -> Result<Acceptor, String> {
     let ended = Arc::clone(&start.mailboxes);
     let alert = Box::new(move || ended.end());
-    let pending = HANDSHAKES_PER_CORE * start.loads.len();
+    let pending = HANDSHAKES_PER_CORE * usize::from(start.topology.cores());
     Acceptor::new(listeners, credentials, pending, start.clock, (give, alert))
         .map_err(|error| format!("cannot start the thread that accepts connections: {error}"))
 }
@@ -215,26 +209,20 @@ fn listeners(config: &Config) -> Result<[Vec<Listener>; 3], String> {
     Ok([all, metrics, open("listen-peer-urls", &config.listen_peer, Serves::Peers)?])
 }
 
-/// Gives each connection to the least loaded core that serves.
+/// Gives each connection to its home core.
 fn give(start: &Arc<ServerContext>) -> Give {
     let start = Arc::clone(start);
     Box::new(move |arrival: Arrival| {
-        let open: u32 = start.loads.iter().map(|l| l.load(Ordering::Relaxed)).sum();
-        if open as usize >= start.connections_max {
+        let placement = &start.mailboxes.placement;
+        let open = placement.connections();
+        if open >= start.connections_max {
             log!(Warn, "a connection is refused: as many are open as may be",
                  "connections" => open);
             return;
         }
-        let serving = start.topology.all_cores().filter(|core| start.topology.serves(*core));
-        // The orderer's core has a shard and the log to care for as well.
-        let weight = |core: CoreId| if core == Topology::ORDERER { ORDERER_LOAD } else { 1 };
-        let load = |core: &CoreId| {
-            start.loads[usize::from(core.0)].load(Ordering::Relaxed) * weight(*core)
-        };
-        let Some(core) = serving.min_by_key(load) else { return };
-        start.loads[usize::from(core.0)].fetch_add(1, Ordering::Relaxed);
-        if !start.mailboxes.arrive(core, arrival) {
-            start.loads[usize::from(core.0)].fetch_sub(1, Ordering::Relaxed);
+        let home = placement.open(&start.topology);
+        if !start.mailboxes.arrive(home, arrival) {
+            placement.close(home);
         }
     })
 }

@@ -15,11 +15,10 @@ use crate::node::{Core, MemberLog, Outbox};
 use crate::runtime::auth::logins::{Passwords, Peers};
 use crate::runtime::core::event_loop::EventLoop;
 use crate::runtime::core::executor::{ReadySender, not_started};
-use crate::runtime::core::mailbox::Serves;
 use crate::runtime::core::reactor;
 use crate::runtime::log::time_before;
 use crate::runtime::net::acceptor::Acceptor;
-use crate::runtime::net::connection::{ConnectionLimits, ConnectionServer, Sites};
+use crate::runtime::net::connection::{ConnectionServer, Sites};
 use crate::runtime::process::metrics::Scraper;
 use crate::runtime::process::signals;
 use crate::runtime::storage::disk::LogDisk;
@@ -102,16 +101,15 @@ fn set_up(
     publish_metrics(start, core, &event_loop);
     let opened = peer_port.map(|port| port.open(&event_loop, start.clock, &start.mailboxes));
     let (links, peers) = opened.unzip();
-    let (limits, known) = (ConnectionLimits::default(), (addresses, links.clone()));
-    let server = ConnectionServer::new(core, &frontend, &start.loads, limits, sites(start), known);
-    let drive = reactor::spawn(Rc::clone(&event_loop).drive(move |arrival| {
-        match (arrival.serves, &links) {
-            (Serves::Dialed(member, channel), Some(links)) => {
-                links.dialed(member, channel, arrival)
-            }
-            _ => server.take(arrival),
-        }
-    }));
+    let server = ConnectionServer {
+        core,
+        event_loop: Rc::clone(&event_loop),
+        frontend: Rc::clone(&frontend),
+        sites: sites(start),
+        links,
+        addresses,
+    };
+    let drive = reactor::spawn(Rc::clone(&event_loop).drive(Rc::new(server)));
     attach_disks(&event_loop, core, start, log).map_err(|error| not_started(core, error))?;
     Ok(RunningCore { event_loop, frontend, drive, leads, peers })
 }

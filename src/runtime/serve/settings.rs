@@ -1,6 +1,5 @@
 //! What a configuration means for the parts of a member.
 
-use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, OnceLock};
 
 use super::ServerContext;
@@ -51,7 +50,6 @@ pub(super) fn start(
         settings: settings(config, data_dir),
         clock,
         passwords,
-        loads: Arc::new((0..cores).map(|_| AtomicU32::new(0)).collect()),
         metrics: Arc::new(ProcessMetrics {
             cores: (0..cores).map(|_| CoreMetrics::default()).collect(),
             disk: Arc::new(DiskMetrics::default()),

@@ -140,6 +140,7 @@ impl World {
                 }
             }
             685..800 => self.answer(),
+            800..805 if self.seed % 2 == 1 => self.change_hub(),
             _ => {
                 self.rig.now = self.rig.now.plus_ms(self.prng.below(10));
                 self.rig.advance();
@@ -151,6 +152,28 @@ impl World {
         }
         self.read();
         self.drain();
+    }
+
+    /// All connections move to a hub that stands before or after the present one.
+    fn change_hub(&mut self) {
+        let Rig { store, hub, now, metrics, out } = &mut self.rig;
+        let position = store.shared.visible().saturating_sub(self.prng.below(8));
+        let Some(batch) = store.shared.batch(position) else { return };
+        // Its messages are still in `out`.
+        hub.advance(*now, &store.shared, out);
+        let (before, has_streams) = (hub.revision(), metrics.streams.value() > 0);
+        if !has_streams {
+            return;
+        }
+        let detached: Vec<_> = (0..STREAMS).map(|one| hub.detach(one, out)).collect();
+        assert!(out.messages.is_empty() && hub.wake_at().is_none());
+        assert_eq!((metrics.watchers.value(), metrics.streams.value()), (0, 0));
+        out.asks.clear();
+        self.asks.clear();
+        *hub = Hub::new(hub.settings, Prng::new(1), (position, batch.last), Arc::clone(metrics));
+        detached.into_iter().for_each(|one| hub.attach(*now, one, &store.shared, out));
+        assert!(hub.revision() >= before, "seed {}: headers go back", self.seed);
+        store.shared.consumed_to(CoreId(0), hub.position());
     }
 
     fn commit(&mut self) {

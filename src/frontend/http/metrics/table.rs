@@ -63,7 +63,7 @@ const fn empty_ms<const N: usize, const FIRST_MS: u64>(
 use From::{Count, Empty, Real, Signed, Truth};
 
 #[rustfmt::skip]
-const FAMILIES: [Family; 89] = [
+const FAMILIES: [Family; 90] = [
     gauge("etcd_server_has_leader", Truth(|s| s.group.has_leader),
         "Whether a leader is known: 1 or 0."),
     gauge("etcd_server_is_leader", Truth(|s| s.group.is_leader),
@@ -179,6 +179,8 @@ const FAMILIES: [Family; 89] = [
         "Connections of clients."),
     counter("ringbolt_client_connections_total", opened,
         "Connections of clients since the start."),
+    counter("ringbolt_client_connection_moves_total", moved,
+        "Moves of a connection to another core, because the load has changed."),
     counter("ringbolt_client_floods_total", floods,
         "Connections closed because the client flooded them."),
     gauge("ringbolt_disk_full", Truth(|s| Some(s.group.is_disk_full)),
@@ -269,6 +271,10 @@ fn opened(sample: &Sample) -> Option<u64> {
 fn connections(sample: &Sample) -> Option<i64> {
     let closed: u64 = sample.meters.iter().map(|core| core.connections_closed.value()).sum();
     i64::try_from(opened(sample)?.saturating_sub(closed)).ok()
+}
+
+fn moved(sample: &Sample) -> Option<u64> {
+    Some(sample.meters.iter().map(|core| core.connections_moved.value()).sum())
 }
 
 fn floods(sample: &Sample) -> Option<u64> {

@@ -3,13 +3,13 @@
 
 use std::cell::RefCell;
 use std::io::{self, IoSlice, Read as _, Write};
-use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use rustls::Connection;
 use tokio::io::ReadBuf;
 
+use crate::base::limits::TLS_READ_BYTES;
 use crate::runtime::net::socket::Socket;
 
 /// Decrypted bytes above which no more is decrypted ahead. The library refuses more above 16 KiB.
@@ -22,13 +22,14 @@ pub(in crate::runtime) struct Secure {
     pub(in crate::runtime) common_name: Option<Arc<str>>,
 }
 
-/// Where a core reads what is encrypted: one place for all its sessions.
-pub(in crate::runtime) type Scratch = Rc<RefCell<Box<[u8]>>>;
+thread_local! {
+    /// Where a core reads what is encrypted: one place for all its sessions.
+    static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; TLS_READ_BYTES].into());
+}
 
 /// A session on the core that serves it.
 pub(in crate::runtime) struct Session {
     tls: Connection,
-    scratch: Scratch,
     /// Read and not decrypted yet.
     rest: Vec<u8>,
     /// The last read filled the scratch: there is more, and others have their turn first.
@@ -42,8 +43,8 @@ impl std::fmt::Debug for Session {
 }
 
 impl Session {
-    pub(in crate::runtime) fn new(tls: Connection, scratch: &Scratch) -> Session {
-        Session { tls, scratch: Rc::clone(scratch), rest: Vec::new(), was_full: false }
+    pub(in crate::runtime) fn new(tls: Connection) -> Session {
+        Session { tls, rest: Vec::new(), was_full: false }
     }
 
     /// Reads what the client said. Nothing: it has closed.
@@ -67,18 +68,17 @@ impl Session {
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }
-                let scratch = Rc::clone(&self.scratch);
-                let mut scratch = scratch.borrow_mut();
-                let read = ready!(socket.poll_read(cx, &mut scratch))?;
+                let read =
+                    ready!(SCRATCH.with_borrow_mut(|scratch| socket.poll_read(cx, scratch)))?;
                 if read == 0 {
                     return Poll::Ready(Ok(()));
                 }
-                self.was_full = read == scratch.len();
-                let taken = self.decrypt(&scratch[..read]);
-                if let Ok(taken) = taken {
+                self.was_full = read == TLS_READ_BYTES;
+                SCRATCH.with_borrow(|scratch| {
+                    let taken = self.decrypt(&scratch[..read])?;
                     self.rest.extend_from_slice(&scratch[taken..read]);
-                }
-                taken
+                    Ok(taken)
+                })
             } else {
                 let mut rest = std::mem::take(&mut self.rest);
                 let taken = self.decrypt(&rest);

@@ -1,0 +1,170 @@
+//! Which core serves a connection.
+//!
+//! To wake a second core costs more than a request does. So all connections gather on the core of
+//! the log while that core could do all the work. When it gets busy, each connection goes back to
+//! its home: the core that had the fewest connections when it came.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+
+use crossbeam::queue::SegQueue;
+use crossbeam::utils::CachePadded;
+
+use crate::base::{CoreId, Tick};
+use crate::node::Topology;
+
+/// A connection whose home is the orderer's core counts as so many: that core has the log too.
+const ORDERER_WEIGHT: u32 = 2;
+/// Connections spread when the cores together were awake for this part of so short a time.
+const SPREAD_PERCENT: u64 = 75;
+const SPREAD_WINDOW_MS: u64 = 50;
+/// They gather when the cores together were awake for less than this part of so long a time.
+const GATHER_PERCENT: u64 = 60;
+const GATHER_WINDOW_MS: u64 = 500;
+
+/// Names a connection on all cores. Calls are numbered on from one connection of a slot to the
+/// next, so that a late answer finds no call of a later connection.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::runtime) struct FreeSlot {
+    pub(in crate::runtime) slot: u32,
+    pub(in crate::runtime) next_call: u32,
+}
+
+#[derive(Debug, Default)]
+struct CoreLoad {
+    /// Open connections of clients whose home it is.
+    connections: AtomicU32,
+    awake_ns: AtomicU64,
+}
+
+/// What all cores and the acceptors know of connections.
+#[derive(Debug)]
+pub(in crate::runtime) struct Placement {
+    cores: Vec<CachePadded<CoreLoad>>,
+    is_gathered: AtomicBool,
+    free: SegQueue<FreeSlot>,
+    slots_made: AtomicU32,
+}
+
+/// The start of the time in which load is measured.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::runtime) struct LoadWindow {
+    since: Tick,
+    awake_ns: u64,
+}
+
+impl Placement {
+    pub(in crate::runtime) fn new(cores: u16) -> Placement {
+        Placement {
+            cores: (0..cores).map(|_| CachePadded::default()).collect(),
+            is_gathered: AtomicBool::new(true),
+            free: SegQueue::new(),
+            slots_made: AtomicU32::new(0),
+        }
+    }
+
+    /// Open connections of clients.
+    pub(in crate::runtime) fn connections(&self) -> usize {
+        self.cores.iter().map(|core| core.connections.load(Relaxed) as usize).sum()
+    }
+
+    /// Counts a new connection of a client, and chooses its home.
+    pub(in crate::runtime) fn open(&self, topology: &Topology) -> CoreId {
+        let load = |core: &CoreId| {
+            let weight = if *core == Topology::ORDERER { ORDERER_WEIGHT } else { 1 };
+            self.of(*core).connections.load(Relaxed) * weight
+        };
+        let serving = topology.all_cores().filter(|core| topology.serves(*core));
+        let home = serving.min_by_key(load).expect("a core serves");
+        self.of(home).connections.fetch_add(1, Relaxed);
+        home
+    }
+
+    /// A connection of a client has ended.
+    pub(in crate::runtime) fn close(&self, home: CoreId) {
+        self.of(home).connections.fetch_sub(1, Relaxed);
+    }
+
+    pub(in crate::runtime) fn take_slot(&self) -> FreeSlot {
+        let new = || FreeSlot { slot: self.slots_made.fetch_add(1, Relaxed), next_call: 0 };
+        self.free.pop().unwrap_or_else(new)
+    }
+
+    pub(in crate::runtime) fn free_slot(&self, slot: FreeSlot) {
+        self.free.push(slot);
+    }
+
+    /// The core that should serve a connection now.
+    pub(in crate::runtime) fn core_for(&self, home: CoreId) -> CoreId {
+        if self.is_gathered.load(Relaxed) { Topology::ORDERER } else { home }
+    }
+
+    /// A core has been awake for so long since its start.
+    pub(in crate::runtime) fn report(&self, core: CoreId, awake_ns: u64) {
+        self.of(core).awake_ns.store(awake_ns, Relaxed);
+    }
+
+    /// Decides anew if the window is over. For one core only.
+    pub(in crate::runtime) fn decide(&self, now: Tick, window: &mut LoadWindow) {
+        let (window_ms, percent) = match self.is_gathered.load(Relaxed) {
+            true => (SPREAD_WINDOW_MS, SPREAD_PERCENT),
+            false => (GATHER_WINDOW_MS, GATHER_PERCENT),
+        };
+        if now < window.since.plus_ms(window_ms) {
+            return;
+        }
+        // The sum of many cores may wrap within some years.
+        let all = self.cores.iter().map(|core| core.awake_ns.load(Relaxed));
+        let awake_ns = all.fold(0, u64::wrapping_add);
+        let limit_ns = now.since(window.since) / 100 * percent;
+        self.is_gathered.store(awake_ns.wrapping_sub(window.awake_ns) < limit_ns, Relaxed);
+        *window = LoadWindow { since: now, awake_ns };
+    }
+
+    fn of(&self, core: CoreId) -> &CoreLoad {
+        &self.cores[usize::from(core.0)]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::router::Router;
+
+    #[test]
+    fn connections_spread_soon_and_gather_late() {
+        let (placement, mut window) = (Placement::new(2), LoadWindow::default());
+        let (mut now, mut awake_ns) = (Tick(0), [0, 0]);
+        // Milliseconds, the percent of them that each core is awake, and the core afterwards.
+        for (ms, percents, core) in [
+            (1_000, [70, 0], 0),
+            (40, [100, 0], 0),
+            (10, [100, 0], 1),
+            (1_000, [35, 35], 1),
+            (490, [20, 20], 1),
+            (10, [20, 20], 0),
+        ] {
+            for _ in 0..ms {
+                now = now.plus_ms(1);
+                for (core, (total, percent)) in (0..).zip(awake_ns.iter_mut().zip(percents)) {
+                    *total += percent * 10_000;
+                    placement.report(CoreId(core), *total);
+                }
+                placement.decide(now, &mut window);
+            }
+            assert_eq!(placement.core_for(CoreId(1)), CoreId(core), "{ms} ms of {percents:?}");
+        }
+    }
+
+    #[test]
+    fn the_core_of_the_log_is_home_to_fewer_connections() {
+        for (cores, expected) in [(1, 21), (2, 7), (4, 3), (8, 0)] {
+            let topology = Topology::new(cores, Router::new(1, 1));
+            let placement = Placement::new(cores);
+            let homes: Vec<CoreId> = (0..21).map(|_| placement.open(&topology)).collect();
+            assert_eq!(homes.iter().filter(|home| home.0 == 0).count(), expected, "{cores} cores");
+            homes.into_iter().for_each(|home| placement.close(home));
+            assert_eq!(placement.connections(), 0);
+        }
+    }
+}
