@@ -59,6 +59,11 @@ fn scenarios_count_what_they_did() {
     let run = bench(&member, &[&words[..], &["--connections=2", "--threads=2"]].concat());
     assert_eq!(all_done(&run, "put"), 500);
 
+    // A put and its witness take two syncs. With those of the warm-up there would be five.
+    let run = bench(&member, &["put", "--rate=50", "--duration=400ms", "--warmup=1600ms"]);
+    let syncs = run["servers"][0]["syncs"].as_u64().expect("a count");
+    assert!((1..=2 * all_done(&run, "put")).contains(&syncs), "{syncs} syncs");
+
     let words = ["put", "--total=500", "--key-space-size=300", "--populate", "--values=event"];
     assert_eq!(all_done(&bench(&member, &words), "put"), 500);
 

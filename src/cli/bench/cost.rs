@@ -79,16 +79,17 @@ impl CostMeter {
         self.last = Some((at, sample));
     }
 
-    /// The server's /metrics when the window opened.
+    /// The server's /metrics before the warm-up. Within the window a scrape would count as load.
     pub fn metrics_before(&mut self, text: &str) {
         self.syncs_before = syncs(text);
     }
 
-    /// The server's /metrics when the window closed.
-    pub fn metrics_after(&mut self, text: &str) {
+    /// The server's /metrics after the window, which took this share of the time with load.
+    pub fn metrics_after(&mut self, text: &str, share: f64) {
         let pair = self.syncs_before.zip(syncs(text));
         // A count that went back is of another process.
-        self.cost.syncs = pair.and_then(|(before, after)| after.checked_sub(before));
+        let syncs = pair.and_then(|(before, after)| after.checked_sub(before));
+        self.cost.syncs = syncs.map(|syncs| (syncs as f64 * share).round() as u64);
     }
 
     /// The cost of the window.
@@ -193,7 +194,7 @@ mod tests {
         for (before, after, expect) in cases {
             let mut meter = CostMeter::new("a:1", None);
             meter.metrics_before(&text(before));
-            meter.metrics_after(&text(after));
+            meter.metrics_after(&text(after), 1.0);
             assert_eq!(meter.finish().syncs, expect, "{before} {after}");
         }
     }

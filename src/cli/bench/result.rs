@@ -128,7 +128,8 @@ pub struct ServerCost {
     pub read_bytes: Option<u64>,
     /// What it made the devices write, if the kernel tells.
     pub written_bytes: Option<u64>,
-    /// Syncs of its log by its own count, if it tells.
+    /// Syncs of its log by its own count, if it tells. Those of the warm-up are taken off in
+    /// proportion to its time.
     pub syncs: Option<u64>,
     /// Most threads that a sample saw.
     pub threads: u32,

@@ -311,12 +311,14 @@ impl<'c> RunCoordinator<'c> {
 
     fn finish(mut self) -> BenchRun {
         let now = self.clock.now();
+        let (opens, closes) = (self.opens.unwrap_or(now), self.closes.unwrap_or(now));
+        let window_ns = closes.since(opens).max(1) as f64;
+        let share = window_ns / (window_ns + self.warmup_ms as f64 * 1e6);
         for (meter, endpoint) in self.meters.iter_mut().zip(&self.common.endpoints) {
             if let Ok(text) = scrape::get(endpoint, "/metrics", self.common.tls.as_ref()) {
-                meter.metrics_after(&text);
+                meter.metrics_after(&text, share);
             }
         }
-        let (opens, closes) = (self.opens.unwrap_or(now), self.closes.unwrap_or(now));
         let (mut series, lag) = self.collector.finish(now);
         for series in &mut series {
             series.is_derived = self.plan.derived.contains(&series.name.as_str());
