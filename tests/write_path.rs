@@ -23,6 +23,8 @@ mod access;
 mod checkpoints;
 #[path = "write_path/leases.rs"]
 mod leases;
+#[path = "write_path/peers.rs"]
+mod peers;
 #[path = "write_path/reads.rs"]
 mod reads;
 #[path = "write_path/space.rs"]

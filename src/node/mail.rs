@@ -339,6 +339,13 @@ impl DependsOn {
         DependsOn { in_flight: true, revision }
     }
 
+    /// Whether an answer that changes nothing may leave at once. With other members a round has to
+    /// prove first that this state is the newest.
+    #[must_use]
+    pub fn is_settled(self, is_alone: bool) -> bool {
+        !self.in_flight && is_alone
+    }
+
     /// Rests on either.
     #[must_use]
     pub fn and(self, other: DependsOn) -> DependsOn {

@@ -277,11 +277,10 @@ impl Leadership {
         rests: DependsOn,
         out: &mut Outbox,
     ) {
-        if rests.in_flight || !ctx.is_alone() {
-            self.proposals.offer(Proposal::barrier(origin.prepared(reply), rests.revision));
-        } else {
-            ctx.answer(origin, reply, out);
+        if rests.is_settled(ctx.is_alone()) {
+            return ctx.answer(origin, reply, out);
         }
+        self.proposals.offer(Proposal::barrier(origin.prepared(reply), rests.revision));
     }
 
     fn has_alarm(&self, wanted: AlarmKind) -> bool {

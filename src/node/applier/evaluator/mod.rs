@@ -342,13 +342,9 @@ fn unchanged(
     rests: DependsOn,
     out: &mut Outbox,
 ) {
-    // With other members a round has to prove that this state was not left behind.
-    if rests.in_flight || !ctx.is_alone() {
-        ctx.send_orderer(
-            ToOrderer::Propose(Proposal::barrier(origin.prepared(reply), rests.revision)),
-            out,
-        );
-    } else {
-        ctx.answer(origin, reply, out);
+    if rests.is_settled(ctx.is_alone()) {
+        return ctx.answer(origin, reply, out);
     }
+    let barrier = Proposal::barrier(origin.prepared(reply), rests.revision);
+    ctx.send_orderer(ToOrderer::Propose(barrier), out);
 }

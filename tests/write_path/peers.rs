@@ -1,0 +1,50 @@
+//! Inputs of other members that meet in one step.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use ringbolt::base::shared::Shared;
+use ringbolt::base::{ShardId, Tick};
+use ringbolt::node::{
+    Boot, Core, Greeting, Input, MemberLog, Origin, Outbox, PeerMessage, Submission, Topology,
+};
+use ringbolt::router::Router;
+use ringbolt::sim::disk::SimLogDisk;
+use ringbolt::sim::machine::MachinePlan;
+use ringbolt::sim::page_disk::SimPageDisk;
+use ringbolt::wire::call::{CallId, Request};
+
+const OTHER: u64 = 77;
+
+/// What a member says to others in its first step, before it leads.
+fn first_step(mut inputs: VecDeque<Input>) -> Vec<(u64, PeerMessage)> {
+    let (plan, mut out) = (MachinePlan::new(1, 1, 1), Outbox::default());
+    let (disk, pages) = (SimLogDisk::default(), SimPageDisk::new(1));
+    let boot = Boot::recover(&disk, &pages, &plan.whose(false), plan.layout).expect("a start");
+    let (starts, node) = (boot.starts.clone(), Arc::new(plan.node));
+    let (topology, shared) = (Arc::new(Topology::new(1, Router::new(1, 1))), Shared::new(1, 1));
+    let log = MemberLog::boot(boot, &node, &topology, Tick(1), &mut out).expect("an empty log");
+    let mut core = Core::new(Topology::ORDERER, topology, shared.into(), node, &starts, Some(log));
+    core.step(Tick(1), &mut inputs, &mut out);
+    out.peers
+}
+
+fn greeting(life: u64) -> Input {
+    let (name, client_urls) = Default::default();
+    Input::Greeted(Greeting { member: OTHER, life, name, client_urls, has_entries: false })
+}
+
+/// The new start numbers its calls anew. It would send a write again that is being executed.
+#[test]
+fn a_call_is_not_returned_to_a_later_start_of_its_member() {
+    for (life, is_returned) in [(1, true), (2, false)] {
+        let call = CallId { connection: 0, call: 1 };
+        let origin = Origin { core: Topology::MEMBERS, call, access: 0 };
+        let write = Submission::Write(origin, ShardId(0), Request::Put(Default::default()));
+        let call = Input::Peer(OTHER, PeerMessage::Call(1, write));
+        let said = first_step([greeting(1), call, greeting(life)].into());
+        let returns =
+            |one: &(u64, PeerMessage)| matches!(one, (OTHER, PeerMessage::Unevaluated(1)));
+        assert_eq!(said.iter().any(returns), is_returned, "life {life}");
+    }
+}
