@@ -177,6 +177,8 @@ impl Reactor {
             self.submit();
         } else {
             self.sleep();
+            // Tasks that this wakes run before the next turn.
+            HAS_RUN.set(self.look());
         }
     }
 

@@ -95,7 +95,12 @@ impl Socket {
             if self.writable.is_waiting() {
                 ready!(self.writable.poll(cx, self.stream.as_raw_fd()));
             }
-            match self.stream.write_vectored(from) {
+            // send(2) takes a shorter way through the kernel than writev(2).
+            let written = match from {
+                [one] => self.stream.write(one),
+                _ => self.stream.write_vectored(from),
+            };
+            match written {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     ready!(self.writable.poll(cx, self.stream.as_raw_fd()));
                 }
