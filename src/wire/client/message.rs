@@ -106,6 +106,8 @@ pub struct Range<'a> {
     pub limit: i64,
     /// 0 for the newest.
     pub revision: i64,
+    /// List the last key first.
+    pub descending: bool,
     /// Read what this member has, without asking for the newest.
     pub serializable: bool,
     /// Leave the values out.
@@ -121,6 +123,8 @@ impl Range<'_> {
         bytes(out, 2, self.range_end);
         number(out, 3, self.limit);
         number(out, 4, self.revision);
+        // The sort order DESCEND.
+        number(out, 5, if self.descending { 2 } else { 0 });
         number(out, 7, i64::from(self.serializable));
         number(out, 8, i64::from(self.keys_only));
         number(out, 9, i64::from(self.count_only));
@@ -521,6 +525,7 @@ mod tests {
             range_end: b"z",
             limit: 500,
             revision: 77,
+            descending: true,
             serializable: true,
             keys_only: true,
             count_only: true,
@@ -530,6 +535,7 @@ mod tests {
         let read = pb::RangeRequest::decode(&out[..]).expect("a range");
         assert_eq!(out, read.encode_to_vec());
         assert_eq!((read.limit, read.revision), (500, 77));
+        assert_eq!(read.sort_order(), pb::range_request::SortOrder::Descend);
         assert!(read.serializable && read.keys_only && read.count_only);
     }
 

@@ -20,6 +20,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
         flag("limit", "0", "largest number of keys in an answer; 0: no limit"),
         flag("count-only", "false", "request only the count"),
         flag("keys-only", "false", "request only the keys"),
+        flag("descending", "false", "list the last key first"),
         flag("key-size", "8", "bytes of a key"),
         flag("val-size", "256", "bytes of a value"),
         flag("key-space-size", "10000", "different keys"),
@@ -39,6 +40,7 @@ struct RangeOptions {
     limit: i64,
     is_count_only: bool,
     is_keys_only: bool,
+    is_descending: bool,
     prefix: Vec<u8>,
 }
 
@@ -53,6 +55,7 @@ fn plan(args: &BenchArgs, common: &Common) -> Result<BenchPlan, String> {
         limit: args.number("limit")?,
         is_count_only: args.is_on("count-only")?,
         is_keys_only: args.is_on("keys-only")?,
+        is_descending: args.is_on("descending")?,
         prefix: args.text("prefix").as_bytes().to_vec(),
     };
     let keys = KeyGenerator::read(args)?;
@@ -110,6 +113,7 @@ impl Load for Ranges {
             range_end: &end,
             limit: self.want.limit,
             revision: 0,
+            descending: self.want.is_descending,
             serializable: self.want.is_serializable,
             keys_only: self.want.is_keys_only,
             count_only: self.want.is_count_only,
