@@ -59,10 +59,16 @@ fn scenarios_count_what_they_did() {
     let run = bench(&member, &[&words[..], &["--connections=2", "--threads=2"]].concat());
     assert_eq!(all_done(&run, "put"), 500);
 
+    let revision = || {
+        let read = member::run(async { member.client().await.range(member::get("none")).await });
+        member::revision(read.expect("an answer").header.as_ref())
+    };
+    let before = revision();
     // A put and its witness take two syncs. With those of the warm-up there would be five.
     let run = bench(&member, &["put", "--rate=50", "--duration=400ms", "--warmup=1600ms"]);
     let syncs = run["servers"][0]["syncs"].as_u64().expect("a count");
     assert!((1..=2 * all_done(&run, "put")).contains(&syncs), "{syncs} syncs");
+    assert_eq!(revision() - before, 100, "the load ends with the window");
 
     let words = ["put", "--total=500", "--key-space-size=300", "--populate", "--values=event"];
     assert_eq!(all_done(&bench(&member, &words), "put"), 500);

@@ -206,7 +206,7 @@ impl<'r> Worker<'r> {
         self.io.now.since(self.io.until) < GRACE_MS * 1_000_000
     }
 
-    /// Counts what was due in the phase and never started.
+    /// Counts what was due in the phase and never started. No source starts anything after this.
     fn leave_over(&mut self) {
         for source in &mut self.sources {
             let due = std::mem::take(&mut source.due);
@@ -219,6 +219,7 @@ impl<'r> Worker<'r> {
                     self.io.recorder.intend(source.series, schedule.take(), 1);
                 }
             }
+            source.left = 0;
         }
     }
 
