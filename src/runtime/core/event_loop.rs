@@ -335,8 +335,12 @@ impl EventLoop {
         }
         if let Some(disk) = self.disk.borrow_mut().as_mut().filter(|_| !out.disk.is_empty()) {
             out.disk.drain(..).for_each(|op| disk.begin(op));
-            // Whoever runs next on this core does not hold up the log.
-            self.reactor.submit();
+            // Work that follows on this core must not hold up the log.
+            if out.more || !out.replies.is_empty() || !out.watch.is_empty() {
+                self.reactor.submit();
+            } else {
+                self.reactor.submit_soon();
+            }
         }
         if let Some(pages) = self.pages.borrow_mut().as_mut() {
             for (shard, op) in out.pages.drain(..) {

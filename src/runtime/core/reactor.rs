@@ -174,7 +174,7 @@ impl Reactor {
     fn turn(&self) {
         let has_news = self.look();
         if HAS_RUN.replace(false) || has_news {
-            self.submit();
+            self.submit_soon();
         } else {
             self.sleep();
             // Tasks that this wakes run before the next turn.
@@ -189,8 +189,15 @@ impl Reactor {
         let has_work = !submission.is_empty() || submission.taskrun();
         drop(submission);
         drop(ring);
-        if has_work && self.clock.now().since(self.woke.get()) >= SUBMIT_DELAY_NS {
+        if has_work {
             self.enter(0);
+        }
+    }
+
+    /// The same, unless the core has just woken up.
+    pub(in crate::runtime) fn submit_soon(&self) {
+        if self.clock.now().since(self.woke.get()) >= SUBMIT_DELAY_NS {
+            self.submit();
         }
     }
 
