@@ -336,8 +336,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Http2Connection<P> {
     /// its first answers leave in the same write. Once only, so that nothing waits for long.
     fn linger(&mut self) -> bool {
         let has_asked = self.state.take_asked();
-        let few = 0 < self.transport.pipe.gathered()
-            && self.transport.pipe.gathered() <= LINGER_BYTES_MAX;
+        let few = (1..=LINGER_BYTES_MAX).contains(&self.transport.pipe.gathered());
         self.lingers = has_asked && few && !self.lingers;
         if self.lingers {
             self.wakes.signal();

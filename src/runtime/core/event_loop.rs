@@ -218,20 +218,21 @@ impl EventLoop {
         &self.mailboxes.placement
     }
 
-    /// Sends a connection to another core, with all that the node has for it.
+    /// Sends a connection to another core, with its watches. Its other calls stay, so that they keep
+    /// their order.
     pub(in crate::runtime) fn move_out(&self, to: CoreId, moving: MovingConnection) {
         let slot = moving.facts.slot;
         let (own, others) = self.inputs.take().into_iter().partition(|input| match input {
-            Input::Call(call, ..) | Input::Gone(call) | Input::Drained(call, _) => {
-                call.connection == slot
-            }
+            Input::Call(call, _, Request::Watch(_))
+            | Input::Gone(call)
+            | Input::Drained(call, _) => call.connection == slot,
             _ => false,
         });
         self.inputs.replace(others);
         self.with_core(|core| {
             let watches = core.detach_watches(slot);
-            self.mailboxes
-                .transfer(to, Transfer::Connection(Box::new(moving), watches, own.into()));
+            let transfer = Transfer::Connection(Box::new(moving), watches, own.into());
+            self.mailboxes.transfer(to, transfer);
         });
     }
 

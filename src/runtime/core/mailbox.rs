@@ -52,7 +52,7 @@ pub(in crate::runtime) struct MovingConnection {
 /// What a core passes on when a connection moves. One queue carries all of it, so that no answer
 /// arrives before its connection.
 pub(in crate::runtime) enum Transfer {
-    /// The connection, its watches, and what it has told the node since the last step.
+    /// The connection, its watches, and the input for them that the node has not taken yet.
     Connection(Box<MovingConnection>, DetachedWatches, Vec<Input>),
     /// The answer to a call that was under way.
     Reply(CallId, Reply),
