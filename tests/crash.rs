@@ -283,7 +283,7 @@ fn frames(folder: &Path) -> Vec<Frame> {
     found
 }
 
-/// A store of `PUTS` keys that was killed, with or without a stamp behind its last write.
+/// A store of `PUTS` keys that was killed, with or without a stamp after its last write.
 struct Wreck {
     folder: Folder,
     ports: Ports,
@@ -442,7 +442,7 @@ fn what_was_witnessed_as_durable_is_refused_when_damaged() {
         ("a lost write", zero),
     ];
     for (name, damage) in cases {
-        // The last entry behind which a stamp stands, and one in the middle without any stamp.
+        // The last entry after which a stamp stands, and one in the middle without any stamp.
         for (stamp, from_end) in [(Stamp::After, 0), (Stamp::Before, 5)] {
             let wreck = Wreck::new(stamp);
             let entries = wreck.entries();

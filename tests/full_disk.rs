@@ -178,7 +178,7 @@ impl Ledger {
         }
     }
 
-    /// Every key has its newest acknowledged value, or one that may have been taken behind it.
+    /// Every key has its newest acknowledged value, or one that may have been taken after it.
     async fn check(&self, client: &Client) {
         for (key, (acknowledged, unknown)) in &self.keys {
             let found = client.range(get(key)).await.expect("a read").kvs;

@@ -198,7 +198,7 @@ fn peer() {
     check("peer", 20_000);
 }
 
-/// What is hidden behind a checksum and a field is found, or this finds nothing at all.
+/// What is hidden by a checksum and a field is found, or this finds nothing at all.
 #[test]
 fn a_planted_fault_is_found() {
     let planted = Target {

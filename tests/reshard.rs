@@ -107,7 +107,7 @@ async fn picture(client: &Client, compact: i64) -> Vec<String> {
     let mut told = vec![format!("{newest}: {} of {}", all_shown(&now.kvs), now.count)];
     for at in [compact, (2 * compact + newest) / 3, (compact + newest) / 2, newest] {
         let hash = hash_kv(client, at).await;
-        told.push(format!("hash {} at {at} behind {}", hash.hash, hash.compact_revision));
+        told.push(format!("hash {} at {at} after {}", hash.hash, hash.compact_revision));
         let count = pb::RangeRequest { count_only: true, revision: at, ..all.clone() };
         told.push(format!("count {}", client.range(count).await.expect("a count").count));
         let old = pb::RangeRequest { revision: at, limit: 150, ..list("w/03/", "w/07/") };
@@ -329,7 +329,7 @@ fn a_run_beside_a_server_is_refused() {
 #[test]
 fn a_store_that_was_never_served_has_another_number_of_shards_too() {
     let folder = Folder::new("reshard-new");
-    // A busy port ends the server behind the making of its directory.
+    // A busy port ends the server after the making of its directory.
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let client = taken.local_addr().expect("an address").to_string();
     let ports = Ports { client, ..Ports::free() };

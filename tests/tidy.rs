@@ -237,7 +237,7 @@ fn literal_or_comment_end(bytes: &[u8], at: usize) -> usize {
     }
     match rest.first() {
         Some(b'"') => quoted_end(bytes, at, b'"'),
-        // A character, not a lifetime: escaped, or closed right behind one character.
+        // A character, not a lifetime: escaped, or closed right after one character.
         Some(b'\'') if rest.get(1) == Some(&b'\\') => quoted_end(bytes, at, b'\''),
         Some(b'\'') => {
             let tail = std::str::from_utf8(&rest[1..rest.len().min(6)]);

@@ -103,7 +103,7 @@ impl Site {
         let endpoint = endpoint.and_then(|endpoint| endpoint.tls_config(tls)).expect("an endpoint");
         let channel = endpoint.connect_timeout(Duration::from_secs(5)).connect().await;
         let client = Client::over(channel.map_err(|error| format!("{error:?}"))?);
-        // In TLS 1.3 a client learns behind its own handshake that it is refused.
+        // In TLS 1.3 a client learns after its own handshake that it is refused.
         client.range(get("none")).await.map_err(|status| format!("{status:?}"))?;
         Ok(client)
     }

@@ -415,7 +415,7 @@ fn a_watch_sees_every_change_once_and_in_order() {
             seen.extend(past.next().await.events.iter().map(member::event_shown));
         }
         assert_eq!(seen.join(" "), format!("+a=0/2.2.1 {}", expect.join(" ")));
-        // Progress comes behind all events, with the newest revision.
+        // Progress comes after all events, with the newest revision.
         past.send(progress());
         let response = past.next().await;
         assert_eq!((response.watch_id, response.events.len()), (-1, 0));

@@ -146,7 +146,7 @@ fn a_release_may_be_slower_than_the_log() {
 }
 
 #[test]
-fn a_compaction_stands_behind_what_it_names() {
+fn a_compaction_stands_after_what_it_names() {
     let mut rig = rig();
     let b = rig.key(1, 0);
     let write = rig.call(1, put(&b, "v"));
@@ -228,7 +228,7 @@ fn an_answer_by_grace_of_a_cleared_alarm_shows_no_older_revision() {
     let cleared = rig.call(0, alarm(2));
     decide(&mut rig);
     // Of what this reads nothing is in flight. Under the alarm it would be refused, and the
-    // alarm is cleared behind revision 3.
+    // alarm is cleared after revision 3.
     let missed = rig.call(0, if_version(&a, 1, Op::RequestPut(put_of(&a, "w", 0))));
     rig.step(0);
     assert!(rig.reply(missed).is_none());

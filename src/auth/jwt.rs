@@ -29,7 +29,7 @@ pub struct Jwt {
 /// What a good token says.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claims {
-    /// Who calls.
+    /// The caller's name.
     pub user: Arc<str>,
     /// The auth revision that it was made at.
     pub revision: u64,

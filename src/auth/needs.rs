@@ -85,7 +85,7 @@ impl<'a> Needs<'a> {
         self.leased = Some(right);
     }
 
-    /// Who puts a key on a lease could not take the lease back if others' keys are on it.
+    /// A user who puts a key on a lease could not take the lease back if others' keys are on it.
     fn put(&mut self, put: &pb::PutRequest) {
         self.touches(Right::Write, &put.key, &Bytes::new());
         if put.lease != 0 {

@@ -16,7 +16,7 @@ pub enum Permit {
     /// As it is.
     Free,
     /// If these rights cover the keys that are on its leases, too: to write them, or to read
-    /// them where it only tells of them. Who holds the leases has to look.
+    /// them where it only tells of them. The core that holds the leases has to look.
     Leased(Arc<Rights>),
 }
 
@@ -66,7 +66,7 @@ impl Policy {
         if !self.directory.enabled {
             return Ok(Permit::Free);
         }
-        // Who logs in again may still send the token that is over.
+        // A client that logs in again may still send the token that is over.
         if matches!(request, Request::Auth(AuthRequest::Authenticate { .. })) {
             return Ok(Permit::Free);
         }

@@ -89,7 +89,7 @@ fn span_of(range: &KeyRange) -> KeySpan {
     (range.start.clone(), end)
 }
 
-/// Whether one end lies at or behind another.
+/// Whether one end lies at or after another.
 fn reaches(end: &Bound<Bytes>, other: &Bound<Bytes>) -> bool {
     match (end, other) {
         (Bound::Unbounded, _) => true,

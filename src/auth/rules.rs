@@ -24,7 +24,7 @@ pub fn lookup(directory: &Directory, request: &AuthRequest) -> Option<Result<Aut
             None => Err(No::UserNotFound),
         },
         AuthRequest::RoleGet { name } => match directory.roles.get(name) {
-            // Whatever it was given: who has it may do everything.
+            // Whatever it was given: a user who has it may do everything.
             Some(_) if name == ROOT => Ok(AuthAnswer::Role(vec![everything()])),
             Some(role) => Ok(AuthAnswer::Role(role.to_vec())),
             None => Err(No::RoleNotFound),
@@ -108,7 +108,7 @@ fn change_user(directory: &Directory, request: &AuthRequest) -> Result<Vec<Acces
         }
         AuthRequest::UserChangePassword { name, password } => {
             let mut user = user_of(directory, name)?;
-            // Who has none gets none by this.
+            // A user without a password stays without one.
             if user.password.is_some() {
                 user.password = hash_of(password)?;
             }

@@ -209,7 +209,7 @@ pub struct Account {
     pub since: u64,
 }
 
-/// Who may do what, as of one change.
+/// Users and roles, as of one change.
 #[derive(Clone, Debug, Default)]
 pub struct Directory {
     /// Whether access is controlled.
@@ -251,7 +251,7 @@ impl Directory {
         if self.enabled { self.revision } else { 0 }
     }
 
-    /// Takes a change in. That of the state stands behind what it counts.
+    /// Takes a change in. That of the state stands after what it counts.
     pub fn apply(&mut self, change: &AccessChange) {
         match change {
             AccessChange::State { enabled, revision } => {

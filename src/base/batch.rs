@@ -110,7 +110,7 @@ pub struct Batch {
     pub term: Term,
     /// The store's revision before its first effect.
     pub before: Revision,
-    /// The store's revision behind its last effect.
+    /// The store's revision after its last effect.
     pub last: Revision,
     /// Shards it concerns.
     pub shards: ShardSet,
@@ -160,7 +160,7 @@ impl Batch {
         }
     }
 
-    /// No entry of the log, but the place behind one at which a checkpoint begins.
+    /// No entry of the log, but the place after one at which a checkpoint begins.
     #[must_use]
     pub fn checkpoint(at: (RaftIndex, Term), revision: Revision) -> Batch {
         let nobody = ShardSet::default();

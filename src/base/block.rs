@@ -91,7 +91,7 @@ impl Blocks {
         self.blocks.reserve(needed.saturating_sub(self.blocks.len()));
     }
 
-    /// Appends `bytes` behind what was written.
+    /// Appends `bytes` after what was written.
     pub fn extend(&mut self, bytes: &[u8]) {
         let end = self.written + bytes.len();
         let needed = end.div_ceil(BLOCK_BYTES);

@@ -76,9 +76,9 @@ pub enum Effect {
         /// Raised, or cleared.
         raised: bool,
     },
-    /// Who may do what; concerns every shard.
+    /// Users and roles; concerns every shard.
     Access(Arc<AccessChange>),
-    /// Who belongs to the group; concerns every shard.
+    /// The members of the group; concerns every shard.
     Member(Arc<MemberChange>),
 }
 

@@ -1,7 +1,7 @@
 //! The answers to HashKV that were given last.
 //!
-//! A compaction forgets versions that the hash at its revision covered. Whoever compares that hash
-//! before and after the compaction gets the same answer, as from etcd.
+//! A compaction forgets versions that the hash at its revision covered. A member that compares that
+//! hash before and after the compaction gets the same answer, as from etcd.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};

@@ -86,7 +86,7 @@ pub const BATCHES_IN_FLIGHT_MAX: usize = 8;
 /// One WAL segment in bytes. A start reads the newest two to their ends, however little they hold.
 pub const SEGMENT_BYTES: u64 = 16 << 20;
 /// Segments kept for reuse per lane when nothing in them is needed. One more is deleted. So many
-/// are filled while a checkpoint is under way: they would be made anew for the next one.
+/// are filled while a checkpoint is under way: they would be made again for the next one.
 pub const WAL_SEGMENTS_SPARE: usize = 16;
 /// Largest segment that may be configured; what a file has beyond is not read.
 pub const SEGMENT_BYTES_MAX: u64 = 1 << 30;
@@ -99,7 +99,7 @@ pub const WAL_DEPTH_MAX: usize = 16;
 /// Frames of waiting entries that share one write, in bytes. The next frame waits for the next.
 pub const WAL_RUN_BYTES_MAX: u64 = 1 << 20;
 /// Indexes, terms, revisions and sequences that a log or a checkpoint may say. A higher one is
-/// damage: nobody counts that far, and whoever goes on from there needs numbers above it.
+/// damage: nobody counts that far, and a member that goes on from there needs numbers above it.
 pub const COUNT_MAX: u64 = 1 << 62;
 /// A page as it is handed in. A larger one is a bug of the sender; a reference to one is refused.
 /// The longest hold a key twice, beside its version and within it, or are branches of two keys,
@@ -121,7 +121,7 @@ pub const PAGE_QUEUE_BYTES_MAX: usize = 4 << 20;
 /// Free units whose space is given back at once, about: a disk that is told stood still for 200 ms
 /// when it was 190 MB.
 pub const PAGE_TRIM_UNITS: u32 = 512;
-/// Rest behind each such piece.
+/// Rest after each such piece.
 pub const PAGE_TRIM_REST_MS: u64 = 5;
 /// How long much of a file is free before pages are moved from its end: what a compaction leaves
 /// free the next minutes of history take again.
@@ -169,10 +169,10 @@ pub const MERGE_AHEAD_CHANGES: usize = 1_024;
 /// Bytes that one slice of a checkpoint moves, before other work gets its turn; a page that it
 /// writes may be more.
 pub const CHECKPOINT_SLICE_BYTES: usize = 32 << 10;
-/// Bytes of log behind which a checkpoint is due at the latest. A start has these to read, and what
+/// Bytes of log after which a checkpoint is due at the latest. A start has these to read, and what
 /// was written while the last checkpoint lasted.
 pub const CHECKPOINT_LOG_BYTES: u64 = 128 << 20;
-/// When somebody has waited this long for a compaction to be physical, checkpoints rest less.
+/// When a client has waited this long for a compaction to be physical, checkpoints rest less.
 pub const COMPACTION_PATIENCE_NS: u64 = 8_000_000_000;
 /// Keys of a list without values that are gathered as records. Then they are encoded, which takes a
 /// quarter of the memory, before more are asked for.
@@ -181,7 +181,7 @@ pub const LIST_PIECE_KEYS: usize = 20_000;
 pub const BOLT_PAGE_BYTES_MAX: u64 = 64 << 20;
 /// How many times such a file is read at most. Two are needed, and some of its first pages.
 pub const BOLT_PASSES_MAX: u64 = 8;
-/// Branches that one slice of the walk behind a start looks at.
+/// Branches that one slice of the walk after a start looks at.
 pub const ADOPT_SLICE_PAGES: usize = 64;
 
 /// A snapshot ends when its client has taken nothing for so long.

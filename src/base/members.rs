@@ -22,7 +22,7 @@ pub enum MemberRole {
     /// It votes.
     #[default]
     Voter,
-    /// It follows without a vote, until somebody promotes it.
+    /// It follows without a vote, until an operator promotes it.
     Learner,
     /// It follows, and is to vote as soon as it has caught up. Clients see a voter.
     Joining,
@@ -158,7 +158,7 @@ impl Members {
         self.known.entry(own).or_default().role = MemberRole::Voter;
     }
 
-    /// The same members, but for one whose removal nobody is to be told yet.
+    /// The same members, but for one whose removal must not be announced yet.
     pub fn hide_removal(&mut self, id: u64) {
         self.removed.remove(&id);
     }

@@ -1,6 +1,6 @@
 //! One version of a key, encoded once for log, memory, answers and events.
 //!
-//! The log form is a fixed header and, behind it, the final `mvccpb.KeyValue`:
+//! The log form is a fixed header and, after it, the final `mvccpb.KeyValue`:
 //!
 //! ```text
 //! byte 0      1        4      8      16       24        32      40        44          48
@@ -127,7 +127,8 @@ impl Record {
         Record::sealed(log.freeze(), false, fields)
     }
 
-    /// A copy that shares no memory: who keeps a version must not keep all that it was read with.
+    /// A copy that shares no memory: a holder that keeps a version must not keep all that it was
+    /// read with.
     #[must_use]
     pub fn copied(&self) -> Record {
         Record { log: Bytes::copy_from_slice(&self.log), ..self.clone() }
@@ -242,7 +243,7 @@ impl Record {
         Ok(record)
     }
 
-    /// Looks at the header of a log form alone, behind which more may stand.
+    /// Looks at the header of a log form alone, after which more may stand.
     ///
     /// # Errors
     /// [`Malformed`] when there is no header, the kind is unknown, or fewer bytes stand there than

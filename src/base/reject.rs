@@ -104,7 +104,7 @@ pub enum AuthReject {
     NoPasswordUser,
     /// A login while access is not controlled.
     NotEnabled,
-    /// Who may do what has changed since the caller was let in.
+    /// Users or roles have changed since the caller was let in.
     OldRevision,
     /// A password longer than its hash takes in.
     PasswordTooLong,

@@ -15,7 +15,7 @@ impl Secret {
         Secret(bytes.into())
     }
 
-    /// The bytes, for whoever has to compare, hash, store or send them.
+    /// The bytes, for code that has to compare, hash, store or send them.
     #[must_use]
     pub fn reveal(&self) -> &[u8] {
         &self.0

@@ -230,7 +230,8 @@ impl Shared {
         (revision, self.committed.load(Ordering::SeqCst))
     }
 
-    /// Moves V over every batch that is applied. Called by whoever applied last; true if V moved.
+    /// Moves V over every batch that is applied. Called by the shard that applied last; true if V
+    /// moved.
     pub fn advance_visible(&self) -> bool {
         let mut moved = false;
         loop {
@@ -319,12 +320,12 @@ impl Shared {
         self.log_ahead.store(permille, Ordering::Relaxed);
     }
 
-    /// The orderer says whether somebody waits for the checkpoint under way.
+    /// The orderer says whether a client waits for the checkpoint under way.
     pub fn set_checkpoint_awaited(&self, is_awaited: bool) {
         self.is_checkpoint_awaited.store(is_awaited, Ordering::Relaxed);
     }
 
-    /// Whether somebody waits for the checkpoint under way, and has for a while.
+    /// Whether a client waits for the checkpoint under way, and has for a while.
     #[must_use]
     pub fn is_checkpoint_awaited(&self) -> bool {
         self.is_checkpoint_awaited.load(Ordering::Relaxed)
@@ -392,7 +393,7 @@ impl Shared {
         self.access.load(Ordering::SeqCst)
     }
 
-    /// Who may do what.
+    /// Users and roles.
     #[must_use]
     pub fn directory(&self) -> Arc<Directory> {
         Arc::clone(&self.directory.lock().unwrap_or_else(PoisonError::into_inner))
@@ -461,7 +462,7 @@ impl Shared {
         &self.answers
     }
 
-    /// Who belongs to the group.
+    /// The members of the group.
     #[must_use]
     pub fn members(&self) -> Arc<Members> {
         Arc::clone(&self.members.lock().unwrap_or_else(PoisonError::into_inner))
@@ -481,7 +482,7 @@ impl Shared {
         self.has_others.load(Ordering::Acquire)
     }
 
-    /// Whether this member has no vote until somebody promotes it.
+    /// Whether this member has no vote until an operator promotes it.
     #[must_use]
     pub fn is_learner(&self) -> bool {
         self.is_learner.load(Ordering::Acquire)

@@ -6,7 +6,7 @@
 //! the buckets by name.
 //!
 //! ```text
-//! page header, 16 bytes             meta, 64 bytes behind the header of pages 0 and 1
+//! page header, 16 bytes             meta, 64 bytes after the header of pages 0 and 1
 //! offset  size  field               offset  size  field
 //!      0     8  the page's number        0     4  magic, 0xED0CDAED
 //!      8     2  kind                     4     4  version, 2
@@ -40,7 +40,7 @@ pub const PAGE_BYTES: usize = 4096;
 pub const PAGE_HEADER_BYTES: usize = 16;
 /// Bytes of an element, in a leaf and in a branch.
 pub const ELEMENT_BYTES: usize = 16;
-/// Bytes of a meta page behind its header.
+/// Bytes of a meta page after its header.
 pub const META_BYTES: usize = 64;
 /// Bytes of a bucket's header, at the front of its value.
 pub const BUCKET_BYTES: usize = 16;
@@ -109,7 +109,7 @@ pub struct PageHeader {
     pub kind: PageKind,
     /// How many elements.
     pub count: u16,
-    /// Pages behind it that belong to it.
+    /// Pages after it that belong to it.
     pub overflow: u32,
 }
 

@@ -1,4 +1,4 @@
-//! Reads the buckets of a bolt file that somebody else wrote, entry by entry.
+//! Reads the buckets of a bolt file of another program, entry by entry.
 //!
 //! Nothing that the file says is believed: a length is compared with what is there before anything
 //! is read, and keys have to ascend. What is read is bounded by the file's size, so that no hostile
@@ -84,7 +84,7 @@ pub struct BoltEntry {
 /// A place in a bucket.
 #[derive(Clone, Debug)]
 pub struct BucketCursor {
-    /// The page that is to be read first.
+    /// The page that has to be read first.
     start: Option<BucketStart>,
     path: Vec<ReadNode>,
     last: Option<Bytes>,
@@ -229,7 +229,7 @@ impl<S: BoltSource> BoltReader<S> {
         let broken = |what| BoltError::Page { page, what };
         let page_bytes = u64::from(self.meta.page_bytes);
         if page >= self.meta.pages {
-            return Err(broken("it is named and lies behind the file's last page"));
+            return Err(broken("it is named and lies beyond the file's last page"));
         }
         let read = |len: u64| {
             let left = self.left.get().checked_sub(len);
@@ -244,7 +244,7 @@ impl<S: BoltSource> BoltReader<S> {
         }
         let pages = 1 + u64::from(header.overflow);
         if pages > self.meta.pages - page {
-            return Err(broken("it ends behind the file's last page"));
+            return Err(broken("it ends beyond the file's last page"));
         }
         if pages > 1 {
             if pages * page_bytes > BOLT_PAGE_BYTES_MAX {

@@ -76,7 +76,7 @@ pub struct BoltWriter {
 }
 
 impl BoltWriter {
-    /// Begins a file. All bytes are appended to the `out` that each call is given; who calls takes
+    /// Begins a file. All bytes are appended to the `out` that each call is given; the caller takes
     /// them from there.
     #[must_use]
     pub fn new(shape: BoltShape, out: &mut Vec<u8>) -> BoltWriter {
@@ -140,7 +140,7 @@ impl BoltBytes<'_> {
 /// Where pages go; none: they are counted.
 type Out<'a> = Option<&'a mut Vec<u8>>;
 
-/// All buckets, one behind the other.
+/// All buckets, one after the other.
 #[derive(Debug)]
 struct Packer {
     next: u64,
@@ -204,7 +204,7 @@ struct OpenNode {
     elements: Vec<BoltElement>,
     /// Bytes of elements, keys and values.
     bytes: usize,
-    /// Keys and values, one behind the other.
+    /// Keys and values, one after the other.
     text: Vec<u8>,
 }
 
@@ -353,7 +353,7 @@ impl OpenNode {
                 }
                 .encode(),
             });
-            // The next element begins one later, its key behind this one's.
+            // The next element begins one later, its key after this one's.
             position = position + key_len + value_len - ELEMENT_BYTES;
         }
         out.extend_from_slice(&self.text);

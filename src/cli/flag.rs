@@ -28,7 +28,7 @@ pub const fn flag(name: &'static str, default: &'static str, about: &'static str
     ToolFlag { name, default, about }
 }
 
-/// Appends a text behind a head, in lines that fit a terminal.
+/// Appends a text after a head, in lines that fit a terminal.
 pub(super) fn wrap(out: &mut String, head: &str, text: &str) {
     out.push_str(head);
     let mut column = head.len();

@@ -49,7 +49,7 @@ pub struct Start {
 }
 
 /// Runs a server: reads the configuration, asks the kernel, opens the data directory and hands
-/// all of it to `serve`, whose exit code it returns. `args` are those behind the program's name.
+/// all of it to `serve`, whose exit code it returns. `args` are those after the program's name.
 pub fn server(
     args: impl Iterator<Item = OsString>,
     env: impl Iterator<Item = (OsString, OsString)>,
@@ -59,7 +59,7 @@ pub fn server(
     match prepare(args, env) {
         Ok(start) => serve(start),
         Err(Exit::Print { code, stream, text }) => {
-            // Whoever closed the stream does not want the text.
+            // A reader that closed the stream does not want the text.
             let _ = match stream {
                 StdStream::Out => out.write_all(text.as_bytes()),
                 StdStream::Err => err.write_all(text.as_bytes()),

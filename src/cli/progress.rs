@@ -1,4 +1,4 @@
-//! How far a command is, for whoever waits for it.
+//! How far a command is, for the user who waits for it.
 
 use std::io::Write;
 
@@ -18,7 +18,7 @@ impl ProgressLine<'_> {
         if self.is_quiet {
             return;
         }
-        // Whoever closed the stream does not want the line.
+        // A reader that closed the stream does not want the line.
         let _ = if self.is_terminal {
             write!(self.out, "\r\x1b[K{text}").and_then(|()| self.out.flush())
         } else {

@@ -130,7 +130,7 @@ fn unreadable(line: &str) -> Exit {
     Exit::Print { code: 2, stream: StdStream::Err, text }
 }
 
-/// Reads the arguments behind the program's name.
+/// Reads the arguments after the program's name.
 pub(super) fn read(
     args: &[String],
     settings: &mut GivenSettings,

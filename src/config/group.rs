@@ -1,4 +1,4 @@
-//! Who the members are when a data directory is made, and the IDs that follow from it.
+//! The members of a new data directory, and the IDs that follow from them.
 
 use std::collections::BTreeSet;
 

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use super::flag::{FlagKind, Support};
 use super::table;
 
-/// The few lines behind a mistake.
+/// The few lines after a mistake.
 pub(super) fn usage() -> String {
     "Usage:\n\
      \n\

@@ -54,7 +54,7 @@ pub const QUOTA_BYTES_DEFAULT: u64 = 2 << 30;
 pub enum WalSync {
     /// Writes with O_DSYNC.
     Dsync,
-    /// A write and, linked behind it, an fdatasync.
+    /// A write and, linked after it, an fdatasync.
     Fdatasync,
 }
 
@@ -73,7 +73,7 @@ pub enum AutoCompaction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum LogLevel {
-    /// For whoever looks for a fault.
+    /// For debugging.
     Debug,
     /// What a person may want to know later.
     Info,
@@ -206,7 +206,7 @@ pub struct Config {
     pub tokens: TokenConfig,
     /// Origins that HTTP answers; `None`: all.
     pub cors: Option<Vec<String>>,
-    /// Whether those were named by somebody; else no page may call the API.
+    /// Whether those were named by the operator; else no page may call the API.
     pub pages_may_call: bool,
     /// Whether the API can be called in JSON.
     pub has_gateway: bool,
@@ -242,7 +242,7 @@ pub struct Config {
     pub memtable_bytes: Option<u64>,
     /// Rest between two passes over all pages; 0: there are none.
     pub page_scrub_interval_ms: u64,
-    /// Changes behind which a checkpoint is due.
+    /// Changes after which a checkpoint is due.
     pub checkpoint_records: u64,
 }
 
@@ -268,7 +268,7 @@ pub fn memtable_by_rule(memory: u64) -> u64 {
 }
 
 /// The same for work on the files of a server that is stopped. Every full layer writes much of a
-/// large store anew, and no start waits for the log of one.
+/// large store again, and no start waits for the log of one.
 #[must_use]
 pub fn offline_memtable_by_rule(memory: u64) -> u64 {
     (memory / 16).clamp(64 << 20, 1 << 30)
@@ -340,7 +340,7 @@ impl Exit {
 /// Reads a file's bytes, for the configuration file.
 pub type ReadFile<'a> = &'a dyn Fn(&str) -> io::Result<Vec<u8>>;
 
-/// Reads the configuration. `args` are those behind the program's name.
+/// Reads the configuration. `args` are those after the program's name.
 ///
 /// # Errors
 /// [`Exit`] when there is nothing to start: help, version, or a refusal.

@@ -17,7 +17,7 @@ pub enum TlsVersion {
     V13,
 }
 
-/// Where the certificate comes from that is shown to whoever connects.
+/// The source of the certificate that the server shows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Pair {
     /// From files of the operator's.
@@ -41,11 +41,11 @@ pub enum Pair {
 pub struct Tls {
     /// What the names of its flags begin with: nothing, or `peer-`.
     pub prefix: &'static str,
-    /// What is shown to whoever connects.
+    /// The certificate that the server shows.
     pub pair: Pair,
     /// Certificate and key that are shown when this member calls; none: those above.
     pub calling: Option<(PathBuf, PathBuf)>,
-    /// Who may sign certificates of clients; none: the authorities of the system.
+    /// Authorities that may sign certificates of clients; none: those of the system.
     pub trusted_ca: Option<PathBuf>,
     /// Whether a client needs a certificate.
     pub demands_certificate: bool,

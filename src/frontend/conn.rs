@@ -331,7 +331,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Http2Connection<P> {
         }
     }
 
-    /// Whether what was gathered leaves with the next turn, which follows behind the node's: the
+    /// Whether what was gathered leaves with the next turn, which follows after the node's: the
     /// node begins what was asked before the acknowledgement of a PING costs a system call, and
     /// its first answers leave in the same write. Once only, so that nothing waits for long.
     fn linger(&mut self) -> bool {
@@ -387,7 +387,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Http2Connection<P> {
         Ok(())
     }
 
-    /// When something is to be looked at next.
+    /// When something has to be looked at next.
     fn wake_at(&self) -> Tick {
         if !self.transport.pipe.has_settings() {
             return self.transport.opened.plus_ms(self.settings.preface_timeout_ms);

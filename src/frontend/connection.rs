@@ -52,7 +52,7 @@ pub(super) struct Connection {
     pub(super) has_unfinished: bool,
     /// Whose certificate the client has shown.
     pub(super) common_name: Option<Arc<str>>,
-    /// Who answers what is not gRPC; nobody: 404.
+    /// Handler of requests that are not gRPC. Without one they get 404.
     pub(super) http: Option<Rc<dyn HttpHandler>>,
     pub(super) calls: Calls,
     pub(super) room: Room,
@@ -311,7 +311,7 @@ impl Connection {
         self.resume_reading(index);
     }
 
-    /// Who makes a stream's requests.
+    /// The credentials of a stream's requests.
     fn credentials_of(&mut self, index: usize) -> Credentials {
         self.slots.stream(index).map_or(Credentials::None, |stream| stream.credentials.clone())
     }

@@ -15,7 +15,7 @@ use super::status::{Code, Status};
 use crate::base::limits::{JSON_ANSWER_BYTES_MAX, JSON_REQUESTS_MAX};
 use crate::wire::json::Mapping;
 
-/// Paths below `/v3/`, and the service and method behind each.
+/// Paths below `/v3/`, and the service and method of each.
 const ROUTES: [(&str, &str, &str); 51] = [
     ("kv/range", "etcdserverpb.KV", "Range"),
     ("kv/put", "etcdserverpb.KV", "Put"),

@@ -1,6 +1,6 @@
-//! Requests that are not gRPC and still came over HTTP/2: health, metrics, version. Whoever
-//! answers them does so step by step, without waiting: an answer, or a question to the node and
-//! how to go on.
+//! Requests that are not gRPC and still came over HTTP/2: health, metrics, version. The handler
+//! that answers them does so step by step, without waiting: an answer, or a question to the node
+//! and how to go on.
 
 use bytes::Bytes;
 use http::HeaderMap;

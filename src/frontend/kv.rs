@@ -73,7 +73,7 @@ pub(super) fn kvs_len(answer: &RangeAnswer) -> usize {
     answer.encoded.bytes() + records_len(&answer.records)
 }
 
-/// The fields of a RangeResponse behind its header.
+/// The fields of a RangeResponse after its header.
 pub(super) fn write_range(writer: &mut MessageWriter, answer: RangeAnswer) {
     answer.encoded.fields.into_iter().for_each(|fields| writer.shared(fields));
     writer.records(2, answer.records);

@@ -33,7 +33,7 @@ pub(super) struct LargeRange {
     /// Bytes of the records in the message: those measured so far, then those still to be sent.
     bytes: usize,
     is_sending: bool,
-    /// The next page is to be asked for when the client has taken what waits.
+    /// The next page has to be asked for when the client has taken what waits.
     is_between_pages: bool,
 }
 

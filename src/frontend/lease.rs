@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_ends_the_stream_behind_the_answers_before_it() {
+    fn a_refusal_ends_the_stream_after_the_answers_before_it() {
         let mut machine = KeepAlive::default();
         let first = ask(&mut machine, 1);
         let second = ask(&mut machine, 2);

@@ -34,7 +34,7 @@ impl Flow {
     }
 }
 
-/// Who serves a method.
+/// The handler of a method.
 #[derive(Clone, Copy, Debug)]
 pub enum Serve {
     /// One request to the node, one answer.
@@ -56,7 +56,7 @@ pub struct Method {
     pub path: &'static str,
     /// How messages flow.
     pub flow: Flow,
-    /// Who serves it.
+    /// Its handler.
     pub serve: Serve,
 }
 

@@ -22,7 +22,7 @@ impl RangePager {
         RangePager { rest: request, keys }
     }
 
-    /// Begins anew with `request`, in pages of the length that was found.
+    /// Begins again with `request`, in pages of the length that was found.
     pub(super) fn restart(&mut self, request: pb::RangeRequest) {
         self.rest = request;
     }
@@ -76,7 +76,7 @@ impl RangePager {
     }
 }
 
-/// The key right behind `key`.
+/// The key right after `key`.
 fn successor(key: &[u8]) -> Bytes {
     let mut next = BytesMut::with_capacity(key.len() + 1);
     next.extend_from_slice(key);

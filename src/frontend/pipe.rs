@@ -172,7 +172,7 @@ impl<P: AsyncRead + Unpin> PipeState<P> {
     /// Reads what may be read in this round.
     fn poll_inner(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.is_read_dry || self.meter.flood().is_some() {
-            // Who asked before is registered; and a flood is read no further.
+            // An earlier read has registered the waker. A flood is read no further.
             return Poll::Pending;
         }
         if self.read_left == 0 {

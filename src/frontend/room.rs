@@ -106,7 +106,7 @@ impl Connection {
             if let Some(stream) = self.slots.stream(index)
                 && let SendHalf::Open(send) = &mut stream.send
             {
-                // Of all reasons the one after which etcd's clients open a watch anew.
+                // Of all reasons the one after which etcd's clients open a watch again.
                 send.send_reset(Reason::INTERNAL_ERROR);
             }
             self.cancel(index);

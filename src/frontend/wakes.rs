@@ -1,4 +1,4 @@
-//! Who has something to do on a connection: one waker per stream slot, one for the connection
+//! The wakers of a connection: one per stream slot, and one for the connection
 //! itself, all leading to one wake-up of the connection's task. A wake-up then polls only what
 //! asked for it, never ten thousand streams.
 

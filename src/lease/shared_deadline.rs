@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_renewed_before_its_time_or_behind_its_end() {
+    fn nothing_is_renewed_before_its_time_or_after_its_end() {
         let line = SharedDeadline::new(5);
         assert_eq!(line.renew(at_ms(1)), Renewal::NotLeading);
         line.set(Some(at_ms(9_000)));

@@ -1,11 +1,11 @@
-//! Who asks: every call passes here before anything is done for it.
+//! Access control: every call passes here before anything is done for it.
 //!
 //! ```text
 //! call --> word of `Shared` is 0: nobody's word is needed --------------------> on its way
 //!      `-> Policy::admit --> refused
 //!                        |-> a write, with the auth revision that let it in:
-//!                        |   whoever evaluates it looks whether that still stands
-//!                        |-> leases that may hold others' keys: whoever has them looks
+//!                        |   the shard that evaluates it looks whether that still stands
+//!                        |-> leases that may hold others' keys: the core that has them looks
 //!                        `-> the Auth service: a password leaves this core to be hashed
 //!                            and comes back as a call; changes go to the coordinator
 //! ```
@@ -27,7 +27,7 @@ use crate::wire::call::{Answer, CallId, Reply, Request};
 pub struct PasswordWork {
     /// The call.
     pub call: CallId,
-    /// Who asks.
+    /// The caller.
     pub caller: Caller,
     /// What for; the password is in it.
     pub request: AuthRequest,

@@ -1,4 +1,4 @@
-//! What a member starts from: its page files' superblocks and the log behind them.
+//! What a member starts from: its page files' superblocks and the log after them.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ use crate::shard::store::meta::{self, MetaEntry};
 use crate::shard::tree::{self, ReadStop, Root, TreeKind, TreeReader};
 use crate::shard::wal::{self, Corrupt, Layout, LogExpectation, Medium, Recovered};
 
-/// Whose files they have to be.
+/// The member that the files must belong to.
 #[derive(Clone, Copy, Debug)]
 pub struct Ownership {
     /// The data directory's id: its log has it.
@@ -113,7 +113,7 @@ impl ShardStart {
         })
     }
 
-    /// Who may do what.
+    /// Users and roles.
     #[must_use]
     pub fn directory(&self) -> Directory {
         Directory::of(self.meta.iter().filter_map(|entry| match entry {
@@ -136,7 +136,7 @@ impl ShardStart {
 pub struct Boot {
     /// What recovery found of the log.
     pub recovered: Recovered,
-    /// Its entries behind the oldest checkpoint of any shard.
+    /// Its entries after the oldest checkpoint of any shard.
     pub entries: Vec<LogEntry>,
     /// How the log is laid out from now on.
     pub layout: Layout,

@@ -75,7 +75,7 @@ pub type OperationId = u64;
 /// What a shard is asked to read at a fixed revision.
 #[derive(Clone, Debug)]
 pub struct ReadAsk {
-    /// Who assembles the answer.
+    /// The read that assembles the answer.
     pub id: ReadId,
     /// Position in the ring to have applied before reading.
     pub position: RingIndex,
@@ -94,7 +94,7 @@ pub enum ReadWhat {
     Range(ShardAsk, bool),
     /// What a hash sums up.
     Hash(HashOf),
-    /// For a snapshot: records of keys behind `after` that are live at a revision.
+    /// For a snapshot: records of keys after `after` that are live at a revision.
     Live {
         /// The revision.
         at: Revision,
@@ -103,7 +103,7 @@ pub enum ReadWhat {
     },
     /// For a snapshot: changes.
     History {
-        /// Behind this revision.
+        /// After this revision.
         after: Revision,
         /// Up to and including this one.
         upto: Revision,
@@ -323,7 +323,7 @@ pub enum ToCore {
     Ring,
 }
 
-/// What an evaluation rests on beside committed state.
+/// The writes in flight that a result depends on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DependsOn {
     /// Whether anything read was in flight, numbered or not.

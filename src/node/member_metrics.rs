@@ -98,7 +98,7 @@ impl MemberMetrics {
 }
 
 /// A batch that became visible in a step: its operations by kind, and since when it is
-/// committed. A step has no clock; whoever drives it knows how long that took.
+/// committed. A step has no clock; the event loop that drives it knows how long that took.
 #[derive(Clone, Copy, Debug)]
 pub struct Applied {
     /// The tick of the step that published it.

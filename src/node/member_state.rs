@@ -22,11 +22,11 @@ pub(super) struct MemberState {
     /// Leases. They have deadlines while this member leads.
     pub(super) leases: LeaseTable,
     pub(super) alarms: BTreeSet<(u64, AlarmKind)>,
-    /// Who may do what.
+    /// Users and roles.
     pub(super) directory: Arc<Directory>,
     /// The directory has changed since all cores were told.
     has_new_access: bool,
-    /// Who belongs to the group.
+    /// The members of the group.
     pub(super) members: Arc<Members>,
     has_new_members: bool,
     /// Removed members that are not told so yet. Each has an entry that has to be committed first,

@@ -191,8 +191,8 @@ impl ForwardedCalls {
     }
 }
 
-/// Members whose calls may be evaluated here. Each start of a member numbers its calls anew, so
-/// each start counts as another connection.
+/// Members whose calls may be evaluated here. Each start of a member numbers its calls from the
+/// start, so each start counts as another connection.
 #[derive(Debug, Default)]
 pub(super) struct PeerCallers {
     /// The present life of each member, and its connection.

@@ -138,7 +138,7 @@ impl Default for NodeMetrics {
 pub struct NodeConfig {
     /// This member's ID.
     pub member: u64,
-    /// Who belongs to the group, this member among them, until the log names the members.
+    /// The members of the group, this member among them, until the log names the members.
     pub founders: Members,
     /// Bytes that the quota allows; `None`: no quota.
     pub quota_bytes: Option<u64>,
@@ -154,7 +154,7 @@ pub struct NodeConfig {
     pub progress_interval_ms: u64,
     /// Bytes queued on a watch stream above which its watchers lag.
     pub watch_stream_bytes: usize,
-    /// Bytes of a watch message from which on it is cut, for who asked for fragments.
+    /// Bytes of a watch message from which on it is cut, for a watcher that asked for fragments.
     pub watch_fragment_bytes: usize,
     /// Records that one slice of a long read visits.
     pub read_slice_records: usize,
@@ -170,7 +170,7 @@ pub struct NodeConfig {
     pub hash_checks: HashCheckSettings,
     /// Whether tokens are simple ones, which other members have to be told.
     pub shares_tokens: bool,
-    /// Records, or bytes of log, behind which a checkpoint is due.
+    /// Records, or bytes of log, after which a checkpoint is due.
     pub checkpoint_behind: (u64, u64),
     /// Pause between two slices of a checkpoint that has time.
     pub checkpoint_pause_ns: u64,
@@ -236,7 +236,7 @@ pub struct Outbox {
     pub applied: Vec<Applied>,
     /// What members may copy, by the number of the copy. `None`: not now.
     pub lent: Vec<(u64, Option<Vec<HeldPages>>)>,
-    /// Who belongs to the group, if that has changed: whom to connect to.
+    /// The members of the group, if that has changed: whom to connect to.
     pub members: Option<Arc<Members>>,
     /// The other members no longer have the entries that this one needs: it has to copy a store.
     pub lacks_entries: bool,
@@ -489,7 +489,7 @@ impl Core {
         self.hub.attach(now, watches, &self.ctx.shared, &mut self.hub_out);
     }
 
-    /// The process is told to stop: no more work of the core's own, and a stamp behind the log.
+    /// The process is told to stop: no more work of the core's own, and a stamp after the log.
     pub fn stop(&mut self) {
         if let Some(member_log) = &mut self.member_log {
             member_log.stop();

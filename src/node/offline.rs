@@ -46,7 +46,7 @@ pub struct OfflineProgress {
     pub bytes_total: Option<u64>,
 }
 
-/// Work on page files, for whoever carries out its operations.
+/// Work on page files, for the driver that carries out its operations.
 pub trait OfflineWork {
     /// Why it came to nothing, in a sentence.
     type Failed: fmt::Display;

@@ -17,7 +17,7 @@ use crate::shard::mvcc::source::{AsOf, ReadStop, VersionSource};
 use crate::shard::store::{LeasedBelow, Overlaid, Store};
 
 /// Times that a write may read a key and still wait for pages aside. One that reads more holds up
-/// what comes behind it and keeps what it has read: its pages need not be in memory together.
+/// what comes after it and keeps what it has read: its pages need not be in memory together.
 const KEYS_ASIDE_MAX: usize = 4;
 
 /// A shard's writes in flight.
@@ -56,7 +56,7 @@ impl Overlay {
 /// What an evaluation has to wait for.
 #[derive(Debug)]
 pub(super) enum Blocked {
-    /// This revision is to be applied first.
+    /// This revision has to be applied first.
     Applied(Revision),
     /// Pages are missing, or damaged.
     Pages(ReadStop),
@@ -122,7 +122,7 @@ impl<'a> EvalView<'a> {
         self.rests.get()
     }
 
-    /// What is to be waited for before this can be evaluated again.
+    /// What has to be waited for before this can be evaluated again.
     pub(super) fn blocked(&self) -> Blocked {
         self.read_cache.borrow_mut().keys.get_or_insert_default();
         match (self.stop.take(), self.wants_applied.get()) {

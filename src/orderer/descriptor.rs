@@ -22,7 +22,7 @@ pub struct Descriptor {
     pub term: Term,
     /// Revision before its first effect.
     pub before: Revision,
-    /// Revision behind its last effect.
+    /// Revision after its last effect.
     pub last: Revision,
     /// Whether the operation goes on in the next entry.
     pub more: bool,

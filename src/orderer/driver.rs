@@ -325,7 +325,7 @@ impl Driver {
         }
     }
 
-    /// Who votes and who follows without a vote, as of the newest committed change.
+    /// Sets voters and learners, as of the newest committed change.
     pub(super) fn set_members(&mut self, voters: BTreeSet<u64>, learners: BTreeSet<u64>) {
         let log = self.raft.store();
         let known: BTreeSet<u64> = log.voters.union(&log.learners).copied().collect();

@@ -153,7 +153,7 @@ pub struct Base {
     pub index: RaftIndex,
     /// Its term.
     pub term: Term,
-    /// The store's revision behind it.
+    /// The store's revision after it.
     pub revision: Revision,
 }
 
@@ -423,7 +423,7 @@ impl Orderer {
     /// Appends an entry to the log.
     ///
     /// # Errors
-    /// Raft takes none now: the same entry is to be offered again.
+    /// Raft takes none now: the same entry has to be offered again.
     pub fn propose(
         &mut self,
         draft: EntryDraft,

@@ -1,8 +1,8 @@
 //! Brings proposals of several shards into the order of their revisions.
 //!
 //! Shards take revisions from one counter and send at once, so a proposal can overtake another
-//! by microseconds and the gap always closes. Operations without a revision stand behind the
-//! newest revision that was taken when they were evaluated; barriers behind everything that had
+//! by microseconds and the gap always closes. Operations without a revision stand after the
+//! newest revision that was taken when they were evaluated; barriers after everything that had
 //! arrived when they came.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -16,9 +16,9 @@ use crate::base::batch::Placed;
 pub enum LogOrder {
     /// It took this revision.
     At(Revision),
-    /// It took none and stands behind this one.
+    /// It took none and stands after this one.
     After(Revision),
-    /// It changes nothing and stands behind everything that has arrived and this revision.
+    /// It changes nothing and stands after everything that has arrived and this revision.
     Barrier(Revision),
 }
 
@@ -99,7 +99,7 @@ impl Sequencer {
     /// Moves into `ready` whatever has nothing missing before it.
     fn settle(&mut self) {
         loop {
-            // An operation behind revision r goes before r + 1, which might be here already.
+            // An operation after revision r goes before r + 1, which might be here already.
             if self.unnumbered.front().is_some_and(|(behind, _)| *behind <= self.sequenced) {
                 self.ready.extend(self.unnumbered.pop_front().map(|(_, proposal)| proposal));
                 continue;
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compaction_stands_behind_what_it_names_though_that_is_late() {
+    fn a_compaction_stands_after_what_it_names_though_that_is_late() {
         let mut sequencer = Sequencer::new(Revision(10));
         sequencer.offer(proposal(LogOrder::At(Revision(11))));
         sequencer.offer(proposal(LogOrder::After(Revision(12))));
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_barrier_stands_behind_everything_that_has_arrived() {
+    fn a_barrier_stands_after_everything_that_has_arrived() {
         let mut sequencer = Sequencer::new(Revision(10));
         sequencer.offer(proposal(LogOrder::At(Revision(12))));
         sequencer.offer(proposal(LogOrder::Barrier(Revision(0))));

@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_one_json_object_with_fields_behind_the_message() {
+    fn a_line_is_one_json_object_with_fields_after_the_message() {
         let list = ["x".to_owned(), "y\n".to_owned()];
         let fields = [
             ("s", LogField::Text("q\"\\\u{1}")),

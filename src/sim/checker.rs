@@ -96,7 +96,7 @@ pub struct Checker {
     by_index: BTreeMap<RaftIndex, usize>,
     /// Where batches end in it.
     batch_ends: BTreeSet<usize>,
-    /// What is visible of it: a request that is sent now is answered behind that.
+    /// What is visible of it: a request that is sent now is answered after that.
     visible: usize,
     /// What was judged of it, and the store at that point.
     done: usize,
@@ -461,7 +461,7 @@ impl Checker {
 
 fn unfit(op: &CheckedOp, reply: &Reply) -> ! {
     panic!(
-        "no moment between request and answer explains it: {:?} sent behind effect {}: {}",
+        "no moment between request and answer explains it: {:?} sent after effect {}: {}",
         op.request,
         op.from,
         shown(reply)

@@ -37,7 +37,7 @@ struct SimSegment {
 #[derive(Debug, Default)]
 pub struct SimLogDisk {
     files: RefCell<BTreeMap<SegmentId, SimSegment>>,
-    /// Names that are not durable, each behind the one that it took the place of.
+    /// Names that are not durable, each after the one that it took the place of.
     renamed: RefCell<Vec<(SegmentId, SegmentId)>>,
     pending: BTreeMap<Token, LogOp>,
 }

@@ -1,4 +1,4 @@
-//! One life of a member: its cores, and what they have left to be done by whoever drives them.
+//! One life of a member: its cores, and the output that the simulator has yet to carry out.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -201,7 +201,7 @@ struct SimCore {
 
 /// The cores of one life.
 pub struct Machine {
-    /// Who does what.
+    /// The placement of shards on cores.
     pub topology: Arc<Topology>,
     /// The words that the cores share.
     pub shared: Arc<Shared>,
@@ -209,7 +209,7 @@ pub struct Machine {
     pub verdict: LogVerdict,
     /// The last entry that every shard's checkpoint held.
     pub base: RaftIndex,
-    /// Bytes of log that this life began with behind that entry.
+    /// Bytes of log that this life began with after that entry.
     pub log_bytes: u64,
     /// Whether these were not of one entry.
     pub is_apart: bool,

@@ -2,7 +2,7 @@
 //! was not synced.
 //!
 //! Every file has two forms: what a reader sees, and what a power cut leaves. A change that is
-//! done is in the first alone until a sync that began behind it is done. What lies before a file's
+//! done is in the first alone until a sync that began after it is done. What lies before a file's
 //! end and was never written is noise.
 
 use std::cell::RefCell;
@@ -34,9 +34,9 @@ const NOISE: [u8; SECTOR_BYTES] = {
 enum FileChange {
     /// Sectors of one write, each with its place.
     Write(Vec<(usize, Vec<u8>)>),
-    /// The file ends behind so many bytes, if it was shorter.
+    /// The file ends after so many bytes, if it was shorter.
     Grow(usize),
-    /// The file ends behind so many bytes, if it was longer.
+    /// The file ends after so many bytes, if it was longer.
     Cut(usize),
     Punch(std::ops::Range<usize>),
 }

@@ -14,9 +14,9 @@ use crate::shard::disk::DiskFault;
 /// What goes wrong on the way.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Trouble {
-    /// The process ends behind so many operations.
+    /// The process ends after so many operations.
     pub cut_behind: Option<u64>,
-    /// The operation behind so many others fails.
+    /// The operation after so many others fails.
     pub fault_behind: Option<u64>,
     /// Writes of pages, of a hundred, that find no space.
     pub no_space_percent: u64,

@@ -114,7 +114,7 @@ impl WatchedStream {
         self.watchers.keys().copied().collect()
     }
 
-    /// Whether every watcher is to be told of progress.
+    /// Whether every watcher has to be told of progress.
     #[must_use]
     pub fn may_progress(&self, at: Revision) -> bool {
         let starts =
@@ -219,7 +219,7 @@ impl WatchedStream {
     /// Everything rests: nobody may lack anything.
     ///
     /// # Panics
-    /// If somebody does.
+    /// If a watcher does.
     pub fn rests(&mut self, history: &[Change]) {
         assert!(self.creates.is_empty(), "a create went unanswered");
         for (id, watcher) in &mut self.watchers {
@@ -234,8 +234,8 @@ fn range_of(request: &pb::WatchCreateRequest) -> KeyRange {
     KeyRange::from_request(key, request.range_end.clone())
 }
 
-/// Who asked for fragments gets none of the limit or above but single events, and none where all
-/// of it would have fit.
+/// A watcher that asked for fragments gets none of the limit or above but single events, and none
+/// where all of it would have fit.
 fn fits_fragments(
     watcher: &mut SimWatcher,
     message: &WatchMessage,

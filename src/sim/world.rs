@@ -324,7 +324,7 @@ impl World {
             self.clock.at(Tick(at.0.max(now.0 + US)), WorldEvent::Wake(core, at));
         }
         for (from, to, mail) in std::mem::take(&mut self.machine.sent) {
-            // A read of the past is to be overtaken by what makes it past.
+            // A read of the past has to be overtaken by what makes it past.
             let slow = if self.topic == Some(Topic::History) { 25 } else { 5 };
             let slowest = if self.prng.percent(slow) { 5 * MS } else { 50 * US };
             let delay = self.prng.below(slowest);
@@ -421,7 +421,7 @@ impl World {
         }
     }
 
-    /// Somebody renews leases at the last moment, or just too late.
+    /// A client renews leases at the last moment, or just too late.
     fn renew(&mut self) {
         if !self.is_busy {
             return;

@@ -82,7 +82,7 @@ impl Hub {
     pub(super) fn take_turns(&mut self, shared: &Shared, out: &mut HubOutput) -> bool {
         let mut budget = self.settings.slice;
         loop {
-            // Who was let go on for a free window may be gone, or was compacted away.
+            // The watcher that got a free window may have been cancelled or compacted since.
             if self.ready.is_empty() && self.windows.open.len() < CATCH_UP_WINDOWS_MAX {
                 self.ready.extend(self.windows.queue.pop_front());
             }
@@ -126,7 +126,7 @@ impl Hub {
         }
     }
 
-    /// Where in the ring revision `next` is, if it and all behind it are still there and came with
+    /// Where in the ring revision `next` is, if it and all after it are still there and came with
     /// what they replaced.
     fn ring_position(&self, shared: &Shared, next: Revision) -> Option<RingIndex> {
         let last = self.position + RingIndex::from(self.offset > 0);

@@ -1,5 +1,5 @@
 //! The bytes of an event: the `events` field of a `WatchResponse`, tag and length included, so
-//! that messages are made by standing events behind each other.
+//! that messages are made by standing events one after the other.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -38,7 +38,7 @@ pub(super) fn encode(record: &Record, previous: Option<&Record>) -> Bytes {
     out.freeze()
 }
 
-/// The event of a batch's record, encoded by whoever comes first on any core. The previous
+/// The event of a batch's record, encoded by the hub that comes first on any core. The previous
 /// version is shown where a read at the revision before could still see it.
 pub(super) fn shared(
     placed: &Placed,

@@ -1,4 +1,4 @@
-//! The hub: who is on it, and the inputs it takes.
+//! The hub: its streams and watchers, and the inputs it takes.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub struct Hub {
     pub(super) prng: Prng,
     /// The last batch that was matched whole.
     pub(super) position: RingIndex,
-    /// How many effects of the batch behind it were matched too: whole revisions.
+    /// How many effects of the batch after it were matched too: whole revisions.
     pub(super) offset: usize,
     /// Everything up to here was matched and nothing above.
     pub(super) revision: Revision,

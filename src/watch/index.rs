@@ -170,7 +170,7 @@ impl WatcherIndex {
         self.root = self.merge(low, above);
     }
 
-    /// Splits the tree at `from` into what stands before node `pivot` and what stands behind.
+    /// Splits the tree at `from` into what stands before node `pivot` and what stands after it.
     fn split(&mut self, from: u32, pivot: u32) -> (u32, u32) {
         if from == NIL {
             return (NIL, NIL);

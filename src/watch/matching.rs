@@ -50,7 +50,7 @@ impl Hub {
         self.revision = self.revision.max(batch.last);
     }
 
-    /// Matches whole revisions of the batch behind `position` until the budget is used up.
+    /// Matches whole revisions of the batch after `position` until the budget is used up.
     fn match_batch(
         &mut self,
         batch: &Batch,
@@ -112,7 +112,7 @@ impl Hub {
         let mut touched = std::mem::take(&mut self.touched);
         for slot in touched.drain(..) {
             let watcher = &mut self.watchers[slot];
-            // Who fell behind meanwhile has nothing left here.
+            // A watcher that fell behind meanwhile has nothing left here.
             if let Some(cut) = watcher.bundle.take() {
                 let cut = (cut.last, cut);
                 let sent = self.streams.deliver(watcher, cut, &self.metrics, out);

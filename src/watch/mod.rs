@@ -90,7 +90,7 @@ pub struct CatchUpAsk {
     pub after: Revision,
     /// The last revision wanted.
     pub upto: Revision,
-    /// Once the changes of a shard take this many bytes it ends its window behind the revision
+    /// Once the changes of a shard take this many bytes it ends its window after the revision
     /// it is at. A window reaches beyond `after` in any case.
     pub bytes_max: usize,
 }

@@ -30,7 +30,7 @@ pub(super) struct WaitingRequest {
     asked: ScreenedRequest,
 }
 
-/// A request, and why it is refused if whoever sent it may not make it.
+/// A request, and the refusal if its user lacks the permission.
 #[derive(Debug)]
 pub(super) struct ScreenedRequest {
     request: RequestUnion,
@@ -38,8 +38,8 @@ pub(super) struct ScreenedRequest {
 }
 
 impl Hub {
-    /// Takes a request of a watch stream; the stream is there from its first one on. Who reads
-    /// the stream must pause while more than the stream's bytes are queued.
+    /// Takes a request of a watch stream; the stream is there from its first one on. The task that
+    /// reads the stream must pause while more than the stream's bytes are queued.
     pub fn on_request(
         &mut self,
         now: Tick,
@@ -83,7 +83,7 @@ impl Hub {
         }
     }
 
-    /// Takes a request that whoever sent it may not make: it is refused in its turn.
+    /// Takes a request whose user lacks the permission: it is refused in its turn.
     pub fn on_denied(
         &mut self,
         now: Tick,

@@ -269,7 +269,7 @@ impl WatchStreams {
     }
 
     /// Sends a cut to its watcher, if its stream has credit. The header says where the store
-    /// stands: at the cut's last revision for who is live, else further on.
+    /// stands: at the cut's last revision for a watcher that is live, else further on.
     pub(super) fn deliver(
         &mut self,
         watcher: &mut Watcher,

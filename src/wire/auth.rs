@@ -1,4 +1,4 @@
-//! Who asks, and what is asked and answered about who may do what.
+//! Callers, and the requests and answers of the Auth service.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub enum Credentials {
     Member,
 }
 
-/// Who asks, as far as tokens and certificates prove it.
+/// The caller, as far as tokens and certificates prove it.
 #[derive(Clone, Debug, Default)]
 pub enum Caller {
     /// Nobody who is known.

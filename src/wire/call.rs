@@ -77,7 +77,7 @@ pub enum Request {
     Watch(pb::WatchRequest),
     /// The next part of a snapshot; the first time, begins it.
     Snapshot(Arc<SnapshotTicket>),
-    /// Who may do what.
+    /// Users and roles.
     Auth(AuthRequest),
 }
 
@@ -104,7 +104,7 @@ pub enum MemberRequest {
     Promote(u64),
 }
 
-/// Names a snapshot, for as long as somebody wants it: when the last copy is gone, so is what was
+/// Names a snapshot, for as long as a client wants it: when the last copy is gone, so is what was
 /// gathered for it.
 #[derive(Debug)]
 pub struct SnapshotTicket;
@@ -215,7 +215,7 @@ pub struct SnapshotPart {
     pub bytes: Bytes,
     /// Bytes of the file that follow.
     pub remaining: u64,
-    /// Whether these are the SHA-256 of the file, behind which nothing follows.
+    /// Whether these are the SHA-256 of the file, after which nothing follows.
     pub is_digest: bool,
 }
 
@@ -246,7 +246,7 @@ impl RangeAnswer {
 /// quarter of the memory that records would.
 #[derive(Clone, Debug, Default)]
 pub struct EncodedKeys {
-    /// Fields `kvs`, one behind the other.
+    /// Fields `kvs`, one after the other.
     pub fields: Vec<Bytes>,
     /// How many there are.
     pub keys: usize,
@@ -403,7 +403,7 @@ pub enum WatchBody {
     Compacted(Revision),
     /// Events in order. Each is the encoded `events` field, tag and length included.
     Events {
-        /// The fields, ready to stand behind each other.
+        /// The fields, ready to stand one after the other.
         events: Vec<Bytes>,
         /// Whether more pieces of the same revision follow.
         fragment: bool,
@@ -415,7 +415,7 @@ pub enum WatchBody {
 /// Why a watcher was refused at creation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchRefusal {
-    /// Who asks may not.
+    /// The user lacks the permission.
     Denied(AuthReject),
     /// The watch ID is in use on the stream.
     DuplicateId,

@@ -1,4 +1,4 @@
-//! What the messages of `proto/` are made of, for whoever treats all of them alike.
+//! Descriptors of the messages of `proto/`, for code that handles any of them.
 
 use std::sync::LazyLock;
 

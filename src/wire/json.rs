@@ -24,8 +24,8 @@ impl Mapping {
         Some(Mapping { request: method.input(), answer: method.output() })
     }
 
-    /// Reads the requests that stand in `text` one behind the other, `count_max` at most; what
-    /// comes behind those is not looked at.
+    /// Reads the requests that stand in `text` one after the other, `count_max` at most; what
+    /// comes after those is not looked at.
     ///
     /// # Errors
     /// What is wrong with the first one that is no request of this method.
@@ -41,7 +41,7 @@ impl Mapping {
         Ok(requests)
     }
 
-    /// Writes an answer behind what `out` holds.
+    /// Writes an answer after what `out` holds.
     ///
     /// # Errors
     /// The bytes are no answer of this method.
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_stand_one_behind_the_other() {
+    fn requests_stand_one_after_the_other() {
         let read = |text: &str| mapping("Put").requests(text.as_bytes(), 3).map(|all| all.len());
         assert_eq!(read("").expect("nothing"), 0);
         assert_eq!(read(" \n").expect("nothing"), 0);

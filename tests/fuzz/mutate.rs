@@ -82,7 +82,7 @@ impl Mutator {
             bytes.push(self.prng.next_u64() as u8);
             return;
         }
-        // Headers more often than what is behind them.
+        // Headers more often than what is after them.
         let end = if self.prng.percent(60) { bytes.len().min(64) } else { bytes.len() };
         let at = self.below(end);
         match self.prng.below(8) {

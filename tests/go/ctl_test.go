@@ -280,7 +280,7 @@ type ctlRow struct {
 	loose bool // what is said of an error may differ
 }
 
-// ctl splits a line at blanks; what stands behind it is the input.
+// ctl splits a line at blanks; what stands after it is the input.
 func ctl(line string, input ...string) ctlRow {
 	return ctlRow{args: strings.Fields(line), input: strings.Join(input, "")}
 }
@@ -372,7 +372,7 @@ func (c *ctlClient) run(t *testing.T, row ctlRow) string {
 		// What is wrong with the words or the input each says in words of its own.
 		said, _, _ = strings.Cut(said[strings.LastIndex("\n"+said, "\nError: "):], " ")
 	}
-	// Behind the line that names the error etcdctl explains its flags.
+	// After the line that names the error etcdctl explains its flags.
 	said, _, _ = strings.Cut(said, "\nUsage:")
 	text := fmt.Sprintf("%s--- exit %d\n%s", out.String(), code, said)
 	return c.essence(text, member)

@@ -76,7 +76,7 @@ func TestCommandLine(t *testing.T) {
 	}
 }
 
-// TestFlagForms: one dash or two, the value beside or behind, the last wins.
+// TestFlagForms: one dash or two, the value beside or after it, the last wins.
 func TestFlagForms(t *testing.T) {
 	s := start(t, "-max-txn-ops", "7", "--max-txn-ops=1", "--pre-vote", "-strict-reconfig-check=false", "--log-level", "warn", "--log-level=info")
 	check(t, s, []step{

@@ -92,7 +92,7 @@ func TestRestore(t *testing.T) {
 		put, err := c.Put(context.Background(), "new", "1")
 		must(t, err)
 		if want := fmt.Sprint("revision ", put.Header.Revision-1); !strings.HasSuffix(before[0], want) {
-			t.Errorf("%q goes on with %d behind %s", origin, put.Header.Revision, before[0])
+			t.Errorf("%q goes on with %d after %s", origin, put.Header.Revision, before[0])
 		}
 	}
 

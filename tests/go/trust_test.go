@@ -501,7 +501,7 @@ func TestTrustInServers(t *testing.T) {
 }
 
 // call has a client ask a server with this certificate, and gives whether it
-// went on behind the handshake. What it said is complete if it did not.
+// went on after the handshake. What it said is complete if it did not.
 func call(t *testing.T, row *trustRow, config *tls.Config, command, flags, env []string) (bool, string) {
 	t.Helper()
 	config.NextProtos = []string{"h2"}

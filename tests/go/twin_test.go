@@ -201,7 +201,7 @@ func (g *generator) hashRevision() int64 {
 }
 
 // streamRequest keeps clear of a target without an order: etcd sorts each chunk by it and then
-// goes on behind the last key shown, so that keys are left out or shown twice.
+// goes on after the last key shown, so that keys are left out or shown twice.
 func (g *generator) streamRequest() string {
 	text := g.rangeRequest()
 	ordered := strings.Contains(text, "sort_order:1") || strings.Contains(text, "sort_order:2")

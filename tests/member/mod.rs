@@ -400,7 +400,7 @@ pub fn delete(key: &str, end: &str) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest { key: bytes(key), range_end: bytes(end), ..Default::default() }
 }
 
-/// A key with its value, create and mod revision and version: `k=v/2.3.2`, `@lease` behind it.
+/// A key with its value, create and mod revision and version: `k=v/2.3.2`, `@lease` after it.
 pub fn shown(kv: &mvccpb::KeyValue) -> String {
     let (key, value) = (String::from_utf8_lossy(&kv.key), String::from_utf8_lossy(&kv.value));
     let lease = if kv.lease == 0 { String::new() } else { format!("@{}", kv.lease) };
@@ -411,7 +411,7 @@ pub fn all_shown(kvs: &[mvccpb::KeyValue]) -> String {
     kvs.iter().map(shown).collect::<Vec<_>>().join(" ")
 }
 
-/// An event: `+` or `-` and what it is about, the version before it behind `<`.
+/// An event: `+` or `-` and what it is about, the version before it after `<`.
 pub fn event_shown(event: &mvccpb::Event) -> String {
     let sign = if event.r#type == 0 { "+" } else { "-" };
     let kv = event.kv.as_ref().map(shown).unwrap_or_default();

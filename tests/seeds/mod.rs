@@ -23,7 +23,7 @@ pub fn first_line(why: &(dyn Any + Send)) -> String {
 /// Seconds that this process has used of the processors.
 pub fn cpu_s() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").expect("Linux");
-    // Behind the name, which may have spaces: a hundredth of a second each, for itself and for the
+    // After the name, which may have spaces: a hundredth of a second each, for itself and for the
     // kernel on its behalf.
     let (_, fields) = stat.rsplit_once(')').expect("a name in brackets");
     let ticks = fields.split_whitespace().skip(11).take(2);

@@ -50,7 +50,7 @@ fn revoke() -> Request {
 }
 
 #[test]
-fn what_was_let_in_before_a_role_is_revoked_writes_nothing_behind_it() {
+fn what_was_let_in_before_a_role_is_revoked_writes_nothing_after_it() {
     let mut rig = rig_of_ada();
     let (here, there) = (rig.key(0, 0), rig.key(1, 0));
     assert!(ask_as(&mut rig, "ada", put(&here, "1")).is_ok());
@@ -75,7 +75,7 @@ fn what_was_let_in_before_a_role_is_revoked_writes_nothing_behind_it() {
 }
 
 #[test]
-fn what_was_asked_before_it_was_switched_on_needs_a_name_behind_it() {
+fn what_was_asked_before_it_was_switched_on_needs_a_name_after_it() {
     let mut rig = rig_of_ada();
     let key = rig.key(0, 0);
     assert!(ask_as(&mut rig, "root", Request::Auth(AuthRequest::Disable)).is_ok());

@@ -8,7 +8,7 @@ use ringbolt::wire::mvccpb;
 
 use super::*;
 
-/// A member that makes a checkpoint behind every write and keeps few pages in memory.
+/// A member that makes a checkpoint after every write and keeps few pages in memory.
 fn paged() -> Rig {
     let mut plan = MachinePlan::new(2, 2, 1);
     plan.node.checkpoint_behind = (1, u64::MAX);
@@ -222,7 +222,7 @@ fn a_checkpoint_knows_who_has_waited_for_a_compaction_for_long() {
 }
 
 #[test]
-fn the_size_falls_behind_a_compaction_though_nothing_else_is_written() {
+fn the_size_falls_after_a_compaction_though_nothing_else_is_written() {
     let mut plan = MachinePlan::new(2, 2, 1);
     plan.node.checkpoint_behind = (1, u64::MAX);
     let mut rig = Rig::new(plan);
@@ -238,7 +238,7 @@ fn the_size_falls_behind_a_compaction_though_nothing_else_is_written() {
     assert!(rig.ask(0, compact(41)).is_ok());
     rig.run();
     let after = rig.machine.shared.store_bytes();
-    assert!(after * 4 < before, "{before} B in use before, {after} behind it");
+    assert!(after * 4 < before, "{before} B in use before, {after} after it");
 }
 
 #[test]

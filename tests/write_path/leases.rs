@@ -7,7 +7,7 @@ fn no_key_outlives_its_lease() {
     let mut rig = rig();
     let b = rig.key(1, 0);
     assert!(rig.ask(0, grant(7)).is_ok());
-    // A put before the latch is deleted with the lease, one behind it is refused.
+    // A put before the latch is deleted with the lease, one after it is refused.
     let early = rig.call(1, Request::Put(put_of(&b, "early", 7)));
     rig.step(1);
     let revoke = rig.call(0, Request::LeaseRevoke(LeaseId(7)));
@@ -40,13 +40,13 @@ fn a_key_that_moved_to_another_lease_stays() {
 }
 
 #[test]
-fn a_lease_that_is_being_granted_is_there_for_what_comes_behind_it() {
+fn a_lease_that_is_being_granted_is_there_for_what_comes_after_it() {
     let mut rig = rig();
     let b = rig.key(1, 0);
     let granted = rig.call(0, grant(7));
     rig.step(0);
-    // The grant stands behind revision 1 and no shard knows of it. The second core's put takes
-    // revision 2, so that what rests on it stands behind the grant too.
+    // The grant stands after revision 1 and no shard knows of it. The second core's put takes
+    // revision 2, so that what rests on it stands after the grant too.
     let first = rig.call(1, put(&b, "x"));
     rig.step(1);
     let on_it = rig.call(1, if_version(&b, 1, Op::RequestPut(put_of(&b, "y", 7))));

@@ -110,7 +110,7 @@ fn a_cut_waits_for_the_reads_that_need_what_it_takes() {
 }
 
 #[test]
-fn a_txn_that_reads_the_past_is_wholly_before_a_compaction_or_behind_it() {
+fn a_txn_that_reads_the_past_is_wholly_before_a_compaction_or_after_it() {
     let mut rig = rig();
     let b = rig.key(1, 0);
     assert_eq!(revision(Some(rig.ask(1, put(&b, "v")))), 2);

@@ -16,7 +16,7 @@ fn alarm(rig: &mut Rig, action: pb::alarm_request::AlarmAction) -> usize {
 fn an_alarm_that_is_disarmed_while_the_log_waits_for_its_checkpoint_stays_so() {
     use pb::alarm_request::AlarmAction::{Deactivate, Get};
     let mut plan = MachinePlan::new(1, 1, 1);
-    // With room for the alarm behind what fills it.
+    // With room for the alarm after what fills it.
     plan.layout.segment_bytes = 8 << 20;
     let mut rig = Rig::new(plan);
     let value = "x".repeat(1 << 20);

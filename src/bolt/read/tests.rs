@@ -141,7 +141,7 @@ fn the_newest_intact_meta_page_counts() {
     let mut file = two_buckets();
     // The newer one is damaged: the other names a root that is not there.
     file.bytes[40] ^= 1;
-    let what = "it is named and lies behind the file's last page";
+    let what = "it is named and lies beyond the file's last page";
     assert_eq!(all(&file), Err(BoltError::Page { page: 99, what }));
     file.bytes[4096 + 40] ^= 1;
     assert!(matches!(all(&file), Err(BoltError::NoBolt(_))));

@@ -153,7 +153,7 @@ impl Axis {
     }
 }
 
-/// A round figure without the zeros behind its point.
+/// A round figure without the zeros after its point.
 fn label(value: f64, show: fn(f64) -> String) -> String {
     let text = show(value);
     let end = text.find(|c: char| c != '.' && !c.is_ascii_digit()).unwrap_or(text.len());

@@ -20,7 +20,7 @@ const SEARCH: &str = "max";
 /// Saved runs, as they are called in place of a scenario.
 const SAVED: &str = "show";
 
-/// Runs what the words behind `bench` ask for and gives the exit code: 0 for a result, 1 when there
+/// Runs what the words after `bench` ask for and gives the exit code: 0 for a result, 1 when there
 /// is none, 2 when the words make no sense.
 pub fn main(
     words: impl Iterator<Item = OsString>,

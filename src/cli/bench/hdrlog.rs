@@ -51,7 +51,7 @@ pub fn write(runs: &[BenchRun]) -> Result<String, String> {
     String::from_utf8(out).map_err(|why| failed(&why))
 }
 
-/// One line that no reader takes for a header: those begin with a bracket right behind the mark.
+/// One line that no reader takes for a header: those begin with a bracket right after the mark.
 fn comment(text: &str) -> String {
     let line = text.chars().map(|c| if c.is_control() { ' ' } else { c });
     format!(" {}", line.collect::<String>())

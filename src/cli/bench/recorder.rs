@@ -13,7 +13,7 @@ use crate::base::Tick;
 use super::latencies::Latencies;
 use super::result::{Point, Series};
 
-/// Error texts that a series tells apart; what comes behind is counted together.
+/// Error texts that a series tells apart; what comes after is counted together.
 pub const ERROR_TEXTS_MAX: usize = 32;
 /// The text for those.
 const OTHER_ERRORS: &str = "other errors";

@@ -24,7 +24,7 @@ pub struct BenchRun {
     pub started_unix_ms: u64,
     /// How long it ran before anything counted.
     pub warmup_seconds: f64,
-    /// How long it counted. The drain behind it is not part of it.
+    /// How long it counted. The drain after it is not part of it.
     pub measured_seconds: f64,
     /// What the scenario was set to.
     pub parameters: Vec<Parameter>,
@@ -75,7 +75,7 @@ pub struct Series {
     pub intended: u64,
     /// Of these, sent.
     pub started: u64,
-    /// Of these, answered well, within the window or in the drain behind it.
+    /// Of these, answered well, within the window or in the drain after it.
     pub done: u64,
     /// Answered well within the window, whenever they were due: the rate comes from these.
     pub in_window: u64,
@@ -94,7 +94,7 @@ pub struct Series {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Point {
-    /// When it began, since the window opened. Points behind the window are of the drain.
+    /// When it began, since the window opened. Points after the window are of the drain.
     pub at_ms: u64,
     /// How long it was.
     pub length_ms: u64,

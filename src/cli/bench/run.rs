@@ -22,7 +22,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::endpoint::Endpoint;
 use crate::runtime::process::procfs::{self, ProcSample};
 
-/// Behind the last answer, for events that are still under way to watchers.
+/// After the last answer, for events that are still under way to watchers.
 const LINGER_MS: u64 = 300;
 /// Between the word to begin and the first operation, so that all threads begin together.
 const LEAD_MS: u64 = 3;
@@ -221,7 +221,7 @@ impl<'c> RunCoordinator<'c> {
         }
     }
 
-    /// Until something is to be done.
+    /// Until something has to be done.
     fn pause(&self, now: Tick) -> Duration {
         let tick = self.opens.map(|_| self.ticks.plus_ms(1_000));
         let ahead = |at: &Tick| *at > now;
@@ -344,7 +344,7 @@ impl<'c> RunCoordinator<'c> {
     }
 }
 
-/// The process behind an endpoint of this machine.
+/// The process at an endpoint of this machine.
 fn local_listener(endpoint: &Endpoint) -> Option<u32> {
     procfs::listener(endpoint.local_port()?)
 }

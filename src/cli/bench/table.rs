@@ -21,7 +21,7 @@ pub(super) const NOTES: &str = "Notes";
 pub(super) struct Grid {
     pub(super) title: &'static str,
     pub(super) head: Vec<String>,
-    /// The run's position and the cells behind its name.
+    /// The run's position and the cells after its name.
     pub(super) rows: Vec<(usize, Vec<String>)>,
     /// Columns from this one on are figures, aligned to the right.
     pub(super) figures_from: usize,
@@ -66,7 +66,7 @@ pub(super) fn names<'a>(runs: &'a [BenchRun]) -> Vec<String> {
 /// One line about what was run.
 pub(super) fn headline(run: &BenchRun) -> String {
     format!(
-        "{} on {}, {} s measured behind {} s of warm-up, from {}",
+        "{} on {}, {} s measured after {} s of warm-up, from {}",
         run.scenario,
         run.endpoints.join(" "),
         units::digits(run.measured_seconds),
@@ -279,7 +279,7 @@ mod tests {
         let started = units::date(run.started_unix_ms);
         let found = text(&[run]);
         let expect = "\
-ringbolt: put on 127.0.0.1:2379, 5.00 s measured behind 1.00 s of warm-up, from \
+ringbolt: put on 127.0.0.1:2379, 5.00 s measured after 1.00 s of warm-up, from \
 STARTED
   clients=1000 value-bytes=256
 

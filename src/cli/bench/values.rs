@@ -3,8 +3,8 @@
 //! An object of Kubernetes that is written again is the same object: it differs from what it was in
 //! its stamp alone, and from others in all that real ones differ in. Random bytes are never alike.
 //!
-//! A stamp says when the write was due and which run it belongs to. Whoever sees the value later,
-//! in a watch event for one, knows how long it took from then.
+//! A stamp says when the write was due and which run it belongs to. A watcher that sees the value
+//! later, in a watch event for one, knows how long it took from then.
 
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -166,7 +166,7 @@ fn field(out: &mut Vec<u8>, number: u8, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// An object in protobuf behind Kubernetes' magic, with as much of managed fields and of
+/// An object in protobuf after Kubernetes' magic, with as much of managed fields and of
 /// specification as its size asks for. What differs between real objects is drawn at random.
 fn object(kind: &str, bytes: usize, prng: &mut Prng) -> GeneratedValue {
     let version = if kind == "Lease" { "coordination.k8s.io/v1" } else { "v1" };

@@ -39,7 +39,7 @@ pub(super) enum CtlInvocation {
 }
 
 impl CtlInvocation {
-    /// Reads the words behind the program's name; `all` are the commands to choose from.
+    /// Reads the words after the program's name; `all` are the commands to choose from.
     pub(super) fn parse(
         all: &[&'static CtlCommand],
         words: impl IntoIterator<Item = Vec<u8>>,

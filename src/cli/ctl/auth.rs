@@ -109,7 +109,7 @@ fn enable(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let enable =
         || api.ask::<pb::AuthEnableResponse>(auth!("AuthEnable"), &pb::AuthEnableRequest {});
     match enable() {
-        // Whoever made a user root meant it to have that role.
+        // An operator who made a user root meant it to have that role.
         Err(why) if why.text == "etcdserver: root user does not have root role" => {
             let (name, role) = ("root".to_owned(), "root".to_owned());
             let request = pb::AuthRoleAddRequest { name: name.clone() };
@@ -306,7 +306,7 @@ fn span(key: &[u8], end: &[u8]) -> Vec<u8> {
     }
 }
 
-/// The keys that the words and flags behind a role name.
+/// The keys that the words and flags after a role name.
 fn permitted(args: &CtlArgs, words: &[Vec<u8>]) -> Result<(Bytes, Bytes), CtlError> {
     let bad = |text: &str| Err(CtlError::new(BAD_ARGS, text));
     let open = Bytes::from_static(b"\0");

@@ -136,7 +136,7 @@ impl EndpointHealth {
         let asked = connect(args, endpoint).and_then(|api| {
             let request = pb::RangeRequest { key: "health".into(), ..Default::default() };
             match api.ask::<pb::RangeResponse>(path::RANGE, &request) {
-                // Whoever may not read the key was refused by a cluster that works.
+                // A user who may not read the key was refused by a cluster that works.
                 Err(why) if why.text != "etcdserver: permission denied" => Err(why),
                 _ => Ok(api),
             }
@@ -328,7 +328,7 @@ fn save(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
         bytes += piece.blob.len() as u64;
         version = piece.version;
     }
-    // A store is whole blocks, with its checksum behind.
+    // A store is whole blocks, with its checksum at the end.
     if bytes % DISK_BLOCK_BYTES != SHA256_BYTES {
         let text = format!("sha256 checksum not found [bytes: {bytes}]");
         return Err(CtlError::new(FAILED, text));

@@ -40,7 +40,7 @@ pub(super) const COMMANDS: [CtlCommand; 5] = [
         name: "put",
         words: "KEY [VALUE]",
         about: "Writes a key. A VALUE that is not given is read from standard input. One that \
-                begins with a dash stands behind a --, as in: put KEY -- VALUE",
+                begins with a dash comes after a --, as in: put KEY -- VALUE",
         flags: &[
             flag("lease", "0", "ID of a lease to attach the key to, in hexadecimal"),
             flag("prev-kv", "false", "also show the previous value"),

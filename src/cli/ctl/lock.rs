@@ -47,7 +47,7 @@ enum LockInput {
     Expired,
     /// We hold the name, as of this revision; or never will.
     Won(Result<i64, CtlError>),
-    /// Somebody leads.
+    /// A candidate leads.
     Leader(pb::RangeResponse),
 }
 
@@ -224,7 +224,7 @@ fn by_age(prefix: &[u8], order: SortOrder) -> pb::RangeRequest {
     }
 }
 
-/// Watches keys until `is_last` is told of a change that it waited for. Gives the revision behind
+/// Watches keys until `is_last` is told of a change that it waited for. Gives the revision after
 /// that.
 fn watch(
     api: &Api,

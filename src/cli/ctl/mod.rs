@@ -156,7 +156,7 @@ impl Ctl<'_> {
         written.map_err(|_| CtlError::new(CLOSED, ""))
     }
 
-    /// Writes to the other stream. Whoever closed it does not want the text.
+    /// Writes to the other stream. A reader that closed it does not want the text.
     fn warn(&mut self, text: &str) {
         let _ = writeln!(self.err, "{text}");
     }
@@ -214,7 +214,7 @@ fn run(
     }
     args.ask_password()?;
     if args.is_on("debug") {
-        // Whoever closed the stream does not want the text.
+        // A reader that closed the stream does not want the text.
         let _ = err.write_all(args.described().as_bytes());
     }
     let format = Format::read(&args)?;

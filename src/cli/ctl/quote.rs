@@ -55,7 +55,7 @@ pub(super) fn unquoted(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     }
 }
 
-/// Reads an escape behind its backslash.
+/// Reads an escape after its backslash.
 fn escape<'t>(text: &'t [u8], out: &mut Vec<u8>) -> Option<&'t [u8]> {
     let (first, rest) = text.split_first()?;
     if let Some((_, byte)) = LETTERS.iter().find(|(letter, _)| letter == first) {

@@ -101,7 +101,7 @@ fn open(dir: &str) -> Result<(), String> {
     DataDir::open(Path::new(dir), || Err(format!("{dir} holds no store"))).map(drop)
 }
 
-/// The version of etcd's API, without what is behind its second number.
+/// The version of etcd's API, without what is after its second number.
 fn api_version() -> &'static str {
     ETCD_VERSION.rsplit_once('.').map_or(ETCD_VERSION, |(api, _)| api)
 }

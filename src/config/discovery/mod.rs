@@ -22,7 +22,7 @@ use super::Config;
 use super::args::GivenSettings;
 use super::validate::{flag_is_on, list_of, ms_of, text_of};
 
-/// Who knows the first members.
+/// The service that names the first members.
 #[derive(Clone, Debug)]
 pub enum Discovery {
     /// The SRV records of a domain.
@@ -68,7 +68,7 @@ impl fmt::Debug for Service {
 }
 
 impl Config {
-    /// Who knows the first members; `None`: the flags name them.
+    /// The service that names the first members; `None`: the flags name them.
     ///
     /// # Errors
     /// A sentence that names the flag.

@@ -84,7 +84,7 @@ pub fn resign() -> Box<dyn CallMachine> {
     Box::new(election::Resign)
 }
 
-/// A status with etcd's text and the code that it has behind these services.
+/// A status with etcd's text and the code that it has in these services.
 fn unknown(reject: Reject) -> Status {
     Status { code: Code::Unknown, ..Status::from(reject) }
 }
@@ -104,7 +104,7 @@ fn prefix_of(name: &[u8]) -> Bytes {
     prefix.freeze()
 }
 
-/// The end of a queue's range: "0" is the byte behind "/".
+/// The end of a queue's range: "0" is the byte after "/".
 fn end_of(prefix: &Bytes) -> Bytes {
     let mut end = BytesMut::from(&prefix[..]);
     if let Some(last) = end.last_mut() {

@@ -7,7 +7,7 @@
 //!     └────────────────── one of them was deleted ◀──┘
 //! ```
 //!
-//! Where that cannot be found out, the own key is taken away and the turn has failed: whoever
+//! Where that cannot be found out, the own key is taken away and the turn has failed: a client that
 //! gets an error does not hold the lock and must not stand in its way.
 //!
 //! One read answers both questions as of one revision, so a lock is never given to a key that

@@ -52,7 +52,7 @@ pub(super) struct Http2Bridge<'a, P> {
     /// What the client sent ahead.
     pub(super) input: &'a mut BytesMut,
     pub(super) ctx: &'a Rc<FrontendContext>,
-    /// Who judged the call, and judges it as one of HTTP/2.
+    /// The handler that has checked the call, and checks it again over HTTP/2.
     pub(super) handler: &'a Rc<dyn HttpHandler>,
 }
 
@@ -60,7 +60,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Http2Bridge<'_, P> {
     /// Serves a call over the free slot `connection`. False when the client's connection is over.
     pub(super) async fn carry(mut self, connection: u32, call: Carried) -> bool {
         let (near, far) = tokio::io::duplex(SEND_BUFFER_BYTES);
-        // Whoever speaks JSON is nobody without a token: a certificate may be that of a proxy.
+        // A JSON client is anonymous without a token: its certificate may be that of a proxy.
         let (ctx, handler) = (Rc::clone(self.ctx), Some(Rc::clone(self.handler)));
         let client = http2::ClientInfo { common_name: None, pings: Pings::Limited };
         let served = pin!(http2::serve(far, ctx, connection, client, handler));

@@ -61,7 +61,7 @@ pub async fn serve<P>(
         }
     }
     let end = conn.lane.ctx.port.now().plus_ms(HTTP1_WRITE_TIMEOUT_MS);
-    // Whoever hung up already is not told that we do.
+    // This fails if the client has closed the connection already.
     let _ = conn.lane.until(end, |cx| Pin::new(&mut conn.pipe).poll_shutdown(cx)).await;
 }
 
@@ -87,7 +87,7 @@ enum AfterRequest {
     Next,
     /// Nothing: the connection is over.
     Last,
-    /// A call of the API is to be served first.
+    /// A call of the API has to be served first.
     Call(Box<Carried>),
 }
 

@@ -19,7 +19,7 @@ pub(super) struct RequestHead {
     pub(super) request: Request<Bytes>,
     /// Bytes of the head.
     pub(super) bytes: usize,
-    /// Bytes of the body behind it; `None`: it comes in chunks.
+    /// Bytes of the body after it; `None`: it comes in chunks.
     pub(super) body_bytes: Option<usize>,
     /// The most that such a body may have.
     pub(super) body_bytes_max: usize,

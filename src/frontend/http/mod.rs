@@ -46,7 +46,7 @@ pub enum Scope {
     Client {
         /// Origins whose pages may read the answers; `None`: all.
         cors: Option<Vec<String>>,
-        /// Who may call the API in JSON.
+        /// Clients that may call the API in JSON.
         callers: GatewayAccess,
         /// Host names that a request in the clear may be for; `None`: all.
         host_whitelist: Option<Vec<String>>,
@@ -59,13 +59,13 @@ pub enum Scope {
     Peers(PeerSite),
 }
 
-/// Who may call the API in JSON.
+/// Clients that may call the API in JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GatewayAccess {
     /// Nobody: there is no gateway.
     Nobody,
     /// Programs. A browser lets a page of any site send a request and only keeps the answer from
-    /// it, so without a list that somebody has thought about a page's call is refused.
+    /// it, so without a list that the operator has thought about a page's call is refused.
     Programs,
     /// Programs, and pages that may read the answer.
     Pages,

@@ -1,4 +1,4 @@
-//! What a request's target says behind its path, and which host it is for.
+//! What a request's target says after its path, and which host it is for.
 
 use bytes::Bytes;
 use http::{Request, Uri, header};

@@ -7,7 +7,7 @@ use http::{Response, StatusCode};
 const PLAIN: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
 
-/// Who besides the asking program may read an answer.
+/// Origins of web pages that may read an answer.
 #[derive(Clone, Debug)]
 pub(super) enum CorsOrigin {
     /// Nothing is said of it.
@@ -70,7 +70,7 @@ impl HttpReply {
         HttpReply::error(StatusCode::NOT_FOUND, "404 page not found")
     }
 
-    /// The same request is to be made for another path.
+    /// The same request has to be made for another path.
     pub(super) fn moved(target: &str) -> HttpReply {
         let mut reply = HttpReply { status: StatusCode::TEMPORARY_REDIRECT, ..HttpReply::empty() };
         if let Ok(target) = HeaderValue::from_str(target) {

@@ -13,7 +13,7 @@ use crate::shard::pages::{FileId, PageFault, PageOp, ReadOutcome};
 use crate::shard::store::{CheckpointEnd, WorkError};
 use crate::shard::wal::ChainPoint;
 
-/// A checkpoint that found no space is tried again behind so long.
+/// A checkpoint that found no space is tried again after so long.
 const CHECKPOINT_RETRY_MS: u64 = 1_000;
 /// The part of its rests that a checkpoint keeps then.
 const AWAITED_PAUSE_SHARE: u64 = 8;

@@ -70,7 +70,7 @@ pub(super) struct RangePart {
     held: Option<Reservation>,
 }
 
-/// Asks that are answered one behind the other.
+/// Asks that are answered one after the other.
 #[derive(Debug)]
 pub(super) struct Asks {
     at: Revision,
@@ -212,7 +212,7 @@ impl Applier {
         self.slice(ctx, ReadJob::HistoryWindow(core, number, Box::new(cursor)), out);
     }
 
-    /// One slice of a read; what is left goes behind the others, or waits for its page.
+    /// One slice of a read; what is left goes after the others, or waits for its page.
     pub(super) fn slice(&mut self, ctx: &mut StepContext, mut job: ReadJob, out: &mut Outbox) {
         match self.step(ctx, &mut job) {
             Ok(Some((core, mail))) => ctx.send_core(core, mail, out),

@@ -3,7 +3,7 @@
 //! ```text
 //! bucket  key                                   value
 //! key     revision i64, '_', sub u64, and a 't' mvccpb.KeyValue; of a deletion the key alone
-//!         behind a deletion, big-endian
+//!         after a deletion, big-endian
 //! lease   its ID, i64 big-endian                leasepb.Lease: ID, TTL, TTL that was left
 //! alarm   etcdserverpb.AlarmMember              none
 //! meta    finishedCompactRev,                   as a key of the bucket key
@@ -143,7 +143,7 @@ impl<S: BoltSource> EtcdFile<S> {
         Ok(Some(Effect::Grant { id: LeaseId(id), ttl_s }))
     }
 
-    /// Who may do what.
+    /// Users and roles.
     pub(super) fn access(&self) -> Result<Vec<Effect>, ImportError> {
         let mut found = Vec::new();
         let kinds = [

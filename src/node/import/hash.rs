@@ -33,7 +33,7 @@ pub fn hash_kv<S: BoltSource>(
 ) -> Result<FileHash, ImportError> {
     let compact = file.facts().compact;
     let mut newest = compact.max(Revision::EMPTY);
-    // The last change of each key, with whether it is live behind it.
+    // The last change of each key, with whether it is live after it.
     let mut last: BTreeMap<u128, (ChangeId, bool)> = BTreeMap::new();
     each(file, &mut |entry, place, is_tombstone| {
         newest = newest.max(place.0);

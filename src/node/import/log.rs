@@ -3,7 +3,7 @@
 //! ```text
 //! file    <sequence>-<index>.wal, 16 hex digits each: the first index that may stand in it
 //! frame   length u64, little-endian: bytes of the record in the low 56 bits, of its padding in the
-//!         three above them; the record, walpb.Record; the padding. Behind the last one: zeros
+//!         three above them; the record, walpb.Record; the padding. After the last one: zeros
 //! record  type (2: an entry of raft), checksum, data
 //! ```
 

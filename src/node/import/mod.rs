@@ -138,7 +138,7 @@ pub struct Import<S> {
     changes: BucketCursor,
     shards: Vec<OfflineShard>,
     router: Router,
-    /// The new log begins behind it.
+    /// The new log begins after it.
     start: ChainPoint,
     stage: ImportStage,
     /// Added to the last revision, and all up to there compacted.

@@ -84,7 +84,7 @@ fn lived(seed: u64, turns: u64) -> (Rig, Vec<Event>) {
     (rig, events)
 }
 
-/// What an etcd keeps of it behind a compaction.
+/// What an etcd keeps of it after a compaction.
 fn kept(events: &[Event], compact: i64) -> Etcd {
     let mut etcd = Etcd::default();
     let all = events.iter().map(|event| (event, event.kv.as_ref().expect("a key")));

@@ -1,4 +1,4 @@
-//! Who may do what: decided under a latch over all shards. Evaluation compares with what is decided
+//! Users and roles: decided under a latch over all shards. Evaluation compares with what is decided
 //! from that moment on, so that each write is wholly before a change or wholly after it. Only what
 //! is committed lets calls in.
 

@@ -53,13 +53,13 @@ pub(super) enum AlarmChange {
 }
 
 impl OperationKind {
-    /// Who was let in for it before all shards were latched, if anyone.
+    /// The call that was let in for it before all shards were latched, if anyone.
     pub(super) fn admitted(&self) -> Option<Origin> {
         match self {
             OperationKind::Write(origin, ..) => Some(*origin),
             OperationKind::Revoke(asked, _) => asked.as_ref().map(|(origin, _)| *origin),
             OperationKind::Compact(origin, ..) | OperationKind::Alarm(origin, _) => *origin,
-            // It is let in anew.
+            // It is let in again.
             OperationKind::Access(..) => None,
         }
     }

@@ -25,7 +25,7 @@ const CHECKPOINT_LOG_SPAN: u64 = 4;
 /// Checkpoints of this member's shards.
 #[derive(Debug)]
 pub(super) struct Checkpoints {
-    /// The last entry that was published, and the store's revision behind it.
+    /// The last entry that was published, and the store's revision after it.
     last: ((RaftIndex, Term), Revision),
     /// Records and bytes of log since the newest checkpoint began.
     records: u64,
@@ -44,7 +44,7 @@ pub(super) struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// Of a member whose log holds `log_bytes` behind `at`, up to the entry `found`.
+    /// Of a member whose log holds `log_bytes` after `at`, up to the entry `found`.
     pub(super) fn new(
         at: (RaftIndex, Term),
         revision: Revision,
@@ -57,7 +57,7 @@ impl Checkpoints {
             found,
             wanted: false,
             under_way: BTreeSet::new(),
-            // Unknown, so the first one waits as behind a costly one.
+            // Unknown, so the first one waits as after a costly one.
             written: u64::MAX,
             writing: 0,
             overdue: 0,
@@ -84,7 +84,7 @@ impl Checkpoints {
         self.last.0
     }
 
-    /// Whether a sixteenth of the records is there behind which one is due anyway.
+    /// Whether a sixteenth of the records is there after which one is due anyway.
     pub(super) fn is_worthwhile(&self, records_max: u64) -> bool {
         self.records >= records_max / 16
     }
@@ -101,7 +101,7 @@ impl Checkpoints {
         part(self.records, records_max).max(part(self.bytes, self.due_bytes(bytes_max)))
     }
 
-    /// Bytes of log behind which the next one is due, `most` at the latest. The less the last one
+    /// Bytes of log after which the next one is due, `most` at the latest. The less the last one
     /// wrote the sooner it is, and the less a start has to read. It writes about one leaf for each
     /// record, so it costs next to nothing where a crash has voided most of the log.
     fn due_bytes(&self, most: u64) -> u64 {
@@ -128,7 +128,7 @@ impl MemberLog {
         let Checkpoints { last, records, bytes, wanted, under_way, overdue, .. } =
             &mut self.checkpoints;
         let (at, revision) = *last;
-        // Only an entry of this life lies behind all that a crash has voided.
+        // Only an entry of this life lies after all that a crash has voided.
         let is_due = *wanted || (at.0 > self.found && due_permille >= 1000);
         if !is_due || is_behind || !under_way.is_empty() || !ctx.shared.has_room() {
             return false;
@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_next_checkpoint_comes_sooner_behind_a_cheap_one() {
+    fn the_next_checkpoint_comes_sooner_after_a_cheap_one() {
         let start = (RaftIndex(0), Term(0));
         let mut checkpoints = Checkpoints::new(start, Revision(1), (RaftIndex(0), 0));
         assert_eq!(checkpoints.due_bytes(128 << 20) >> 20, 32, "no record costs no page");

@@ -12,7 +12,7 @@ use crate::node::mail::ToShard;
 use crate::node::{Outbox, StepContext};
 use crate::shard::pages::HeldPages;
 
-/// Who copies the store, and how far that is. One copies at a time.
+/// The copy of the store that is under way, and its progress. There is one at a time.
 #[derive(Debug, Default)]
 pub(super) enum Lending {
     #[default]
@@ -25,7 +25,7 @@ pub(super) enum Lending {
 }
 
 impl Lending {
-    /// Whether somebody waits for a checkpoint.
+    /// Whether a copy waits for a checkpoint.
     pub(super) fn is_awaited(&self) -> bool {
         matches!(self, Lending::Due(_) | Lending::Begun(..))
     }
@@ -46,7 +46,7 @@ impl Lending {
 }
 
 impl MemberLog {
-    /// Somebody wants to copy the store. Only one can at a time. It takes no quorum, since the
+    /// A member wants to copy the store. Only one can at a time. It takes no quorum, since the
     /// members that would form one may be those that need a store.
     pub(in crate::node) fn lend(&mut self, copy: u64, out: &mut Outbox) {
         if self.lending.copy().is_some() || !self.has_begun || !self.state.members.is_recorded() {
@@ -67,7 +67,7 @@ impl MemberLog {
         }
     }
 
-    /// The copy has ended, or whoever made it is gone.
+    /// The copy has ended, or the member that made it is gone.
     pub(in crate::node) fn take_back(
         &mut self,
         ctx: &mut StepContext,

@@ -21,8 +21,8 @@ const NO_ROOM: &str = "the log is full: there is no space for another segment, n
 #[derive(Debug)]
 pub(super) struct LogSpace {
     look_at: Tick,
-    /// The alarm was raised for this want of space. Whoever disarms it knows: it is raised again if
-    /// what is done about it does not help, or if space came and went.
+    /// The alarm was raised for this want of space. An operator who disarms it knows: it is raised
+    /// again if what is done about it does not help, or if space came and went.
     is_told: bool,
     /// A checkpoint was begun for it. One that was under way already may cover too little.
     has_begun: bool,
@@ -46,7 +46,7 @@ impl MemberLog {
     }
 
     /// Looks for room in the log if there is none ahead. Ends a lone member if there is none to be
-    /// had and somebody needs it.
+    /// had and a write needs it.
     pub(super) fn make_room(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
         if self.log_space.tries > 0 && self.wal.has_free_lane() {
             self.log_space.tries = 0;

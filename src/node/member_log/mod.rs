@@ -477,7 +477,7 @@ impl MemberLog {
         }
         self.state.publish_access(ctx);
         moved |= self.begin_checkpoint(ctx, out);
-        // Said before looking again: who makes room from here on rings this core.
+        // Said before looking again: a core that makes room from here on rings this core.
         ctx.shared.want_room(!self.group.committed.is_empty());
         if moved {
             ctx.advance_visible(out);

@@ -155,7 +155,7 @@ pub(in crate::node) fn watched(rig: &mut Rig, start_revision: i64) -> Vec<mvccpb
     }
 }
 
-/// A page file as whoever reads all of it sees it.
+/// The whole content of a page file.
 struct Read<'a> {
     disk: &'a SimPageDisk,
     file: FileId,

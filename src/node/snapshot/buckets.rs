@@ -60,7 +60,7 @@ impl Contents {
     }
 }
 
-/// A lease as etcd keeps it. What is left of its time is not kept: it begins anew, as here.
+/// A lease as etcd keeps it. What is left of its time is not kept: it begins again, as here.
 #[derive(Clone, PartialEq, prost::Message)]
 struct SnapshotLease {
     #[prost(int64, tag = "1")]

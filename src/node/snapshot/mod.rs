@@ -35,7 +35,7 @@ pub use buckets::{Bucket, Contents};
 
 /// Snapshots under way at a time. One more is refused.
 const SNAPSHOTS_MAX: usize = 2;
-/// How often it is looked whether somebody still wants a snapshot.
+/// Time between two checks whether a client still wants a snapshot.
 const SNAPSHOT_LOOK_MS: u64 = 1_000;
 
 /// Work for the keeper of the scratch files. It is done in order, and answered by
@@ -71,9 +71,9 @@ pub(super) struct SnapshotBuilder {
 #[derive(Debug)]
 struct Saving {
     number: u64,
-    /// Alive while somebody wants it.
+    /// Alive while a client wants it.
     ticket: Weak<SnapshotTicket>,
-    /// Who waits for the next part.
+    /// The call that waits for the next part.
     waiting: Option<Origin>,
     /// When a part was last asked for or answered.
     touched: Tick,
@@ -107,9 +107,9 @@ struct Gathering {
 /// What is read next of a shard.
 #[derive(Clone, Debug)]
 enum SnapshotStep {
-    /// Keys behind this one that are live at the compact revision.
+    /// Keys after this one that are live at the compact revision.
     Live(Option<Bytes>),
-    /// Changes behind this revision.
+    /// Changes after this revision.
     History(Revision),
 }
 
@@ -207,7 +207,7 @@ impl SnapshotBuilder {
         self.savings.push(saving);
     }
 
-    /// Snapshots that somebody wants, or that a read holds up.
+    /// Snapshots that a client wants, or that a read holds up.
     pub(super) fn under_way(&self) -> usize {
         self.savings.len()
     }

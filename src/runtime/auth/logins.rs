@@ -1,4 +1,4 @@
-//! Who callers are, and what their passwords come to: tokens, and bcrypt on threads of its own,
+//! Authentication of callers: tokens, and bcrypt on threads of its own,
 //! where it holds up nobody.
 
 use std::cell::RefCell;
@@ -45,7 +45,7 @@ impl Logins {
         self.tokens.learn(shared, self.clock.now());
     }
 
-    /// Who makes a call. Asked only while access is controlled.
+    /// The user of a call. Asked only while access is controlled.
     pub(in crate::runtime) fn caller(&self, credentials: &Credentials) -> Caller {
         match credentials {
             Credentials::None => Caller::Nobody,
@@ -130,7 +130,7 @@ impl ClientNetwork {
 /// Peers of a core's connections, by slot, with their addresses.
 pub(in crate::runtime) type Peers = Rc<RefCell<BTreeMap<u32, Option<SocketAddr>>>>;
 
-/// Where all cores bring their passwords: threads of their own, which come behind everything else
+/// Where all cores bring their passwords: threads of their own, which come after everything else
 /// that the machine has to do.
 pub(in crate::runtime) struct PasswordHasher {
     logins: Logins,

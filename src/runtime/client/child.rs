@@ -1,4 +1,4 @@
-//! Commands that a command line runs for somebody.
+//! Commands that a command line runs for its user.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

@@ -68,7 +68,7 @@ pub trait Handler {
     /// What waits to be written. The poller removes what it wrote.
     fn output(&mut self, link: usize) -> &mut Vec<u8>;
 
-    /// Called once per wake-up, behind everything that arrived: time passed.
+    /// Called once per wake-up, after everything that arrived: time passed.
     fn turn(&mut self, now: Tick, asks: &mut PollActions);
 }
 

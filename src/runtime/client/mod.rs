@@ -31,7 +31,7 @@ use crate::wire::client::{
 const READ_BYTES: usize = 256 << 10;
 /// Of the first bytes that a server sends, so many tell what it speaks.
 const GREETING_BYTES: usize = 16;
-/// Messages of a call that wait for whoever made it. Then nothing more is read.
+/// Messages of a call that its caller has not taken. Then nothing more is read.
 const MESSAGES_WAITING_MAX: usize = 16;
 
 /// Servers end connections that ping more often.
@@ -300,7 +300,7 @@ impl ClientShared {
         let mut greeting = Vec::new();
         let why = loop {
             match self.received(&buffer[..read]) {
-                // Whoever gave a call up does not want to hear of it.
+                // The caller has given the call up.
                 Ok(all) => all.into_iter().for_each(|(call, told)| drop(call.send(told))),
                 Err(why) => break why,
             }

@@ -1,4 +1,4 @@
-//! A secret from whoever sits at the terminal.
+//! Reads a secret from the terminal.
 
 use std::io::{self, Write};
 use std::os::fd::AsRawFd;

@@ -68,7 +68,7 @@ pub(in crate::runtime) struct EventLoop {
     applies: Arc<ApplyMetrics>,
     disk: RefCell<Option<LogDisk>>,
     pages: RefCell<Option<PageDisk>>,
-    /// Who keeps the scratch files of snapshots, on the orderer's core.
+    /// The thread that keeps the scratch files of snapshots, on the orderer's core.
     snapshot_writer: RefCell<Option<SnapshotWriter>>,
     frontend: RefCell<Weak<FrontendContext>>,
     /// Connections to other members, on the orderer's core, if there are any members.
@@ -137,7 +137,7 @@ impl EventLoop {
         *self.pages.borrow_mut() = Some(pages);
     }
 
-    /// Who keeps the scratch files of snapshots, on the orderer's core.
+    /// Sets the thread that keeps the scratch files of snapshots, on the orderer's core.
     pub(in crate::runtime) fn set_snapshot_writer(&self, keeper: SnapshotWriter) {
         *self.snapshot_writer.borrow_mut() = Some(keeper);
     }
@@ -218,8 +218,8 @@ impl EventLoop {
         &self.mailboxes.placement
     }
 
-    /// Sends a connection to another core, with its watches. Its other calls stay, so that they keep
-    /// their order.
+    /// Sends a connection to another core, with its watches. Its other calls stay, so that they
+    /// keep their order.
     pub(in crate::runtime) fn move_out(&self, to: CoreId, moving: MovingConnection) {
         let slot = moving.facts.slot;
         let (own, others) = self.inputs.take().into_iter().partition(|input| match input {
@@ -421,7 +421,7 @@ impl EventLoop {
         let mut unsent = self.unsent.borrow_mut();
         let mut posted: u64 = 0;
         for (to, mail) in mail.drain(..) {
-            // Behind what waits already: mail between two cores keeps its order.
+            // After what waits already: mail between two cores keeps its order.
             if unsent.iter().any(|(waiting, _)| *waiting == to) {
                 unsent.push_back((to, mail));
                 continue;

@@ -1,5 +1,5 @@
-//! A line in front of a counter, of which nobody can take all places: who stands there with many
-//! gives way to who comes with few, and all have their turns one after the other.
+//! A bounded queue that no client can fill alone: a client that has many places
+//! gives way to a client that comes with few, and all have their turns one after the other.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,8 +18,8 @@ impl<K: Copy + Ord, T> FairQueue<K, T> {
         FairQueue { places, taken: 0, waiting: BTreeMap::new(), turns: VecDeque::new() }
     }
 
-    /// Takes a place. What has to leave for it comes back: the newest of who has most, which may be
-    /// this very one.
+    /// Takes a place. What has to leave for it comes back: the newest of the client that has most,
+    /// which may be this very one.
     pub(in crate::runtime) fn enter(&mut self, who: K, what: T) -> Option<T> {
         let own = self.waiting.entry(who).or_default();
         if own.is_empty() {

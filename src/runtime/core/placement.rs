@@ -104,7 +104,7 @@ impl Placement {
         self.of(core).awake_ns.store(awake_ns, Relaxed);
     }
 
-    /// Decides anew if the window is over. For one core only.
+    /// Decides again if the window is over. For one core only.
     pub(in crate::runtime) fn decide(&self, now: Tick, window: &mut LoadWindow) {
         let (window_ms, percent) = match self.is_gathered.load(Relaxed) {
             true => (SPREAD_WINDOW_MS, SPREAD_PERCENT),

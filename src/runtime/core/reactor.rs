@@ -201,7 +201,7 @@ impl Reactor {
         }
     }
 
-    /// Wakes whoever has something to do; false if that is nobody.
+    /// Wakes the tasks that have work; false if there are none.
     fn look(&self) -> bool {
         self.collect();
         let mut ended = self.ended.take();

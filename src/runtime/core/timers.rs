@@ -58,7 +58,7 @@ impl TimerQueue {
         true
     }
 
-    /// When there is somebody to wake.
+    /// When the next timer is due.
     pub(in crate::runtime) fn next(&self) -> Option<Tick> {
         let waiting = self.waiting.borrow();
         waiting.first_key_value().map(|((at, _), _)| (*at).max(self.paused_until.get()))

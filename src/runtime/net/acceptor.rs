@@ -413,7 +413,8 @@ impl PendingConnection {
     /// Reads on, so that the client gets to read the alert, until it hangs up.
     fn see_off(&mut self) -> HandshakeStep {
         let mut bytes = [0; 1 << 10];
-        // Who sends more than this does not read the alert, and others wait to be accepted.
+        // A client that sends more than this does not read the alert, and others wait to be
+        // accepted.
         for _ in 0..1_024 {
             match io::Read::read(&mut self.stream, &mut bytes) {
                 Ok(1..) => {}

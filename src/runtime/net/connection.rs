@@ -1,4 +1,4 @@
-//! A connection on the core that serves it: which protocol it speaks, who goes on with it, and
+//! A connection on the core that serves it: which protocol it speaks, and
 //! when it moves to another core.
 
 use std::rc::Rc;
@@ -23,7 +23,7 @@ use crate::runtime::net::pipe::SocketPipe;
 use crate::runtime::net::tls::Session;
 use crate::runtime::peers::Links;
 
-/// Who answers plain HTTP, by listener.
+/// Handlers of plain HTTP, by listener.
 #[derive(Clone)]
 pub(in crate::runtime) struct Sites {
     pub(in crate::runtime) clients: Rc<dyn HttpHandler>,

@@ -130,7 +130,7 @@ fn listen(address: SocketAddr, shares_ports: bool) -> io::Result<ListenSocket> {
     Ok(ListenSocket::Tcp(socket.into()))
 }
 
-/// Removes what an earlier process left. Anything but a socket is somebody's and stays.
+/// Removes the socket that an earlier process left. Any other kind of file stays.
 fn remove_socket(path: &Path) -> io::Result<()> {
     match std::fs::symlink_metadata(path) {
         Ok(found) if found.file_type().is_socket() => std::fs::remove_file(path),
@@ -181,7 +181,7 @@ impl AsRawFd for Listener {
 impl Drop for Listener {
     fn drop(&mut self) {
         if let ListenSocket::Unix(_, path) = &self.socket {
-            // Whoever removed it before has done the same.
+            // It may have been removed already.
             let _ = std::fs::remove_file(path);
         }
     }

@@ -23,7 +23,7 @@ const IMPORT_HASH_BYTES: usize = 1 << 20;
 /// Pages of each shard in memory while a store is made from a foreign file.
 const IMPORT_CACHE_BYTES: usize = 64 << 20;
 
-/// Bytes of the checksum behind a snapshot's pages.
+/// Bytes of the checksum after a snapshot's pages.
 const TRAILER_BYTES: u64 = 32;
 /// What the length of a file of pages is a multiple of, whatever the size of a page.
 const SECTOR_BYTES: u64 = 512;

@@ -36,7 +36,7 @@ pub struct ReshardReport {
 /// `None`: it has so many.
 ///
 /// # Errors
-/// A sentence. The store is then what it was, or what it is to be.
+/// A sentence. The store is then either the old one or the new one.
 pub fn reshard(
     root: &Path,
     shards: u16,

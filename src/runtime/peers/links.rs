@@ -158,8 +158,8 @@ impl Links {
         self.others.borrow().get(&member).map(Rc::clone)
     }
 
-    /// Sends a message, if there is a connection. Raft sends again what is lost; who waits for the
-    /// answer to a call hears that the member is disconnected.
+    /// Sends a message, if there is a connection. Raft sends again what is lost; a client that
+    /// waits for the answer to a call hears that the member is disconnected.
     pub(in crate::runtime) fn send(&self, to: u64, message: PeerMessage) {
         let Some(other) = self.other(to) else { return };
         let is_repeated = matches!(message, PeerMessage::Raft(_));

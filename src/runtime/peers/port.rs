@@ -22,11 +22,11 @@ use crate::runtime::storage::datadir::DataDir;
 pub(in crate::runtime) struct PeerPort {
     /// Lets them in.
     pub(in crate::runtime) acceptor: Acceptor,
-    /// Who they are.
+    /// How to reach and greet them.
     pub(in crate::runtime) setup: Setup,
 }
 
-/// Who the others are, and how this member describes itself to them.
+/// How to reach the other members, and how this member describes itself to them.
 ///
 /// # Errors
 /// A sentence about what is missing in the configuration.

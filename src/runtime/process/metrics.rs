@@ -1,4 +1,4 @@
-//! The counters of all cores, for whoever scrapes, and what `/proc` says of the process.
+//! The counters of all cores for a scrape, and what `/proc` says of the process.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -61,7 +61,7 @@ impl ApplyMetrics {
         self.warn_ns
     }
 
-    /// Counts what became visible in a step that ends now: its answers leave behind this.
+    /// Counts what became visible in a step that ends now: its answers leave after this.
     pub(in crate::runtime) fn count(&self, now: Tick, batches: &mut Vec<Applied>) {
         let (mut slow, mut longest_ns) = (0, 0);
         for Applied { committed, counts } in batches.drain(..) {
@@ -287,7 +287,7 @@ fn unix_s() -> u64 {
 /// What the kernel says of this process; what it does not say is left out.
 fn process() -> ProcessSample {
     let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The name in parentheses may hold anything; the fields behind it are numbers.
+    // The name in parentheses may hold anything; the fields after it are numbers.
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or("").split_whitespace().collect();
     let field = |at: usize| fields.get(at).and_then(|field| field.parse::<u64>().ok());
     let ticks = |at: usize| field(at).map(|ticks| ticks as f64 / CLOCK_TICKS_PER_S);

@@ -82,7 +82,7 @@ fn cpu_clock_ns(pid: u32) -> Option<u64> {
     let mut clock: libc::clockid_t = 0;
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     #[expect(unsafe_code, reason = "std has no clock of another process")]
-    // SAFETY: both calls write one value behind the pointer they are given, which is a local of
+    // SAFETY: both calls write one value at the pointer they are given, which is a local of
     // the type they ask for, and keep no pointer.
     let is_read = unsafe {
         libc::clock_getcpuclockid(pid, &raw mut clock) == 0
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stat_is_read_behind_any_name() {
+    fn stat_is_read_after_any_name() {
         let tail = "S 1 2 3 4 5 6 7 8 9 10 123 45 0 0 20 0 17 0 9876 1000 200";
         let expect = Stat { cpu_ticks: 168, threads: 17, start_ticks: 9876 };
         assert_eq!(parse_stat(&format!("42 (a) b (c)) {tail}\n")), Some(expect));

@@ -237,7 +237,7 @@ fn parse_cpus(list: &str) -> Vec<usize> {
     cpus
 }
 
-/// The calling thread comes behind those that serve, from now on.
+/// The calling thread comes after those that serve, from now on.
 pub(in crate::runtime) fn lower_priority() {
     /// In the kernel's steps.
     const NICE: i32 = 10;

@@ -56,9 +56,9 @@ struct RunningCore {
     event_loop: Rc<EventLoop>,
     frontend: Rc<FrontendContext>,
     drive: glommio::Task<()>,
-    /// On the orderer's core: who lets clients in, and the configuration.
+    /// On the orderer's core: the acceptors of clients, and the configuration.
     leads: Option<(Ports, Config)>,
-    /// There too: who lets other members in.
+    /// On the orderer's core: the acceptor of other members.
     peers: Option<Acceptor>,
 }
 
@@ -127,7 +127,7 @@ fn publish_metrics(start: &ServerContext, core: CoreId, event_loop: &EventLoop) 
     });
 }
 
-/// Who answers plain HTTP on this core.
+/// This core's handlers of plain HTTP.
 fn sites(start: &ServerContext) -> Sites {
     let site = |scope| {
         let source = Scraper::new(&start.metrics, &start.shared, start.clock);

@@ -30,7 +30,7 @@ impl Aligned {
         self.len
     }
 
-    /// What lies behind the first `filled` bytes.
+    /// What lies after the first `filled` bytes.
     pub(in crate::runtime) fn rest(&mut self, filled: usize) -> &mut [u8] {
         &mut self.memory[self.start + filled..self.start + self.len]
     }
@@ -47,7 +47,7 @@ impl AsRef<[u8]> for Aligned {
     }
 }
 
-/// Whether a transfer of so many bytes, fewer than asked for, may have more behind it: at a file's
+/// Whether a transfer of so many bytes, fewer than asked for, may have more after it: at a file's
 /// end it is none, or no whole number of blocks.
 pub(in crate::runtime) fn may_go_on(bytes: usize) -> bool {
     bytes > 0 && bytes.is_multiple_of(BLOCK_BYTES)

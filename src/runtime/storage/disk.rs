@@ -26,9 +26,9 @@ use crate::runtime::storage::segments::{errno_fault, fault, sync_dir};
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::wal::{LogAction, LogOp, SegmentId};
 
-/// The sync behind a write has the write's token with this bit.
+/// The sync after a write has the write's token with this bit.
 const SYNC_BIT: u64 = 1 << 55;
-/// Zeros of one write, so that a log write never waits behind much.
+/// Zeros of one write, so that a log write never waits for much.
 const ZERO_BYTES: usize = 256 << 10;
 
 /// What the log's disk cost.
@@ -190,7 +190,7 @@ impl LogDisk {
             let sync = opcode::Fsync::new(fd).flags(flags).build().user_data(token | SYNC_BIT);
             entries.extend([entry, sync]);
         } else {
-            // By the kernel's own threads: where a disk takes the bytes at once, the flush behind
+            // By the kernel's own threads: where a disk takes the bytes at once, the flush after
             // them would hold up this thread, and with it every read of its core.
             entries.push(entry.flags(Flags::ASYNC));
         }
@@ -288,7 +288,7 @@ fn zero(path: &std::path::Path, offset: u64, len: u64) -> io::Result<()> {
         let take = usize::try_from(offset + len - at).unwrap_or(ZERO_BYTES).min(ZERO_BYTES);
         file.write_all_at(&zeros.as_ref()[..take], at)?;
         at += take as u64;
-        // Filling ahead must not take the disk from writes that somebody waits for.
+        // Filling ahead must not take the disk from writes that a client waits for.
         std::thread::sleep(Duration::from_micros(200));
     }
     Ok(())

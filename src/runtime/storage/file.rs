@@ -57,7 +57,7 @@ pub(in crate::runtime) fn let_go(file: File) {
 }
 
 /// Empties a file piece by piece, and one file after the other. A filesystem may tell the disk what
-/// is free, and a disk that hears of much at once stands still for whoever writes to it.
+/// is free, and a disk that hears of much at once stands still for every thread that writes to it.
 fn empty(file: &File) -> io::Result<()> {
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
@@ -71,7 +71,7 @@ fn empty(file: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// A file that gets its name once it is whole and durable. Until then it has `.part` behind it, and
+/// A file that gets its name once it is whole and durable. Until then it has `.part` after it, and
 /// goes if it is dropped. It replaces plain files only: root could replace a device.
 #[derive(Debug)]
 pub struct TempFile {

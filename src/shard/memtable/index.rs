@@ -2,7 +2,7 @@
 //! key that it made, -1 for one that it deleted, nothing for others.
 //!
 //! Slots stand in chunks of bounded size, the chunks in a vector with a fence each, and a Fenwick
-//! tree sums the chunks. Within a chunk the eight bytes behind what all its keys have
+//! tree sums the chunks. Within a chunk the eight bytes after what all its keys have
 //! in common stand beside each slot, so that a search rarely touches a key: a control plane's
 //! keys share long prefixes.
 
@@ -13,7 +13,7 @@ use crate::base::record::KeyTransition;
 
 /// Keys of one chunk; one more splits it.
 const CHUNK_KEYS: usize = 512;
-/// Set in a slot whose key is not live behind the layer's last change.
+/// Set in a slot whose key is not live after the layer's last change.
 const DEAD: KeySlot = 1 << 31;
 /// Set in a slot whose key was not live before the layer's first change.
 const BORN: KeySlot = 1 << 30;
@@ -41,7 +41,7 @@ pub(super) struct KeyIndex {
 struct Chunk {
     /// What all keys of the chunk begin with; possibly less than all that they have in common.
     common: Box<[u8]>,
-    /// The eight bytes behind it, of each key.
+    /// The eight bytes after it, of each key.
     heads: Vec<u64>,
     slots: Vec<KeySlot>,
 }
@@ -109,7 +109,7 @@ impl KeyIndex {
         IndexCursor { chunk, at }
     }
 
-    /// The place behind the last key.
+    /// The place after the last key.
     pub(super) fn end(&self) -> IndexCursor {
         IndexCursor { chunk: self.chunks.len(), at: 0 }
     }
@@ -223,7 +223,7 @@ impl Chunk {
         }
     }
 
-    /// Measures anew if the keys have so much more in common that heads would not tell.
+    /// Measures again if the keys have so much more in common that heads would not tell.
     fn narrow(&mut self, keys: &KeyTable) {
         if self.common(keys).len() >= self.common.len() + 4 {
             self.measure(keys);

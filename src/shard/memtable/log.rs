@@ -64,11 +64,11 @@ impl ChangeLog {
 
     /// Index of the first change above `revision`.
     pub(super) fn position_above(&self, revision: Revision) -> usize {
-        self.position_behind((revision, Sub(u32::MAX)))
+        self.position_after((revision, Sub(u32::MAX)))
     }
 
-    /// Index of the first change behind `position`.
-    pub(super) fn position_behind(&self, position: ChangeId) -> usize {
+    /// Index of the first change after `position`.
+    pub(super) fn position_after(&self, position: ChangeId) -> usize {
         let (mut low, mut high) = (0, self.len);
         while low < high {
             let middle = low.midpoint(high);

@@ -144,7 +144,7 @@ impl Memtable {
         }
     }
 
-    /// Keys created less keys deleted in `range` by at most `budget` changes behind `after`, and
+    /// Keys created less keys deleted in `range` by at most `budget` changes after `after`, and
     /// the position reached: `None` when nothing is left.
     #[must_use]
     pub fn net_created(
@@ -154,7 +154,7 @@ impl Memtable {
         budget: usize,
     ) -> (i64, Option<ChangeId>) {
         let (mut net, mut reached) = (0, after);
-        let changes = self.log.iter_from(self.log.position_behind(after));
+        let changes = self.log.iter_from(self.log.position_after(after));
         for (seen, logged) in changes.enumerate() {
             if seen == budget {
                 return (net, Some(reached));

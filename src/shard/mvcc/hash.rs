@@ -126,7 +126,7 @@ fn multiply(a: u32, mut b: u32) -> u32 {
     product
 }
 
-/// Etcd's name for a record: `main '_' sub`, big-endian, and a `t` behind a tombstone's.
+/// Etcd's name for a record: `main '_' sub`, big-endian, and a `t` after a tombstone's.
 #[must_use]
 pub fn bucket_key((revision, sub): ChangeId, is_tombstone: bool) -> ([u8; 18], usize) {
     let mut key = [0; 18];

@@ -237,7 +237,7 @@ impl RangeGather {
         self.runs.iter().enumerate().filter_map(again).collect()
     }
 
-    /// The answer, with the store's `revision` for its header. What it says of the range behind it
+    /// The answer, with the store's `revision` for its header. What it says of the range after it
     /// is noted.
     #[must_use]
     pub fn finish(self, revision: Revision, remaining: &mut Remaining) -> RangeAnswer {

@@ -1,8 +1,8 @@
 //! What is left of lists that are read page by page.
 //!
 //! Kubernetes reads a long list at one revision and takes from each page how much is left. To count
-//! that anew for every page costs what changed since the list began, page for page. It is known: a
-//! page has the count of its range, so that of the range behind it follows. What was counted at a
+//! that again for every page costs what changed since the list began, page for page. It is known: a
+//! page has the count of its range, so that of the range after it follows. What was counted at a
 //! revision stays true.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -15,7 +15,7 @@ use crate::wire::call::RangeAnswer;
 use crate::wire::etcdserverpb::RangeRequest;
 
 /// Places of lists on each core of which the count of what is left is remembered. The oldest one is
-/// forgotten, and counted anew when it is asked for.
+/// forgotten, and counted again when it is asked for.
 const REMAINING_MAX: usize = 1_024;
 /// Bytes of the two keys of such a place. A longer one is not remembered.
 const REMAINING_KEY_BYTES_MAX: usize = 4 << 10;
@@ -41,7 +41,7 @@ impl Remaining {
         self.counts.get(&(at, request.range_end.clone(), request.key.clone())).copied()
     }
 
-    /// Notes what is left behind a page.
+    /// Notes what is left after a page.
     pub fn note(&mut self, at: Revision, request: &RangeRequest, answer: &RangeAnswer) {
         let last = answer.records.last().filter(|_| answer.more && is_page(request));
         let Some(last) = last else { return };

@@ -166,7 +166,7 @@ pub struct ShardRange {
     run: ShardRun,
     /// Bytes of the versions in the run.
     bytes: usize,
-    /// The last of the best so far: what comes behind it is none of them.
+    /// The last of the best so far: what comes after it is none of them.
     last_best: Option<Arc<Record>>,
 }
 
@@ -185,7 +185,7 @@ enum Counting {
 enum RunStage {
     /// Takes records up to the limit.
     Take,
-    /// Counts what lies behind the limit by visiting it.
+    /// Counts what lies beyond the limit by visiting it.
     Pass,
     /// Counts apart from visiting.
     Count(CountState),
@@ -213,7 +213,7 @@ impl ShardRange {
         let (stage, run, last_best) = (RunStage::Take, ShardRun::default(), None);
         let mut begun = ShardRange { ask, cursor, counting, stage, run, bytes: 0, last_best };
         if !takes {
-            begun.stage = begun.stage_behind(RunStage::Take);
+            begun.stage = begun.stage_after(RunStage::Take);
         }
         begun
     }
@@ -266,8 +266,8 @@ impl ShardRange {
                 RunStage::Done => return Ok(SliceProgress::Done(std::mem::take(&mut self.run))),
             };
             match step {
-                CursorStep::Ended => self.stage = self.stage_behind(RunStage::Pass),
-                CursorStep::Full => self.stage = self.stage_behind(RunStage::Take),
+                CursorStep::Ended => self.stage = self.stage_after(RunStage::Pass),
+                CursorStep::Full => self.stage = self.stage_after(RunStage::Take),
                 CursorStep::Paused => return Ok(SliceProgress::Paused),
             }
         }
@@ -275,7 +275,7 @@ impl ShardRange {
 
     /// What follows when a stage's own work is done; a walk that reached the end of the range
     /// has done the work of `Pass`, too.
-    fn stage_behind(&self, stage: RunStage) -> RunStage {
+    fn stage_after(&self, stage: RunStage) -> RunStage {
         match (stage, self.counting) {
             (RunStage::Take, Counting::Walking) => RunStage::Pass,
             _ if self.stage_counts() => RunStage::Done,

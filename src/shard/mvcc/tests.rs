@@ -59,7 +59,7 @@ enum Pending {
     Compact(Revision),
 }
 
-/// Some shards behind a model that decides what is written.
+/// Some shards under a model that decides what is written.
 struct Store {
     model: Model,
     shards: Vec<Paged>,
@@ -99,7 +99,7 @@ impl VersionSource for Faulty<'_> {
             left -= 1;
             visit(key, live)
         });
-        // No page: whoever asks for more only tries again.
+        // No page: a caller that asks for more only tries again.
         if is_missing { Err(ReadStop::Wanted(Vec::new())) } else { walk }
     }
 
@@ -523,7 +523,7 @@ fn put(shard: &mut Paged, key: &[u8], revision: i64) {
 }
 
 #[test]
-fn a_cursor_goes_on_behind_a_key_that_is_gone() {
+fn a_cursor_goes_on_after_a_key_that_is_gone() {
     let mut shard = Paged::new(1, 1 << 20);
     for (at, key) in [b"a", b"b", b"c", b"d"].iter().enumerate() {
         put(&mut shard, *key, 2 + at as i64);
@@ -618,7 +618,7 @@ fn the_hash_of_two_changes_is_what_is_written_down_by_hand() {
     let put: &[u8] =
         b"\0\0\0\0\0\0\0\x02_\0\0\0\0\0\0\0\0\x0a\x01k\x10\x02\x18\x02\x20\x01\x2a\x01v";
     let gone: &[u8] = b"\0\0\0\0\0\0\0\x03_\0\0\0\0\0\0\0\0t\x0a\x01k";
-    // (revision, compact revision, what is summed behind the word `key`).
+    // (revision, compact revision, what is summed after the word `key`).
     let cases: [(i64, i64, &[&[u8]]); 6] = [
         (1, -1, &[]),
         (2, -1, &[put]),

@@ -26,7 +26,7 @@ pub enum Overlap {
         /// The other.
         second: Extent,
     },
-    /// A page in front of the first unit for pages, or behind the file's end.
+    /// A page in front of the first unit for pages, or beyond the file's end.
     Outside {
         /// The page.
         extent: Extent,

@@ -24,7 +24,7 @@ pub struct Extent {
 }
 
 impl Extent {
-    /// The unit behind the last.
+    /// The unit after the last.
     #[must_use]
     pub fn end(self) -> u32 {
         self.unit + self.units

@@ -19,7 +19,7 @@ use super::reader::{PageReader, ReadPurpose};
 use super::superblock::{CheckpointState, Superblock};
 use super::{PageForm, PageSink, Pages};
 
-/// Extents that one slice of work behind a checkpoint makes free.
+/// Extents that one slice of work after a checkpoint makes free.
 const PAGE_CLEAR_SLICE: usize = 256;
 
 /// What became of an operation that is no read.
@@ -250,7 +250,7 @@ impl PageFile {
     }
 
     /// Begins a checkpoint: pages may be written and freed from now on. If it `may_move`, it writes
-    /// those at the end of a loose file anew.
+    /// those at the end of a loose file again.
     pub fn begin(&mut self, may_move: bool) {
         assert!(self.is_idle(), "a checkpoint began on a file that is not idle");
         self.checkpoint.begin();
@@ -297,7 +297,7 @@ impl PageFile {
 
     /// Gives a piece of free space back to the filesystem: of the file's end, then, if
     /// `may_punch`, of long runs within it. False: there is none. Between checkpoints only, and
-    /// with a rest behind each piece: a filesystem may tell the disk, which has work with it.
+    /// with a rest after each piece: a filesystem may tell the disk, which has work with it.
     pub fn give_back(&mut self, may_punch: bool) -> bool {
         assert!(self.is_idle(), "space was given back of a file that is not idle");
         let allocator = self.allocator.as_ref().expect("an idle file has its allocator");

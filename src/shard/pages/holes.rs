@@ -1,4 +1,4 @@
-//! Which free units of a page file have no space behind them any more: it is given back once.
+//! Which free units of a page file have no space under them any more: it is given back once.
 
 use std::collections::BTreeMap;
 

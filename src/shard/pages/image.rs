@@ -115,7 +115,7 @@ impl fmt::Display for PageDamage {
     }
 }
 
-/// Makes pages into bytes and back. Holds the contexts of zstd, which are dear to make.
+/// Makes pages into bytes and back. Holds the contexts of zstd, which are expensive to make.
 pub struct Codec {
     place: PageOwner,
     form: PageForm,
@@ -134,7 +134,7 @@ pub struct Codec {
 enum PackProgress {
     /// So many of its folded bytes are compressed.
     At(usize),
-    /// It is compressed, or is to be stored as it is.
+    /// It is compressed, or has to be stored as it is.
     Done { is_packed: bool },
 }
 
@@ -187,8 +187,8 @@ impl Codec {
         PackedPage { form, body, logical: len as u32, place: self.place, blocks: &self.blocks }
     }
 
-    /// A part of the work to pack a page, for who has others waiting: the same page until all is
-    /// done, which it says.
+    /// A part of the work to pack a page, for a core that has others waiting: the same page until
+    /// all is done, which it says.
     pub fn prepare(&mut self, page: &Bytes) -> bool {
         let progress = match self.progress(page) {
             None => self.begin(page),

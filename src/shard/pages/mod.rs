@@ -65,8 +65,8 @@ pub trait Pages {
     /// The page's bytes. `None`: it must be requested and read first.
     fn page(&self, at: PageRef) -> Option<Bytes>;
 
-    /// Whether the page is there. Who only looks ahead asks this: a page that was read for its
-    /// bytes stays longer, and would drive out one that is needed before it.
+    /// Whether the page is there. A caller that only looks ahead asks this: a page that was read
+    /// for its bytes stays longer, and would drive out one that is needed before it.
     fn holds(&self, at: PageRef) -> bool;
 }
 
@@ -96,7 +96,7 @@ pub trait PageSink: Pages {
     /// The new roots do not reach this page. It stays what it is until they are durable.
     fn free(&mut self, at: PageRef);
 
-    /// Pages from this unit on are to be written anew, so that the file can end before them.
+    /// Pages from this unit on have to be written again, so that the file can end before them.
     fn moves_from(&self) -> u32 {
         u32::MAX
     }

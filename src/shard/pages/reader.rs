@@ -11,7 +11,7 @@ use super::extent::PageRef;
 /// Why a page is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReadPurpose {
-    /// Somebody waits for it.
+    /// A request waits for it.
     Wish,
     /// To see whether it is intact; it does not enter the cache.
     Check,

@@ -1,7 +1,7 @@
 //! The superblock: what a shard's file holds, as of one checkpoint. Format version 1. Integers
 //! are little-endian.
 //!
-//! Two slots at the front of the file, two units each, are written by turns: checkpoint n goes
+//! Two slots at the front of the file, two units each, are written alternately: checkpoint n goes
 //! into slot n % 2. A slot holds the superblock twice, in both its units. A crash tears the slot
 //! that was being written and never the other one.
 //!
@@ -392,7 +392,7 @@ impl fmt::Display for PageFileRefusal {
 impl std::error::Error for PageFileRefusal {}
 
 /// Chooses the superblock to start from. `head` is the front of the file, up to `HEAD_BYTES` of
-/// it, read past any cache and behind a sync; `file_bytes` the file's length.
+/// it, read past any cache and after a sync; `file_bytes` the file's length.
 ///
 /// # Errors
 /// [`PageFileRefusal`] when the file is another's, cut off, or damaged beyond what a crash does.

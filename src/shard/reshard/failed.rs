@@ -50,7 +50,7 @@ pub enum ReshardError {
         /// What is wrong with it.
         what: Malformed,
     },
-    /// An entry stands twice, in one shard or in two, or behind one that comes after it.
+    /// An entry stands twice, in one shard or in two, or after one that comes after it.
     Order {
         /// In which file.
         file: FileId,

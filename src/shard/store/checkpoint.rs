@@ -26,14 +26,14 @@ use crate::shard::wal::ChainPoint;
 pub enum CheckpointEnd {
     /// Its roots are the newest.
     Durable {
-        /// The log is needed only behind this entry, as far as this shard is concerned.
+        /// The log is needed only after this entry, as far as this shard is concerned.
         index: RaftIndex,
         /// Versions that a compaction left unneeded and that are gone with it.
         forgotten: u64,
         /// Bytes of the pages that it wrote.
         written: u64,
     },
-    /// There was no space for a page. It begins anew with [`Store::retry_checkpoint`].
+    /// There was no space for a page. It begins again with [`Store::retry_checkpoint`].
     NoSpace,
 }
 
@@ -79,7 +79,7 @@ impl StoreCheckpoint {
 impl Store {
     /// Everything that was applied so far goes into the next checkpoint, and nothing that follows.
     pub fn freeze(&mut self, revision: Revision) {
-        assert!(self.frozen.is_none(), "a layer was frozen behind another one");
+        assert!(self.frozen.is_none(), "a layer was frozen after another one");
         let active = std::mem::replace(&mut self.active, Memtable::new(self.settings.seed));
         self.frozen = Some(Frozen {
             table: Arc::new(active),
@@ -163,7 +163,7 @@ impl Store {
         self.trim_at.filter(|_| is_free && self.file.is_idle())
     }
 
-    /// When it is to be seen whether the file is to get shorter.
+    /// When it has to be seen whether the file is to get shorter.
     #[must_use]
     pub fn shorten_due(&self) -> Option<Tick> {
         let loose_ms = self.settings.sizes.loose_ms;
@@ -338,7 +338,7 @@ fn undo_len(trees: &Trees) -> u64 {
     trees.undo.map_or(0, |root| root.total.live)
 }
 
-/// The tree that is merged behind this one.
+/// The tree that is merged after this one.
 fn next_of(kind: TreeKind) -> Option<TreeKind> {
     match kind {
         TreeKind::Current => Some(TreeKind::Undo),

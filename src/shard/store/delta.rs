@@ -24,12 +24,12 @@ const FRAME_BYTES: usize = 24;
 const PROBED_BYTES_MIN: usize = 4 << 10;
 const PROBES: usize = 8;
 const PROBE_BYTES: usize = 8;
-/// How far what is before or behind a change may have moved.
+/// How far what is before or after a change may have moved.
 const PROBE_SHIFT_MAX: usize = 64;
 /// A dictionary that starts so is taken for one that zstd made.
 const DICTIONARY_MAGIC: [u8; 4] = [0x37, 0xA4, 0x30, 0xEC];
 
-/// Makes deltas and versions from them. Holds the contexts of zstd, which are dear to make.
+/// Makes deltas and versions from them. Holds the contexts of zstd, which are expensive to make.
 pub(super) struct Deltas {
     compressor: CCtx<'static>,
     expander: DCtx<'static>,
@@ -108,8 +108,8 @@ impl Deltas {
 }
 
 /// Whether any of some pieces of a long value stands in the other one about as far from its begin
-/// or from its end: a change leaves what is before it and behind it where it was. Where none does,
-/// as in values that are encrypted anew with each write, zstd would look for likeness in vain.
+/// or from its end: a change leaves what is before it and after it where it was. Where none does,
+/// as in values that are encrypted again with each write, zstd would look for likeness in vain.
 fn are_alike(value: &[u8], other: &[u8]) -> bool {
     let stands_near = |probe: &[u8; PROBE_BYTES], at: usize| {
         let from = at.saturating_sub(PROBE_SHIFT_MAX).min(other.len());

@@ -92,7 +92,7 @@ impl HashList {
     }
 }
 
-/// Passes `count` keys behind `after`, which moves on.
+/// Passes `count` keys after `after`, which moves on.
 fn pass_keys(
     store: &Store,
     found: &mut HashCollector<'_>,

@@ -12,7 +12,7 @@ use crate::shard::mvcc::source::{CountState, ReadStop, Walk};
 use crate::shard::tree::{TreeKind, UndoRecord, undo_key, undo_place};
 
 impl Store {
-    /// Visits what undoes each change behind `after` that the trees hold, oldest first. What is
+    /// Visits what undoes each change after `after` that the trees hold, oldest first. What is
     /// visited shares the memory of its page.
     pub(super) fn walk_undo(
         &self,
@@ -37,7 +37,7 @@ impl Store {
         stop.map_or(Ok(walked), Err)
     }
 
-    /// Sums up at most `left` changes of `range` behind the state's place that the trees hold. True
+    /// Sums up at most `left` changes of `range` after the state's place that the trees hold. True
     /// when none is left.
     pub(super) fn pass_undo(
         &self,

@@ -27,7 +27,7 @@ const STRETCH_SLICES_MAX: usize = 4;
 /// keys left are looked up one by one.
 const LOOK_THROUGH_BYTES_MAX: usize = 32 << 20;
 
-/// Changes behind a window that are looked through for one key rather than to read the pages of
+/// Changes after a window that are looked through for one key rather than to read the pages of
 /// its own: a few milliseconds' worth of either.
 const LOOK_THROUGH_PER_KEY: usize = 256;
 /// What a delta takes of memory beside its bytes.
@@ -36,7 +36,7 @@ const DELTA_OVERHEAD_BYTES: usize = 128;
 const VERSION_COST: usize = 8;
 /// Bytes of a version that are as much work to copy as a change is to look at.
 const CHANGE_COST_BYTES: usize = 128;
-const LEADS_NOWHERE: Malformed = Malformed("a delta behind which no version stands");
+const LEADS_NOWHERE: Malformed = Malformed("a delta after which no version stands");
 
 /// Changes that the trees hold, as far as they were passed.
 #[derive(Debug)]
@@ -69,11 +69,11 @@ enum ScanStage {
     Done,
 }
 
-/// Changes behind the end, as far as they were looked at.
+/// The changes after the end of the window that were scanned so far.
 #[derive(Debug, Default)]
 struct HistoryTail {
     reached: ChangeId,
-    /// So many more are to be looked at, and so many bytes kept.
+    /// So many more have to be looked at, and so many bytes kept.
     changes_left: usize,
     bytes_left: usize,
     /// All that the trees hold were looked at, up to this revision.
@@ -83,7 +83,7 @@ struct HistoryTail {
 }
 
 impl HistoryScan {
-    /// Of the changes behind a revision.
+    /// Of the changes after a revision.
     pub(super) fn new(after: Revision) -> HistoryScan {
         HistoryScan {
             stage: ScanStage::Passing,
@@ -172,7 +172,7 @@ impl HistoryScan {
         Ok(true)
     }
 
-    /// What is to be found out once the end is known.
+    /// What has to be found out once the end is known.
     fn open_keys(&mut self, store: &Store, ask: &Ask) {
         (self.versions, self.versions_left) = (BTreeMap::new(), 2 * ask.bytes_max.max(1));
         self.open = self.changes.iter().map(|(_, undone)| undone.key.clone()).collect();
@@ -186,7 +186,7 @@ impl HistoryScan {
 
     /// How large a new key is shows only when it is looked up. If the versions come to more than
     /// they may, the window ends earlier, at most half as long unless it is of one revision, and
-    /// they are looked up anew.
+    /// they are looked up again.
     fn shorten(&mut self, store: &Store, ask: &Ask) {
         let keys = self.versions.len() + self.open.len();
         let fitting = self.changes.len() * self.versions.len() / (2 * keys).max(1);
@@ -204,7 +204,7 @@ impl HistoryScan {
         self.open_keys(store, ask);
     }
 
-    /// Looks through the changes behind the end, up to the next whole version of each key. True
+    /// Looks through the changes after the end, up to the next whole version of each key. True
     /// when no more of them are to be looked at.
     fn look_through(&mut self, store: &Store, left: &mut usize) -> Result<bool, ReadStop> {
         let HistoryScan { open, versions, versions_left, beyond, .. } = self;
@@ -257,7 +257,7 @@ impl HistoryScan {
         wrong.map_or(Ok(!is_paused), Err)
     }
 
-    /// Looks up what the changes behind the end did not tell: from the newest version below the
+    /// Looks up what the changes after the end did not tell: from the newest version below the
     /// layers, if they were all looked through, else key by key. True when nothing is left.
     fn look_up(&mut self, store: &Store, left: &mut usize) -> Result<bool, ReadStop> {
         let HistoryScan { open, versions, versions_left, beyond, end, .. } = self;
@@ -300,7 +300,7 @@ impl HistoryScan {
         Ok(self.open.is_empty())
     }
 
-    /// Goes through the changes from the end: what a change made is what is there behind it. True
+    /// Goes through the changes from the end: what a change made is what is there after it. True
     /// when the first one is reached.
     fn unroll(&mut self, store: &Store, left: &mut usize) -> Result<bool, ReadStop> {
         while let Some((place, undone)) = self.changes.iter().rev().nth(self.rebuilt.len()) {
@@ -361,7 +361,7 @@ impl Store {
         total.map_or(0, |total| (total.bytes / total.live.max(1)) as usize)
     }
 
-    /// How many changes behind a window are to be looked through for the versions of so many keys,
+    /// How many changes after a window have to be looked through for the versions of so many keys,
     /// before each is looked up by itself. What lies in memory is looked up soon; what has to be
     /// read is better read in order.
     fn changes_to_look_through(&self, keys: usize, changes_max: usize) -> usize {

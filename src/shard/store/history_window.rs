@@ -61,7 +61,7 @@ impl HistoryCursor {
         self
     }
 
-    /// The revision that it begins behind.
+    /// The revision that it begins after.
     #[must_use]
     pub fn after(&self) -> Revision {
         self.ask.after

@@ -1,7 +1,7 @@
 //! Leases and the keys on them.
 //!
-//! A lease may have so many keys that the cache does not hold their pages together. So whoever asks
-//! for them keeps what was found, and goes on from there when a page has come.
+//! A lease may have so many keys that the cache does not hold their pages together. So a caller
+//! that asks for them keeps what was found, and goes on from there when a page has come.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -50,7 +50,7 @@ impl LeaseKeysAt {
     /// Begins to look for them in a store that has applied that revision.
     #[must_use]
     pub fn new(store: &Store, id: LeaseId, at: Revision) -> LeaseKeysAt {
-        // What a layer holds now may be in the trees later, behind the place that is reached there.
+        // What a layer holds now may be in the trees later, after the place that is reached there.
         let others = store.layers().flat_map(|layer| layer.keys_on(id)).collect();
         let (stage, reached) = (LeaseStage::Leased, (at, Sub(u32::MAX)));
         LeaseKeysAt { id, at, stage, leased: Vec::new(), others, reached, found: Vec::new() }

@@ -97,7 +97,7 @@ type MetaChanges = BTreeMap<Bytes, Option<Bytes>>;
 struct Frozen {
     table: Arc<Memtable>,
     meta: MetaChanges,
-    /// The store's revision behind the layer.
+    /// The store's revision after the layer.
     revision: Revision,
     /// The compact revision there.
     compact: Revision,
@@ -223,7 +223,7 @@ impl Store {
         self.note(meta::alarm_key(member, kind), raised.then(Bytes::new));
     }
 
-    /// Who may do what has changed.
+    /// Applies a change of users or roles.
     pub fn access(&mut self, change: &AccessChange) {
         self.note(change.key(), change.value());
     }
@@ -321,7 +321,7 @@ impl Store {
         self.file.newest().state.applied.index
     }
 
-    /// The page file, for who reads on what the newest checkpoint holds.
+    /// The page file, for reading the newest checkpoint.
     #[must_use]
     pub fn into_file(self) -> PageFile {
         self.file

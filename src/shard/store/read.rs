@@ -20,7 +20,7 @@ use crate::shard::tree::{
 };
 
 /// Reads of old versions that remember how far they have come while they wait for a page. With one
-/// more, another begins anew.
+/// more, another begins again.
 const TRAILS_MAX: usize = 128;
 
 /// How far reads of old revisions have come: from a version, towards a revision.

@@ -29,7 +29,7 @@ const CHECKPOINT_HURRIED_SLICE_BYTES: usize = 128 << 10;
 /// rests no more.
 const CHECKPOINT_HURRY_PERMILLE: u64 = 250;
 /// How full a layer is, in thousandths, when the merge of the one before it ends, beside how far it
-/// was ahead. No more than that: who waits must not find a checkpoint at rest.
+/// was ahead. No more than that: a write that waits must not find a checkpoint at rest.
 const CHECKPOINT_PACE_PERMILLE: u64 = 750;
 /// How far a layer is ahead when writers wait.
 const CHECKPOINT_AHEAD_PERMILLE: u64 = 500;
@@ -94,7 +94,7 @@ impl Store {
         self.active.bytes() + in_flight < ahead + self.progress().of(layer - ahead)
     }
 
-    /// What a checkpoint rests behind a slice of its work, of `most`. What is too short for a core
+    /// What a checkpoint rests after a slice of its work, of `most`. What is too short for a core
     /// to come to rest is nothing.
     #[must_use]
     pub fn pause_ns(&self, most: u64) -> u64 {
@@ -117,7 +117,7 @@ impl Store {
         self.log_ahead = permille;
     }
 
-    /// How far the next layer, or else the log behind it, is ahead of the merge.
+    /// How far the next layer, or else the log after it, is ahead of the merge.
     fn ahead_permille(&self) -> u64 {
         let filled = self.active.bytes().saturating_mul(1000) / self.layer_bytes().max(1);
         let filled = filled.max(self.log_ahead);
@@ -201,7 +201,7 @@ mod tests {
             assert!(paged.store.has_room(0) && paged.store.pause_ns(MOST) >= begun);
             paged.work(&mut prng);
         }
-        // The log behind it gets longer as well.
+        // The log after it gets longer as well.
         paged.begin(Revision(2_251));
         assert!(paged.store.pause_ns(MOST) > 0);
         paged.store.set_log_ahead(250);

@@ -38,7 +38,7 @@ struct PendingUndo {
 #[derive(Debug)]
 enum ReplacedVersion {
     Nothing,
-    /// A version of the layer's own, of which a delta is to be tried.
+    /// A version of the layer's own, of which a delta has to be tried.
     Before(Arc<Record>),
     /// A version of the layer's own. The entry is named if `before` is there, and says so.
     Version {
@@ -101,7 +101,7 @@ impl UndoBuilder {
         UndoBuilder { cut, first, width, buckets, ..UndoBuilder::none() }
     }
 
-    /// The newest version of each key of the layer, in key order. Each key is to be taken in the
+    /// The newest version of each key of the layer, in key order. Each key has to be taken in the
     /// same order.
     pub(super) fn newest(&self, table: &Arc<Memtable>) -> impl Iterator<Item = TreeChange> + use<> {
         Newest {
@@ -268,7 +268,7 @@ impl PendingUndo {
     }
 }
 
-/// The newest versions of a layer; the rest of them goes to who takes the keys.
+/// The newest versions of a layer; the rest of them goes to the caller that takes the keys.
 struct Newest {
     table: Arc<Memtable>,
     after: Option<Bytes>,

@@ -94,7 +94,7 @@ pub(super) struct Child {
 }
 
 impl Child {
-    /// Bytes of the encoded form of one without a patch, whose reference stands behind.
+    /// Bytes of the encoded form of one without a patch, whose reference stands after it.
     pub(super) const ENCODED_BYTES: usize = PageRef::ENCODED_BYTES + Aggregate::ENCODED_BYTES;
 
     /// The topmost page of a tree.
@@ -148,7 +148,7 @@ pub struct Root {
 }
 
 impl Root {
-    /// The form in which a superblock holds it: behind the sums, zeros.
+    /// The form in which a superblock holds it: after the sums, zeros.
     #[must_use]
     pub fn stored(&self) -> pages::StoredRoot {
         let mut aggregate = self.total.encode().to_vec();
@@ -217,7 +217,7 @@ pub(super) fn measure_leaf(
 }
 
 /// What an entry counts as, its hash included: of key and value as they stand in the leaf, but for
-/// what stands behind a version.
+/// what stands after a version.
 pub(super) fn measure_and_hash(
     kind: TreeKind,
     level: u8,
@@ -226,7 +226,7 @@ pub(super) fn measure_and_hash(
 ) -> Result<Aggregate, Malformed> {
     let mut found = measure(kind, level, entry, key_len)?;
     if level == 0 && found.live > 0 {
-        // The chain behind a version is how this member found it, not what it is.
+        // The chain after a version is how this member found it, not what it is.
         let hashed = match kind {
             TreeKind::Current => key_len + Record::head(&entry[key_len..])?.log_len,
             _ => entry.len(),

@@ -3,7 +3,7 @@
 //! ```text
 //! current   the key
 //! undo      revision i64, sub u32
-//! leased    lease i64, and behind it a key on it or nothing
+//! leased    lease i64, and after it a key on it or nothing
 //! ```
 //!
 //! Numbers within keys are big-endian, so that bytes order as they do; a lease's, which may be

@@ -1,9 +1,9 @@
 //! A leaf and its patch.
 //!
-//! Where a checkpoint changes little of a leaf of `current`, it does not write the leaf anew but
+//! Where a checkpoint changes little of a leaf of `current`, it does not write the leaf again but
 //! puts what changed into a page of its own beside it, the **patch**: a page like a leaf, whose
 //! entries stand before those of the same key in the leaf. A patch only puts: what takes entries
-//! out writes the leaf anew, as does a change that finds a patch grown too large.
+//! out writes the leaf again, as does a change that finds a patch grown too large.
 
 use std::cmp::Ordering;
 
@@ -104,7 +104,7 @@ impl Leaf {
         Ok(LeafSpan { page: run(&self.page)?, patch: patch.unwrap_or_default() })
     }
 
-    /// The next entry on a way through `span`, which is behind it afterwards.
+    /// The next entry on a way through `span`, which is after it afterwards.
     pub(super) fn next(
         &self,
         span: &mut LeafSpan,

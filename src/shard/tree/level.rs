@@ -19,7 +19,7 @@ const FILL_TARGET_PERCENT: usize = 94;
 /// Pages' worth of entries that waits at most: what an overflow is spread over, and a page.
 const WAITING_PAGES: usize = MERGE_PULLS_MAX + 2;
 
-/// The entries of one level, in order, from behind the last page that was written.
+/// The entries of one level, in order, from after the last page that was written.
 #[derive(Debug)]
 pub(super) struct Level {
     kind: TreeKind,
@@ -95,7 +95,7 @@ impl Level {
         }
     }
 
-    /// Something else comes behind what was written so far.
+    /// Something else comes after what was written so far.
     pub(super) fn interrupt(&mut self) {
         assert!(self.waiting.is_empty(), "a page was passed before the entries ahead of it");
         self.edge = Edge::Open;
@@ -106,7 +106,7 @@ impl Level {
         self.is_closing = true;
     }
 
-    /// Whether a page is to be written before more is put in.
+    /// Whether a page has to be written before more is put in.
     pub(super) fn is_due(&self) -> bool {
         self.is_closing || self.bytes >= WAITING_PAGES * self.capacity()
     }

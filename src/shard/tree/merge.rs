@@ -2,7 +2,7 @@
 //!
 //! The old tree is gone through in key order. What no change touches is passed by reference to
 //! the level that names it; what is touched is taken apart, freed, and put into the pages of its
-//! level anew. A page passed by reference closes the levels below it, and where they would leave
+//! level again. A page passed by reference closes the levels below it, and where they would leave
 //! a page too empty it is taken apart, too: a leaf that overflows is so spread over several. A leaf
 //! of which little changes is passed by reference as well, with what changes in its patch.
 //!
@@ -28,7 +28,7 @@ use crate::shard::PageSizes;
 use crate::shard::pages::{PageRef, PageSink, Pages};
 
 /// A leaf of which a checkpoint changes less than this share gets what changes beside it, and is
-/// not written anew until that came to as much.
+/// not written again until that came to as much.
 const PATCH_SHARE: usize = 4;
 
 /// What it costs beside its bytes to make a delta of what was replaced.
@@ -102,11 +102,11 @@ enum Fate {
     Drop,
     /// It stays.
     Keep,
-    /// Its entries are put in anew; perhaps only because the page before it would be too empty.
+    /// Its entries are put in again; perhaps only because the page before it would be too empty.
     Open { is_pull: bool },
     /// It stays, with what changes beside it.
     Patch,
-    /// What is ahead of it at this level is to be written first.
+    /// What is ahead of it at this level has to be written first.
     Close(usize),
 }
 
@@ -464,7 +464,7 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
 
     // --- what is new ----------------------------------------------------------------------
 
-    /// Puts the changes behind the end of the old tree.
+    /// Puts the changes after the end of the old tree.
     fn append(&mut self, take: &mut Take<'_>, left: usize) -> MergeWork {
         let mut cost = 0;
         while cost < left && !self.levels[0].is_due() && self.changes.peek().is_some() {

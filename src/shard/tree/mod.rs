@@ -32,14 +32,14 @@ pub use self::undo::{Delta, Form, Replaced, UndoChain, UndoRecord, undone_key};
 use crate::shard::PageSizes;
 use crate::shard::pages::PageForm;
 
-/// Pages of trees, for whoever keeps them.
+/// A source of the pages of trees.
 pub const FORM: PageForm =
     PageForm { check, encode: offset_coding::encode, decode: offset_coding::decode };
 
 /// The trees of a shard. All are alike but for what an entry counts as.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TreeKind {
-    /// Key to its newest version and the chain behind it.
+    /// Key to its newest version and the chain after it.
     Current,
     /// Place of a change to what undoes it; grows at its right edge, is cut at its left.
     Undo,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! byte 0       1      2      4         8       8 + 8n
-//!      | level | tree | zero | entries | slots | entries: key and value, one behind the other
+//!      | level | tree | zero | entries | slots | entries: key and value, one after the other
 //!      | u8    | u8   | 2 B  | u32 = n | 8n    |
 //! slot: key_end u32, value_end u32, both counted from the page's first byte; within what is
 //! compressed they are lengths, see `offset_coding`
@@ -11,7 +11,7 @@
 //! Leaves have level 0. The entries of a branch are its children: a key that is not above any key
 //! below the child and above all keys before it, and a value of fixed length (see `aggregate`).
 //! Opening a page costs nothing by its length: each access looks at its own slot. [`check`] looks
-//! at all of them and is for whoever takes a page in from outside.
+//! at all of them and is for code that takes a page in from outside.
 
 use std::cmp::Ordering;
 
@@ -87,7 +87,7 @@ pub struct LeafValue {
 }
 
 impl LeafValue {
-    /// One piece behind the other.
+    /// One piece after the other.
     #[must_use]
     pub fn new(start: Bytes, rest: Bytes) -> LeafValue {
         LeafValue { start, rest }
@@ -121,10 +121,10 @@ impl From<Bytes> for LeafValue {
     }
 }
 
-/// An entry by itself: its key, and behind it its value.
+/// An entry by itself: its key, and after it its value.
 #[derive(Clone, Debug)]
 pub(super) struct Item {
-    /// The key, and behind it what stands there in the same memory.
+    /// The key, and after it what stands there in the same memory.
     start: Bytes,
     pub(super) key_len: usize,
     rest: LeafValue,
@@ -260,7 +260,7 @@ fn open_named(bytes: &Bytes) -> Result<(Page, TreeKind, u8), Malformed> {
 
 /// Whether `bytes` are a page of a tree, each entry of it: slots, order, values. A page file is
 /// opened with this, so that it serves nothing else. That a page is of the tree and the level
-/// that its branch says is seen by whoever reads it.
+/// that its branch says is seen by the code that reads it.
 ///
 /// # Errors
 /// [`Malformed`] says what is wrong.

@@ -1,7 +1,7 @@
 //! Reading a tree: a view that never waits.
 //!
 //! Every call starts at the root and ends at what it was asked for or at a page that is missing.
-//! Then it says which pages it wants and is called again, a walk behind the last key that it
+//! Then it says which pages it wants and is called again, a walk after the last key that it
 //! visited: in a leaf that may hold no further one, so that it needs the next leaf, too. A cache
 //! has to hold two pages of each level, and of leaves the patches, too, and must not drop the first
 //! page of a request for the others of it: the smallest one that does so only makes a reader slow.
@@ -156,7 +156,7 @@ impl<'a> TreeReader<'a> {
         self.sum(range, measure)
     }
 
-    /// Sums up `range`, its hash included, which is dearer by the leaves at its ends.
+    /// Sums up `range`, its hash included, which is more expensive by the leaves at its ends.
     ///
     /// # Errors
     /// [`ReadStop`] when a page is missing or damaged.

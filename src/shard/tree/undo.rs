@@ -1,7 +1,7 @@
 //! Values of `current` and `undo`: a key's newest version, and what undoes each change of it.
 //!
 //! ```text
-//! current   log form of the newest version; behind it, if more than its creation is known, its
+//! current   log form of the newest version; after it, if more than its creation is known, its
 //!           chain: byte steps, plus 128 if a place follows: varint newest revision less that of
 //!           the place, varint sub of the place
 //! undo      turn u8, form u8, flag u8, zero u8, key_len u32, key, and by form:
@@ -43,14 +43,14 @@ const CHAIN_HAS_PLACE: u8 = 128;
 /// How far back a key's entries lead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UndoChain {
-    /// Entries behind the last one that is named, or behind the first one.
+    /// Entries after the last one that is named, or after the first one.
     pub steps: u8,
     /// The last entry that is named. It is whole.
     pub whole: Option<ChangeId>,
 }
 
 impl UndoChain {
-    /// Another change of the key, at `place`, that replaced a version. True if its entry is to be
+    /// Another change of the key, at `place`, that replaced a version. True if its entry has to be
     /// whole, and then it is the one that is named from now on.
     pub fn push(&mut self, place: ChangeId) -> bool {
         let is_named = self.steps >= CHAIN_STEPS_MAX;
@@ -61,7 +61,7 @@ impl UndoChain {
         is_named
     }
 
-    /// The value of `current`: a version, and the chain behind it.
+    /// The value of `current`: a version, and the chain after it.
     #[must_use]
     pub fn behind(self, newest: &Record) -> LeafValue {
         let version = newest.log().clone();
@@ -112,7 +112,7 @@ impl UndoChain {
             whole = Some((Revision(revision), Sub(sub)));
         }
         if !rest.is_empty() {
-            return Err(Malformed("a version with more behind it than a chain"));
+            return Err(Malformed("a version with more after it than a chain"));
         }
         Ok((log, UndoChain { steps, whole }))
     }

@@ -25,7 +25,7 @@ impl ChainPoint {
         ChainPoint::made(data_dir, RaftIndex(0), Term(0), 0)
     }
 
-    /// A point that no frame stands for: the log goes on behind a snapshot.
+    /// A point that no frame stands for: the log goes on after a snapshot.
     #[must_use]
     pub fn made(data_dir: u128, index: RaftIndex, term: Term, sequence: u64) -> ChainPoint {
         let mut checksum = crc32c::crc32c(&data_dir.to_le_bytes());
@@ -36,7 +36,7 @@ impl ChainPoint {
     }
 }
 
-/// The live entries behind a base, each with something of the owner's.
+/// The live entries after a base, each with something of the owner's.
 #[derive(Clone, Debug)]
 pub(super) struct LogChain<T> {
     base: ChainPoint,
@@ -84,10 +84,10 @@ impl<T> LogChain<T> {
         (LogChain { base: self.base, links }, values)
     }
 
-    /// Puts a link behind its predecessor and drops whatever stood there or beyond.
+    /// Puts a link after its predecessor and drops whatever stood there or beyond.
     pub(super) fn put(&mut self, point: ChainPoint, value: T) {
         let slot = self.slot(point.index).filter(|slot| *slot <= self.links.len());
-        let slot = slot.expect("a link is put behind one that is there");
+        let slot = slot.expect("a link is put after one that is there");
         self.links.truncate(slot);
         self.links.push_back((point, value));
     }

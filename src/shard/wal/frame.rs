@@ -28,7 +28,7 @@
 //!    122     2  zero
 //!    124     4  checksum: CRC-32C of bytes 0..124 and of the table
 //!    128   8 n  table: for each chunk its length (4) and its CRC-32C (4)
-//!  128+8n       payload: the chunks, one behind the other; then zeros up to the block's end
+//!  128+8n       payload: the chunks, one after the other; then zeros up to the block's end
 //! ```
 //!
 //! The checksum covers the chunks' CRCs, hence the payload, without a pass over it: the caller

@@ -26,7 +26,7 @@ use crate::shard::disk::{DiskFault, Token, TokenCounter};
 const SEGMENTS_AHEAD: usize = 1;
 /// Zeros written at once to a segment in preparation, so that frames can go between.
 const WAL_ZERO_SLICE_BYTES: u64 = 1 << 20;
-/// Bytes of a lane's writes in the mean from which on a segment's zeros are promised by the
+/// Bytes of a lane's writes on average from which on a segment's zeros are promised by the
 /// filesystem, not written: they would take as much of the disk as the log itself.
 const WAL_LONG_WRITE_BYTES: u64 = 256 << 10;
 
@@ -110,18 +110,18 @@ pub(super) struct Lane {
     full: VecDeque<Full>,
     current: Option<Current>,
     ready: VecDeque<u64>,
-    /// Files to be made anew under their old names.
+    /// Files to be made again under their old names.
     unprepared: VecDeque<u64>,
     next_segment: u64,
     job: Option<SegmentJob>,
     is_out_of_space: bool,
-    /// Bytes of a write, in the mean of the last ones.
+    /// Average bytes of the last writes.
     write_bytes: u64,
     pub(super) writes: Vec<LaneWrite>,
 }
 
 impl Lane {
-    /// A lane that goes on behind what recovery found in its segments.
+    /// A lane that goes on after what recovery found in its segments.
     pub(super) fn open(
         id: u16,
         is_retired: bool,
@@ -245,7 +245,7 @@ impl Lane {
     ) -> Result<(), LogFault> {
         let fault = |what, cause| Err(self.fault(what, sequence, cause));
         let next = match (work, result) {
-            // No frame was ever in it, so the file can be thrown away and made anew.
+            // No frame was ever in it, so the file can be thrown away and made again.
             (
                 SegmentWork::Create | SegmentWork::Zero { .. } | SegmentWork::Sync,
                 Err(DiskFault::NoSpace),

@@ -311,7 +311,7 @@ impl Wal {
         ChainPoint::made(self.data_dir, index, term, sequence)
     }
 
-    /// Drops every entry: the log goes on behind `point`.
+    /// Drops every entry: the log goes on after `point`.
     pub fn reset(&mut self, point: ChainPoint, out: &mut Vec<LogOp>) {
         self.chain = LogChain::new(point);
         self.durable = point.index;
@@ -420,7 +420,7 @@ impl Wal {
     }
 
     fn submit_pending(&mut self, out: &mut Vec<LogOp>) {
-        // Another file behind one that could not be made would leave a gap for the next start.
+        // Another file after one that could not be made would leave a gap for the next start.
         if self.fault.is_some() {
             return;
         }

@@ -4,7 +4,7 @@
 //! order of the frame sequence. Taking an entry redoes what sealing it did: if it names the
 //! checksum and the term of the entry before it, it is live, and whatever stood at its index or
 //! beyond is dead. If it does not, it is itself dead, whichever lane it stands in. So a frame
-//! that a crash left behind a hole stays dead however often the member restarts: its predecessor
+//! that a crash left after a hole stays dead however often the member restarts: its predecessor
 //! never comes, since whatever takes its place is sealed later and has another checksum: new
 //! frames are numbered from the newest one found on, dead ones included.
 //!
@@ -78,9 +78,9 @@ pub struct Recovered {
     pub verdict: LogVerdict,
     /// The newest hard state found, with a commit index that the log reaches.
     pub hard_state: HardState,
-    /// The entries behind the base, in order. A start takes them out.
+    /// The entries after the base, in order. A start takes them out.
     pub entries: Vec<Entry>,
-    /// Bytes of the frames behind the base. Those that a crash has voided are included: the next
+    /// Bytes of the frames after the base. Those that a crash has voided are included: the next
     /// start reads them again unless a checkpoint releases them.
     pub log_bytes: u64,
     pub(super) data_dir: u128,
@@ -359,7 +359,7 @@ impl LaneMerge {
 }
 
 impl Recovered {
-    /// What the log starts behind.
+    /// What the log starts after.
     #[must_use]
     pub fn base(&self) -> ChainPoint {
         self.chain.base()
@@ -371,12 +371,12 @@ impl Recovered {
         self.chain.last()
     }
 
-    /// Index and term of every entry in order, from the one behind the base.
+    /// Index and term of every entry in order, from the one after the base.
     pub fn points(&self) -> impl Iterator<Item = ChainPoint> {
         self.chain.links().map(|(point, _)| *point)
     }
 
-    /// Where each lane goes on: behind its last frame, dead ones included.
+    /// Where each lane goes on: after its last frame, dead ones included.
     pub fn ends(&self) -> impl Iterator<Item = LogPosition> {
         self.lanes.values().filter_map(|segments| {
             let last = segments.iter().rfind(|segment| segment.newest > 0)?;

@@ -48,7 +48,7 @@ pub(super) struct SegmentState {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LaneDamage {
     pub(super) location: LogPosition,
-    /// Sequence of the first frame found behind it.
+    /// Sequence of the first frame found after it.
     pub(super) next: Option<u64>,
 }
 
@@ -256,7 +256,7 @@ impl<'a> LaneScan<'a> {
         if frame.len() < end {
             return Ok(None);
         }
-        // Who keeps a short entry must not keep all that was read with it.
+        // A holder that keeps a short entry must not keep all that was read with it.
         let mut payload = match preamble.payload_len < WAL_SCAN_COPY_BYTES {
             true => Bytes::copy_from_slice(&frame[start..]),
             false => frame.slice(start..),

@@ -209,7 +209,7 @@ impl Checker {
         written.is_none_or(|written| written.plus_ms(retention_ms) <= now)
     }
 
-    /// Takes an effect without a revision: somebody asked for it, or the member itself was due to
+    /// Takes an effect without a revision: a client asked for it, or the member itself was due to
     /// bring it about.
     fn take_unnumbered(
         &mut self,

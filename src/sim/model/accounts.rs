@@ -6,7 +6,7 @@ use crate::base::access::{AccessChange, Directory};
 use crate::base::reject::{AuthReject, Reject};
 use crate::wire::auth::{AuthAnswer, AuthRequest};
 
-/// Who may do what, without permissions and passwords.
+/// Users and roles, without permissions and passwords.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Accounts {
     /// The roles of each user.

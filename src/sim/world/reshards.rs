@@ -17,7 +17,7 @@ pub(super) fn drawn(seed: u64) -> Option<Prng> {
 }
 
 impl World {
-    /// Writes the store anew, now and then, perhaps not at the first attempt.
+    /// Writes the store again, now and then, perhaps not at the first attempt.
     pub(super) fn reshard(&mut self) {
         let is_used = self.is_used;
         let Some(mut prng) = self.reshards.take_if(|_| is_used) else { return };

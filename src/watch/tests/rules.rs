@@ -149,7 +149,7 @@ fn a_create_waits_for_what_was_committed_when_it_was_read() {
 }
 
 #[test]
-fn events_begin_right_behind_the_created_header() {
+fn events_begin_right_after_the_created_header() {
     let mut rig = with_history(None);
     rig.send(OTHER, watch("z", "", 0, &[]));
     rig.told();

@@ -323,12 +323,12 @@ impl ClientHttp2 {
         self.out.extend_from_slice(&[0; 8]);
     }
 
-    /// What is to be written. The caller removes what it wrote.
+    /// What has to be written. The caller removes what it wrote.
     pub fn output(&mut self) -> &mut Vec<u8> {
         &mut self.out
     }
 
-    /// Takes the next whole frames' worth from the head of `input`, until something is to be told
+    /// Takes the next whole frames' worth from the head of `input`, until something has to be told
     /// or nothing is left.
     ///
     /// # Errors
@@ -614,7 +614,7 @@ impl ClientHttp2 {
             kind::GOAWAY => self.go_away(payload).map(|()| None),
             kind::WINDOW_UPDATE => self.window_update(head, payload).map(|()| None),
             kind::PUSH_PROMISE => Err(protocol("a push, which we declined")),
-            // PRIORITY is a hint, and what nobody knows is to be ignored.
+            // PRIORITY is a hint, and unknown frames have to be ignored.
             _ => Ok(None),
         }
     }

@@ -350,7 +350,7 @@ mod tests {
             (b"\x80", "index 0"),
             (b"\xbe", "an entry of a table that is empty"),
             (b"\x3f\xe1\x1f", "a table of 4096 bytes"),
-            (b"\x88\x20", "a size behind a field"),
+            (b"\x88\x20", "a size after a field"),
             (b"\x0f\xff\xff\xff\xff\xff", "a number without end"),
             (b"\x40\x0acustom", "a cut string"),
             (b"\x7f\x00\x01a", "a name beyond the static table"),

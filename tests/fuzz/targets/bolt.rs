@@ -1,7 +1,7 @@
 //! A bolt file into an etcd's buckets, and into a store.
 //!
 //! ```text
-//! item        pages from where the one before ends, zeros behind it; flags: mend 1 the number and
+//! item        pages from where the one before ends, zeros after it; flags: mend 1 the number and
 //!             length in the header, 2 the checksum of a meta page and the length of the file
 //! ```
 

@@ -1,5 +1,5 @@
 //! The scan of the log: bytes of segments into frames, frames into a verdict, and a log that goes
-//! on behind it.
+//! on after it.
 //!
 //! ```text
 //! item 0      flags: 1 a base is given, 2 the log was used; lanes u8; base: index, term and

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The flags of an item ask the target to mend parts of its bytes: a checksum, a place, a
-//! reference. So what lies behind a check is reached as well as the check.
+//! reference. So what lies after a check is reached as well as the check.
 
 pub mod bolt;
 pub mod entry;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! item 0      units of the file u32
-//! item 1..5   a unit, zeros behind it; flags: mend 1 the magic and version, 2 the checksum,
+//! item 1..5   a unit, zeros after it; flags: mend 1 the magic and version, 2 the checksum,
 //!             4 the identity
 //! ```
 

@@ -78,7 +78,7 @@ impl BenchLink {
         matches!(self.state, LinkState::Connecting(since) if now >= since.plus_ms(CONNECT_MS))
     }
 
-    /// When something is to be done about it.
+    /// When something has to be done about it.
     pub(super) fn wake_at(&self) -> Option<Tick> {
         match self.state {
             LinkState::Down(at) => Some(at),

@@ -38,7 +38,7 @@ pub enum Pace {
 pub struct LoadSource {
     /// Its pace.
     pub pace: Pace,
-    /// It ends behind so many.
+    /// It ends after so many.
     pub total: Option<u64>,
     /// Where those are counted that were due and never started.
     pub series: SeriesId,
@@ -70,6 +70,6 @@ pub trait Load: Send {
     /// A time asked for with [`Io::after`] has come.
     fn timer(&mut self, _token: u64, _io: &mut Io) {}
 
-    /// A connection is there, or there again: streams are to be opened on it.
+    /// A connection is there, or there again: streams have to be opened on it.
     fn link_ready(&mut self, _link: usize, _io: &mut Io) {}
 }

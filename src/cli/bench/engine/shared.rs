@@ -48,7 +48,7 @@ impl PhaseBoard {
     pub fn begin(&self, start: Tick, end: Tick) {
         self.start.store(start.0, Ordering::Relaxed);
         self.end.store(end.0, Ordering::Relaxed);
-        // Whoever sees the number sees the times of that phase.
+        // A thread that sees the number sees the times of that phase.
         self.begun.fetch_add(1, Ordering::Release);
     }
 

@@ -23,7 +23,7 @@ const STEP_MS: u64 = 1;
 struct Server {
     service_ms: u64,
     stall: (u64, u64),
-    /// When each call is to be answered, and its stream.
+    /// When each call has to be answered, and its stream.
     calls: Vec<(u64, u32)>,
     input: Vec<u8>,
     sent_settings: bool,

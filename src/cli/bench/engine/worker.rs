@@ -18,7 +18,7 @@ use crate::wire::client::{CallStatus, ClientEvent};
 pub const DUE_MAX: usize = 16 << 20;
 /// How often a thread that has nothing to do asks whether the next phase began.
 const IDLE_MS: u64 = 1;
-/// Behind the end of a phase, for starting what was due at its very end.
+/// After the end of a phase, for starting what was due at its very end.
 const GRACE_MS: u64 = 50;
 /// How often operations are looked at for their timeout.
 const SWEEP_MS: u64 = 250;
@@ -201,7 +201,7 @@ impl<'r> Worker<'r> {
     }
 
     /// Whether what was due in the phase is still started: a moment longer than the phase, since
-    /// what is due at its very end is turned to behind it.
+    /// what is due at its very end is turned to after it.
     fn may_start(&self) -> bool {
         self.io.now.since(self.io.until) < GRACE_MS * 1_000_000
     }
@@ -540,7 +540,7 @@ impl Handler for Worker<'_> {
         self.io.dirty.sort_unstable();
         self.io.dirty.dedup();
         asks.flush.append(&mut self.io.dirty);
-        // Within a phase the same time again and again, so that the timer need not be set anew.
+        // The time stays the same within a phase, so that the timer need not be set again.
         let idle = match self.stand {
             Stand::Before(_) => now.plus_ms(IDLE_MS),
             Stand::Within(_) => self.swept.plus_ms(SWEEP_MS),

@@ -1,4 +1,4 @@
-//! A load that is several at once: leases renewed while somebody watches and somebody reads.
+//! Mixed loads: clients renew leases while others watch and read.
 
 use crate::cli::bench::args::Common;
 use crate::cli::bench::engine::{BenchCallId, BenchOp, Io, Load, LoadSource, Phase};
@@ -45,7 +45,7 @@ pub(super) trait LoadPart: Send {
 /// Several parts as one load.
 pub(super) struct Mixed {
     parts: Vec<Box<dyn LoadPart>>,
-    /// The part behind each source of the phase.
+    /// The part for each source of the phase.
     sources: Vec<usize>,
     is_preparing: bool,
 }

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn prefixes_end_behind_their_last_key() {
+    fn prefixes_end_after_their_last_key() {
         assert_eq!(prefix_end(b"/a/"), b"/a0");
         assert_eq!(prefix_end(b"a\xff\xff"), b"b");
         assert_eq!(prefix_end(b"\xff"), b"\0");

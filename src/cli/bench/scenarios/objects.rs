@@ -74,7 +74,7 @@ impl Objects {
         false
     }
 
-    /// Updates an object drawn at random, or one behind it that is free.
+    /// Updates an object drawn at random, or one after it that is free.
     pub(super) fn update_any(&mut self, op: BenchOp, io: &mut Io) -> bool {
         self.cursor = io.prng().below(self.len() as u64) as usize;
         self.update(op, io)

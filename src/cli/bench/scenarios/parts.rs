@@ -317,7 +317,7 @@ impl LoadPart for Reads {
 /// A compaction every so often, each up to where the store stood at the one before.
 pub(super) struct Compactions {
     every_ms: u64,
-    /// Behind its end a compaction still counts as a disturbance for so long.
+    /// After its end a compaction still counts as a disturbance for so long.
     settle_ms: u64,
     window: Arc<LastDisturbance>,
     ask: SeriesId,

@@ -72,7 +72,7 @@ fn plan(args: &BenchArgs, common: &Common) -> Result<BenchPlan, String> {
     Ok(BenchPlan::new(phases, SERIES.to_vec(), Box::new(load)).derived(&["watch lag"]))
 }
 
-/// What happens to a pod behind its creation.
+/// What happens to a pod after its creation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum PodStep {
     Bind,
@@ -164,7 +164,7 @@ impl Pods {
         let pod = &self.pods[place];
         let Some((offset_ms, _)) = self.life.get(pod.at) else { return };
         let due = pod.created.plus_ms(*offset_ms);
-        // What is due behind the end is not part of the run; the pod stays.
+        // What is due after the end is not part of the run; the pod stays.
         if io.is_within(due) {
             io.after(due, place as u32);
         } else {

@@ -89,7 +89,7 @@ impl KeyGenerator {
         out.resize(self.prefix.len() + self.key_bytes, 0);
     }
 
-    /// The number of a thread's next key, behind `count` others.
+    /// The number of a thread's next key, after `count` others.
     pub(super) fn pick(&self, count: u64, io: &mut Io) -> u64 {
         if self.is_sequential {
             let share = io.share();
@@ -124,7 +124,7 @@ impl Putter {
         Putter { keys, values, count: 0, key: Vec::new(), scratch: Vec::new() }
     }
 
-    /// Begins anew with the first key.
+    /// Begins again with the first key.
     pub(super) fn restart(&mut self) {
         self.count = 0;
     }

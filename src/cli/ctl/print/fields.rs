@@ -106,7 +106,7 @@ impl FieldLines {
     }
 }
 
-/// `fields` of a message: its header, and what the block writes. Behind it, where Go's client has a
+/// `fields` of a message: its header, and what the block writes. After it, where Go's client has a
 /// type of its own for the message, how that one looks in JSON.
 macro_rules! fields {
     ($($message:ident => |$answer:ident, $out:ident| $more:block $($json:path)?;)*) => {

@@ -159,7 +159,7 @@ pub(in crate::runtime) fn decrypt(
         let (from, length) = (plain.len(), state.plaintext_bytes_to_read());
         plain.resize(from + length, 0);
         tls.reader().read_exact(&mut plain[from..])?;
-        // The library takes nothing behind the server's farewell.
+        // The library takes nothing after the server's farewell.
         if bytes.is_empty() || tls.read_tls(&mut bytes)? == 0 {
             return Ok(());
         }

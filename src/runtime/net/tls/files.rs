@@ -22,7 +22,7 @@ use crate::log;
 /// Largest file of certificates, keys or revoked serial numbers.
 const TLS_FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// Tells a file that was written anew: seconds and nanoseconds of its time, its number, its size.
+/// Tells a file that was written again: seconds and nanoseconds of its time, its number, its size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stamp(i64, i64, u64, u64);
 

@@ -69,7 +69,7 @@ pub(in crate::runtime) struct PortTls {
 }
 
 impl PortTls {
-    /// Reads the files for the first time. A certificate that is to be made goes below `dir`.
+    /// Reads the files for the first time. A certificate that has to be made goes below `dir`.
     ///
     /// # Errors
     /// A sentence that names the flag and the file.
@@ -130,7 +130,7 @@ pub(in crate::runtime) fn common_name(tls: &ServerConnection) -> Option<Arc<str>
     Some(Certificate::read(leaf)?.common_name()?.into())
 }
 
-/// The files of the certificate and its key. If they are to be made, they are, below `dir`.
+/// The files of the certificate and its key. If they have to be made, they are, below `dir`.
 fn pair_files(tls: &Tls, dir: &Path) -> Result<(PathBuf, PathBuf), String> {
     match &tls.pair {
         Pair::Files { cert, key } => Ok((cert.clone(), key.clone())),

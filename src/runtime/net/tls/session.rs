@@ -99,7 +99,7 @@ impl Session {
     fn decrypt(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let mut left = bytes;
         while !left.is_empty() {
-            // The client has closed: what comes behind counts for nothing.
+            // The client has closed: what comes after counts for nothing.
             if self.tls.read_tls(&mut left)? == 0 {
                 return Ok(bytes.len());
             }

@@ -26,7 +26,7 @@ const TITLE: &str = "ringbolt data directory";
 const ALONE: u32 = 1;
 const FOUNDERS: u32 = 2;
 
-/// Who a member is to be when its directory is made.
+/// The identity that a member gets when its directory is made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewMember {
     /// The group's ID.
@@ -43,10 +43,10 @@ pub struct NewMember {
     pub has_joined: bool,
 }
 
-/// Who a member is: what stands in its directory and never changes.
+/// A member's identity. It is stored in its directory and never changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// Tells this directory from every other, also from a copy of it made anew.
+    /// Tells this directory from every other, also from a copy of it made again.
     pub data_dir_id: u128,
     /// The group, the member, its shards.
     pub member: NewMember,

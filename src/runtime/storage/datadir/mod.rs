@@ -49,7 +49,7 @@ pub use staging::Staged;
 use crate::base::ShardId;
 use crate::shard::pages::{FileId, HEAD_BYTES};
 
-/// How a bolt file's first meta page says what it is, behind the page's 16-byte head.
+/// How a bolt file's first meta page says what it is, after the page's 16-byte head.
 const BOLT_MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
 const BOLT_MAGIC_AT: u64 = 16;
 /// A bolt file whose first page is torn still has the second.
@@ -67,7 +67,7 @@ const DECOY: &str = "This directory belongs to Ringbolt, not to etcd. The data i
 pub struct DataDir {
     /// The directory.
     pub root: PathBuf,
-    /// Who this member is.
+    /// This member's identity.
     pub identity: Identity,
     /// Whether it was made just now.
     pub is_new: bool,
@@ -78,7 +78,7 @@ pub struct DataDir {
 
 impl DataDir {
     /// Opens the directory at `root`, and makes it first if there is none. `new_member` is asked
-    /// who this member is to be only in that case, and before anything is created.
+    /// who this member has to be only in that case, and before anything is created.
     ///
     /// # Errors
     /// A sentence that names the directory and says why it is not opened.
@@ -335,7 +335,7 @@ impl<'a> Folders<'a> {
         self.at(tail).try_exists().map_err(|why| self.failed("look for", tail, &why))
     }
 
-    /// Refuses a directory that lost its identity after it had one: to begin anew in it would
+    /// Refuses a directory that lost its identity after it had one: to begin again in it would
     /// make a member forget what it has voted for and acknowledged.
     fn refuse_half_lost(&self) -> Result<(), String> {
         self.refuse_unsealed()?;

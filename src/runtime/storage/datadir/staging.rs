@@ -116,7 +116,7 @@ impl Folders<'_> {
         Ok(())
     }
 
-    /// The identity is written behind all page files that it is about.
+    /// The identity is written after all page files that it is about.
     fn refuse_unwritten(&self, folder: &str, shards: u16) -> Result<(), String> {
         for tail in page_files(folder, shards) {
             if !self.is_written(&tail)? {
@@ -131,7 +131,7 @@ impl Folders<'_> {
         Ok(())
     }
 
-    /// Whoever owns the identity has to be able to start from the new files, too.
+    /// The user who owns the identity has to be able to start from the new files, too.
     fn give_to_owner(&self, folder: &str, shards: u16) -> Result<(), String> {
         let identity = "ringbolt/identity";
         let owner = fs::metadata(self.at(identity));

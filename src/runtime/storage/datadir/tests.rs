@@ -323,7 +323,7 @@ fn a_restore_is_absent_or_refused_until_it_is_sealed() {
     let made = DataDir::make_unsealed(&root, member()).expect("a new directory");
     let page_file = made.shards().join("0.pages");
     drop(made);
-    // The process was killed, before it wrote a page and behind that.
+    // The process was killed, before it wrote a page and after that.
     for written in [&[0; HEAD_BYTES][..], &[1; HEAD_BYTES]] {
         fs::write(&page_file, written).expect("a page file");
         let before = picture(&scratch.0);

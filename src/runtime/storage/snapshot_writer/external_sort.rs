@@ -2,7 +2,7 @@
 //! file; then merged twice, for the sizes and for the bytes.
 //!
 //! ```text
-//! run: blocks, one behind the other      block, 12 bytes and a zstd frame
+//! run: blocks, one after the other      block, 12 bytes and a zstd frame
 //!                                        offset  size  field
 //! record in a block, expanded                 0     4  bytes of the frame
 //! offset  size  field                         4     4  bytes expanded
@@ -189,7 +189,7 @@ impl ExternalSort {
         Ok(())
     }
 
-    /// The next part of the file, and its digest behind the last.
+    /// The next part of the file, and its digest after the last.
     pub(super) fn part(&mut self) -> io::Result<SnapshotPart> {
         let output = self.output.as_mut().ok_or(damaged("a part was asked for too early"))?;
         while output.pages.len() < SNAPSHOT_PART_BYTES && output.writer.is_some() {
@@ -212,7 +212,7 @@ impl ExternalSort {
 }
 
 impl BoltOutput {
-    /// Writes one entry more, or what follows behind the last.
+    /// Writes one entry more, or what follows after the last.
     fn go_on(&mut self, file: &File, runs: &[(u64, u64)]) -> io::Result<()> {
         let writer = self.writer.as_mut().ok_or(damaged("the file was ended already"))?;
         if let Some((key, value)) = self.entries.next() {

@@ -36,7 +36,7 @@ use external_sort::ExternalSort;
 const SNAPSHOT_RUN_BYTES: usize = 32 << 20;
 
 /// Space on the disk that a scratch file leaves to the log and the checkpoints. It is looked at
-/// behind each run, so what is sorted in memory can always be saved.
+/// after each run, so what is sorted in memory can always be saved.
 const DISK_LEFT_BYTES_MIN: u64 = 128 << 20;
 
 /// The way to the keeper.
@@ -56,7 +56,7 @@ impl SnapshotWriter {
 
     /// Gives it something to do.
     pub(in crate::runtime) fn begin(&self, op: SaveOp) {
-        // The thread ends behind this sender alone, or the process with it.
+        // The thread ends after this sender alone, or the process with it.
         let _ = self.0.send(op);
     }
 }

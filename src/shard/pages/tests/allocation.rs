@@ -35,7 +35,7 @@ impl Naive {
         (self.taken.len() as u32).max(SUPERBLOCK_UNITS)
     }
 
-    /// The lowest end behind which at most `units` are taken, with room before it.
+    /// The lowest end after which at most `units` are taken, with room before it.
     fn end_without(&self, units: usize) -> u32 {
         let all = self.taken.iter().filter(|is_taken| **is_taken).count();
         let room = SUPERBLOCK_UNITS as usize + all * 3 / 2;

@@ -35,7 +35,7 @@ fn references() {
     }
 }
 
-/// Bodies behind valid checksums, as a bug or an attacker with the disk would leave them.
+/// Bodies with valid checksums, as a bug or an attacker with the disk would leave them.
 #[test]
 fn pages() {
     let mut codec = Codec::new(place(), PLAIN);

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use super::*;
 
-/// What is to be done to the leaves by the checkpoint under way.
+/// What has to be done to the leaves by the checkpoint under way.
 #[derive(Clone, Copy, Debug)]
 enum Edit {
     Add,
@@ -146,7 +146,7 @@ impl Life {
         let rig = std::mem::replace(&mut self.rig, Rig::new(0));
         self.rig = rig.crash(&mut self.prng).unwrap_or_else(|refusal| panic!("{refusal}"));
         let found = self.sequence();
-        assert!(found == durable || found == durable + 1, "{found} opened behind {durable}");
+        assert!(found == durable || found == durable + 1, "{found} opened after {durable}");
         let leaves = self.sealed.get(&found).expect("a checkpoint that was sealed").clone();
         self.check_whole(&leaves);
         self.sealed.retain(|sequence, _| *sequence <= found);

@@ -50,7 +50,7 @@ fn a_torn_slot_leaves_the_other_one() {
             _ => (4, FileVerdict::Whole),
         };
         assert_eq!(opened(&torn), Ok(expected), "torn at {torn_at}");
-        // The same in a slot that held something else behind its first sector.
+        // The same in a slot that held something else after its first sector.
         let mut torn = file(&[3]);
         torn[..2 * UNIT].fill(0xee);
         torn[..torn_at].copy_from_slice(&flat(&superblock(4).blocks())[..torn_at]);

@@ -213,7 +213,7 @@ impl World {
         let rig = std::mem::replace(&mut self.rig, Rig::new(0));
         self.rig = rig.crash(&mut self.prng).unwrap_or_else(|refusal| panic!("{refusal}"));
         let found = self.sequence();
-        assert!(found == durable || found == durable + 1, "{found} opened behind {durable}");
+        assert!(found == durable || found == durable + 1, "{found} opened after {durable}");
         let extents = self.reached();
         self.rig.file.adopt(extents).unwrap_or_else(|fault| panic!("{fault}"));
     }

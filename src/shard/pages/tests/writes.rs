@@ -17,7 +17,7 @@ fn kinds(rig: &Rig) -> Vec<&'static str> {
     rig.pending.iter().map(kind).collect()
 }
 
-/// Gives back what lies behind the last page.
+/// Gives back what lies after the last page.
 fn cut(rig: &mut Rig) {
     while rig.file.give_back(false) {
         rig.settle();
@@ -168,7 +168,11 @@ fn freed_space_is_used_again_and_given_back() {
     assert_eq!(rig.file.file_units(), SUPERBLOCK_UNITS + 40 * 32);
     // The last ten: the file gets shorter.
     rig.checkpoint(&[content(1, 100)], &all[30..]);
-    assert_eq!(rig.file.file_units(), SUPERBLOCK_UNITS + 40 * 32 + 1, "its own page lies behind");
+    assert_eq!(
+        rig.file.file_units(),
+        SUPERBLOCK_UNITS + 40 * 32 + 1,
+        "its own page lies after them"
+    );
     let own = rig.file.newest().state.roots.current.expect("a root").page;
     rig.checkpoint(&[content(2, 100)], &[own]);
     assert_eq!(rig.file.file_units(), SUPERBLOCK_UNITS + 40 * 32 + 1, "nothing is cut in passing");
@@ -194,7 +198,7 @@ fn much_space_is_given_back_piece_by_piece() {
     let mut rig = Rig::new(1 << 20);
     let pages: Vec<Vec<u8>> = (0..100).map(|_| content(3, logical_bytes_in(32))).collect();
     let all = rig.checkpoint(&pages, &[]);
-    // Between the first page and one in the middle, and behind that.
+    // Between the first page and one in the middle, and after that.
     let gone: Vec<PageRef> = all[1..60].iter().chain(&all[61..]).copied().collect();
     rig.checkpoint(&[], &gone);
     let (mut cuts, mut punched) = (Vec::new(), 0);

@@ -191,7 +191,7 @@ fn a_stretch_of_new_keys_is_bounded_by_its_bytes() {
             }
         };
         let bytes: usize = window.changes.iter().map(|change| change.record.kv().len()).sum();
-        assert!(bytes <= 2 * BYTES_MAX, "{bytes} bytes behind {after}");
+        assert!(bytes <= 2 * BYTES_MAX, "{bytes} bytes after {after}");
         after = window.reached;
         found.extend(window.changes.into_iter().map(|change| change.record));
     }

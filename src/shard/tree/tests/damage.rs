@@ -56,7 +56,7 @@ fn damaged_pages_are_named_and_never_panic() {
             let (_, page) = inner.pages.values_mut().nth(nth).unwrap();
             let mut bytes = page.to_vec();
             for _ in 0..=prng.below(3) {
-                // Headers and slots more often than what is behind them.
+                // Headers and slots more often than what is after them.
                 let end = if prng.percent(80) { 500 } else { bytes.len() };
                 let at = prng.below(end.min(bytes.len()) as u64) as usize;
                 bytes[at] ^= 1 << prng.below(8);

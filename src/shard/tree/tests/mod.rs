@@ -34,7 +34,7 @@ struct Inner {
     /// Levels of the pages that were read, in order.
     read: Vec<u8>,
     written: usize,
-    /// Merges write pages from this unit on anew.
+    /// Merges write pages from this unit on again.
     moves_from: Option<u32>,
 }
 

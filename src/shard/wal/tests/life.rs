@@ -124,7 +124,7 @@ fn an_entry_chains_to_one_frame_not_to_a_term() {
 }
 
 #[test]
-fn a_frame_behind_a_hole_stays_dead() {
+fn a_frame_after_a_hole_stays_dead() {
     let mut rig = Rig::new(layout(1, 4));
     (1..=6).for_each(|index| {
         rig.append(small(index, 1));
@@ -150,7 +150,7 @@ fn a_frame_behind_a_hole_stays_dead() {
 }
 
 #[test]
-fn a_lone_frame_behind_a_hole_stays_dead_when_nothing_was_written_since() {
+fn a_lone_frame_after_a_hole_stays_dead_when_nothing_was_written_since() {
     let mut rig = Rig::new(layout(2, 1));
     rig.append(small(1, 1));
     rig.append(small(2, 1));
@@ -482,7 +482,7 @@ fn a_start_commits_no_entry_that_a_torn_one_was_to_replace() {
 }
 
 #[test]
-fn no_file_is_made_behind_one_that_could_not_be_made() {
+fn no_file_is_made_after_one_that_could_not_be_made() {
     let mut rig = Rig::bare(layout(1, 1));
     let creation = rig.pending.remove(0);
     let failed = rig.wal.on_done(creation.token, Err(DiskFault::Os(5)), &mut rig.pending);

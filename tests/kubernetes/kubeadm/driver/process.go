@@ -32,7 +32,7 @@ type process struct {
 	result  error // of the process, once exited is closed
 }
 
-// start starts a program that logs to logs/NAME.log, behind what is there.
+// start starts a program that logs to logs/NAME.log, after what is there.
 func start(logs, name string, command *exec.Cmd) (*process, error) {
 	p := &process{name: name, log: filepath.Join(logs, name+".log"), exited: make(chan struct{})}
 	log, err := os.OpenFile(p.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)

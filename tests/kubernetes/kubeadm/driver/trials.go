@@ -69,7 +69,7 @@ func (n *node) backUpAndRestore() {
 	n.expect(noted)
 	n.create(noted, lateName)
 	if revision, err := strconv.Atoi(noted[lateName]); err != nil || revision <= skipped {
-		must(fmt.Errorf("a write behind the restore has revision %s", noted[lateName]))
+		must(fmt.Errorf("a write after the restore has revision %s", noted[lateName]))
 	}
 	n.say("%s is back, %s is not there; writes go on at revision %s",
 		deletedName, lateName, noted[lateName])

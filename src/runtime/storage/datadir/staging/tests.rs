@@ -79,7 +79,7 @@ fn what_did_not_come_to_its_end_is_removed() {
     assert_eq!(picture(&scratch.data()), before);
 }
 
-/// A directory as a crash leaves it behind so many steps of an adoption.
+/// A directory as a crash leaves it after so many steps of an adoption.
 fn cut(scratch: &Scratch, steps: usize) {
     let dir = store(scratch);
     let staged = dir.stage(2).expect("staged");
