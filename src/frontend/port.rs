@@ -200,7 +200,7 @@ impl FrontendContext {
         self.slots.borrow().iter().filter(|slot| slot.inbox.is_some()).count()
     }
 
-    /// The core that answers for a connection have to follow it to.
+    /// The core that a connection has moved to. Its answers are forwarded there.
     #[must_use]
     pub fn moved_to(&self, connection: u32) -> Option<CoreId> {
         self.slots.borrow().get(connection as usize)?.moved_to
@@ -220,7 +220,7 @@ impl FrontendContext {
         slot.next_call
     }
 
-    /// The last connection of a slot has ended, on this core or another.
+    /// Marks a slot as free. Its next connection numbers its calls from `next_call` on.
     pub fn close(&self, connection: u32, next_call: u32) {
         *self.slot(connection) = ConnectionSlot { next_call, ..ConnectionSlot::default() };
     }
