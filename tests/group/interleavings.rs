@@ -523,25 +523,60 @@ fn removed_member_leaves_too_early() {
 
 // --- full disks ---------------------------------------------------------------------------------
 
-#[test]
-fn only_a_quorum_of_full_disks_stops_writes() {
-    // Segments of the least real size. Their last one takes what a hand-over or an alarm needs.
-    let mut group = Script::planned(3, |plan| {
+/// Three members with segments of the least real size. The last segment takes what a hand-over or
+/// an alarm needs. Ticks are rare, so that a client can fill that segment between two of them.
+fn group_with_real_segments() -> Script {
+    Script::planned(3, |plan| {
         (plan.layout.segment_bytes, plan.node.memtable_bytes) = (8 << 20, 256 << 20);
-    });
-    let write_many = |group: &mut Script, name: &str| {
-        (0..80).find_map(|number| {
-            group.run(50);
-            let key = format!("{name}{number}");
-            let value = [key.as_bytes(), &[0; 256 << 10]].concat().into();
-            let request = pb::PutRequest { key: key.into(), value, ..Default::default() };
-            group.ask(2, Request::Put(request)).err()
-        })
-    };
+        (plan.node.tick_ms, plan.node.election_ticks) = (500, 5);
+    })
+}
+
+/// Writes more than two segments at a member, without a pause. Returns the first refusal.
+fn write_many(group: &mut Script, at: usize, name: &str) -> Option<Reject> {
+    (0..80).find_map(|number| {
+        let key = format!("{name}{number}");
+        let value = [key.as_bytes(), &[0; 256 << 10]].concat().into();
+        let request = pb::PutRequest { key: key.into(), value, ..Default::default() };
+        group.ask(at, Request::Put(request)).err()
+    })
+}
+
+#[test]
+fn a_full_leader_hands_over_before_its_log_ends() {
+    let mut group = group_with_real_segments();
     group.fill_disk(0);
-    assert_eq!(write_many(&mut group, "a"), None);
+    assert_eq!(write_many(&mut group, 2, "a"), None);
     assert!(group.revision(0) < group.revision(2), "its log takes no more");
-    group.fill_disk(1);
-    assert_eq!(write_many(&mut group, "b"), Some(Reject::NoSpace));
     expect_kept(&mut group, "a79");
+}
+
+#[test]
+fn a_quorum_of_full_disks_raises_the_alarm_before_their_logs_end() {
+    for full in [[0, 1], [1, 2]] {
+        let mut group = group_with_real_segments();
+        full.into_iter().for_each(|at| group.fill_disk(at));
+        assert_eq!(write_many(&mut group, 0, "a"), Some(Reject::NoSpace), "full: {full:?}");
+        expect_kept(&mut group, "a0");
+    }
+}
+
+#[test]
+fn a_second_full_disk_raises_the_alarm() {
+    let mut group = group_with_real_segments();
+    group.fill_disk(0);
+    assert_eq!(write_many(&mut group, 2, "a"), None);
+    group.fill_disk(1);
+    assert_eq!(write_many(&mut group, 2, "b"), Some(Reject::NoSpace));
+    expect_kept(&mut group, "a79");
+}
+
+#[test]
+fn the_lead_does_not_move_to_a_full_member() {
+    let mut group = group_with_real_segments();
+    group.fill_disk(1);
+    assert_eq!(write_many(&mut group, 0, "a"), None);
+    let moved = group.ask(0, Request::MoveLeader(group.id(1)));
+    assert_eq!(moved.err(), Some(Reject::LeaderUnfit));
+    assert_eq!(group.leader_among(&[0, 1, 2]), Some(0));
 }

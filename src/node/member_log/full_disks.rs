@@ -1,8 +1,11 @@
 //! Full disks in a cluster: one full member does not stop the others.
 //!
-//! A full member says so with each tick. It acknowledges what its log still takes, and catches up
-//! when it has space again. A full leader hands over. The leader raises the NOSPACE alarm only if
-//! the voters with space are no quorum.
+//! A full member acknowledges what its log still takes, and catches up when it has space again. A
+//! full leader hands over. The leader raises the NOSPACE alarm only if the voters with space are no
+//! quorum.
+//!
+//! A hand-over and an alarm need room in the log, and clients can fill its last segment within one
+//! tick. So members report a full disk and act on it at once, and again with each tick.
 
 use std::collections::BTreeMap;
 
@@ -25,9 +28,9 @@ impl FullDisks {
         self.0.contains_key(&member)
     }
 
-    /// Another member says that its disk is full.
-    pub(super) fn heard(&mut self, member: u64, ctx: &StepContext) {
-        self.0.insert(member, ctx.now.plus_ms(election_ms(&ctx.config)));
+    /// Counts a member as full until a time. True if it was not full before.
+    fn insert(&mut self, member: u64, until: Tick) -> bool {
+        self.0.insert(member, until).is_none()
     }
 }
 
@@ -35,12 +38,26 @@ impl MemberLog {
     /// An operation of this member found no space.
     pub(super) fn lacks_space(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
         let own = self.state.own;
-        if self.full_disks.0.insert(own, ctx.now.plus_ms(FULL_MS)).is_none() {
+        if self.full_disks.insert(own, ctx.now.plus_ms(FULL_MS)) {
             self.state.metrics.is_disk_full.set(1);
             out.notices.push(Notice::DiskFull(true));
+            self.report_full_disk(out);
+            self.act_on_full_disks(ctx, out);
         }
         if let Some(leadership) = self.leadership.as_mut().filter(|_| ctx.is_alone()) {
             leadership.raise_for_space(ctx, own, out);
+        }
+    }
+
+    /// Another member says that its disk is full.
+    pub(super) fn peer_lacks_space(
+        &mut self,
+        ctx: &mut StepContext,
+        member: u64,
+        out: &mut Outbox,
+    ) {
+        if self.full_disks.insert(member, ctx.now.plus_ms(election_ms(&ctx.config))) {
+            self.act_on_full_disks(ctx, out);
         }
     }
 
@@ -57,13 +74,22 @@ impl MemberLog {
         let was_full = self.full_disks.contains(own);
         let stays = |id: u64| id == own && self.wal.is_out_of_space();
         self.full_disks.0.retain(|id, until| *until > ctx.now || stays(*id));
-        let is_full = self.full_disks.contains(own);
-        if is_full {
-            out.peers.extend(self.state.connected.keys().map(|to| (*to, PeerMessage::DiskFull)));
+        if self.full_disks.contains(own) {
+            self.report_full_disk(out);
         } else if was_full {
             self.state.metrics.is_disk_full.set(0);
             out.notices.push(Notice::DiskFull(false));
         }
+        self.act_on_full_disks(ctx, out);
+    }
+
+    fn report_full_disk(&self, out: &mut Outbox) {
+        out.peers.extend(self.state.connected.keys().map(|to| (*to, PeerMessage::DiskFull)));
+    }
+
+    /// Hands over or raises the alarm, if this member leads and full disks call for it.
+    pub(super) fn act_on_full_disks(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        let is_full = self.full_disks.contains(self.state.own);
         let full = self.state.members.voters().find(|id| self.full_disks.contains(*id));
         let Some(full) = full.filter(|_| !ctx.is_alone()) else { return };
         let with_space = self.able_voters().len() + usize::from(!is_full);

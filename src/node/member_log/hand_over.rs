@@ -64,6 +64,8 @@ impl MemberLog {
             Err(Reject::LeaderUnfit)
         } else if target == ctx.config.member {
             Ok(Answer::LeaderMoved)
+        } else if self.full_disks.contains(target) {
+            Err(Reject::LeaderUnfit)
         } else if !self.state.reaches(target) {
             Err(Reject::Timeout)
         } else if self.movers.target.is_some_and(|other| other != target) {

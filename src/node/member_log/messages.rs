@@ -46,7 +46,7 @@ impl MemberLog {
                     self.forwarded.send_again(ctx, out);
                 }
             }
-            PeerMessage::DiskFull => self.full_disks.heard(member, ctx),
+            PeerMessage::DiskFull => self.peer_lacks_space(ctx, member, out),
             PeerMessage::AskHash(revision) => self.asked_hash(member, revision, ctx.now),
             PeerMessage::Hash(revision, hash) => self.hashed(member, revision, hash),
             PeerMessage::Token(shared) => {

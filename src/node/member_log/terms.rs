@@ -94,6 +94,7 @@ impl MemberLog {
         for core in ctx.topology.all_cores() {
             ctx.send_core(core, ToCore::Open(term), out);
         }
+        self.act_on_full_disks(ctx, out);
         true
     }
 
