@@ -32,8 +32,7 @@ const IDLE_HOUSEKEEPING_MS: u64 = 1_000;
 /// Polls without a leader before a call that requires one ends.
 const LEADERLESS_POLLS: u64 = 3;
 
-/// The streams of one connection and what is under way for them. A field that outlasts a turn
-/// belongs into `migration.rs` too.
+/// The streams of one connection and what is under way for them.
 pub(super) struct Connection {
     pub(super) ctx: Rc<FrontendContext>,
     pub(super) id: u32,
@@ -58,13 +57,13 @@ pub(super) struct Connection {
     pub(super) room: Room,
     pub(super) inbox: Rc<Inbox>,
     pub(super) leaderless_since: Option<Tick>,
-    is_stopping: bool,
+    pub(super) is_stopping: bool,
     /// A call with a deadline was made since the last housekeeping, or was under way then.
     pub(super) has_timed_calls: bool,
     /// The node was asked something since this was last taken.
-    has_asked: bool,
+    pub(super) has_asked: bool,
     /// Empty lists of actions, for reuse.
-    scratch: Vec<MachineAction>,
+    pub(super) scratch: Vec<MachineAction>,
     /// Bytes of compressed requests that this turn has expanded.
     pub(super) expanded: usize,
     /// Streams that are read on in the next turn.

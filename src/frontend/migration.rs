@@ -40,24 +40,52 @@ impl Connection {
 
     /// Leaves this core for another one, between two turns.
     pub(super) fn detach(mut self, to: CoreId) -> DetachedState {
-        self.ctx.hold_request_bytes(&mut self.slots.request_bytes(), 0);
-        self.moved_to = Some(to);
+        // No `..` here: the compiler asks what becomes of each new field.
+        let Connection {
+            ref ctx,
+            id,
+            ref wakes,
+            ref mut slots,
+            ref mut small,
+            ref mut bulk,
+            unsent,
+            deadlines,
+            leader_waiters,
+            has_unfinished,
+            ref mut common_name,
+            ref mut calls,
+            ref mut room,
+            ref inbox,
+            leaderless_since,
+            has_timed_calls,
+            ref mut moved_to,
+            // These belong to this core or to one turn.
+            now: _,
+            http: _,
+            is_stopping: _,
+            has_asked: _,
+            scratch: _,
+            expanded: _,
+            postponed: _,
+        } = self;
+        ctx.hold_request_bytes(&mut slots.request_bytes(), 0);
+        *moved_to = Some(to);
         DetachedState {
-            id: self.id,
-            wakes: Arc::clone(&self.wakes),
-            slots: mem::take(&mut self.slots),
-            small: mem::take(&mut self.small),
-            bulk: mem::take(&mut self.bulk),
-            unsent: self.unsent,
-            deadlines: self.deadlines,
-            leader_waiters: self.leader_waiters,
-            has_unfinished: self.has_unfinished,
-            common_name: self.common_name.take(),
-            calls: mem::take(&mut self.calls),
-            room: mem::replace(&mut self.room, Room::new(self.ctx.port.shared().answers())),
-            inbox: std::iter::from_fn(|| self.inbox.pop()).collect(),
-            leaderless_since: self.leaderless_since,
-            has_timed_calls: self.has_timed_calls,
+            id,
+            wakes: Arc::clone(wakes),
+            slots: mem::take(slots),
+            small: mem::take(small),
+            bulk: mem::take(bulk),
+            unsent,
+            deadlines,
+            leader_waiters,
+            has_unfinished,
+            common_name: common_name.take(),
+            calls: mem::take(calls),
+            room: mem::replace(room, Room::new(ctx.port.shared().answers())),
+            inbox: std::iter::from_fn(|| inbox.pop()).collect(),
+            leaderless_since,
+            has_timed_calls,
         }
     }
 }
