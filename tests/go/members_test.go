@@ -127,7 +127,7 @@ func TestMembersOnIPv6(t *testing.T) {
 	must(t, listener.Close())
 	members := newCluster(t, 3)
 	for _, s := range members {
-		s.address, s.peer = freeAddressOn(t, "::1"), freeAddressOn(t, "::1")
+		s.address, s.peer = freeAddress6(t), freeAddress6(t)
 	}
 	advertise(members, func(s *server) string { return "http://" + s.peer })
 	exchange(t, runCluster(t, members), "k")

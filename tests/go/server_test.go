@@ -311,34 +311,33 @@ func dial(t testing.TB, address string, options ...grpc.DialOption) *grpc.Client
 	return conn
 }
 
-var (
-	portsMutex sync.Mutex
-	portsGiven = map[string]bool{}
-)
-
-// freeAddress gives a loopback address that no other test was given.
+// freeAddress gives a loopback address that is reserved until the test ends.
 func freeAddress(t testing.TB) string {
 	t.Helper()
-	return freeAddressOn(t, "127.0.0.1")
+	return reserve(t, syscall.AF_INET, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}})
 }
 
-func freeAddressOn(t testing.TB, host string) string {
+// freeAddress6 is freeAddress for IPv6.
+func freeAddress6(t testing.TB) string {
 	t.Helper()
-	portsMutex.Lock()
-	defer portsMutex.Unlock()
-	// A child that is forked meanwhile would hold the port until its exec.
-	syscall.ForkLock.RLock()
-	defer syscall.ForkLock.RUnlock()
-	for {
-		l, err := net.Listen("tcp", net.JoinHostPort(host, "0"))
-		must(t, err)
-		address := l.Addr().String()
-		must(t, l.Close())
-		if !portsGiven[address] {
-			portsGiven[address] = true
-			return address
-		}
+	return reserve(t, syscall.AF_INET6, &syscall.SockaddrInet6{Addr: [16]byte(net.IPv6loopback)})
+}
+
+// reserve binds a socket that does not listen. The kernel then picks its port for no other socket.
+// The server can still listen there, because both set SO_REUSEADDR.
+func reserve(t testing.TB, family int, loopback syscall.Sockaddr) string {
+	t.Helper()
+	socket, err := syscall.Socket(family, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
+	must(t, err)
+	t.Cleanup(func() { syscall.Close(socket) })
+	must(t, syscall.Bind(socket, loopback))
+	must(t, syscall.SetsockoptInt(socket, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1))
+	bound, err := syscall.Getsockname(socket)
+	must(t, err)
+	if bound, ok := bound.(*syscall.SockaddrInet6); ok {
+		return fmt.Sprintf("[::1]:%d", bound.Port)
 	}
+	return fmt.Sprintf("127.0.0.1:%d", bound.(*syscall.SockaddrInet4).Port)
 }
 
 func must(t testing.TB, err error) {

@@ -6,9 +6,10 @@ pub mod certificates;
 pub mod cluster;
 
 use std::fs::{self, File};
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
@@ -16,6 +17,7 @@ use futures_util::stream;
 use http::uri::PathAndQuery;
 use ringbolt::wire::etcdserverpb as pb;
 use ringbolt::wire::mvccpb;
+use socket2::{Domain, Socket, Type};
 use tokio::sync::mpsc;
 use tonic::client::Grpc;
 use tonic::transport::{Channel, Endpoint};
@@ -55,7 +57,7 @@ impl Drop for Folder {
     }
 }
 
-/// Addresses that were free a moment ago.
+/// Addresses that are reserved for one member.
 #[derive(Clone, Debug)]
 pub struct Ports {
     pub client: String,
@@ -64,11 +66,22 @@ pub struct Ports {
 
 impl Ports {
     pub fn free() -> Ports {
-        let bound: Vec<TcpListener> =
-            (0..2).map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port")).collect();
-        let address = |at: usize| bound[at].local_addr().expect("an address").to_string();
-        Ports { client: address(0), peer: address(1) }
+        Ports { client: reserve_address(), peer: reserve_address() }
     }
+}
+
+/// Reserves a loopback address until this process ends, with a socket that does not listen.
+///
+/// The kernel then picks its port for no other socket, even while the member restarts. The member
+/// can still listen there, because both set `SO_REUSEADDR`.
+fn reserve_address() -> String {
+    static RESERVED: Mutex<Vec<Socket>> = Mutex::new(Vec::new());
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+    socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into()).expect("a free port");
+    socket.set_reuse_address(true).expect("a socket option");
+    let address = socket.local_addr().expect("an address").as_socket().expect("an IP address");
+    RESERVED.lock().expect("no panic under the lock").push(socket);
+    address.to_string()
 }
 
 /// One process over one data directory.

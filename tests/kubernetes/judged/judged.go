@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -61,11 +60,15 @@ func New(dir string, flags ...string) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	addresses, err := freeAddresses(2)
-	if err != nil {
-		return nil, err
+	var urls [2]string
+	for i := range urls {
+		port, err := ReservePort()
+		if err != nil {
+			return nil, err
+		}
+		urls[i] = fmt.Sprintf("http://127.0.0.1:%d", port)
 	}
-	client, peer := "http://"+addresses[0], "http://"+addresses[1]
+	client, peer := urls[0], urls[1]
 	return &Server{
 		binary:   binary,
 		dir:      dir,
@@ -201,17 +204,19 @@ func copyLog(log io.Writer, stderr io.Reader, ready chan<- struct{}) {
 	}
 }
 
-// freeAddresses finds ports that nobody listens on. Somebody else may take one before it is used;
-// the server then fails to start, loudly.
-func freeAddresses(count int) ([]string, error) {
-	var addresses []string
-	for range count {
-		listener, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			return nil, err
-		}
-		defer listener.Close()
-		addresses = append(addresses, listener.Addr().String())
+// ReservePort reserves a port of 127.0.0.1 until this process ends, with a socket that does not
+// listen. A server can still listen there, because both set SO_REUSEADDR.
+func ReservePort() (int, error) {
+	socket, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return 0, err
 	}
-	return addresses, nil
+	bindErr := syscall.Bind(socket, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}})
+	optionErr := syscall.SetsockoptInt(socket, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1)
+	bound, nameErr := syscall.Getsockname(socket)
+	if err := errors.Join(bindErr, optionErr, nameErr); err != nil {
+		syscall.Close(socket)
+		return 0, err
+	}
+	return bound.(*syscall.SockaddrInet4).Port, nil
 }

@@ -22,6 +22,8 @@ import (
 
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
+
+	"ringbolt.dev/tests/kubernetes/judged"
 )
 
 const (
@@ -46,7 +48,7 @@ func startAPIServer(
 	if err != nil {
 		return nil, err
 	}
-	port, err := freePort()
+	port, err := judged.ReservePort()
 	if err != nil {
 		return nil, err
 	}
@@ -206,13 +208,4 @@ func (p *pki) issue(name string, certificate *x509.Certificate) error {
 		write(name+".crt", "CERTIFICATE", signed),
 		write(name+".key", "EC PRIVATE KEY", secret),
 	)
-}
-
-func freePort() (int, error) {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return 0, err
-	}
-	defer listener.Close()
-	return listener.Addr().(*net.TCPAddr).Port, nil
 }
