@@ -134,7 +134,7 @@ fn measure_end(table: &mut Memtable, keys: u64, mut revision: i64) {
     let (total, worst) = (slices.iter().sum::<u128>(), slices.iter().max());
     println!(
         "{:<28} {:>8.0} ns a change, worst slice of 500: {} us",
-        "let go",
+        "free",
         total as f64 / changes as f64,
         worst.map_or(0, |worst| worst / 1000)
     );

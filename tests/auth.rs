@@ -149,14 +149,14 @@ fn password_of(name: &str) -> String {
 }
 
 /// root; plain, without a role; small, with [a,b); able, with [a,c). On.
-async fn populate(nobody: &Caller) {
-    nobody.add_role("small", "a", "b").await;
-    nobody.add_role("able", "a", "c").await;
-    nobody.add_user("root", &["root"]).await;
-    nobody.add_user("plain", &[]).await;
-    nobody.add_user("small", &["small"]).await;
-    nobody.add_user("able", &["able"]).await;
-    nobody.auth("/etcdserverpb.Auth/AuthEnable", &pb::AuthEnableRequest {}).await;
+async fn populate(anonymous: &Caller) {
+    anonymous.add_role("small", "a", "b").await;
+    anonymous.add_role("able", "a", "c").await;
+    anonymous.add_user("root", &["root"]).await;
+    anonymous.add_user("plain", &[]).await;
+    anonymous.add_user("small", &["small"]).await;
+    anonymous.add_user("able", &["able"]).await;
+    anonymous.auth("/etcdserverpb.Auth/AuthEnable", &pb::AuthEnableRequest {}).await;
 }
 
 // --- every method by every kind of caller -----------------------------------------------------
@@ -171,13 +171,13 @@ enum Whose {
     Root,
 }
 
-const ENABLED: [&str; 5] = ["nobody", "plain", "small", "able", "root"];
+const ENABLED: [&str; 5] = ["anonymous", "plain", "small", "able", "root"];
 
 impl Whose {
     fn may(self, name: &str) -> bool {
         match self {
             Whose::Anyone => true,
-            Whose::AnyUser => name != "nobody",
+            Whose::AnyUser => name != "anonymous",
             Whose::Keys => name == "able" || name == "root",
             Whose::Root => name == "root",
         }
@@ -239,7 +239,7 @@ fn member_rows() -> Vec<(&'static str, Whose, Vec<u8>)> {
 }
 
 fn auth_rows() -> Vec<(&'static str, Whose, Vec<u8>)> {
-    // Names that nobody has: whoever is let in is told so.
+    // Unknown names: a caller with permission is told so.
     let name = || "other".to_owned();
     let user = pb::AuthUserGetRequest { name: name() }.encode_to_vec();
     let grant = pb::AuthUserGrantRoleRequest { user: name(), role: name() }.encode_to_vec();
@@ -308,10 +308,10 @@ fn denial(path: &str, answer: &Result<Bytes, Status>) -> Option<String> {
     is_denial.iter().any(|part| text.contains(part)).then_some(text)
 }
 
-async fn login_all(nobody: &Caller) -> BTreeMap<&'static str, Caller> {
-    let mut callers = BTreeMap::from([("nobody", nobody.clone())]);
+async fn login_all(anonymous: &Caller) -> BTreeMap<&'static str, Caller> {
+    let mut callers = BTreeMap::from([("anonymous", anonymous.clone())]);
     for name in &ENABLED[1..] {
-        let caller = nobody.login(name, &password_of(name)).await;
+        let caller = anonymous.login(name, &password_of(name)).await;
         callers.insert(name, caller.expect("a login"));
     }
     callers
@@ -331,9 +331,9 @@ fn every_method_asks_for_what_it_needs() {
     let flags = ["--cores=1", "--shards=2", "--bcrypt-cost=4"];
     let member = Member::start(&folder.path, &Ports::free(), &flags);
     run(async {
-        let nobody = Caller::new(&member).await;
-        populate(&nobody).await;
-        let mut callers = login_all(&nobody).await;
+        let anonymous = Caller::new(&member).await;
+        populate(&anonymous).await;
+        let mut callers = login_all(&anonymous).await;
         for method in &METHODS {
             let row = rows.remove(method.path);
             let (whose, request) = row.unwrap_or_else(|| panic!("{}: who may?", method.path));
@@ -347,12 +347,14 @@ fn every_method_asks_for_what_it_needs() {
                 } else if whose.may(name) {
                     assert_eq!(denied, None, "{told}");
                 } else {
-                    let reason = if name == "nobody" { "name is empty" } else { "denied" };
+                    let reason = if name == "anonymous" { "name is empty" } else { "denied" };
                     assert!(denied.is_some_and(|text| text.contains(reason)), "{told}");
                 }
                 if method.name == "AuthDisable" && name == "root" {
-                    nobody.auth("/etcdserverpb.Auth/AuthEnable", &pb::AuthEnableRequest {}).await;
-                    callers = login_all(&nobody).await;
+                    anonymous
+                        .auth("/etcdserverpb.Auth/AuthEnable", &pb::AuthEnableRequest {})
+                        .await;
+                    callers = login_all(&anonymous).await;
                 }
             }
         }
@@ -360,7 +362,7 @@ fn every_method_asks_for_what_it_needs() {
     });
 }
 
-/// A lease that is there, with a key on it that not everybody may touch.
+/// A lease that is there, with a key on it that not every user may touch.
 async fn prepare(root: &Caller) {
     let grant = pb::LeaseGrantRequest { id: 7, ttl: 600 };
     // It may be there already.
@@ -397,28 +399,29 @@ fn users_outlive_a_crash_and_their_secrets_are_in_no_file() {
     let flags = ["--shards=2", "--bcrypt-cost=4", "--checkpoint-records=50", "--log-level=debug"];
     let mut member = Member::start(&folder.path, &ports, &flags);
     let token = run(async {
-        let nobody = Caller::new(&member).await;
-        populate(&nobody).await;
-        let able = nobody.login("able", &password_of("able")).await.expect("a login");
+        let anonymous = Caller::new(&member).await;
+        populate(&anonymous).await;
+        let able = anonymous.login("able", &password_of("able")).await.expect("a login");
         for number in 0..300 {
             able.auth("/etcdserverpb.KV/Put", &put("b", &number.to_string())).await;
         }
-        let wrong = nobody.login("able", "open-sesame-other").await.expect_err("a wrong password");
+        let wrong =
+            anonymous.login("able", "open-sesame-other").await.expect_err("a wrong password");
         assert_eq!(wrong.code(), Code::InvalidArgument);
         able.token.expect("a token")
     });
     member.kill();
     let member = Member::start(&folder.path, &ports, &flags);
     run(async {
-        let nobody = Caller::new(&member).await;
+        let anonymous = Caller::new(&member).await;
         let answer: Result<pb::RangeResponse, Status> =
-            nobody.call("/etcdserverpb.KV/Range", &get("a")).await;
+            anonymous.call("/etcdserverpb.KV/Range", &get("a")).await;
         assert_eq!(answer.expect_err("it is on").message(), "etcdserver: user name is empty");
-        let old = Caller { token: Some(token.clone()), ..nobody.clone() };
+        let old = Caller { token: Some(token.clone()), ..anonymous.clone() };
         let answer: Result<pb::RangeResponse, Status> =
             old.call("/etcdserverpb.KV/Range", &get("a")).await;
         assert_eq!(answer.expect_err("tokens are over").code(), Code::Unauthenticated);
-        let able = nobody.login("able", &password_of("able")).await.expect("a login");
+        let able = anonymous.login("able", &password_of("able")).await.expect("a login");
         let found: pb::RangeResponse =
             able.call("/etcdserverpb.KV/Range", &list("a", "c")).await.expect("a range");
         assert_eq!(found.count, 1);
@@ -442,18 +445,18 @@ fn signed_tokens_outlive_a_restart_and_are_in_no_file() {
     let flags = ["--bcrypt-cost=4", "--log-level=debug", &signed];
     let mut member = Member::start(&folder.path, &ports, &flags);
     let token = run(async {
-        let nobody = Caller::new(&member).await;
-        populate(&nobody).await;
-        nobody.login("able", "open-sesame-other").await.expect_err("a wrong password");
-        nobody.login("able", &password_of("able")).await.expect("a login").token
+        let anonymous = Caller::new(&member).await;
+        populate(&anonymous).await;
+        anonymous.login("able", "open-sesame-other").await.expect_err("a wrong password");
+        anonymous.login("able", &password_of("able")).await.expect("a login").token
     });
     member.kill();
     let member = Member::start(&folder.path, &ports, &flags);
     let token = token.expect("a token");
     run(async {
-        let nobody = Caller::new(&member).await;
+        let anonymous = Caller::new(&member).await;
         let range = async |token: &str, request| {
-            let caller = Caller { token: Some(token.to_owned()), ..nobody.clone() };
+            let caller = Caller { token: Some(token.to_owned()), ..anonymous.clone() };
             let answer: Result<pb::RangeResponse, Status> =
                 caller.call("/etcdserverpb.KV/Range", &request).await;
             answer.map(|answer| answer.count).map_err(|status| status.code())
@@ -501,18 +504,18 @@ fn priorities(member: &Member, name: &str) -> Vec<String> {
 }
 
 #[test]
-fn who_guesses_passwords_keeps_nobody_else_from_logging_in() {
+fn a_client_that_guesses_passwords_keeps_no_other_from_logging_in() {
     let folder = Folder::new("auth-guesses");
     let flags = ["--cores=1", "--bcrypt-cost=6"];
     let member = Member::start(&folder.path, &Ports::free(), &flags);
     assert_eq!(priorities(&member, "ringbolt-login"), ["10"]);
     run(async {
-        let nobody = Caller::new(&member).await;
-        populate(&nobody).await;
+        let anonymous = Caller::new(&member).await;
+        populate(&anonymous).await;
         let (told, mut refusals) = tokio::sync::mpsc::channel(1);
         let mut guesses = tokio::task::JoinSet::new();
         for _ in 0..100 {
-            let (guesser, told) = (nobody.clone(), told.clone());
+            let (guesser, told) = (anonymous.clone(), told.clone());
             guesses.spawn(async move {
                 loop {
                     let refused = guesser.login("root", "a guess").await.expect_err("a guess");

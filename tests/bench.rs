@@ -169,7 +169,7 @@ fn users_log_in_and_sockets_may_be_files() {
 }
 
 #[test]
-fn who_is_not_there_is_named() {
+fn an_absent_server_is_named() {
     let ports = Ports::free();
     let run = Command::new(binary())
         .args(["bench", "put", "--endpoints", &ports.client])

@@ -2,7 +2,7 @@
 //! across a pause.
 
 #![allow(clippy::disallowed_methods, reason = "a test waits in real time")]
-#![allow(clippy::print_stderr, reason = "what was measured is to be read")]
+#![allow(clippy::print_stderr, reason = "the test reports its measurements")]
 
 mod member;
 
@@ -58,7 +58,7 @@ async fn fill(member: &Member) {
 /// Calls that are made and never read, with their clients.
 type Unread = Vec<Box<dyn Any>>;
 
-/// A connection whose one call is answered with messages that nobody reads.
+/// A connection whose one call is answered with messages that the client does not read.
 async fn leave_unread<A: Message + Default + 'static>(
     member: &Member,
     path: &'static str,
@@ -110,7 +110,7 @@ fn memory_stays_within_its_bound_whatever_clients_leave_unread() {
             leave_unread::<pb::SnapshotResponse>(&member, path, request, &mut unread).await;
         }
         eprintln!("asked: {} MiB at most", status_bytes(&member, "VmHWM:") >> 20);
-        // Whoever reads is served beside them.
+        // A client that reads is served meanwhile.
         let client = member.client().await;
         let answer = client.range(list("k", "l")).await.expect("the whole store");
         assert_eq!((answer.kvs.len() as u64, answer.count as u64), (KEYS, KEYS));

@@ -5,7 +5,7 @@
 //! a real etcd takes `ETCD_BIN` or `tests/go/bin/etcd`, and says so when there is neither.
 
 #![allow(clippy::disallowed_methods, reason = "a test waits in real time")]
-#![allow(clippy::print_stderr, reason = "what is skipped and what was counted is to be read")]
+#![allow(clippy::print_stderr, reason = "the test reports skips and counts")]
 
 mod member;
 
@@ -473,7 +473,7 @@ fn a_log_that_is_gone_is_refused() {
     fs::rename(&log, &aside).expect("a rename");
     fs::create_dir(&log).expect("a folder");
     let line = wreck.refuses();
-    assert!(!line.is_empty(), "a store that lost its log began anew");
+    assert!(!line.is_empty(), "a store that lost its log started empty");
     fs::remove_dir(&log).expect("an empty folder");
     fs::rename(&aside, &log).expect("a rename");
     assert_eq!(wreck.starts().0, PUTS);
@@ -568,7 +568,7 @@ fn deny_io_uring() -> std::io::Result<()> {
 fn deny_memory() -> std::io::Result<()> {
     let limit = libc::rlimit { rlim_cur: 64 << 10, rlim_max: 64 << 10 };
     // SAFETY: the calls take numbers and a limit that lives through them. The first fails for
-    // whoever has no such right to lose.
+    // a user who has no such right to lose.
     #[expect(unsafe_code, reason = "std cannot set limits")]
     let failed = unsafe {
         libc::prctl(libc::PR_CAPBSET_DROP, CAP_IPC_LOCK, 0, 0, 0);

@@ -6,7 +6,7 @@
 //! it say so and pass.
 
 #![allow(clippy::disallowed_methods, reason = "a test waits in real time")]
-#![allow(clippy::print_stderr, reason = "what is skipped is to be read")]
+#![allow(clippy::print_stderr, reason = "the test reports what it skips")]
 
 mod member;
 
@@ -56,7 +56,7 @@ impl Disk {
         let made = call(make.0, make.1, &[&image]);
         let mounted = made.and_then(|()| call("mount", &["-o", "loop"], &[&image, &at]));
         if let Err(why) = mounted {
-            // Past the test's own output, which nobody sees of a test that passes.
+            // Past the test's own output, which is hidden for a test that passes.
             let said =
                 format!("\n!!! {name}: NOT CHECKED: a disk image cannot be mounted: {why}\n");
             std::io::stderr().write_all(said.as_bytes()).expect("standard error");
@@ -64,7 +64,7 @@ impl Disk {
         }
         let disk = Disk { folder };
         fs::create_dir(disk.at().join("data")).expect("a folder on the new disk");
-        // The member's log of what it does stays off the disk that is to be full.
+        // The member's log of what it does stays off the disk that the test fills.
         let link = disk.folder.path.join("data");
         std::os::unix::fs::symlink(disk.at().join("data"), link).expect("a link");
         Some(disk)
@@ -98,7 +98,7 @@ impl Disk {
 
     /// Takes the disk out and puts it in again.
     fn replug(&self) {
-        // A ring lets go of its files a moment after its process has ended.
+        // A ring closes its files a moment after its process has ended.
         let deadline = Instant::now() + LIMIT;
         while let Err(why) = call("umount", &[], &[&self.at()]) {
             assert!(Instant::now() < deadline, "{why}");

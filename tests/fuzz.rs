@@ -11,7 +11,7 @@
 //! `tests/fuzz` runs the same targets under libFuzzer.
 
 #![allow(clippy::disallowed_methods, reason = "a longer run ends by the clock")]
-#![allow(clippy::print_stderr, reason = "what failed and what was counted is to be read")]
+#![allow(clippy::print_stderr, reason = "the test reports failures and counts")]
 
 #[path = "fuzz/mutate.rs"]
 mod mutate;

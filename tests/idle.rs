@@ -1,4 +1,4 @@
-//! What an idle member costs: how often its threads wake when nobody asks anything.
+//! What an idle member costs: how often its threads wake when no client asks anything.
 
 #![allow(clippy::disallowed_methods, reason = "a test waits in real time")]
 

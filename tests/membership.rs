@@ -1,5 +1,5 @@
 //! Members come and go: a lone member becomes one of three, each of them is replaced while clients
-//! write, and whoever was removed leaves by itself.
+//! write, and a removed member leaves by itself.
 
 #![allow(clippy::disallowed_methods, reason = "a test waits in real time")]
 
@@ -171,11 +171,11 @@ fn the_last_voter_stays() {
     run(async {
         let client = cluster.client(0).await;
         let own = list(&client).await[0].id;
-        let refused = remove(&client, own).await.expect_err("nobody would be left");
+        let refused = remove(&client, own).await.expect_err("no member would be left");
         assert!(refused.message().contains("not enough started members"), "{refused}");
         // One that never came has no vote yet.
         client.add_member("http://127.0.0.1:1", false).await.expect("a member");
-        remove(&client, own).await.expect_err("nobody could lead");
+        remove(&client, own).await.expect_err("no member could lead");
         write_and_read(&client, &client, "still").await;
     });
 }

@@ -121,7 +121,7 @@ fn names_and_revocation_are_checked_at_both_ends() {
 }
 
 #[test]
-fn nobody_connects_while_the_list_of_revoked_members_is_gone() {
+fn no_peer_connects_while_the_list_of_revoked_members_is_gone() {
     let two = Two::new();
     two.write("crl", two.authority.revoke(&[0xc]));
     let a = two.launch(0, &format!("{CA} --peer-crl-file=crl --peer-cert-allowed-cn=a,b"));

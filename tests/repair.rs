@@ -135,7 +135,7 @@ fn a_broken_copy_goes_on_where_it_was() {
 #[test]
 fn a_wiped_founder_rejoins_instead_of_founding() {
     let mut cluster = Cluster::new("refound", "http", &["--strict-reconfig-check=false"]);
-    // At 127.0.0.1 a founder expects nobody.
+    // At 127.0.0.1 a founder expects no peer.
     cluster.ports[0].peer = cluster.ports[0].peer.replace("127.0.0.1", "127.0.0.2");
     cluster.start_alone();
     for (at, others) in [(1, &[0][..]), (2, &[0, 1])] {

@@ -2,7 +2,7 @@
 //! run ends or is killed, and a server that runs is left alone.
 
 #![allow(clippy::disallowed_methods, reason = "a test waits in real time")]
-#![allow(clippy::print_stderr, reason = "what was counted is to be read")]
+#![allow(clippy::print_stderr, reason = "the test reports its counts")]
 
 mod member;
 
@@ -278,7 +278,7 @@ fn a_run_that_is_killed_leaves_the_store_whole() {
         if status.success() {
             assert!(!is_left, "{left:?}");
             (ends, shards) = (ends + 1, to);
-            // The next ones are to be cut again.
+            // The next ones must be cut again.
             delay_ms = 20;
         } else {
             assert!(!is_over, "it ended by itself: {status}");
@@ -374,7 +374,7 @@ fn damage_is_named_and_changes_nothing() {
         fs::write(&file, &bytes).expect("a page file");
         let (code, out, err) = ended(utl(&folder, 2));
         if code == 0 {
-            // Nobody needed that page; the store is another one from here on.
+            // That page was unused; the store is another one from here on.
             break;
         }
         refused += 1;

@@ -107,7 +107,7 @@ const BANNED: [Banned; 17] = [
             ("src/runtime/process/memory.rs", "paces what is given back, on a thread of its own"),
         ],
     ),
-    // A core sleeps in its reactor: nobody hears what ends in the executor's own.
+    // A core sleeps in its reactor: it does not notice what ends in the executor's own.
     ("glommio::timer", "a timer of the reactor", &[]),
     ("glommio::net", "a socket of runtime/net/", &[]),
     ("glommio::io", "reactor::blocking", &[]),
@@ -383,6 +383,22 @@ fn banned_words_are_absent() {
 }
 
 #[test]
+fn sentences_name_their_actor() {
+    let sources = sources(&["src", "tests", "benches"]).into_iter();
+    let sources = sources.filter(|source| source.path != file!());
+    let texts = sources.map(|source| (PathBuf::from(source.path), source.text)).chain(pages());
+    let mut found = Vec::new();
+    for (path, text) in texts {
+        let text = text.to_ascii_lowercase().replace('_', " ");
+        for word in ["anybody", "everybody", "nobody", "somebody", "whoever"] {
+            let lines = lines_with(&text, word).into_iter();
+            found.extend(lines.map(|line| format!("{}:{line}: {word}", path.display())));
+        }
+    }
+    fail_if_any("name the actor, such as a client, a member or the operator", &found);
+}
+
+#[test]
 fn every_unsafe_block_is_argued() {
     let mut found = Vec::new();
     let mut blocks = 0;
@@ -653,7 +669,7 @@ fn modules_are_all_reached() {
             (own_folder && is_head) || owner.with_extension("") == folder
         });
         if !owners.into_iter().any(|owner| owner.code.contains(&declared)) {
-            found.push(format!("{}: nobody declares it", source.path));
+            found.push(format!("{}: no module declares it", source.path));
         }
     }
     fail_if_any("files that are not compiled", &found);

@@ -295,7 +295,7 @@ fn versions_and_names_are_kept_to() {
 }
 
 #[test]
-fn clients_that_do_not_shake_hands_hold_nobody_up() {
+fn clients_that_do_not_shake_hands_delay_no_other() {
     let site = Site::new("tls-hanging");
     let _member = site.start(&["--cores=1"]);
     let silent: Vec<TcpStream> = (0..300)
@@ -352,7 +352,7 @@ fn one_port_and_unix_sockets_serve_what_their_urls_say() {
         assert!(both(&path, false).expect("an answer").contains("etcdserver"));
         assert!(both(&secure, true).expect("an answer").contains("etcdserver"));
     }
-    // A socket's file that a killed process left is in nobody's way.
+    // A socket's file that a killed process left does not prevent a start.
     assert!(path.exists());
     let mut member = site.start(&[&listen, &split]);
     let plain = |address: &str| http(TcpStream::connect(address).expect("the port"), "/version");

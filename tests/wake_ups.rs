@@ -197,7 +197,7 @@ impl Member {
     fn open(&mut self, core: CoreId, request: Request) -> CallId {
         self.calls += 1;
         let call = CallId { connection: 0, call: self.calls };
-        self.board.give(core, Input::Call(call, Caller::Nobody, request));
+        self.board.give(core, Input::Call(call, Caller::Anonymous, request));
         call
     }
 

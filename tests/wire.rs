@@ -204,7 +204,7 @@ fn transactions() {
         let nested = pb::TxnRequest {
             compare: vec![compare("b", CompareTarget::Mod, Greater, 2)],
             success: vec![op(Op::RequestTxn(pb::TxnRequest {
-                compare: vec![compare("nobody", CompareTarget::Create, Equal, 0)],
+                compare: vec![compare("absent", CompareTarget::Create, Equal, 0)],
                 success: vec![op(Op::RequestPut(put("e", "in")))],
                 failure: vec![],
             }))],
@@ -246,7 +246,7 @@ fn concurrent_increments_lose_nothing() {
     });
 }
 
-/// Adds one to the number at "n", again and again until nobody was in between.
+/// Adds one to the number at "n", again and again until no other write came in between.
 async fn increment(client: &Client) {
     loop {
         let found = client.range(get("n")).await.expect("a range");
@@ -505,7 +505,7 @@ fn a_slow_watcher_misses_nothing() {
     run(async {
         let client = bench.client().await;
         let fragment = pb::WatchCreateRequest { fragment: true, ..watched("k", "l") };
-        // A connection of its own, whose window fills while nobody reads.
+        // A connection of its own, whose window fills while the client does not read.
         let idle = bench.client().await;
         let mut watch = idle.watch(fragment).await.expect("a watch");
         assert!(watch.next().await.created);

@@ -318,7 +318,7 @@ fn what_waits_at_a_latch_sees_what_the_latch_did() {
 }
 
 #[test]
-fn who_is_refused_for_space_finds_the_alarm_raised() {
+fn a_client_that_is_refused_for_space_finds_the_alarm_raised() {
     for case in 0..3 {
         let mut plan = MachinePlan::new(2, 2, 1);
         plan.node.quota_bytes = Some(plan.empty_bytes() + 3_000);

@@ -73,7 +73,7 @@ impl Policy {
         let directory = Arc::clone(&self.directory);
         let known = match caller {
             Caller::Member => return Ok(Permit::Free),
-            Caller::Nobody => None,
+            Caller::Anonymous => None,
             Caller::Impostor => return Err(AuthReject::InvalidToken.into()),
             Caller::User(name, proof) => {
                 let account = directory.users.get(&**name);
@@ -118,7 +118,7 @@ impl Policy {
         let Some(account) = known.account else { return Arc::default() };
         let roles = account.user.roles.iter().filter_map(|role| self.directory.roles.get(role));
         let rights = Arc::new(Rights::of(roles.map(|role| &**role)));
-        // Only who exists is kept, so there are no more of them than users.
+        // Only users that exist are kept, which bounds the number of entries.
         self.rights.insert(Arc::clone(known.name), Arc::clone(&rights));
         rights
     }

@@ -36,7 +36,7 @@ impl SimpleTokens {
         SimpleTokens { ttl_ms, held: BTreeMap::new(), by_end: BTreeSet::new() }
     }
 
-    /// Gives a token to a user: letters from `random`, which nobody can foresee, and an index of
+    /// Gives a token to a user: letters from `random`, which are unpredictable, and an index of
     /// the log.
     pub fn give(
         &mut self,
@@ -77,7 +77,7 @@ impl SimpleTokens {
         Some((Arc::clone(&held.user), held.revision))
     }
 
-    /// Lets go of what is over, and of the oldest if there are too many.
+    /// Drops expired tokens, and the oldest if there are too many.
     fn forget(&mut self, now: Tick) {
         while let Some((ends, _)) = self.by_end.first()
             && (*ends <= now || self.held.len() >= TOKENS_MAX)
@@ -107,7 +107,7 @@ mod tests {
         assert_eq!(tokens.find(&token, at(18_000)), None);
         assert_eq!(tokens.find(&Secret::new(&b"nonsense.1"[..]), at(0)), None);
         let other = tokens.give(Arc::from("ben"), 3, (1, 13), at(18_000));
-        assert_eq!((tokens.held.len(), tokens.by_end.len()), (1, 1), "what is over is let go");
+        assert_eq!((tokens.held.len(), tokens.by_end.len()), (1, 1), "expired tokens are dropped");
         assert_ne!(other, token);
     }
 }

@@ -26,7 +26,7 @@ const ROLE: u8 = 5;
 /// The user and the role that may do everything.
 pub const ROOT: &str = "root";
 
-/// One who may log in, or is named by a certificate.
+/// A user, identified by a login or a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
     /// The bcrypt hash of the password. `None`: this user logs in by certificate alone. An empty
@@ -60,12 +60,12 @@ impl Permission {
 /// A named list of permissions, in the order of their keys.
 pub type Role = Vec<Permission>;
 
-/// One change to who may do what: an entry's new value, or that it is gone.
+/// One change to users and roles: an entry's new value, or that it is gone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AccessChange {
     /// Whether access is controlled, and how many changes there were.
     State {
-        /// Controlled, or everybody may do everything.
+        /// Controlled, or every client may do everything.
         enabled: bool,
         /// The auth revision.
         revision: u64,
@@ -227,7 +227,7 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Nobody, and everybody may do everything.
+    /// No users, and every client may do everything.
     #[must_use]
     pub fn new() -> Directory {
         // etcd counts its own beginning.
@@ -245,7 +245,7 @@ impl Directory {
     }
 
     /// The revision while access is controlled, else 0. No two directories have the same, unless
-    /// nobody is asked for a name with either.
+    /// no client must log in with either.
     #[must_use]
     pub fn word(&self) -> u64 {
         if self.enabled { self.revision } else { 0 }

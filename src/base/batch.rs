@@ -163,8 +163,8 @@ impl Batch {
     /// No entry of the log, but the place after one at which a checkpoint begins.
     #[must_use]
     pub fn checkpoint(at: (RaftIndex, Term), revision: Revision) -> Batch {
-        let nobody = ShardSet::default();
-        Batch { freezes: true, ..Batch::new(at, (revision, revision), Vec::new(), nobody) }
+        let no_shards = ShardSet::default();
+        Batch { freezes: true, ..Batch::new(at, (revision, revision), Vec::new(), no_shards) }
     }
 
     /// One shard has applied its part. True for the last one.

@@ -99,7 +99,7 @@ pub const WAL_DEPTH_MAX: usize = 16;
 /// Frames of waiting entries that share one write, in bytes. The next frame waits for the next.
 pub const WAL_RUN_BYTES_MAX: u64 = 1 << 20;
 /// Indexes, terms, revisions and sequences that a log or a checkpoint may say. A higher one is
-/// damage: nobody counts that far, and a member that goes on from there needs numbers above it.
+/// damage: no store counts that far, and a member that goes on from there needs numbers above it.
 pub const COUNT_MAX: u64 = 1 << 62;
 /// A page as it is handed in. A larger one is a bug of the sender; a reference to one is refused.
 /// The longest hold a key twice, beside its version and within it, or are branches of two keys,

@@ -11,7 +11,7 @@ use super::{RaftIndex, Term};
 pub struct HardState {
     /// The current term.
     pub term: Term,
-    /// Whom this member voted for in that term; 0: nobody yet.
+    /// Whom this member voted for in that term; 0: no vote yet.
     pub vote: u64,
     /// The highest index known to be committed.
     pub commit: RaftIndex,

@@ -91,14 +91,14 @@ pub enum Reject {
     ValueProvided,
 }
 
-/// A refusal that is about who may do what.
+/// A refusal that is about users and roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum AuthReject {
-    /// A login with a password that does not fit, or of nobody.
+    /// A login with a password that does not fit, or of an unknown user.
     Failed,
-    /// A change that would lock everybody out, or a permission for a range that is none.
+    /// A change that would lock every user out, or a permission for a range that is none.
     InvalidManagement,
-    /// A token that nobody holds, or not any more.
+    /// A token that was never issued, or has expired.
     InvalidToken,
     /// A password for a user who has none, or one that is no hash.
     NoPasswordUser,
@@ -132,7 +132,7 @@ pub enum AuthReject {
     EntryTooLarge,
     /// All users and roles together would be larger than allowed.
     DirectoryFull,
-    /// Nobody is named: a call without a token, or a user without a name.
+    /// No user is named: a call without a token, or a user without a name.
     UserEmpty,
     /// The user to add exists already.
     UserExists,

@@ -1,4 +1,4 @@
-//! What must be seen by nobody: passwords, their hashes, tokens.
+//! Values that must never be shown: passwords, their hashes, tokens.
 
 use std::fmt;
 

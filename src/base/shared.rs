@@ -49,7 +49,7 @@ pub struct Shared {
     visible_compact: AtomicI64,
     /// The newest revision taken by an evaluation.
     counter: AtomicI64,
-    /// The auth revision while access is controlled, else 0: what a call that needs nobody's word
+    /// The auth revision while access is controlled, else 0: what a call that needs no permission
     /// looks at, and all that it looks at.
     access: AtomicU64,
     /// The same as the leader on this member has decided it. It may be ahead of what is committed.
@@ -94,7 +94,8 @@ impl Shared {
         Shared::with_ring(cores, shards, RING_BATCHES)
     }
 
-    /// As `new`, with a ring of another size; at least 32 batches, so that who lags is rung.
+    /// As `new`, with a ring of another size; at least 32 batches, so that a core that lags is
+    /// woken.
     #[must_use]
     pub fn with_ring(cores: u16, shards: u16, batches: usize) -> Shared {
         assert!((32..=RING_BATCHES).contains(&batches), "a ring of {batches} batches");
@@ -170,8 +171,8 @@ impl Shared {
         position
     }
 
-    /// Lets go of the oldest batches before their turn while all that is kept is large. Nobody but
-    /// watchers looks for what every core has consumed, and they read it from the shards then.
+    /// Evicts the oldest batches before their turn while all that is kept is large. Only watchers
+    /// look for what every core has consumed, and they read it from the shards then.
     fn forget_large(&self, newest: RingIndex, bytes: u64) {
         let consumed = self.slowest();
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
@@ -399,7 +400,7 @@ impl Shared {
         Arc::clone(&self.directory.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Sets who may do what, once that is committed. Called by the orderer's core alone.
+    /// Sets users and roles, once they are committed. Called by the orderer's core alone.
     pub fn set_directory(&self, directory: Arc<Directory>) {
         let word = directory.word();
         let mut held = self.directory.lock().unwrap_or_else(PoisonError::into_inner);

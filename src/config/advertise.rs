@@ -1,5 +1,5 @@
-//! What is advertised where nothing was said. The defaults name `localhost`, which means another
-//! machine to everybody else.
+//! What is advertised where nothing was said. The defaults name `localhost`, which other machines
+//! cannot use to reach this one.
 
 use super::Config;
 use super::url::Url;

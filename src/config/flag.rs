@@ -103,7 +103,7 @@ impl Flag {
         Flag { name, kind, default, support, help }
     }
 
-    /// The value it has when nobody gives one.
+    /// Its default value.
     pub(super) fn default_value(&self) -> FlagValue {
         match self.kind.parse(self.default) {
             Ok(value) => value,

@@ -1,5 +1,5 @@
-//! TLS as the flags ask for it: which files, which versions, who may come in. Nothing is read
-//! here; the runtime loads the files, at the start and whenever they change.
+//! TLS as the flags ask for it: which files, which versions, which clients may connect. Nothing is
+//! read here; the runtime loads the files, at the start and whenever they change.
 
 use std::path::PathBuf;
 

@@ -8,7 +8,7 @@ use super::args::GivenSettings;
 use super::go::parse_duration;
 use super::validate::{text_of, uint_of};
 
-/// Seconds that a token lives if nobody says how many.
+/// Seconds that a token lives by default.
 const TTL_S: u64 = 300;
 
 /// What proves to this member who calls.
@@ -78,7 +78,7 @@ fn signed(options: &[(&str, &str)], warnings: &mut Vec<Warning>) -> Result<Signe
             "priv-key" => out.private_key = Some(PathBuf::from(value)),
             "ttl" => out.ttl_s = ttl_s(value)?,
             _ => warnings.push(
-                Warning::new("--auth-token has an option that nobody knows; it is passed over")
+                Warning::new("--auth-token has an unknown option, which is ignored")
                     .field("option", name),
             ),
         }

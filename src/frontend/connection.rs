@@ -127,7 +127,7 @@ impl Connection {
 
     // --- to the node ----------------------------------------------------------------------
 
-    /// Asks the node on behalf of a stream, or of nobody.
+    /// Asks the node on behalf of a stream, or without one.
     pub(super) fn submit(
         &mut self,
         slot: Option<usize>,
@@ -198,7 +198,7 @@ impl Connection {
         stream.subs.iter().find(|(known, _)| *known == sub).map(|(_, number)| *number)
     }
 
-    /// Nobody waits for these any more.
+    /// No stream waits for these any more.
     fn give_up(&mut self, numbers: impl IntoIterator<Item = u32>) {
         for number in numbers {
             self.calls.detach(number);
@@ -464,7 +464,7 @@ impl Connection {
         self.remove(index, &Status::CANCELED);
     }
 
-    /// A machine may ask for last things; nobody waits for their answers.
+    /// A machine may ask for last things; no stream waits for their answers.
     fn say_farewell(&mut self, index: usize) {
         let header = self.header();
         let mut list = Vec::new();

@@ -1,4 +1,4 @@
-//! The gateway: calls of the client API in JSON, for those who speak no gRPC. A request becomes
+//! The gateway: calls of the client API in JSON, for clients without gRPC. A request becomes
 //! the message that a gRPC client would have sent and goes its way from there; only the answers
 //! are written differently.
 
@@ -223,7 +223,7 @@ fn http_status(code: Code) -> StatusCode {
         Code::NotFound => StatusCode::NOT_FOUND,
         Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
         Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
-        // nginx's number for a client that went away; nobody is there to read it.
+        // nginx's number for a client that went away; the client never reads it.
         Code::Canceled => StatusCode::from_u16(499).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
         Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
         Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,

@@ -154,7 +154,7 @@ impl Connection {
                 stream.credentials = credentials;
                 stream.decoder = Decoder::new(encoding);
                 let slot = self.slots.insert(&self.wakes, stream);
-                self.heed(slot, requires_leader, timeout_ns);
+                self.set_call_limits(slot, requires_leader, timeout_ns);
                 self.read(slot);
                 self.watch_reset(slot);
             }
@@ -168,7 +168,12 @@ impl Connection {
     }
 
     /// Notes when a call begins and what its headers ask for.
-    pub(super) fn heed(&mut self, index: usize, requires_leader: bool, timeout_ns: Option<u64>) {
+    pub(super) fn set_call_limits(
+        &mut self,
+        index: usize,
+        requires_leader: bool,
+        timeout_ns: Option<u64>,
+    ) {
         let Some(stream) = self.slots.stream(index) else {
             return;
         };
@@ -217,7 +222,7 @@ impl Connection {
         if request.headers().len() > HTTP1_HEADERS_MAX {
             let mut response = Response::new(());
             *response.status_mut() = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
-            // An error says that the stream is gone: then nobody waits for the answer.
+            // An error says that the stream is gone: then no client waits for the answer.
             let _ = send.send_response(response, true);
             return;
         }
@@ -417,7 +422,7 @@ impl Connection {
 
 /// Answers a call that is not even begun.
 pub(super) fn refuse(mut send: SendResponse<Bytes>, status: &Status) {
-    // An error says that the stream is gone: then nobody waits for the answer.
+    // An error says that the stream is gone: then no client waits for the answer.
     let _ = send.send_response(trailers_only(status), true);
 }
 
@@ -513,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_goes_before_a_certificate_and_a_gateways_certificate_is_nobodys() {
+    fn a_token_goes_before_a_certificate_and_a_gateways_certificate_names_no_user() {
         let name: Arc<str> = Arc::from("ada");
         let found = |pairs: &[(&'static str, &'static [u8])]| {
             let headers = headers(pairs);

@@ -33,7 +33,7 @@ impl Connection {
             }
         };
         let credentials = said.credentials(None);
-        self.heed(index, said.requires_leader, said.timeout_ns);
+        self.set_call_limits(index, said.requires_leader, said.timeout_ns);
         if let Some(stream) = self.slots.stream(index) {
             stream.kind = StreamKind::Grpc(method, role);
             // A certificate names no user here, as in etcd: it may be that of a proxy.

@@ -1,5 +1,5 @@
 //! Every method of the etcd release whose contract is kept, whether this build has it or not:
-//! what its path is, how its stream flows, and who serves it.
+//! what its path is, how its stream flows, and which part serves it.
 
 use bytes::Bytes;
 
@@ -41,7 +41,7 @@ pub enum Serve {
     Unary(fn(Bytes, &FrontendSettings) -> Result<Request, Status>),
     /// A machine per call.
     Machine(fn() -> Box<dyn CallMachine>),
-    /// Nobody: this build does not have it.
+    /// This build does not have it.
     Absent,
 }
 
@@ -198,7 +198,7 @@ pub fn serves_learner(method: usize) -> bool {
     method == RANGE || method == SNAPSHOT || name == "Status" || service == "grpc.health.v1.Health"
 }
 
-/// What a call to a path is told that nobody serves.
+/// The error for a call to an unknown path.
 #[must_use]
 pub fn unimplemented(path: &str) -> Status {
     if let Some(index) = find(path) {

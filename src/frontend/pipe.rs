@@ -44,8 +44,8 @@ struct PipeState<P> {
     has_streams: bool,
 }
 
-/// A pipe that the library and the connection's task hold together. Nobody ever waits for the lock:
-/// it only lets both move to another thread.
+/// A pipe that the library and the connection's task hold together. Neither ever waits for the
+/// lock: it only lets both move to another thread.
 #[derive(Debug)]
 pub struct Pipe<P>(Arc<Mutex<PipeState<P>>>);
 

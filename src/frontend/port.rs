@@ -25,11 +25,11 @@ pub type Sleep = Pin<Box<dyn Future<Output = ()>>>;
 
 /// The node of this core, as connections see it. Single-threaded.
 pub trait Port {
-    /// Takes a request and what is known of who makes it. Messages of one watch stream come under
+    /// Takes a request and what is known of its caller. Messages of one watch stream come under
     /// one call.
     fn submit(&self, call: CallId, credentials: &Credentials, request: Request);
 
-    /// Nobody waits for the call's answer any more: cancelled, timed out or closed. A write may
+    /// No client waits for the call's answer any more: cancelled, timed out or closed. A write may
     /// happen all the same. A watch stream ends with this.
     fn gone(&self, call: CallId);
 
@@ -101,8 +101,8 @@ impl Inbox {
     }
 }
 
-/// A connection's slot: who is there, and the calls named so far. Numbers go on over the slot's
-/// connections, so that a late answer never finds a later connection's call.
+/// A connection's slot: its current connection, and the calls named so far. Numbers go on over the
+/// slot's connections, so that a late answer never finds a later connection's call.
 #[derive(Debug, Default)]
 struct ConnectionSlot {
     inbox: Option<Rc<Inbox>>,

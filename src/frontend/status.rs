@@ -87,7 +87,7 @@ pub struct Status {
 impl Status {
     /// All went well.
     pub const OK: Status = Status::fixed(Code::Ok, "");
-    /// The client went away. Nobody hears it; the metrics count it.
+    /// The client went away. Only the metrics count it.
     pub const CANCELED: Status = Status::fixed(Code::Canceled, "context canceled");
     /// The client's own deadline has passed.
     pub const DEADLINE_EXCEEDED: Status =

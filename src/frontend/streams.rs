@@ -296,7 +296,7 @@ impl Slots {
 /// One request at the node.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NodeCall {
-    /// The stream that waits for it; none if nobody does any more.
+    /// The stream that waits for it; none after that stream has ended.
     pub(super) slot: Option<usize>,
     pub(super) sub: SubcallId,
     /// It counts among the admitted writes.
@@ -359,7 +359,7 @@ impl Calls {
         self.calls.remove(&number)
     }
 
-    /// Nobody waits for it any more. It stays if it counts as admitted, until it is answered.
+    /// No stream waits for it any more. It stays if it counts as admitted, until it is answered.
     pub(super) fn detach(&mut self, number: u32) {
         if let Some(call) = self.calls.get_mut(&number) {
             call.slot = None;

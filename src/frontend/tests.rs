@@ -201,7 +201,7 @@ impl Rig {
         self.port.submitted.borrow().iter().map(|(call, _)| *call).collect()
     }
 
-    /// What is left when nobody is there any more: nothing.
+    /// Checks that nothing is held after the last client has left.
     fn assert_settled(&self) {
         assert_eq!(self.port.shared.admitted(), 0, "every admitted write is released");
         assert_eq!(self.ctx.connections(), 0);

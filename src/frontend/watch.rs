@@ -213,7 +213,7 @@ mod tests {
         }
     }
     #[test]
-    fn who_may_not_watch_is_told_as_gos_errors_print() {
+    fn a_client_that_may_not_watch_is_told_as_gos_errors_print() {
         let refusal = WatchRefusal::Denied(AuthReject::PermissionDenied);
         let text = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
         assert_eq!(reason(refusal), text);

@@ -1,7 +1,7 @@
 //! Access control: every call passes here before anything is done for it.
 //!
 //! ```text
-//! call --> word of `Shared` is 0: nobody's word is needed --------------------> on its way
+//! call --> word of `Shared` is 0: no permission is needed --------------------> on its way
 //!      `-> Policy::admit --> refused
 //!                        |-> a write, with the auth revision that let it in:
 //!                        |   the shard that evaluates it looks whether that still stands
@@ -44,7 +44,7 @@ impl StepContext {
         match self.shared.decided_access() {
             0 => Ok(()),
             now if now == origin.access => Ok(()),
-            // It was let in while nobody was asked for a name.
+            // It was let in while authentication was off.
             _ if origin.access == 0 => Err(AuthReject::UserEmpty.into()),
             _ => Err(AuthReject::OldRevision.into()),
         }
@@ -153,7 +153,7 @@ impl Core {
     }
 
     fn login(&mut self, name: &str, login: &Login) -> Result<LoginStep, AuthReject> {
-        // Others may have changed it while nobody had to be asked.
+        // Others may have changed it while authentication was off.
         let directory = self.ctx.shared.directory();
         if !directory.enabled {
             return Err(AuthReject::NotEnabled);

@@ -16,7 +16,7 @@ const WAITING_MAX: usize = 50_000;
 /// A round that takes longer counts as slow.
 const SLOW_ROUND_MS: u64 = 500;
 
-/// A client's call that was not looked at yet: who may read is decided after the round.
+/// A client's call that was not looked at yet: permissions are checked after the round.
 pub(super) type WaitingRead = (CallId, Caller, Request);
 
 /// The reads of one core.

@@ -65,7 +65,7 @@ pub(super) fn state_of(entries: &[(Bytes, Bytes)]) -> Result<AccessChange, &'sta
             let found = bytes.map_err(|_| "an auth revision that is no number")?;
             let revision = u64::from_be_bytes(found);
             if revision > COUNT_MAX {
-                return Err("an auth revision that nobody counts to");
+                return Err("an auth revision that is too large");
             }
             revision.max(1)
         }

@@ -37,7 +37,7 @@ pub struct Origin {
     pub core: CoreId,
     /// The call on it.
     pub call: CallId,
-    /// The auth revision that let it in; 0: nobody's word was needed.
+    /// The auth revision that let it in; 0: no permission was needed.
     pub access: u64,
 }
 
@@ -184,7 +184,7 @@ pub enum Submission {
     Coordinate(Origin, Request),
     /// The same, if the rights cover the keys on its leases.
     Guarded(Origin, Arc<Rights>, Request),
-    /// A question or a change about who may do what.
+    /// A question or a change about users and roles.
     Access(Origin, Caller, Request),
 }
 

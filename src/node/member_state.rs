@@ -152,7 +152,7 @@ impl MemberState {
         member == self.own || self.connected.contains_key(&member)
     }
 
-    /// Tells all cores who may do what, if that has changed.
+    /// Gives all cores the users and roles, if they have changed.
     pub(super) fn publish_access(&mut self, ctx: &StepContext) {
         if std::mem::take(&mut self.has_new_access) {
             ctx.shared.set_directory(Arc::clone(&self.directory));

@@ -224,8 +224,7 @@ impl PeerCallers {
     }
 }
 
-/// A change of members with addresses that others can dial, sorted: no member is ever named that
-/// nobody can reach.
+/// Checks that other members can dial the addresses in a change of members, and sorts them.
 pub(super) fn checked(mut request: MemberRequest) -> Result<MemberRequest, Reject> {
     if let MemberRequest::Add { peer_urls, .. } | MemberRequest::Update { peer_urls, .. } =
         &mut request

@@ -865,7 +865,7 @@ impl Core {
         }
         let interested = !matches!(self.hub.interest(), Interest::None);
         self.ctx.shared.want_visible(self.ctx.core, interested);
-        // V may have moved between the hub's look and the request: nobody rang for that.
+        // V may have moved between the hub's look and the request: no core sent a wake-up for that.
         out.more |= interested && self.ctx.shared.visible() > self.hub.position();
         let shards = self.shards.iter().map(Applier::position);
         let consumed = shards.chain([self.hub.position()]).min().unwrap_or(0);

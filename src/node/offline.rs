@@ -27,7 +27,7 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// Of a store at whose pages nobody looks but the command.
+    /// Of a store whose pages only the command reads.
     pub(super) fn settings(self, seed: u64) -> StoreSettings {
         let Memory { cache_bytes, memtable_bytes } = self;
         let scrub = ScrubSettings { rest_ms: None, bytes_per_s: 1 };

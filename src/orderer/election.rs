@@ -1,7 +1,7 @@
 //! When a member that hears no leader asks for votes.
 //!
 //! A member first asks whether it could win. Members that still hear a leader ignore that question,
-//! so asking early or often disturbs nobody.
+//! so asking early or often disturbs no leader.
 
 use crate::base::prng::Prng;
 

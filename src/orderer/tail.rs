@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_entry_is_written_anew() {
+    fn a_replaced_entry_is_written_again() {
         let mut tail = Tail::new((RaftIndex(4), Term(1)), VecDeque::new(), 1 << 20);
         for index in 5..=8 {
             assert!(tail.append(logged(index, 1)).is_empty());

@@ -212,7 +212,7 @@ fn decode_txn(revision: Revision, txn: pb::Txn) -> Result<TxnAnswer, Malformed> 
     Ok(TxnAnswer { revision, succeeded: txn.succeeded, ops })
 }
 
-// --- who may do what ----------------------------------------------------------------------------
+// --- users and roles ----------------------------------------------------------------------------
 
 fn encode_access(answer: AuthAnswer) -> Access {
     match answer {

@@ -114,7 +114,7 @@ fn decode_rights(rights: pb::Rights) -> Rights {
 
 // --- the Auth service ---------------------------------------------------------------------------
 
-const NOBODY: u32 = 0;
+const ANONYMOUS: u32 = 0;
 const IMPOSTOR: u32 = 1;
 const CERTIFICATE: u32 = 2;
 const TOKEN: u32 = 3;
@@ -122,19 +122,19 @@ const SIGNED: u32 = 4;
 
 fn encode_caller(caller: Caller) -> pb::Caller {
     let (kind, name, revision) = match caller {
-        Caller::Nobody => (NOBODY, String::new(), 0),
+        Caller::Anonymous => (ANONYMOUS, String::new(), 0),
         Caller::Impostor => (IMPOSTOR, String::new(), 0),
         Caller::User(name, Proof::Certificate) => (CERTIFICATE, name.to_string(), 0),
         Caller::User(name, Proof::Token(revision)) => (TOKEN, name.to_string(), revision),
         Caller::User(name, Proof::Signed(revision)) => (SIGNED, name.to_string(), revision),
-        Caller::Member => unreachable!("a member's own probes change nobody's rights"),
+        Caller::Member => unreachable!("a member's own probes change no rights"),
     };
     pb::Caller { kind, name, revision }
 }
 
 fn decode_caller(caller: pb::Caller) -> Result<Caller, Malformed> {
     let proof = match caller.kind {
-        NOBODY => return Ok(Caller::Nobody),
+        ANONYMOUS => return Ok(Caller::Anonymous),
         IMPOSTOR => return Ok(Caller::Impostor),
         CERTIFICATE => Proof::Certificate,
         TOKEN => Proof::Token(caller.revision),

@@ -96,7 +96,7 @@ fn calls() -> Vec<PeerMessage> {
         AuthRequest::RoleRevokePermission { role: role(), permission: permission(false) },
     ];
     let callers = [
-        Caller::Nobody,
+        Caller::Anonymous,
         Caller::Impostor,
         Caller::User("ada".into(), Proof::Certificate),
         Caller::User("ada".into(), Proof::Token(4)),

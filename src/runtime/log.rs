@@ -289,7 +289,7 @@ impl fmt::Write for Quote<'_> {
     }
 }
 
-/// Time since 1970. The log is one of the few who may ask.
+/// Time since 1970. The log is one of the few parts that may read this clock.
 #[expect(clippy::disallowed_methods, reason = "a line of the log bears the wall clock's time")]
 fn now() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()

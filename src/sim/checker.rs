@@ -53,7 +53,7 @@ impl CheckedOp {
         self.from <= at && end <= self.upto()
     }
 
-    /// Whether nobody knows what became of it.
+    /// Whether its outcome is unknown.
     fn is_lost(&self) -> bool {
         matches!(self.state, OpState::GivenUp | OpState::Lost(_))
     }
@@ -235,7 +235,7 @@ impl Checker {
         let op = self.ops.get_mut(&id).expect("an operation is answered once");
         assert!(matches!(op.state, OpState::Waiting), "operation {id} was answered twice");
         if matches!(reply, Err(Reject::LeaderChanged | Reject::NoLeaderInTime)) {
-            // It never takes effect: should it stand in the log, nobody has asked for it.
+            // It never takes effect: should it stand in the log, no client has asked for it.
             self.ops.remove(&id);
             self.judged += 1;
             return self.advance();
@@ -256,7 +256,7 @@ impl Checker {
 
     /// The member answers a client that has given up while everything up to `committed` is
     /// committed.
-    pub fn answered_nobody(&mut self, id: OpId, reply: &Reply, committed: RingIndex) {
+    pub fn answered_cancelled(&mut self, id: OpId, reply: &Reply, committed: RingIndex) {
         let upto = self.effects_upto(committed);
         if matches!(reply, Err(Reject::LeaderChanged | Reject::NoLeaderInTime)) {
             self.ops.remove(&id);

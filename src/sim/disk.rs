@@ -222,7 +222,7 @@ pub(super) fn joined(blocks: &Blocks) -> Vec<u8> {
     blocks.iter().map(|block| &block[..]).collect::<Vec<_>>().concat()
 }
 
-/// Whether two operations write to one place: then nobody knows what is there afterwards.
+/// Whether two operations write to one place: then its content is undefined.
 fn overlap(a: &LogOp, b: &LogOp) -> bool {
     let place = |op: &LogOp| match &op.action {
         LogAction::Write { offset, blocks } => {

@@ -307,7 +307,7 @@ impl SimPageDisk {
     }
 }
 
-/// Whether two operations change one place: then nobody knows what is there afterwards.
+/// Whether two operations change one place: then its content is undefined.
 fn overlap(a: &PageAction, b: &PageAction) -> bool {
     let place = |action: &PageAction| match action {
         PageAction::Write { unit, blocks } => {

@@ -76,9 +76,9 @@ impl Rig {
         rig
     }
 
-    /// Lays a call of nobody before a core.
+    /// Sends an anonymous call to a core.
     pub fn call(&mut self, core: u16, request: Request) -> CallId {
-        self.call_as(core, Caller::Nobody, request)
+        self.call_as(core, Caller::Anonymous, request)
     }
 
     /// Lays a call before a core.
@@ -91,7 +91,7 @@ impl Rig {
 
     /// Lays another message of a watch stream before a core.
     pub fn watch(&mut self, core: u16, call: CallId, request: Request) {
-        self.machine.give(CoreId(core), Input::Call(call, Caller::Nobody, request));
+        self.machine.give(CoreId(core), Input::Call(call, Caller::Anonymous, request));
     }
 
     /// Steps a core until it rests; its mail and its disk operations stay on their way.

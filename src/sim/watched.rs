@@ -1,7 +1,8 @@
 //! What watch streams were told, against the history that the log makes.
 //!
 //! A watcher sees each change of its keys once, in order, a revision whole, with the version
-//! before; progress never runs ahead of events; and once everything rests nobody lacks anything.
+//! before; progress never runs ahead of events; and once everything rests no watcher lacks
+//! anything.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -195,7 +196,7 @@ impl WatchedStream {
             if !to_all && *id != message.watch_id {
                 continue;
             }
-            assert!(to_all || watcher.request.progress_notify, "nobody asked for progress");
+            assert!(to_all || watcher.request.progress_notify, "no watcher asked for progress");
             assert!(!watcher.compacted, "progress of a watcher that has ended");
             assert_eq!(watcher.fragmented_bytes, 0, "progress in the middle of a revision");
             let next = watcher.next(standing.history).map(|change| change.record.revision);
@@ -216,7 +217,7 @@ impl WatchedStream {
         !self.creates.is_empty() || self.watchers.values_mut().any(lacks)
     }
 
-    /// Everything rests: nobody may lack anything.
+    /// Everything rests: no watcher may lack anything.
     ///
     /// # Panics
     /// If a watcher does.

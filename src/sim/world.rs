@@ -468,7 +468,7 @@ impl World {
         let call = CallId { connection: at as u32, call: client.calls };
         let core = client.core;
         client.op = Some((id, call, request));
-        self.machine.give(core, Input::Call(call, Caller::Nobody, checked.clone()));
+        self.machine.give(core, Input::Call(call, Caller::Anonymous, checked.clone()));
         self.note(|_| format!("#{id} {core} {checked:?}"));
         if let Some(patience_ns) = self.patience_ns() {
             self.clock.after_ns(patience_ns, WorldEvent::GiveUp(at, id));
@@ -492,7 +492,7 @@ impl World {
         }
         let (_, committed) = self.machine.shared.committed();
         if let Some(id) = self.given_up.remove(&call) {
-            return self.checker.answered_nobody(id, &reply, committed);
+            return self.checker.answered_cancelled(id, &reply, committed);
         }
         let at = call.connection as usize;
         let client = &mut self.clients[at];

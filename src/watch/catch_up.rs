@@ -70,7 +70,7 @@ impl CatchUpWindows {
         self.kept.remove(at)
     }
 
-    /// Lets go of what is kept for this place among the watchers.
+    /// Frees what is kept for this place among the watchers.
     pub(super) fn forget(&mut self, slot: usize) {
         self.kept.retain(|kept| kept.watcher.slot != slot);
     }
@@ -263,7 +263,7 @@ impl Hub {
         self.windows.open.insert(id, window);
     }
 
-    /// A watcher has no credit in its turn. It may have been let go on for a window that is free
+    /// A watcher has no credit in its turn. It may have been resumed for a window that is free
     /// now: that is for the next one in the queue, which nothing else might wake.
     fn stall_in_turn(&mut self, handle: Handle) {
         self.stall(handle);

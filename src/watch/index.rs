@@ -26,7 +26,7 @@ pub(super) struct WatcherIndex {
     nodes: Vec<IntervalNode>,
     free: Vec<u32>,
     root: u32,
-    /// Priorities, so that nobody can choose keys that make the tree a list.
+    /// Priorities, so that no client can choose keys that make the tree a list.
     prng: Prng,
     len: usize,
 }

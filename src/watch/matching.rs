@@ -40,7 +40,7 @@ impl Hub {
         false
     }
 
-    /// Goes to V without looking: nobody is live.
+    /// Goes to V without looking: no watcher is live.
     fn skip_visible(&mut self, shared: &Shared) {
         let visible = shared.visible();
         let batch = shared.batch(visible);

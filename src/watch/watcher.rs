@@ -45,7 +45,7 @@ pub(super) struct Watcher {
     pub(super) fragment: bool,
     /// The start that was asked for; 0 for "from now on".
     pub(super) start: Revision,
-    /// Nothing below this revision is to be sent (any more).
+    /// Nothing below this revision may be sent (any more).
     pub(super) next: Revision,
     pub(super) standing: WatcherState,
     /// Whether no event went out since the last progress tick.

@@ -6,7 +6,7 @@ use super::authpb::{self, permission::Type};
 use crate::base::access::{Permission, Role};
 use crate::base::secret::Secret;
 
-/// What a connection and a call's headers say about who asks. Nothing of it is proved but the
+/// What a connection and a call's headers say about the caller. Nothing of it is proved but the
 /// common name.
 #[derive(Clone, Debug, Default)]
 pub enum Credentials {
@@ -25,10 +25,10 @@ pub enum Credentials {
 /// The caller, as far as tokens and certificates prove it.
 #[derive(Clone, Debug, Default)]
 pub enum Caller {
-    /// Nobody who is known.
+    /// A client that has proved no identity.
     #[default]
-    Nobody,
-    /// The bearer of a token that nobody was given, or that is over.
+    Anonymous,
+    /// The bearer of a token that was never issued, or has expired.
     Impostor,
     /// A user, if there still is such a user.
     User(Arc<str>, Proof),
@@ -64,7 +64,7 @@ pub enum Login {
     /// The password is still to be looked at.
     Unchecked(Secret),
     /// It was held against what was the user's hash as of an auth revision. If it fitted, a token
-    /// is there that nobody else knows of.
+    /// is there that no other caller knows of.
     Checked(u64, Option<Secret>),
 }
 

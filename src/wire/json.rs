@@ -1,6 +1,6 @@
 //! The messages of the client API as JSON, in the mapping that protobuf defines: bytes as base64,
 //! integers of 64 bits as text, enums by name. Fields carry the names of `proto/`; what a message
-//! has no field for is passed over, and what has its default is not written.
+//! has no field for is skipped, and what has its default is not written.
 
 use bytes::Bytes;
 use prost::Message;

@@ -92,7 +92,7 @@ func checkHistory(operations []operation, watches ...[]written) error {
 		history = append(history, porcupine.Operation{Input: op, Call: int64(op.begin), Return: int64(op.end)})
 	}
 	if len(events) != 0 {
-		return fmt.Errorf("nobody wrote: %+v", events)
+		return fmt.Errorf("no client wrote: %+v", events)
 	}
 	switch verdict, info := porcupine.CheckOperationsVerbose(storeModel, history, 3*time.Minute); verdict {
 	case porcupine.Ok:
@@ -147,7 +147,7 @@ func TestChecker(t *testing.T) {
 			[][]written{{a, b}}, "not linearizable"},
 		{"lost put", read, [][]written{{}}, "answer and event differ"},
 		{"repeated put", read, [][]written{{a, {3, 0, "a"}}}, "executed twice"},
-		{"invented put", read, [][]written{{a, b}}, "nobody wrote"},
+		{"invented put", read, [][]written{{a, b}}, "no client wrote"},
 		{"missed event", read, [][]written{{b}}, "gap"},
 		{"diverged member", read, [][]written{{a}, {{2, 0, "b"}}}, "watches differ"},
 	} {

@@ -162,7 +162,7 @@ func TestStall(t *testing.T) {
 	for range 200 {
 		calls.Go(func() { _, _ = pb.NewKVClient(s.conn).Range(ctx, &pb.RangeRequest{Key: []byte("a")}) })
 	}
-	time.Sleep(100 * time.Millisecond) // They are to be sent before they are cancelled.
+	time.Sleep(100 * time.Millisecond) // They must be sent before they are cancelled.
 	cancel()
 	calls.Wait()
 	must(t, s.process.Process.Signal(syscall.SIGCONT))

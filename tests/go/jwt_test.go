@@ -130,7 +130,7 @@ func TestJwt(t *testing.T) {
 				{name: "a user that there is not", call: "Range", req: `key:"a"`, want: denied},
 			})
 			check(t, s.as(keys.sign(t, jwt.MapClaims{"username": "ada", "revision": 0, "exp": later})), []step{
-				{name: "the revision of nobody", call: "Range", req: `key:"a"`, want: noUser},
+				{name: "the revision of no user", call: "Range", req: `key:"a"`, want: noUser},
 			})
 			check(t, s.as(keys.sign(t, jwt.MapClaims{"username": "ada", "revision": 99, "exp": later})), []step{
 				{name: "a revision to come", call: "Range", req: `key:"a"`, want: oldRevision},

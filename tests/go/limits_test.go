@@ -103,7 +103,7 @@ func TestAnswerSize(t *testing.T) {
 
 // TestPings: a client that pings much too often is sent away by name. All pings
 // leave with one write: the server hangs up at the fourth, and a later write
-// would find nobody.
+// would find no server.
 func TestPings(t *testing.T) {
 	s := start(t)
 	conn, err := net.Dial("tcp", s.address)

@@ -71,7 +71,7 @@ func TestMembers(t *testing.T) {
 		{name: "update an unknown one", call: "MemberUpdate", req: `ID:1 peerURLs:"http://127.0.0.1:2"`, want: `NotFound: etcdserver: member not found`},
 		{name: "promote an unknown one", call: "MemberPromote", req: `ID:1`, want: `NotFound: etcdserver: member not found`},
 		{name: "promote a voter", call: "MemberPromote", req: fmt.Sprintf(`ID:%d`, member), want: `FailedPrecondition: etcdserver: can only promote a learner member`},
-		{name: "move the leader to nobody", call: "MoveLeader", req: `targetID:1`, want: `FailedPrecondition: etcdserver: bad leader transferee`},
+		{name: "move the leader to an unknown member", call: "MoveLeader", req: `targetID:1`, want: `FailedPrecondition: etcdserver: bad leader transferee`},
 		{name: "move the leader where it is: an answer without header", call: "MoveLeader", req: fmt.Sprintf(`targetID:%d`, member), want: ``},
 		{name: "update", call: "MemberUpdate", req: fmt.Sprintf(`ID:%d peerURLs:"http://localhost:1"`, member),
 			want: "@0 members=[" + strings.Replace(self, s.peer, "localhost:1", 1) + "]"},

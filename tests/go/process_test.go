@@ -253,7 +253,7 @@ func TestFirstMistakes(t *testing.T) {
 		want string
 	}{
 		{"a port that is taken", []string{"--data-dir=" + folder + "/a", "--listen-client-urls=http://" + s.address}, "or name another in --listen-client-urls"},
-		{"an address of nobody", []string{"--data-dir=" + folder + "/b", "--listen-client-urls=http://192.0.2.1:1"}, "name one of its own in --listen-client-urls"},
+		{"an address of another machine", []string{"--data-dir=" + folder + "/b", "--listen-client-urls=http://192.0.2.1:1"}, "name one of its own in --listen-client-urls"},
 		{"a file as a folder", []string{"--data-dir=" + file}, "--data-dir must name a folder"},
 		{"the folder of an etcd", []string{"--data-dir=" + foreign}, "ringbolt utl import"},
 		{"no configuration file", []string{"--config-file=" + folder + "/none"}, "--config-file must name a file"},

@@ -61,7 +61,7 @@ func TestElectionService(t *testing.T) {
 	check(t, s, []step{
 		{call: "LeaseGrant", req: `ID:161 TTL:5000`, want: `@1 ID=161 TTL=5000`},
 		{call: "LeaseGrant", req: `ID:162 TTL:5000`, want: `@1 ID=162 TTL=5000`},
-		{name: "nobody leads", call: "Leader", req: `name:"e"`, want: `Unknown: election: no leader`},
+		{name: "no candidate leads", call: "Leader", req: `name:"e"`, want: `Unknown: election: no leader`},
 		{name: "proclaim without leader", call: "Proclaim", req: `value:"x"`, want: `Unknown: "leader" field must be provided`},
 		{name: "resign without leader", call: "Resign", req: ``, want: `Unknown: "leader" field must be provided`},
 		{name: "unknown lease", call: "Campaign", req: `name:"e" lease:99 value:"x"`, want: `Unknown: etcdserver: requested lease not found`},

@@ -134,7 +134,7 @@ func compareStores(t *testing.T, s, other *server, g *generator) {
 	}
 	for _, q := range questions {
 		want, got := essence(q.req, s.call(q.call, q.req)), essence(q.req, other.call(q.call, q.req))
-		if q.call == "LeaseLeases" { // Listed by what is left of them, which begins anew.
+		if q.call == "LeaseLeases" { // Listed by what is left of them, which begins again.
 			want, got = sortedFields(want), sortedFields(got)
 		}
 		if got != want {
@@ -210,7 +210,7 @@ func TestSnapshotUnderWrites(t *testing.T) {
 	}
 }
 
-// TestSnapshotsBusy: two at a time, and one that nobody takes any more makes room.
+// TestSnapshotsBusy: two at a time, and one that its client has abandoned makes room.
 func TestSnapshotsBusy(t *testing.T) {
 	if judge != "ringbolt" {
 		t.Skip("etcd takes as many as are asked for")

@@ -223,8 +223,8 @@ func TestTxnRefused(t *testing.T) {
 		{name: "delete without key", call: "Txn", req: `success{request_delete_range{}}`, want: noKey},
 		{name: "nested compare without key", call: "Txn", req: `success{request_txn{compare{}}}`, want: noKey},
 		{name: "unknown sort", call: "Txn", req: `failure{request_range{key:"a" sort_order:7}}`, want: `InvalidArgument: etcdserver: invalid sort option`},
-		{name: "a value that is to be ignored", call: "Txn", req: `success{request_put{key:"a" value:"1" ignore_value:true}}`, want: `InvalidArgument: etcdserver: value is provided`},
-		{name: "a lease that is to be ignored", call: "Txn", req: `failure{request_put{key:"a" lease:1 ignore_lease:true}}`, want: `InvalidArgument: etcdserver: lease is provided`},
+		{name: "a value with ignore_value", call: "Txn", req: `success{request_put{key:"a" value:"1" ignore_value:true}}`, want: `InvalidArgument: etcdserver: value is provided`},
+		{name: "a lease with ignore_lease", call: "Txn", req: `failure{request_put{key:"a" lease:1 ignore_lease:true}}`, want: `InvalidArgument: etcdserver: lease is provided`},
 		{name: "compares come first", call: "Txn", req: `compare{} success{}`, want: noKey},
 		{name: "success comes before failure", call: "Txn", req: `success{} failure{request_range{}}`, want: notFound},
 

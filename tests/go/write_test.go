@@ -14,9 +14,9 @@ func TestPut(t *testing.T) {
 
 		{name: "no key", call: "Put", req: `value:"1"`, want: `InvalidArgument: etcdserver: key is not provided`},
 		{name: "key before value", call: "Put", req: `value:"1" ignore_value:true`, want: `InvalidArgument: etcdserver: key is not provided`},
-		{name: "a value that is to be ignored", call: "Put", req: `key:"a" value:"1" ignore_value:true`, want: `InvalidArgument: etcdserver: value is provided`},
+		{name: "a value with ignore_value", call: "Put", req: `key:"a" value:"1" ignore_value:true`, want: `InvalidArgument: etcdserver: value is provided`},
 		{name: "value before lease", call: "Put", req: `key:"a" value:"1" ignore_value:true lease:3 ignore_lease:true`, want: `InvalidArgument: etcdserver: value is provided`},
-		{name: "a lease that is to be ignored", call: "Put", req: `key:"a" lease:3 ignore_lease:true`, want: `InvalidArgument: etcdserver: lease is provided`},
+		{name: "a lease with ignore_lease", call: "Put", req: `key:"a" lease:3 ignore_lease:true`, want: `InvalidArgument: etcdserver: lease is provided`},
 		{name: "ignored value of a missing key", call: "Put", req: `key:"x" ignore_value:true`, want: `InvalidArgument: etcdserver: key not found`},
 		{name: "ignored lease of a missing key", call: "Put", req: `key:"x" value:"1" ignore_lease:true`, want: `InvalidArgument: etcdserver: key not found`},
 		{name: "unknown lease", call: "Put", req: `key:"a" value:"1" lease:3`, want: `NotFound: etcdserver: requested lease not found`},

@@ -74,7 +74,7 @@ fn acknowledgement_overtakes_its_entry() {
         let mut group = Script::new(3);
         group.stall_disk(1);
         group.stall_disk(2);
-        let call = group.call(0, Caller::Nobody, put("k"));
+        let call = group.call(0, Caller::Anonymous, put("k"));
         assert!(group.reply(call, 3_000).is_none(), "a write is answered that is on one disk");
         assert!(is_answered(Some(group.ask(0, get("k")))), "rounds wait for no disk");
         group.resume(1);
@@ -87,7 +87,7 @@ fn start_commits_a_replaced_entry() {
     needs(Canary::TornCommitBelieved, "takes a replaced entry for committed", || {
         let mut group = Script::new(3);
         group.partition(&[0]);
-        group.call(0, Caller::Nobody, put("k"));
+        group.call(0, Caller::Anonymous, put("k"));
         group.hold(1, 2, Load);
         group.hold(2, 1, Load);
         // Its first entry stays on its own disk, and the write takes that entry's place.
@@ -112,7 +112,7 @@ fn answer_no_and_commit_later() {
     needs(Canary::ReplacedEntryRefusedEarly, "refused and executed", || {
         let mut group = Script::new(5);
         group.partition(&[0, 1]);
-        let call = group.call(0, Caller::Nobody, put("k"));
+        let call = group.call(0, Caller::Anonymous, put("k"));
         for (from, to) in [(2, 3), (2, 4), (3, 2), (3, 4), (4, 2), (4, 3)] {
             group.hold(from, to, Load);
         }
@@ -133,7 +133,7 @@ fn answer_no_and_commit_later() {
 fn acknowledgement_reaches_a_leader_that_lost_the_entry() {
     let mut group = Script::new(3);
     (0..3).for_each(|at| group.stall_disk(at));
-    group.call(0, Caller::Nobody, put("k"));
+    group.call(0, Caller::Anonymous, put("k"));
     group.run(10);
     group.kill(0);
     expect_kept(&mut group, "k");
@@ -143,12 +143,12 @@ fn acknowledgement_reaches_a_leader_that_lost_the_entry() {
 fn answer_to_an_earlier_life() {
     let mut group = Script::new(3);
     group.stall_disk(0);
-    group.call(1, Caller::Nobody, put("first"));
+    group.call(1, Caller::Anonymous, put("first"));
     group.run(10);
     group.kill(1);
     group.start(1);
     group.hold(1, 0, Load);
-    let call = group.call(1, Caller::Nobody, put("second"));
+    let call = group.call(1, Caller::Anonymous, put("second"));
     group.run(300);
     group.resume(0);
     assert!(group.reply(call, 500).is_none(), "a write that never arrived is answered");
@@ -175,7 +175,7 @@ fn with_deposed_leader() -> Script {
 fn frozen_clock() {
     needs(Canary::LeaderReadsWithoutRound, "stale", || {
         let mut group = with_deposed_leader();
-        let call = group.call(0, Caller::Nobody, get("k"));
+        let call = group.call(0, Caller::Anonymous, get("k"));
         group.run(500);
         group.settle();
         assert!(group.reply(call, 0).is_some_and(|reply| is_found(&reply)), "a stale read");
@@ -198,7 +198,7 @@ fn deposed_leader_answers_a_compare() {
 fn paused_leader_prolongs_a_lease() {
     needs(Canary::UnchangedWithoutRound, "prolonged", || {
         let mut group = with_deposed_leader();
-        let call = group.call(0, Caller::Nobody, Request::LeaseKeepAlive(LeaseId(7)));
+        let call = group.call(0, Caller::Anonymous, Request::LeaseKeepAlive(LeaseId(7)));
         assert!(!is_answered(group.reply(call, 3_000)), "a lease that has ended is prolonged");
     });
 }
@@ -207,7 +207,7 @@ fn paused_leader_prolongs_a_lease() {
 fn followers_show_a_revision_before_their_leader() {
     let mut group = Script::new(3);
     group.stall_disk(0);
-    group.call(0, Caller::Nobody, put("k"));
+    group.call(0, Caller::Anonymous, put("k"));
     group.run(50);
     assert!(is_found(&group.ask(1, get("k"))));
     let call = group.compare(0, "other");
@@ -223,11 +223,11 @@ fn answer_from_before_a_pause() {
         let mut group = Script::new(3);
         // The follower repeats its question, so several old answers are on their way.
         group.hold(0, 1, Talk);
-        group.call(1, Caller::Nobody, get("k"));
+        group.call(1, Caller::Anonymous, get("k"));
         group.run(400);
         group.silence(1);
         write(&mut group, 0, "k");
-        let call = group.call(1, Caller::Nobody, get("k"));
+        let call = group.call(1, Caller::Anonymous, get("k"));
         group.release(0, 1, Talk);
         group.run(50);
         group.settle();
@@ -349,7 +349,7 @@ fn founder_founds_twice() {
         let mut group = Script::new(3);
         lose_leader_after_write(&mut group);
         group.wipe(2);
-        // For a while it hears nobody, and takes itself for a founder.
+        // For a while it hears no peer, and takes itself for a founder.
         group.start(2);
         group.run(3_000);
         expect_no_leader(&mut group);
@@ -394,7 +394,7 @@ fn barrier_within_a_large_delete() {
         group.stall_disk(0);
         let delete =
             pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: false };
-        let call = group.call(0, Caller::Nobody, Request::DeleteRange(delete));
+        let call = group.call(0, Caller::Anonymous, Request::DeleteRange(delete));
         group.wipe(2);
         group.start(2);
         group.run(300);
@@ -448,7 +448,7 @@ fn founder_still_believes_it_is_alone() {
         group.add_voter();
         write(&mut group, 0, "k");
         group.partition(&[0]);
-        group.call(0, Caller::Nobody, put("alone"));
+        group.call(0, Caller::Anonymous, put("alone"));
         group.run(50);
         group.kill(0);
         group.start(0);
@@ -485,7 +485,7 @@ fn second_change_is_swallowed() {
         let mut group = Script::new(3);
         let calls = ["http://a:1", "http://b:1", "http://a:1"].map(|url| {
             let add = MemberRequest::Add { peer_urls: vec![url.to_owned()], is_learner: false };
-            group.call(0, Caller::Nobody, Request::ChangeMembers(add))
+            group.call(0, Caller::Anonymous, Request::ChangeMembers(add))
         });
         let refusals = calls.map(|call| group.reply(call, 1_000).expect("an answer").err());
         assert!(
@@ -503,9 +503,13 @@ fn removed_member_leaves_too_early() {
         group.partition(&[2]);
         // Member 1 stores the removal and the entry after it, and hears of no commit.
         group.hold(1, 0, Talk);
-        group.call(0, Caller::Nobody, Request::ChangeMembers(MemberRequest::Remove(group.id(3))));
+        group.call(
+            0,
+            Caller::Anonymous,
+            Request::ChangeMembers(MemberRequest::Remove(group.id(3))),
+        );
         group.run(10);
-        group.call(0, Caller::Nobody, put("k"));
+        group.call(0, Caller::Anonymous, put("k"));
         group.run(10);
         group.silence(1);
         group.release(1, 0, Talk);

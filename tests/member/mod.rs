@@ -52,7 +52,7 @@ impl Drop for Folder {
         if std::thread::panicking() {
             return;
         }
-        // What cannot be removed is left to whoever cleans the target folder.
+        // What cannot be removed stays until `cargo clean`.
         let _ = fs::remove_dir_all(&self.path);
     }
 }

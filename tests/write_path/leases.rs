@@ -146,16 +146,16 @@ fn an_end_that_is_decided_is_not_taken_back() {
     decide(&mut rig);
     let late = rig.call(0, Request::LeaseKeepAlive(LeaseId(7)));
     rig.deliver(0, 1, |_| false);
-    let anew = rig.call(1, put(&b, "w"));
+    let again = rig.call(1, put(&b, "w"));
     rig.step(1);
     rig.step(0);
     assert!(rig.reply(late).is_none(), "whether the lease ends is not known yet");
     rig.run();
     assert_eq!(ttl_s(rig.reply(late)), 0);
-    assert_eq!(revision(rig.reply(anew)), 4);
+    assert_eq!(revision(rig.reply(again)), 4);
     let Ok(Answer::Range(left)) = rig.ask(1, Request::Range(get(&b, 0))) else { panic!() };
     let versions: Vec<_> = left.records.iter().map(|record| record.version).collect();
-    assert_eq!(versions, [1], "the key was deleted at 3 and made anew");
+    assert_eq!(versions, [1], "the key was deleted at 3 and made again");
 }
 
 #[test]

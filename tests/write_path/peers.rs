@@ -34,7 +34,8 @@ fn greeting(life: u64) -> Input {
     Input::Greeted(Greeting { member: OTHER, life, name, client_urls, has_entries: false })
 }
 
-/// The new start numbers its calls anew. It would send a write again that is being executed.
+/// The new start numbers its calls from the beginning. It would send a write again that is being
+/// executed.
 #[test]
 fn a_call_is_not_returned_to_a_later_start_of_its_member() {
     for (life, is_returned) in [(1, true), (2, false)] {

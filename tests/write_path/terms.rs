@@ -68,7 +68,7 @@ fn leases_and_alarms_go_on_as_they_were_committed() {
     let b = rig.key(1, 0);
     assert!(rig.ask(0, grant(7)).is_ok());
     assert_eq!(revision(Some(rig.ask(1, Request::Put(put_of(&b, "v", 7))))), 2);
-    // Its end is decided by nobody: the second shard is not latched yet.
+    // Its end is not decided: the second shard is not latched yet.
     let revoke = rig.call(0, Request::LeaseRevoke(LeaseId(7)));
     rig.step(0);
     change_term(&mut rig);
@@ -80,7 +80,7 @@ fn leases_and_alarms_go_on_as_they_were_committed() {
 }
 
 #[test]
-fn rights_that_were_never_committed_let_nobody_in() {
+fn rights_that_were_never_committed_let_no_client_in() {
     let mut rig = rig();
     let name = str::to_owned;
     let user = |user: &str| AuthRequest::UserAdd {

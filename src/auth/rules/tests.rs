@@ -201,8 +201,8 @@ fn a_transaction_needs_what_its_parts_need_wherever_they_stand() {
                 };
                 assert!(is_right, "{name}: {request:?}: {admitted:?}");
             }
-            let nobody = policy.admit(&Caller::Nobody, &request);
-            assert_eq!(nobody.err(), Some(No::UserEmpty.into()));
+            let anonymous = policy.admit(&Caller::Anonymous, &request);
+            assert_eq!(anonymous.err(), Some(No::UserEmpty.into()));
         }
     }
 }
@@ -231,7 +231,7 @@ fn a_watch_needs_its_whole_range() {
 }
 
 #[test]
-fn who_puts_a_key_on_a_lease_answers_for_all_keys_on_it() {
+fn a_client_that_puts_a_key_on_a_lease_answers_for_all_keys_on_it() {
     let mut policy = Policy::new(Arc::new(town()));
     let leased = pb::PutRequest { lease: 7, ..put("b") };
     let mut requests = nested(Op::RequestPut(leased.clone()));

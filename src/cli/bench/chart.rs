@@ -46,7 +46,7 @@ pub(super) struct ChartLine {
 
 #[derive(Debug)]
 pub(super) struct Chart {
-    /// What it shows, for those who cannot see it.
+    /// What it shows, for screen readers.
     pub(super) title: String,
     pub(super) x: Axis,
     pub(super) y: Axis,

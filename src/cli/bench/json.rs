@@ -1,6 +1,6 @@
 //! Runs as a document: `{"format": "ringbolt-bench/1", "runs": [...]}`. The fields are those of
 //! `result`, by name; a histogram is in HdrHistogram's V2 encoding as base64, which its libraries
-//! read, with the usual percentiles beside it for those who do not. Fields are added in later
+//! read, with the usual percentiles beside it for other tools. Fields are added in later
 //! versions, never renamed or taken away; a field that a reader does not know is skipped.
 
 use serde::{Deserialize, Serialize};

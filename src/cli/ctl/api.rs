@@ -87,7 +87,7 @@ fn parse(endpoint: &str) -> Result<Endpoint, CtlError> {
     Endpoint::parse(endpoint, None).map_err(|why| CtlError::new(BAD_ARGS, why))
 }
 
-/// What the first endpoint tells those who monitor it.
+/// The metrics of the first endpoint.
 pub(super) fn metrics(args: &CtlArgs) -> Result<String, CtlError> {
     let endpoint = parse(&endpoints(args)?[0])?;
     let tls = CtlTls::read(args, std::slice::from_ref(&endpoint))?;

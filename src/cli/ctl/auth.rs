@@ -1,4 +1,4 @@
-//! `auth`, `user` and `role`: who may do what.
+//! The commands `auth`, `user` and `role`.
 
 use std::io::BufRead as _;
 

@@ -1,4 +1,4 @@
-//! `lock` and `elect`: who came first under a name holds it, as long as its lease lives.
+//! `lock` and `elect`: the first client to ask for a name holds it, as long as its lease lives.
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;

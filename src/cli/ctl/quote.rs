@@ -99,7 +99,7 @@ pub(super) fn words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
                 words.push(rest[1..end].to_vec());
                 rest = &rest[end + 1..];
             }
-            // A quote that nothing closes is passed over.
+            // A quote that nothing closes is skipped.
             b'"' | b'\'' => rest = &rest[1..],
             byte if byte.is_ascii_whitespace() => rest = &rest[1..],
             _ => {

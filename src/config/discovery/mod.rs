@@ -4,7 +4,7 @@
 //! Invariants:
 //! - Members that get the same answers find the same peer URLs, and so the same cluster ID.
 //!
-//! Must not: ask anybody by itself; the caller passes the answers in.
+//! Must not: ask any server by itself; the caller passes the answers in.
 //!
 //! Tests: in its files; tests/discovery.rs.
 

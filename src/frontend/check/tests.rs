@@ -65,7 +65,7 @@ fn keys_and_flags_of_single_requests() {
 }
 
 #[test]
-fn a_negative_limit_is_none_and_a_negative_revision_is_left_to_whoever_reads() {
+fn a_negative_limit_is_none_and_a_negative_revision_is_left_to_the_reader() {
     let mut request = pb::RangeRequest {
         key: bytes("k"),
         limit: i64::MIN,

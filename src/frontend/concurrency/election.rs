@@ -27,7 +27,7 @@ pub(super) struct Campaign {
     prefix: Bytes,
     /// The lease in force, given or granted.
     lease: LeaseId,
-    /// Whether it was granted for this call, and nobody else knows of it.
+    /// Whether it was granted for this call, and no client knows of it.
     is_own_lease: bool,
     /// The revision of the call's first transaction; its answer's header shows this one.
     began: Revision,

@@ -24,7 +24,7 @@ const SESSION_EXPIRED: Status = Status::fixed(Code::Unknown, "mutex: session is 
 #[derive(Debug, Default)]
 pub(super) struct Lock {
     prefix: Bytes,
-    /// A lease that was granted for this call, and that nobody else knows of.
+    /// A lease that was granted for this call, and that no client knows of.
     own_lease: Option<LeaseId>,
     stage: LockStage,
 }

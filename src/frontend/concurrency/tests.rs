@@ -286,7 +286,7 @@ impl Rig {
         assert!(it.undrained == 0 || it.ended.is_some(), "bytes of a watch are not drained");
     }
 
-    /// Goes on until nobody has anything to do.
+    /// Goes on until no call has anything to do.
     fn settle(&mut self) {
         while (0..self.calls.len()).any(|call| self.step(call)) {}
     }
@@ -460,7 +460,7 @@ fn errors_have_etcds_words_and_the_code_unknown() {
         leader(),
         &v3electionpb::LeaderRequest { name: name.clone() },
     );
-    assert_eq!(led.expect_err("nobody"), "election: no leader");
+    assert_eq!(led.expect_err("no leader"), "election: no leader");
     for (leader, expect) in [
         (None, "\"leader\" field must be provided"),
         (leader_key(b"n/1", 5, 1), "election: not leader"),
@@ -474,7 +474,7 @@ fn errors_have_etcds_words_and_the_code_unknown() {
         resign(),
         &v3electionpb::ResignRequest { leader: None },
     );
-    assert_eq!(resigned.expect_err("nobody"), "\"leader\" field must be provided");
+    assert_eq!(resigned.expect_err("no leader"), "\"leader\" field must be provided");
     let call = rig.begin(lock(), &lock_call);
     rig.calls[call].ended = None;
     rig.calls[call].asked.clear();

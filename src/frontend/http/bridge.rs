@@ -130,7 +130,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Http2Bridge<'_, P> {
                     if !data.is_empty() && !self.pass_data(data, in_chunks).await {
                         return false;
                     }
-                    // Only now: a client that is slow slows down who answers it.
+                    // Only now: a client that is slow slows down its handler.
                     let _ = body.flow_control().release_capacity(bytes);
                 }
                 Some(None) => {

@@ -62,8 +62,8 @@ pub enum Scope {
 /// Clients that may call the API in JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GatewayAccess {
-    /// Nobody: there is no gateway.
-    Nobody,
+    /// There is no gateway.
+    Disabled,
     /// Programs. A browser lets a page of any site send a request and only keeps the answer from
     /// it, so without a list that the operator has thought about a page's call is refused.
     Programs,
@@ -91,7 +91,7 @@ impl Site {
         Site { scope, source, health }
     }
 
-    /// What the lists say to a request: the origin to allow, or the host that nobody knows.
+    /// What the lists say to a request: the origin to allow, or the unknown host.
     fn admit(&self, request: &Request<Bytes>) -> Result<CorsOrigin, String> {
         let Scope::Client { cors, callers, host_whitelist, is_secure } = &self.scope else {
             return Ok(CorsOrigin::Unsaid);
@@ -115,7 +115,7 @@ impl Site {
     }
 
     fn has_gateway(&self) -> bool {
-        matches!(&self.scope, Scope::Client { callers, .. } if *callers != GatewayAccess::Nobody)
+        matches!(&self.scope, Scope::Client { callers, .. } if *callers != GatewayAccess::Disabled)
     }
 
     fn route(&self, request: &Request<Bytes>, origin: &CorsOrigin) -> HttpStep {

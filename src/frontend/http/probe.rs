@@ -157,7 +157,7 @@ impl Probe {
         Some(Probe { kind, origin: CorsOrigin::Unsaid, meters: Arc::default() })
     }
 
-    /// Adds who may read the answer and where it is counted.
+    /// Adds the origin that may read the answer and where it is counted.
     pub(super) fn for_whom(self, origin: CorsOrigin, meters: Arc<HealthMeters>) -> Probe {
         Probe { origin, meters, ..self }
     }

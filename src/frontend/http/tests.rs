@@ -214,7 +214,7 @@ fn only_listed_hosts_and_origins_are_let_in() {
 }
 
 #[test]
-fn pages_call_only_if_somebody_has_named_them() {
+fn pages_call_only_if_the_operator_has_named_them() {
     let list = || Some(vec!["http://page.example".to_owned()]);
     let send = |cors, callers, page: Option<&str>| {
         let scope = Scope::Client { cors, callers, host_whitelist: None, is_secure: false };
@@ -236,7 +236,7 @@ fn pages_call_only_if_somebody_has_named_them() {
     assert_eq!(send(list(), GatewayAccess::Pages, page), (200, page.map(str::to_owned)));
     assert_eq!(send(list(), GatewayAccess::Pages, other), (403, None));
     assert_eq!(send(list(), GatewayAccess::Pages, None), (200, None));
-    assert_eq!(send(None, GatewayAccess::Nobody, None), (404, None));
+    assert_eq!(send(None, GatewayAccess::Disabled, None), (404, None));
 }
 
 #[test]

@@ -156,7 +156,7 @@ fn too_many_settings_end_the_connection() {
 }
 
 #[test]
-fn who_says_nothing_is_not_waited_for() {
+fn a_client_that_says_nothing_is_not_waited_for() {
     run(async {
         let rig = Rig::new(silent_node);
         for first in [&b""[..], &PREFACE[..10], PREFACE] {
@@ -257,7 +257,7 @@ fn a_client_that_reads_nothing_holds_little() {
         let mut builder = client::Builder::new();
         builder.initial_connection_window_size(1 << 30).initial_window_size(1 << 30);
         let mut client = rig.connect_with(&builder).await;
-        // Nobody drives the client any more: the pipe fills and stays full.
+        // The client stops reading: the pipe fills and stays full.
         let range =
             pb::RangeRequest { key: Bytes::from_static(b"k"), limit: 50, ..Default::default() };
         let mut streams = Vec::new();

@@ -131,7 +131,7 @@ fn what_is_no_request_is_told_so_and_hung_up_on() {
 }
 
 #[test]
-fn who_is_slow_is_not_waited_for() {
+fn a_client_that_is_slow_is_not_waited_for() {
     run(async {
         let rig = Rig::new(probed_node);
         let (mut pipe, task) = connect(&rig);

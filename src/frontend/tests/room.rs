@@ -1,4 +1,4 @@
-//! Answers that clients do not take: what they hold, who waits, and how it ends.
+//! Answers that clients do not take: what they hold, which calls wait, and how it ends.
 
 use super::*;
 use crate::base::answers::Reservation;
@@ -111,7 +111,7 @@ fn a_client_that_does_not_read_holds_one_piece() {
 }
 
 #[test]
-fn who_takes_nothing_for_long_loses_the_stream_and_no_more() {
+fn a_client_that_takes_nothing_for_long_loses_the_stream_and_no_more() {
     run(async {
         let rig = Rig::new(store(20_000));
         let mut client = rig.connect().await;
@@ -142,7 +142,7 @@ fn who_takes_nothing_for_long_loses_the_stream_and_no_more() {
 }
 
 #[test]
-fn who_leaves_much_unread_waits_for_more_while_memory_is_short() {
+fn a_client_that_leaves_much_unread_waits_for_more_while_memory_is_short() {
     run(async {
         let rig = Rig::new(store(20_000));
         // The first list uses its stream's window up, and leaves the connection's to others.

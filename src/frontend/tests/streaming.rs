@@ -248,7 +248,7 @@ fn a_small_answer_goes_past_a_bulk_one_that_waits() {
         let mut client = rig.connect_with(&builder).await;
         let bulk =
             pb::RangeRequest { key: Bytes::from_static(b"k"), limit: 20_000, ..Default::default() };
-        // Its stream has a window of 65,535 bytes, and nobody reads it.
+        // Its stream has a window of 65,535 bytes, and the client does not read it.
         let (bulk_response, mut send) = client.start(RANGE);
         send.send_data(framed(&bulk), true).expect("sent");
         settle().await;

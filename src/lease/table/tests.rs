@@ -100,12 +100,12 @@ fn a_pile_of_renewals_is_looked_at_in_slices() {
 }
 
 #[test]
-fn who_is_going_waits_for_the_outcome() {
+fn a_lease_that_is_ending_waits_for_the_outcome() {
     let (mut table, metrics) = table();
     table.lead(at_ms(0), 0);
     table.grant(A, 5, at_ms(0));
     table.grant(B, 6, at_ms(0));
-    // A late keep-alive rescues a lease that nobody has marked yet.
+    // A late keep-alive rescues a lease that is not marked yet.
     assert_eq!(table.due(at_ms(5_000), 10), [A]);
     assert_eq!(table.renew(A, at_ms(5_000)), Renewal::Renewed(5));
     assert!(!table.mark_going(A, Cause::Expired, at_ms(5_000)), "it was renewed");

@@ -223,7 +223,7 @@ impl Applier {
         let worked = store.work(ctx.now, &mut ops);
         self.shard.begin(ops, out);
         match worked {
-            // The disk and this core are for those who wait: a checkpoint hurries only as far as
+            // The disk and this core are for waiting clients: a checkpoint hurries only as far as
             // the next layer fills.
             Ok(true) => match self.shard.store.pause_ns(pause_ns) {
                 0 => true,

@@ -39,8 +39,8 @@ use reads::ReadJob;
 /// has ended.
 type Awaited = Option<PageRef>;
 
-/// Whether a page that was read concerns who waits for `awaited`; `read` is `None` if all must look
-/// again.
+/// Whether a page that was read concerns a call that waits for `awaited`; `read` is `None` if all
+/// must look again.
 fn is_due(awaited: Awaited, read: Awaited) -> bool {
     read.is_none() || awaited.is_none() || awaited == read
 }

@@ -138,7 +138,7 @@ impl<S: BoltSource> EtcdFile<S> {
             return Err(wrong("a lease under another's ID"));
         }
         if !(1..=LEASE_TTL_MAX_S).contains(&ttl_s) {
-            return Err(wrong("a lease whose TTL nobody can be granted"));
+            return Err(wrong("a lease whose TTL is out of range"));
         }
         Ok(Some(Effect::Grant { id: LeaseId(id), ttl_s }))
     }
@@ -179,7 +179,7 @@ impl<S: BoltSource> EtcdFile<S> {
     }
 }
 
-/// Reads a bucket about who may do what, whose entries are short.
+/// Reads a bucket about users and roles, whose entries are short.
 fn access_entries<S: BoltSource>(
     reader: &BoltReader<S>,
     bucket: &'static str,

@@ -87,7 +87,7 @@ impl fmt::Display for ImportError {
                 etcd::PAIR_BYTES_MAX
             ),
             ImportError::Revision => {
-                write!(f, "its revisions end above {COUNT_MAX}: nobody counts so far")
+                write!(f, "its revisions end above {COUNT_MAX}: no store gets that far")
             }
             // As etcd says it.
             ImportError::Compacted => write!(f, "mvcc: required revision has been compacted"),
@@ -204,7 +204,7 @@ impl<S: BoltSource> Import<S> {
         Imported { keys, ..self.imported }
     }
 
-    /// Leases, alarms and who may do what: all shards know of them.
+    /// Leases, alarms, users and roles: all shards know of them.
     fn take_member_state(&mut self) -> Result<(), ImportError> {
         let mut leases = self.file.leases()?;
         while let Some(effect) = self.file.next_lease(&mut leases)? {

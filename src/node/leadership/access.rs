@@ -20,7 +20,7 @@ use crate::wire::auth::Caller;
 use crate::wire::call::{Answer, Request};
 
 impl Leadership {
-    /// Answers a question about who may do what, or begins a change.
+    /// Answers a question about users and roles, or begins a change.
     pub(super) fn access(
         &mut self,
         state: &MemberState,
@@ -80,7 +80,7 @@ impl Leadership {
         (decided.enabled, decided.revision) != (committed.enabled, committed.revision)
     }
 
-    /// Decides a change, looking once more at who asks for it.
+    /// Decides a change, looking once more at the caller's permissions.
     pub(super) fn change_access(
         &mut self,
         ctx: &StepContext,

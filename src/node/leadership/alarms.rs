@@ -62,7 +62,7 @@ impl Leadership {
     }
 
     /// A call met the quota while no alarm was on. It is refused after the alarm's own entry, so
-    /// that who is refused finds the alarm raised.
+    /// that the refused client finds the alarm raised.
     pub(in crate::node) fn refuse_for_space(
         &mut self,
         state: &MemberState,

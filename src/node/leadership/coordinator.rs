@@ -41,7 +41,7 @@ pub(super) enum OperationKind {
     Compact(Option<Origin>, Revision, Physical),
     /// Raises or clears an alarm.
     Alarm(Option<Origin>, AlarmChange),
-    /// Changes who may do what, if this caller may.
+    /// Changes users and roles, if this caller may.
     Access(Origin, Caller, Request),
 }
 

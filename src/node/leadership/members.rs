@@ -33,7 +33,7 @@ pub(super) struct MemberDecisions {
     waiting: VecDeque<(Origin, MemberRequest)>,
     /// The next one removes this member, so another one has to lead first.
     removes_leader: bool,
-    /// Nobody has looked since something changed.
+    /// Something has changed since the last check.
     is_unseen: bool,
 }
 
@@ -246,7 +246,7 @@ fn decide(
         }
         MemberRequest::Remove(id) => {
             let member = members.get(id).ok_or(Reject::MemberNotFound)?;
-            // Without a voter nobody could ever lead again, whatever the rules are.
+            // Without a voter no member could ever lead again, whatever the rules are.
             if members.voters().all(|voter| voter == id) {
                 return Err(Reject::MemberNotEnoughStarted);
             }

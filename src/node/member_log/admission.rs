@@ -29,7 +29,7 @@ use crate::orderer::{Message, MessageKind};
 enum AdmissionState {
     /// It does.
     Member,
-    /// It has neither entries nor votes, and has heard of nobody who has entries.
+    /// It has neither entries nor votes, and has heard of no member that has entries.
     Fresh,
     /// It is lost and asks to be admitted.
     Asks,

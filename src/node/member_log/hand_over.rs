@@ -18,7 +18,7 @@ use crate::wire::call::Answer;
 /// How far that is.
 #[derive(Debug, Default)]
 pub(super) enum HandOver {
-    /// Nobody wants it.
+    /// No hand-over is wanted.
     #[default]
     None,
     /// It is to begin.

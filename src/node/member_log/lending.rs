@@ -16,7 +16,7 @@ use crate::shard::pages::HeldPages;
 #[derive(Debug, Default)]
 pub(super) enum Lending {
     #[default]
-    Nobody,
+    Idle,
     /// The next checkpoint is for this copy.
     Due(u64),
     /// Pages of shards that have ended it.
@@ -39,7 +39,7 @@ impl Lending {
 
     fn copy(&self) -> Option<u64> {
         match self {
-            Lending::Nobody => None,
+            Lending::Idle => None,
             Lending::Due(copy) | Lending::Begun(copy, _) | Lending::Lent(copy) => Some(*copy),
         }
     }
@@ -77,7 +77,7 @@ impl MemberLog {
         if self.lending.copy() != Some(copy) {
             return;
         }
-        self.lending = Lending::Nobody;
+        self.lending = Lending::Idle;
         for shard in ctx.topology.router().all().iter() {
             ctx.send_shard(shard, ToShard::LetPagesGo, out);
         }

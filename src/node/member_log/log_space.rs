@@ -70,7 +70,7 @@ impl MemberLog {
         }
         if !self.log_space.is_told {
             self.lacks_space(ctx, out);
-            // Before it is open, there is nobody to tell.
+            // Only an open term can raise the alarm.
             self.log_space.is_told = self.is_open();
         }
         if begins {

@@ -239,7 +239,7 @@ impl MemberLog {
             && self.state.is_published()
     }
 
-    /// The member that leads, as far as this one knows, and the term; 0: nobody is known to.
+    /// The member that leads, as far as this one knows, and the term; 0: no leader is known.
     #[must_use]
     pub fn leader(&self) -> (u64, Term) {
         (self.orderer.leader(), self.orderer.term())

@@ -117,8 +117,8 @@ impl MemberLog {
         }
         readers.remove(&below);
         out.notices.push(Notice::Compacted(below));
-        // A client that waits for the space itself does not wait for the next checkpoint, and if
-        // enough was written to pay for one nobody does.
+        // A checkpoint begins now if a client waits for the space, or if enough was written to pay
+        // for one.
         let is_awaited = answers.range(..=below).next().is_some();
         if is_awaited || self.checkpoints.is_worthwhile(ctx.config.checkpoint_behind.0) {
             self.checkpoints.want();

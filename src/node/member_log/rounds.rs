@@ -78,7 +78,7 @@ impl MemberLog {
         self.group.refuse(lost);
     }
 
-    /// Begins a round, ends those that raft has confirmed, and lets go on what waited for them.
+    /// Begins a round, ends those that raft has confirmed, and resumes what waited for them.
     pub(super) fn run_rounds(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
         let mut moved = false;
         for (context, index) in std::mem::take(&mut self.group.confirmed) {

@@ -35,7 +35,7 @@ pub(in crate::node) fn plan(shards: u16) -> MachinePlan {
     plan.node.page_cache_bytes = (8 << 20) * usize::from(shards);
     plan.node.checkpoint_behind = (700, u64::MAX);
     plan.layout.segment_bytes = 8 << 20;
-    // Nobody takes what streams are told.
+    // This test does not read the streams.
     plan.node.watch_stream_bytes = 1 << 30;
     plan
 }
@@ -256,7 +256,7 @@ fn assert_same(
     is_high
 }
 
-fn write_anew(
+fn rewrite(
     rig: &mut Rig,
     from: &MachinePlan,
     shards: u16,
@@ -293,7 +293,7 @@ fn a_store_is_the_same_with_any_number_of_shards() {
     let events = watched(&mut rig, compact);
     assert!(events.len() > 1_000, "{} events", events.len());
     for shards in [4, 16, 3, 1, 2] {
-        let (to, new) = write_anew(&mut rig, &from, shards, &mut prng);
+        let (to, new) = rewrite(&mut rig, &from, shards, &mut prng);
         let is_high = assert_same((&from, &rig.pages), (&to, &new), &rig.disk);
         assert!(is_high || shards > 4, "trees of one page alone");
         rig = Rig::open(to.clone(), rig.disk, new, true);
@@ -318,7 +318,7 @@ fn a_store_is_the_same_with_any_number_of_shards() {
 fn an_empty_store_has_any_number_of_shards() {
     let from = plan(2);
     let mut rig = Rig::new(from.clone());
-    let (to, new) = write_anew(&mut rig, &from, 3, &mut Prng::new(1));
+    let (to, new) = rewrite(&mut rig, &from, 3, &mut Prng::new(1));
     let mut rig = Rig::open(to, rig.disk, new, true);
     done(rig.ask(0, Request::Put(put("key".to_owned(), vec![1], 0))));
     assert_eq!(rig.machine.shared.visible_revision(), Revision(2));
@@ -340,7 +340,7 @@ fn rot_is_noticed_and_what_is_whole_stays() {
         }
         let disks = (&rig.disk, &mut rig.pages);
         match reshard(&from, disks, 3, Trouble::default(), &mut prng) {
-            // It hit what nobody needs.
+            // It hit unused bytes.
             Ok(new) => {
                 let mut to = from.clone();
                 to.reshard(3);

@@ -57,7 +57,7 @@ pub enum SaveAction {
     Seal(Box<Contents>),
     /// Make the next part.
     Part,
-    /// Nobody wants it any more.
+    /// No client wants it any more.
     End,
 }
 
@@ -269,7 +269,7 @@ impl SnapshotBuilder {
         self.forget();
     }
 
-    /// Ends what nobody wants, or what nobody has asked about for long.
+    /// Ends snapshots that are cancelled or have been idle for long.
     pub(super) fn submit_pending(
         &mut self,
         ctx: &mut StepContext,
@@ -347,7 +347,7 @@ impl Saving {
         }
     }
 
-    /// Lets go of history, once no shard reads it any more.
+    /// Releases history, once no shard reads it any more.
     fn let_go(&mut self, ctx: &mut StepContext, reader: &mut Reader, out: &mut Outbox) {
         if self.reading.is_none()
             && let Some(gathering) = self.gathering.take()
@@ -356,7 +356,7 @@ impl Saving {
         }
     }
 
-    /// Lets go of everything, and tells who waits why.
+    /// Releases everything, and tells the waiting client why.
     fn end(
         &mut self,
         ctx: &mut StepContext,

@@ -135,7 +135,7 @@ impl Group {
     }
 
     /// Has a member win an election among these voters, who have heard of no other leader for long.
-    /// Its first entry reaches nobody yet.
+    /// Its first entry reaches no member yet.
     fn elect(&mut self, id: u64, voters: &[u64]) {
         for voter in voters {
             let member = self.member(*voter);

@@ -1,5 +1,5 @@
 //! Authentication of callers: tokens, and bcrypt on threads of its own,
-//! where it holds up nobody.
+//! where it delays no other call.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ impl Logins {
     /// The user of a call. Asked only while access is controlled.
     pub(in crate::runtime) fn caller(&self, credentials: &Credentials) -> Caller {
         match credentials {
-            Credentials::None => Caller::Nobody,
+            Credentials::None => Caller::Anonymous,
             Credentials::Member => Caller::Member,
             Credentials::CommonName(name) => Caller::User(Arc::clone(name), Proof::Certificate),
             Credentials::Token(token) => {
@@ -100,7 +100,7 @@ fn fits(plain: &Secret, hash: &Secret) -> bool {
     bcrypt::verify(plain.reveal(), hash).unwrap_or(false)
 }
 
-/// Bytes that nobody can foresee. Without them there is no login.
+/// Unpredictable bytes. Without them there is no login.
 pub(in crate::runtime) fn random() -> Result<u128, Reject> {
     let mut bytes = [0; 16];
     match File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut bytes)) {
@@ -138,7 +138,7 @@ pub(in crate::runtime) struct PasswordHasher {
     called: Condvar,
 }
 
-/// A password that waits, and who is to hear what came of it.
+/// A password that waits, and the receiver of the result.
 struct HashJob {
     work: PasswordWork,
     index: u64,

@@ -54,7 +54,7 @@ impl TokenProvider {
         Ok(TokenProvider::Signed(Box::new(jwt), Mutex::default()))
     }
 
-    /// Whose token it is, and what that proves; `None`: nobody's.
+    /// Whose token it is, and what that proves; `None`: it is invalid.
     pub(in crate::runtime) fn find(&self, token: &Secret, now: Tick) -> Option<(Arc<str>, Proof)> {
         let (jwt, verified) = match self {
             TokenProvider::Simple(held) => {

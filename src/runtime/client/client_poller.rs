@@ -1,4 +1,4 @@
-//! Client sockets of one thread: connects, polls, and carries bytes between them and someone who
+//! Client sockets of one thread: connects, polls, and carries bytes between them and a handler that
 //! knows nothing of sockets.
 //!
 //! A wake-up reads each socket that has something, hands the bytes over in one piece, and writes
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_there_is_lost() {
+    fn an_absent_server_is_lost() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address");
         drop(listener);

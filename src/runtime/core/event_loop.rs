@@ -152,7 +152,7 @@ impl EventLoop {
         *self.frontend.borrow_mut() = Rc::downgrade(frontend);
     }
 
-    /// The node, for those who only look.
+    /// The node, read-only.
     pub(in crate::runtime) fn look<T>(&self, look: impl FnOnce(&Core) -> T) -> T {
         look(&self.core.borrow())
     }
@@ -351,7 +351,7 @@ impl EventLoop {
         if let Some(keeper) = self.snapshot_writer.borrow().as_ref() {
             out.saves.drain(..).for_each(|op| keeper.begin(op));
         }
-        // A member that cannot write its log answers nobody any more.
+        // A member that cannot write its log answers no call any more.
         if let Some(why) = out.halt.take() {
             self.leaving.set(out.is_damaged.then_some(Leaving::Damaged));
             *self.halted.borrow_mut() = Some(why);
@@ -369,7 +369,7 @@ impl EventLoop {
             out.lent.drain(..).for_each(|(copy, pages)| links.lent(copy, pages));
             out.members.take().iter().for_each(|members| links.set_members(members));
         }
-        // A member whose peer port cannot be served has nobody to send them to.
+        // A member whose peer port cannot be served has no peer to send them to.
         out.peers.clear();
         if std::mem::take(&mut out.lacks_entries) {
             self.leave(Leaving::Behind);
@@ -468,9 +468,9 @@ impl EventLoop {
 
 impl Port for EventLoop {
     fn submit(&self, call: CallId, credentials: &Credentials, request: Request) {
-        // Nobody is asked for a name while access is not controlled.
+        // No client must log in while access is not controlled.
         let caller = match self.shared.access() {
-            0 if !matches!(credentials, Credentials::Member) => Caller::Nobody,
+            0 if !matches!(credentials, Credentials::Member) => Caller::Anonymous,
             _ => self.passwords.logins().caller(credentials),
         };
         self.take(Input::Call(call, caller, request));

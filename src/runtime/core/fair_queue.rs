@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// What waits, by who brought it.
+/// Waiting items, by client.
 #[derive(Debug)]
 pub(in crate::runtime) struct FairQueue<K, T> {
     places: usize,
     taken: usize,
     waiting: BTreeMap<K, VecDeque<T>>,
-    /// Everybody who has something waiting, in the order of their turns.
+    /// All clients that have something waiting, in the order of their turns.
     turns: VecDeque<K>,
 }
 
@@ -30,7 +30,7 @@ impl<K: Copy + Ord, T> FairQueue<K, T> {
         if self.taken <= self.places {
             return None;
         }
-        // Among equals the one who came last.
+        // Among equals the client that came last.
         let count = |(key, waiting): &(&K, &VecDeque<T>)| (waiting.len(), **key == who);
         let most = self.waiting.iter().max_by_key(count).map(|(key, _)| *key)?;
         self.take(most, VecDeque::pop_back)
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_takes_all_places() {
+    fn no_client_takes_all_places() {
         let mut line = FairQueue::new(4);
         for number in 0..4 {
             assert_eq!(line.enter("greedy", number), None);

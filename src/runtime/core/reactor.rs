@@ -40,8 +40,8 @@ const OF_TIMER: u64 = 1;
 /// Timers end at multiples of so many nanoseconds, so that a number holds their ends.
 const TIMER_STEP_NS: u64 = 256;
 const OF_BELL: u64 = 2;
-/// Nobody waits for it.
-const OF_NOBODY: u64 = 3;
+/// No task waits for it.
+const UNOWNED: u64 = 3;
 /// The first disk.
 const OF_DISK: u64 = 4;
 /// So long after its sleep, a core keeps what it begins: most likely it falls asleep again, and one
@@ -241,7 +241,7 @@ impl Reactor {
                 wait.task.wake();
                 false
             }
-            OF_NOBODY => false,
+            UNOWNED => false,
             OF_TIMER => {
                 self.alarms.borrow_mut().remove(&number);
                 false
@@ -265,7 +265,7 @@ impl Reactor {
             return;
         }
         if !self.listens.replace(true) {
-            /// Where the kernel puts the count of all bells. Nobody reads it.
+            /// Where the kernel puts the count of all bells. It is never read.
             static COUNT: AtomicU64 = AtomicU64::new(0);
             let read = opcode::Read::new(self.event, COUNT.as_ptr().cast(), 8).build();
             // SAFETY: the count is there as long as the process.
@@ -372,7 +372,7 @@ impl Reactor {
         // SAFETY: the operation names no memory.
         #[expect(unsafe_code, reason = "operations may name memory")]
         unsafe {
-            self.push(&mut [entry.user_data(OF_NOBODY << OWNER_SHIFT)]);
+            self.push(&mut [entry.user_data(UNOWNED << OWNER_SHIFT)]);
         }
     }
 }
@@ -386,7 +386,7 @@ pub(in crate::runtime) struct Readiness {
 }
 
 impl Readiness {
-    /// Nobody waits yet for these events of poll(2).
+    /// No task waits yet for these events of poll(2).
     pub(in crate::runtime) fn new(events: u32) -> Readiness {
         Readiness { events, wait: Arc::default(), place: None }
     }
@@ -410,7 +410,7 @@ impl Readiness {
         Poll::Pending
     }
 
-    /// Ends the wait that is under way. It wakes nobody any more.
+    /// Ends the wait that is under way. It wakes no task any more.
     pub(in crate::runtime) fn cancel(&mut self) {
         if let Some(place) = self.place.filter(|_| !self.wait.is_over.load(Ordering::Relaxed)) {
             Reactor::current().cancel_wait(place);

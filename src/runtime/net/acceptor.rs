@@ -4,7 +4,7 @@
 //! A client that does not get on with its handshake holds one of a bounded number of places: the
 //! oldest gives way, and time ends the others.
 //!
-//! A member that nobody can reach any more is no member: should the thread have to give up, the
+//! A member that accepts no connections is useless: should the thread have to give up, the
 //! process ends.
 
 use std::collections::BTreeMap;
@@ -115,7 +115,7 @@ impl Acceptor {
         let _ = self.begin.try_send(());
     }
 
-    /// Why nobody can connect any more, if that is so.
+    /// Why no client can connect any more, if that is so.
     pub(in crate::runtime) fn failure(&self) -> Option<&str> {
         self.failure.get().map(String::as_str)
     }
@@ -506,8 +506,8 @@ mod tests {
     #[test]
     fn a_door_that_cannot_be_kept_says_so() {
         let (told, alerted) = std::sync::mpsc::channel();
-        let alert: Alert = Box::new(move || told.send(()).expect("somebody listens"));
-        let give: Give = Box::new(|_| unreachable!("nobody comes"));
+        let alert: Alert = Box::new(move || told.send(()).expect("the test listens"));
+        let give: Give = Box::new(|_| unreachable!("no client comes"));
         let poll = Poll::new().expect("an epoll");
         let fd = poll.as_raw_fd();
         let door = Acceptor::on(poll, Vec::new(), None, 1, Clock::new(), (give, alert));

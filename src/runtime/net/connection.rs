@@ -27,7 +27,7 @@ use crate::runtime::peers::Links;
 #[derive(Clone)]
 pub(in crate::runtime) struct Sites {
     pub(in crate::runtime) clients: Rc<dyn HttpHandler>,
-    /// The same, for those who call with TLS.
+    /// The same, for clients with TLS.
     pub(in crate::runtime) secure_clients: Rc<dyn HttpHandler>,
     pub(in crate::runtime) metrics: Rc<dyn HttpHandler>,
     pub(in crate::runtime) peers: Rc<dyn HttpHandler>,

@@ -149,7 +149,7 @@ impl Listener {
                 let _ = stream.set_nodelay(true);
                 (stream, SocketAddr::new(from.ip().to_canonical(), from.port()).to_string())
             }
-            // From here on nobody asks which kind of stream it is.
+            // From here on the kind of stream does not matter.
             ListenSocket::Unix(listener, _) => {
                 (TcpStream::from(OwnedFd::from(listener.accept()?.0)), "@".to_owned())
             }

@@ -151,7 +151,7 @@ mod tests {
     async fn write(socket: &mut Socket, mut from: &[u8]) {
         while !from.is_empty() {
             let written = poll_fn(|cx| socket.poll_write(cx, &[IoSlice::new(from)])).await;
-            from = &from[written.expect("somebody reads")..];
+            from = &from[written.expect("the other end reads")..];
         }
     }
 
@@ -186,7 +186,7 @@ mod tests {
             while !rest.is_empty() {
                 let most = [10, 3_000, 50_000][prng.below(3) as usize];
                 let size = rest.len().min(1 + prng.below(most) as usize);
-                stream.write_all(&rest[..size]).expect("somebody reads");
+                stream.write_all(&rest[..size]).expect("the other end reads");
                 rest = &rest[size..];
                 if prng.percent(30) {
                     std::thread::sleep(std::time::Duration::from_micros(300));

@@ -270,7 +270,7 @@ fn refuse_behind(dir: &Path, held: u64) -> Result<(), String> {
     let newest = names.into_iter().filter(|name| name.ends_with(".wal")).max();
     let newest = newest.ok_or_else(|| {
         format!(
-            "{} holds no log of etcd, so nobody can tell whether member/snap/db is complete: take \
+            "{} holds no log of etcd, so it is unknown whether member/snap/db is complete: take \
              a snapshot with etcdctl snapshot save and restore that",
             folder.display()
         )

@@ -49,7 +49,7 @@ pub(super) fn local_address(config: &Config) -> Option<IpAddr> {
 pub(super) struct Dialer {
     pub(super) address: PeerAddress,
     pub(super) mailboxes: Arc<Mailboxes>,
-    /// Gone with the member: then nobody dials it any more.
+    /// Gone with the member: then dialing stops.
     pub(super) member: Weak<()>,
 }
 
@@ -131,7 +131,7 @@ impl PeerAddress {
             }
         }
         socket.connect_timeout(address, Duration::from_millis(PEER_DIAL_MS)).map_err(plain)?;
-        // From here on nobody asks which kind of stream it is.
+        // From here on the kind of stream does not matter.
         Ok(socket.into())
     }
 

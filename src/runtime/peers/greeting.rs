@@ -1,4 +1,4 @@
-//! The first words on a connection between members, and who is refused.
+//! The greeting on a connection between members, and the reasons to refuse one.
 
 use std::io;
 use std::net::IpAddr;

@@ -24,7 +24,8 @@ const CALLERS_MAX: usize = 16;
 /// Listens for a moment before a member founds a cluster alone. If other members call, its disk was
 /// replaced and it belongs to their cluster: kubeadm's flags name only the member itself.
 ///
-/// Nobody waits at an address that other machines cannot reach, or at a port that cannot be served.
+/// It does not listen at an address that other machines cannot reach, or at a port that cannot be
+/// served.
 #[must_use]
 pub fn recall(config: &Config) -> Option<NewMember> {
     let own = &config.group.advertise_peer;
@@ -70,7 +71,7 @@ pub fn recall(config: &Config) -> Option<NewMember> {
 /// Asks the members that `--initial-cluster` names.
 ///
 /// # Errors
-/// A sentence: nobody answers, or this member was not added.
+/// A sentence: no member answers, or this member was not added.
 pub fn join(config: &Config) -> Result<NewMember, String> {
     let own: Vec<&str> = config.group.advertise_peer.iter().map(Url::as_str).collect();
     let listed: Vec<&Url> = config.group.members.iter().map(|(_, url)| url).collect();

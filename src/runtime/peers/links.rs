@@ -84,7 +84,7 @@ pub(in crate::runtime) struct Links {
 }
 
 impl Links {
-    /// Connections to nobody yet.
+    /// No connections yet.
     pub(in crate::runtime) fn new(
         setup: Setup,
         event_loop: &Rc<EventLoop>,

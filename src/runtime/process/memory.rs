@@ -62,7 +62,7 @@ unsafe extern "C" {
 
 /// Starts the thread that gives free memory back to the kernel. Without it the allocator does that
 /// within the first allocation that comes a second later: 300 MB of a merged layer took a core's
-/// thread 60 ms, for which everybody on that core waited.
+/// thread 60 ms, for which every call on that core waited.
 pub(in crate::runtime) fn give_back() -> io::Result<()> {
     let work = || {
         lower_priority();

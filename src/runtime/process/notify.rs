@@ -6,7 +6,7 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// Sends `READY=1`. Nothing happens when nobody asked for it.
+/// Sends `READY=1`. Nothing happens when no service manager asked for it.
 ///
 /// # Errors
 /// What the socket said; the member serves all the same.
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_happens_when_nobody_asked() {
+    fn nothing_happens_without_a_service_manager() {
         ready(None).expect("nothing");
         ready(Some(OsStr::new(""))).expect("nothing");
     }

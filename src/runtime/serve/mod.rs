@@ -119,7 +119,7 @@ pub fn serve(
         metrics: metrics.transpose()?,
     };
     // A member that is alone may have a port that it cannot serve. It keeps it all the same, so
-    // that nobody else takes it.
+    // that no other process takes it.
     let (peers, idle) = match peer_setup(&config, data_dir, &start.metrics.peers) {
         Ok(setup) => {
             let acceptor = accept(&start, peers, peer_tls, give_orderer(&start.mailboxes))?;

@@ -64,7 +64,7 @@ pub(super) fn start(
         }),
         cors: config.cors.clone(),
         callers: match (config.has_gateway, config.pages_may_call) {
-            (false, _) => GatewayAccess::Nobody,
+            (false, _) => GatewayAccess::Disabled,
             (true, false) => GatewayAccess::Programs,
             (true, true) => GatewayAccess::Pages,
         },

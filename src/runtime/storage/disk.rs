@@ -235,7 +235,7 @@ impl LogDisk {
 
 impl Drop for LogDisk {
     fn drop(&mut self) {
-        // The kernel may still read what writes are made of: that memory is nobody's any more.
+        // The kernel may still read what writes are made of: that memory is leaked.
         std::mem::forget(std::mem::take(&mut self.in_flight));
     }
 }

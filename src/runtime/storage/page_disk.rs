@@ -77,7 +77,7 @@ struct Growing {
     len: u64,
 }
 
-/// The number on the ring of what nobody waits for.
+/// The number on the ring of operations whose result is ignored.
 const UNHEARD: u64 = 0;
 
 /// The disk of the page files of one core.
@@ -247,7 +247,7 @@ impl Growing {
 
 impl Drop for PageDisk {
     fn drop(&mut self) {
-        // The kernel may still write to what reads brought: that memory is nobody's any more.
+        // The kernel may still write to what reads brought: that memory is leaked.
         std::mem::forget(std::mem::take(&mut self.in_flight));
     }
 }

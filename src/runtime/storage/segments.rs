@@ -14,7 +14,7 @@ use crate::runtime::storage::direct::{self, Aligned};
 use crate::shard::disk::DiskFault;
 use crate::shard::wal::{Medium, SegmentId};
 
-/// Reads this long at the begin of a segment are of one who reads all of it, and then the next.
+/// A read this long at the start of a segment begins a scan of it, and then of the next.
 const READ_AHEAD_BYTES: usize = 1 << 20;
 
 /// The `wal` folder of a data directory. While the begin of a segment is looked at, that of the

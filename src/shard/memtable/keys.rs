@@ -68,7 +68,7 @@ impl KeyTable {
         slot
     }
 
-    /// Lets go of up to `count` slots, the newest first; nothing can be found from then on. True
+    /// Frees up to `count` slots, the newest first; nothing can be found from then on. True
     /// when none is left.
     pub(super) fn dismantle(&mut self, count: usize) -> bool {
         self.tables.clear();

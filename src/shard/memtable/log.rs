@@ -36,7 +36,7 @@ impl ChangeLog {
         self.len += 1;
     }
 
-    /// Lets go of up to `count` changes, the newest first. True when none is left.
+    /// Frees up to `count` changes, the newest first. True when none is left.
     pub(super) fn dismantle(&mut self, count: usize) -> bool {
         let Some(last) = self.blocks.last_mut() else { return true };
         let left = last.len().saturating_sub(count);

@@ -84,7 +84,7 @@ impl Memtable {
         self.log.push(LoggedRecord { record, slot });
     }
 
-    /// Whether a change that nobody evaluated here can come next.
+    /// Whether a change that was not evaluated here can come next.
     #[must_use]
     pub fn accepts(&self, record: &Record) -> bool {
         let last = self.versions_of(record.key()).and_then(Versions::last);
@@ -211,7 +211,7 @@ impl Memtable {
         self.leases.slots(id).map(|slot| Bytes::copy_from_slice(self.keys.key(slot)))
     }
 
-    /// Lets go of up to `count` changes and keys: a whole layer at once would take long. Nothing
+    /// Frees up to `count` changes and keys: a whole layer at once would take long. Nothing
     /// may be read from then on. True when nothing is left.
     pub fn dismantle(&mut self, count: usize) -> bool {
         self.leases = Leases::default();

@@ -36,7 +36,7 @@ pub(super) struct Cache {
     bytes: usize,
     small_bytes: usize,
     by_unit: BTreeMap<u32, CacheSlot>,
-    /// Unit and entry, oldest first. Places of pages that are gone are passed over.
+    /// Unit and entry, oldest first. Places of pages that are gone are skipped.
     small: VecDeque<(u32, u64)>,
     large: VecDeque<(u32, u64)>,
     entries: u64,

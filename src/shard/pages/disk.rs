@@ -70,8 +70,8 @@ pub enum PageAction {
     },
 }
 
-/// The page files as a start reads them, before any operation is begun. All of them exist: who
-/// opens the data directory makes those that are missing, with the space of their superblocks
+/// The page files as a start reads them, before any operation is begun. All of them exist: the code
+/// that opens the data directory makes those that are missing, with the space of their superblocks
 /// reserved, and makes their names durable.
 pub trait PageMedium {
     /// Makes durable whatever an earlier process left on its way in the file, and gives its

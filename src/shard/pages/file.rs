@@ -28,7 +28,7 @@ pub enum PageCompletion {
     /// A step was made.
     Worked,
     /// The checkpoint is durable: its roots are the newest. The log may be released up to it,
-    /// and who waits for a page looks for it again from the newest root.
+    /// and a read that waits for a page looks for it again from the newest root.
     Durable {
         /// Bytes of the pages that it wrote.
         written: u64,
@@ -54,7 +54,7 @@ pub enum ReadOutcome {
     Page(PageRef),
     /// The page that was to be checked is intact.
     Checked(PageRef),
-    /// The page's place was freed meanwhile: nobody may wait for it any more.
+    /// The page's place was freed meanwhile: no read may wait for it any more.
     Void(PageRef),
 }
 
@@ -399,7 +399,7 @@ impl PageFile {
         HeldPages { superblock: self.newest, units: allocator.used_units() }
     }
 
-    /// Nobody needs those pages any more. The next checkpoint makes free what is not in use.
+    /// Those pages are no longer needed. The next checkpoint makes free what is not in use.
     pub fn let_go(&mut self) {
         if let Some(allocator) = &mut self.allocator {
             allocator.hold(false);

@@ -90,7 +90,7 @@ impl PageReader {
         self.in_flight = in_flight;
     }
 
-    /// Nobody waits for it any more. What it still brings is void.
+    /// No read waits for it any more. What it still brings is void.
     fn ended(&mut self, reading: &mut PageRead) {
         if std::mem::replace(&mut reading.is_void, true) {
             return;

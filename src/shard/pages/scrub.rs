@@ -1,4 +1,4 @@
-//! Reading pages that nobody asks for, so that rot is found while another copy can still mend
+//! Reading pages that no client asks for, so that rot is found while another copy can still mend
 //! it. The walk of references comes from outside, one at a time; this paces it.
 
 use crate::base::Tick;

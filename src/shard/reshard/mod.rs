@@ -230,7 +230,7 @@ impl Rewrite {
             for source in &mut self.sources {
                 source.fill(kind, out)?;
             }
-            // Of a source without an entry nobody knows whether it has the least one.
+            // Of a source without an entry it is unknown whether it has the least one.
             if self.sources.iter().any(ShardSource::is_waiting) {
                 break;
             }

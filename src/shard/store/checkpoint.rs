@@ -2,7 +2,7 @@
 //!
 //! `current` first, in key order. What each change replaced comes along, and is kept until `undo`
 //! takes it in revision order; then `leased` and `meta`. When the superblock with the new roots is
-//! durable the layer is let go.
+//! durable the layer is freed.
 
 use std::sync::Arc;
 
@@ -118,7 +118,7 @@ impl Store {
         self.file.hold()
     }
 
-    /// Nobody needs them any more.
+    /// They are no longer needed.
     pub fn let_pages_go(&mut self) {
         self.file.let_go();
     }
@@ -129,7 +129,7 @@ impl Store {
         self.checkpoint.is_some()
     }
 
-    /// A slice of work that nobody waits for. True if there is more of it now.
+    /// A slice of background work. True if there is more of it now.
     ///
     /// # Errors
     /// A page that is missing, or a fault that the member does not survive.
@@ -315,7 +315,7 @@ impl Store {
                 let frozen = self.frozen.take().expect("a checkpoint merges a layer");
                 self.trees = checkpoint.trees;
                 self.trim_at = Some(Tick(0));
-                self.scrub_anew();
+                self.restart_scrub();
                 self.tree_revision = frozen.revision;
                 self.going.extend(Arc::try_unwrap(frozen.table));
                 let forgotten = checkpoint.versions.saturating_sub(undo_len(&self.trees));

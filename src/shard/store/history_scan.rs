@@ -205,7 +205,7 @@ impl HistoryScan {
     }
 
     /// Looks through the changes after the end, up to the next whole version of each key. True
-    /// when no more of them are to be looked at.
+    /// when no more of them must be read.
     fn look_through(&mut self, store: &Store, left: &mut usize) -> Result<bool, ReadStop> {
         let HistoryScan { open, versions, versions_left, beyond, .. } = self;
         let mut wrong = None;

@@ -37,7 +37,7 @@ pub enum MetaEntry {
         /// Its kind.
         kind: AlarmKind,
     },
-    /// Something about who may do what.
+    /// Something about users and roles.
     Access(AccessChange),
     /// A member of the group, or one that was removed.
     Member(MemberChange),
@@ -78,7 +78,7 @@ pub fn decode(key: &[u8], value: &[u8]) -> Result<MetaEntry, Malformed> {
             let id = LeaseId(i64::from_be_bytes(id) ^ i64::MIN);
             let ttl_s = i64::from_le_bytes(ttl);
             if id == LeaseId::NONE || ttl_s <= 0 {
-                return Err(Malformed("a lease that nobody was granted"));
+                return Err(Malformed("a lease that was never granted"));
             }
             Ok(MetaEntry::Lease { id, ttl_s })
         }

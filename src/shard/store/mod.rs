@@ -60,7 +60,7 @@ use delta::Deltas;
 use read::Trails;
 use scrub::Scrubbing;
 
-/// Changes and keys of a merged layer that one slice lets go of.
+/// Changes and keys of a merged layer that one slice frees.
 const LAYER_SLICE_RECORDS: usize = 500;
 
 /// What a shard may take of the machine.
@@ -110,7 +110,7 @@ pub struct Store {
     active: Memtable,
     meta: MetaChanges,
     frozen: Option<Frozen>,
-    /// Layers that are let go, slice by slice.
+    /// Layers that are freed, slice by slice.
     going: Vec<Memtable>,
     file: PageFile,
     trees: Trees,
@@ -349,7 +349,7 @@ impl Store {
         }
     }
 
-    /// Lets go of a slice of a layer that is merged. True if there is more of it.
+    /// Frees a slice of a layer that is merged. True if there is more of it.
     fn let_go(&mut self) -> bool {
         let Some(going) = self.going.last_mut() else { return false };
         if going.dismantle(LAYER_SLICE_RECORDS) {

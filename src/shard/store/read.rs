@@ -96,7 +96,7 @@ impl Store {
     }
 
     /// The newest version of a key below the layers, a tombstone included, and its chain. A copy:
-    /// who keeps a version must not keep its page.
+    /// a caller that keeps a version must not keep its page.
     fn current(&self, key: &[u8]) -> Result<Option<(Record, UndoChain)>, ReadStop> {
         let Some(value) = self.tree(TreeKind::Current).get(key)? else { return Ok(None) };
         self.version(&Bytes::copy_from_slice(&value)).map(Some)
@@ -124,8 +124,8 @@ impl Store {
     }
 
     /// From the newest version of a key below the layers to the last one that is not above
-    /// `revision`. The way may lead over more pages than the cache holds, so who stops on it goes
-    /// on from there.
+    /// `revision`. The way may lead over more pages than the cache holds, so a read that stops on
+    /// it goes on from there.
     pub(super) fn back(
         &self,
         (newest, chain): (Record, UndoChain),

@@ -108,7 +108,7 @@ impl Store {
     }
 
     /// The roots are new: the pages that were to be read next may be others.
-    pub(super) fn scrub_anew(&mut self) {
+    pub(super) fn restart_scrub(&mut self) {
         if let Scrubbing::Passing(pass) = &mut self.scrubbing {
             pass.pages.clear();
             pass.next = Some(pass.from.clone());

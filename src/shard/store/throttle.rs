@@ -1,4 +1,4 @@
-//! How a checkpoint and those who write keep step.
+//! How a checkpoint and writers keep step.
 //!
 //! While a layer is merged the next one fills, and were it full before the merge has ended writers
 //! would stand still until then. So both go by how far the next layer is *ahead*: the part of it
@@ -167,7 +167,10 @@ mod tests {
         put(&mut paged, 2, 2_000);
         let layer = paged.store.active.bytes();
         paged.store.settings.memtable_bytes = 3 * layer;
-        assert!(paged.store.wants_checkpoint() && paged.store.has_room(layer), "nobody is behind");
+        assert!(
+            paged.store.wants_checkpoint() && paged.store.has_room(layer),
+            "no checkpoint lags"
+        );
         paged.begin(Revision(2_001));
         assert_eq!(paged.store.pause_ns(MOST), MOST);
         let (mut revision, mut rests, mut prng) = (2_002, Vec::new(), Prng::new(4));
@@ -188,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_waited_for_rests() {
+    fn a_checkpoint_pauses_if_nothing_waits_for_it() {
         let mut paged = Paged::new(3, 8 << 20);
         put(&mut paged, 2, 2_000);
         paged.store.settings.memtable_bytes = 3 * paged.store.active.bytes();

@@ -108,7 +108,7 @@ impl Child {
     }
 
     /// Whether a merge is to go through it for what it holds in vain: what a compaction below
-    /// `drop_below` let go, or a leaf of which hardly anything counts beside its patch. That is
+    /// `drop_below` drops, or a leaf of which hardly anything counts beside its patch. That is
     /// less than a quarter, as sums leave out what stands around a KeyValue.
     pub(super) fn has_waste(&self, drop_below: Revision) -> bool {
         let is_hollow = self.patch.is_some() && self.total.bytes < u64::from(self.at.logical) / 4;

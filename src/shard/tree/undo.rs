@@ -281,7 +281,7 @@ impl UndoRecord {
             _ => return Err(Malformed("an undo entry of unknown form")),
         };
         let fits = match (&replaced, turn) {
-            // Of a snapshot's oldest versions nobody knows what they replaced.
+            // Of a snapshot's oldest versions it is unknown what they replaced.
             (Replaced::Nothing, _) => true,
             (Replaced::Whole { record, .. }, turn) => {
                 record.is_tombstone() == (turn == KeyTransition::Created)

@@ -199,7 +199,7 @@ pub fn glance(block: &[u8], place: &FrameAddress) -> Glance {
     let Some(header) = block.get(..HEADER_BYTES) else {
         return Glance::Nothing;
     };
-    // The version is left out: a frame of another version is to be noticed, not skipped.
+    // The version is left out: a frame of another version must be noticed, not skipped.
     if header[..8] != identity[..8] || header[10..12] != identity[10..12] {
         return Glance::Nothing;
     }

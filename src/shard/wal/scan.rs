@@ -37,9 +37,9 @@ pub(super) struct SegmentState {
     pub(super) id: SegmentId,
     /// Whole blocks of the file in bytes.
     pub(super) len: u64,
-    /// Where the last frame found ends; 0 if there is none. Its length, if it was passed over.
+    /// Where the last frame found ends; 0 if there is none. Its length, if it was skipped.
     pub(super) end: u64,
-    /// Sequence of the last frame found, which is not above that if it was passed over; 0 if there
+    /// Sequence of the last frame found, which is not above that if it was skipped; 0 if there
     /// is none.
     pub(super) newest: u64,
 }

@@ -257,7 +257,7 @@ fn is_write(op: &LogOp) -> bool {
     matches!(op.action, LogAction::Write { .. })
 }
 
-/// An entry whose payload nobody else's equals, in up to three chunks.
+/// An entry with a unique payload, in up to three chunks.
 fn entry(index: u64, term: u64, salt: u64, len: usize) -> Entry {
     let mut prng = Prng::new(index ^ (term << 20) ^ (salt << 40));
     let bytes: Vec<u8> = (0..len).map(|_| prng.next_u64() as u8).collect();

@@ -105,7 +105,7 @@ impl Checker {
             }
             self.model.go_back(moment);
         }
-        panic!("nobody asked for {records:?}");
+        panic!("no client asked for {records:?}");
     }
 
     fn take_revoke(&mut self, id: LeaseId, end: usize, records: &[Arc<Record>]) {
@@ -152,7 +152,7 @@ impl Checker {
             matches!(reply, Ok(Answer::LeaseGrant { revision, id: it, ttl_s: it_s })
                 if *revision == header && *it == id && *it_s == ttl_s)
         };
-        assert!(self.claim(start, end, is_it, said), "nobody asked for lease {id}");
+        assert!(self.claim(start, end, is_it, said), "no client asked for lease {id}");
         let request = pb::LeaseGrantRequest { ttl: ttl_s, id: id.0 };
         let reply = self.model.execute(&Request::LeaseGrant(request));
         assert!(reply.is_ok(), "lease {id} was granted: {reply:?}");
@@ -197,7 +197,7 @@ impl Checker {
             }
             self.model.go_back(moment);
         }
-        panic!("nobody asked for {after:?}");
+        panic!("no client asked for {after:?}");
     }
 
     /// Whether the member may compact here without being asked.
@@ -226,11 +226,11 @@ impl Checker {
         let window = |from: usize, upto: usize| from <= start && end <= upto;
         let mut spent = self.spent.iter();
         let asked = asked || spent.any(|(it, from, upto)| is_it(it) && window(*from, *upto));
-        assert!(asked || is_due, "nobody asked for {request:?}");
+        assert!(asked || is_due, "no client asked for {request:?}");
         self.done = end;
     }
 
-    /// Finds who asked for what takes effect at `start`: an answered operation, or a lost one.
+    /// Finds the operation that takes effect at `start`: an answered operation, or a lost one.
     fn claim(
         &mut self,
         start: usize,

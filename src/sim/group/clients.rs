@@ -91,7 +91,7 @@ impl Group {
         let member = self.prng.below(self.members.len() as u64) as usize;
         if self.is_busy && client.is_idle() && self.members[member].runs() {
             let (asked, request) = self.choose(at);
-            let id = self.call(member, Caller::Nobody, request);
+            let id = self.call(member, Caller::Anonymous, request);
             let (life, seen) = (self.members[member].life, self.ledger.seen);
             self.clients[at].calls.push(SimCall { member, life, id, asked, begun: now, seen });
             self.clients[at].awaited = Some(id);

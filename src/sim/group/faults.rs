@@ -148,7 +148,7 @@ impl Group {
 
     pub(super) fn isolate_for(&mut self, at: usize, longest_ms: u64) {
         let lasts_ns = self.prng.below(longest_ms * MS);
-        self.note(|| format!("member {at} hears nobody for {} ms", lasts_ns / MS));
+        self.note(|| format!("member {at} hears no peer for {} ms", lasts_ns / MS));
         for (from, to, _) in self.routes_of(at) {
             self.cut(from, to);
             self.clock.after_ns(lasts_ns, GroupEvent::Relief(Relief::Reconnect(from, to)));

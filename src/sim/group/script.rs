@@ -64,7 +64,7 @@ impl Script {
 
     /// Calls a transaction whose compare fails.
     pub fn compare(&mut self, at: usize, key: &'static str) -> CallId {
-        self.call(at, Caller::Nobody, failing_compare(&Bytes::from(key)))
+        self.call(at, Caller::Anonymous, failing_compare(&Bytes::from(key)))
     }
 
     /// The answer to a call, if it comes within a time.
@@ -128,7 +128,7 @@ impl Script {
         self.0.relieve(Relief::Reconnect(other, one));
     }
 
-    /// Nothing arrives on a connection until it is released. Nobody notices.
+    /// Nothing arrives on a connection until it is released. No member notices.
     pub fn hold(&mut self, from: usize, to: usize, channel: Channel) {
         self.0.network.held.insert((from, to, channel));
     }

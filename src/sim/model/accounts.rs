@@ -1,4 +1,4 @@
-//! Users and roles of the naive model. Nobody is asked for a name: access is not controlled.
+//! Users and roles of the naive model. No client must log in: access is not controlled.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -87,7 +87,7 @@ impl World {
             }
             self.turn();
             assert!(self.clock.now() < deadline, "the member does not open");
-            assert!(self.machine.halted.is_none(), "a fault that nobody caused");
+            assert!(self.machine.halted.is_none(), "a fault that was not injected");
         }
         true
     }

@@ -40,7 +40,7 @@ impl World {
         };
         let home = self.machine.topology.home(shard);
         self.machine.give(home, answer);
-        // Nobody may wait for what a read brings any more, and a checkpoint may be given up.
+        // No call may wait for what a read brings any more, and a checkpoint may be given up.
         let is_forgiven = is_read || is_page_write && fault == Some(DiskFault::NoSpace);
         if fault.is_none() {
             return self.wake_soon(home);

@@ -56,7 +56,7 @@ impl World {
                     }
                     ReshardEnd::Failed(_) => false,
                 };
-                assert!(is_caused, "a store was not written anew: {ended:?}");
+                assert!(is_caused, "a store was not rewritten: {ended:?}");
                 self.report.reshards_cut += 1;
             }
         }

@@ -36,7 +36,7 @@ impl World {
         self.snapshots.asked += 1;
         let call = CallId { connection: CONNECTION, call: self.snapshots.asked };
         let core = CoreId(self.plan.cores - 1);
-        self.machine.give(core, Input::Call(call, Caller::Nobody, Request::Snapshot(ticket)));
+        self.machine.give(core, Input::Call(call, Caller::Anonymous, Request::Snapshot(ticket)));
         self.wake_soon(core);
     }
 

@@ -67,7 +67,7 @@ impl World {
         let core = self.streams[&call].core;
         self.note(|_| format!("{call:?} {core} {request:?}"));
         let request = pb::WatchRequest { request_union: Some(request) };
-        self.machine.give(core, Input::Call(call, Caller::Nobody, Request::Watch(request)));
+        self.machine.give(core, Input::Call(call, Caller::Anonymous, Request::Watch(request)));
         self.wake_soon(core);
     }
 

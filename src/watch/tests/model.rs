@@ -339,7 +339,7 @@ impl World {
         }
     }
 
-    /// Lets everything come to rest and checks that nobody lacks anything.
+    /// Lets everything come to rest and checks that no watcher lacks anything.
     fn finish(&mut self) {
         self.rig.store.apply();
         loop {

@@ -304,7 +304,7 @@ fn a_slow_stream_lags_alone_and_goes_on_from_the_ring() {
 }
 
 #[test]
-fn who_falls_out_of_the_ring_asks_the_shards_or_is_compacted() {
+fn a_watcher_that_falls_out_of_the_ring_asks_the_shards_or_is_compacted() {
     for compact in [false, true] {
         let mut rig = Rig::new(2, |settings| settings.stream_bytes = 200);
         rig.send(CALL, watch("a", "z", 0, &[]));

@@ -55,7 +55,7 @@ const HEADER_BYTES: usize = 3;
 /// A part of an input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
-    /// What is to be mended.
+    /// What must be mended.
     pub flags: u8,
     /// Its bytes.
     pub bytes: Vec<u8>,

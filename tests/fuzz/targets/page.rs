@@ -56,7 +56,7 @@ pub fn run(data: &[u8]) -> bool {
         let Some(at) = reference(memory.0.len(), &page) else { continue };
         let page = checked(&page);
         if let Some(page) = &page {
-            // Whoever walks a file asks for these.
+            // A walk through a file asks for these.
             assert!(references(page).is_ok(), "references of a page that was accepted");
             keys.push(first_key(page));
         }

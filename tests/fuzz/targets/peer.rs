@@ -95,7 +95,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let all = [
         PeerMessage::Raft(append),
         PeerMessage::Call(1, Submission::Write(origin, ShardId(0), Request::Put(put))),
-        PeerMessage::Call(2, Submission::Access(origin, Caller::Nobody, Request::Auth(grant))),
+        PeerMessage::Call(2, Submission::Access(origin, Caller::Anonymous, Request::Auth(grant))),
         PeerMessage::Answer(1, Ok(Answer::Txn(answer)), RaftIndex(11)),
         PeerMessage::Admit,
     ];

@@ -218,7 +218,7 @@ func (f *fixture) expectStreams(t *testing.T, used bool) {
 	})
 }
 
-// compact compacts as apiservers do: whoever finds the logical time of the last compaction
+// compact compacts as apiservers do: the one that finds the logical time of the last compaction
 // unchanged may compact, and the first try may only be good for learning that time.
 func (f *fixture) compact(ctx context.Context, t *testing.T, resourceVersion string) {
 	t.Helper()
@@ -233,7 +233,7 @@ func (f *fixture) compact(ctx context.Context, t *testing.T, resourceVersion str
 		}
 	}
 	if !utilfeature.DefaultFeatureGate.Enabled(features.ListFromCacheSnapshot) {
-		return // Nobody watches compactions.
+		return // Nothing watches compactions.
 	}
 	if !eventually(func() bool { return f.CompactRevision() >= revision }) {
 		t.Fatalf("compaction at %d is not observed within %v", revision, observeWithin)

@@ -28,7 +28,7 @@ struct Server {
     input: Vec<u8>,
     sent_settings: bool,
     status: &'static str,
-    /// Nobody listens from then on.
+    /// No server listens from then on.
     gone_ms: u64,
 }
 

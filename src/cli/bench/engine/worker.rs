@@ -114,7 +114,7 @@ impl<'r> Worker<'r> {
     }
 
     fn say(&self, said: WorkerReport) {
-        // Without a coordinator there is nobody to tell.
+        // Without a coordinator the report is dropped.
         let _ = self.tell.send(said);
     }
 
@@ -185,7 +185,7 @@ impl<'r> Worker<'r> {
         }
     }
 
-    /// Nothing is to be started any more and nothing is under way.
+    /// Nothing is left to start and nothing is under way.
     fn is_over(&self) -> bool {
         let is_late = self.io.now >= self.io.until;
         let is_timed = matches!(self.stand, Stand::Within(number) if self.phases[number].is_timed);

@@ -111,7 +111,7 @@ pub struct StoreSample {
     pub revision: Option<i64>,
     /// The revision compacted at; -1: none.
     pub compact_revision: Option<i64>,
-    /// How often it was changed who may do what.
+    /// The auth revision: it counts changes of users and roles.
     pub auth_revision: Option<u64>,
     /// Live keys.
     pub keys: Option<u64>,

@@ -199,7 +199,7 @@ fn a_full_sample_is_well_formed_and_says_what_it_was_given() {
 }
 
 #[test]
-fn what_nobody_counts_is_left_out() {
+fn what_is_not_counted_is_left_out() {
     let rows = read(&exposition(&Sample::default(), &HealthMeters::default()));
     for name in ["etcd_mvcc_put_total", "etcd_disk_wal_fsync", "process_", "go_"] {
         assert!(!rows.keys().any(|row| row.starts_with(name)), "{name}");

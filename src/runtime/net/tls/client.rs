@@ -108,7 +108,7 @@ pub(in crate::runtime) fn for_peers(tls: &Tls, dir: &Path) -> Result<Arc<ClientC
         }
     };
     let anchors = match (&tls.pair, &tls.trusted_ca) {
-        // Nobody has signed what members make for themselves.
+        // No authority has signed the certificates that members make for themselves.
         (Pair::Made { .. }, _) => None,
         (_, None) => Some(system::trust_anchors()),
         (_, Some(path)) => {

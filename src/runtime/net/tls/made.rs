@@ -41,8 +41,8 @@ pub(super) fn pair(
         .and_then(|()| write(&key, "PRIVATE KEY", &made_key))
         .and_then(|()| write(&cert, "CERTIFICATE", &made_cert))
         .map_err(|error| failed(&error))?;
-    log!(Warn, "made a certificate: connections are encrypted, and nobody can tell whose server it \
-                is", "flag" => flag, "file" => cert.display(), "years" => years);
+    log!(Warn, "made a certificate: connections are encrypted, but clients cannot verify this \
+                server", "flag" => flag, "file" => cert.display(), "years" => years);
     Ok((cert, key))
 }
 
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_made_once_and_made_anew_when_it_is_of_no_use() {
+    fn a_certificate_is_made_once_and_made_again_when_it_is_of_no_use() {
         let folder = std::env::temp_dir().join(format!("ringbolt-made-{}", std::process::id()));
         let (cert, key) =
             pair("--auto-tls", &folder, &["10.0.0.1".to_owned()], 2).expect("a certificate");

@@ -144,7 +144,7 @@ fn pair_files(tls: &Tls, dir: &Path) -> Result<(PathBuf, PathBuf), String> {
 fn load(tls: &Tls) -> Result<Loaded, String> {
     let provider = Arc::new(provider(&tls.cipher_suites)?);
     let Pair::Files { cert, key } = &tls.pair else {
-        unreachable!("what is to be made was made at the start");
+        unreachable!("missing certificates were made at the start");
     };
     let own = own_pair(tls, ("cert-file", cert), ("key-file", key), &provider)?;
     if let Some((cert, key)) = &tls.calling {

@@ -558,7 +558,7 @@ impl<'a> Folders<'a> {
         write().map_err(|why| format!("cannot write {}: {why}", target.display()))
     }
 
-    /// Files that nobody knows are left alone and named, as etcd does.
+    /// Unknown files are left alone and named, as etcd does.
     fn note_strangers(&self, warnings: &mut Vec<String>) {
         let known = ["member", "ringbolt", "fixtures", "lost+found"];
         for name in self.names("").unwrap_or_default() {

@@ -203,7 +203,7 @@ fn a_half_made_directory_is_finished() {
 }
 
 #[test]
-fn what_was_lost_is_not_begun_anew() {
+fn what_was_lost_is_not_begun_again() {
     let scratch = Scratch::new("lost");
     let lose: [(&str, &str); 5] = [
         ("ringbolt", "its folder \"ringbolt\" is gone"),

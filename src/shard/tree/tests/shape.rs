@@ -56,7 +56,7 @@ fn leaves_stay_full_under_inserts_in_random_order() {
 }
 
 #[test]
-fn a_small_change_writes_no_leaf_anew_and_a_delete_one() {
+fn a_small_change_writes_no_leaf_again_and_a_delete_one() {
     let disk = Disk::new(4);
     let root = merge(&disk, TreeKind::Current, None, 0, puts(0..20_000, 2), usize::MAX).0;
     assert_eq!(root.map(|root| root.height), Some(1));
@@ -107,8 +107,8 @@ fn what_changes_here_and_there_is_written_many_times_less_than_all_leaves() {
         drop(inner);
         assert!(children(&disk, TreeKind::Current, root).iter().all(is_short));
     }
-    let anew = leaves * PageSizes::default().current_leaf_bytes * rounds as usize;
-    assert!(written * 4 < anew, "{written} B written, all leaves are {anew}");
+    let rewritten = leaves * PageSizes::default().current_leaf_bytes * rounds as usize;
+    assert!(written * 4 < rewritten, "{written} B written, all leaves are {rewritten}");
 }
 
 #[test]

@@ -101,7 +101,7 @@ fn a_thousand_mutations() {
                 let points: Vec<ChainPoint> = recovered.points().collect();
                 assert!(points.starts_with(&truth[..witnessed]), "seed {seed}");
                 for read in &recovered.entries {
-                    assert!(written.contains(read), "seed {seed}: an entry nobody wrote");
+                    assert!(written.contains(read), "seed {seed}: an entry that was never written");
                 }
                 counts[usize::from(recovered.verdict != LogVerdict::Clean)] += 1;
             }

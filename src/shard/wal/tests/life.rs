@@ -407,7 +407,7 @@ fn an_idle_log_stamps_once() {
     assert_eq!(rig.wal.stamp_due(), None);
     rig.append(small(1, 2));
     rig.finish_all();
-    assert!(rig.wal.stamp_due().is_some(), "what was replaced needs a witness anew");
+    assert!(rig.wal.stamp_due().is_some(), "what was replaced needs a witness again");
     rig.stamp(None);
     rig.finish_all();
     // What a restart found has a witness already.

@@ -70,7 +70,7 @@ func startAPIServer(
 		"--service-account-signing-key-file="+pki.path("accounts.key"),
 		"--service-cluster-ip-range=10.0.0.0/24",
 		"--authorization-mode=RBAC",
-		// Nobody makes service accounts here: that is kube-controller-manager's work.
+		// Nothing makes service accounts here: that is kube-controller-manager's work.
 		"--disable-admission-plugins=ServiceAccount",
 	)
 	a.process.Args = append(a.process.Args, flags...)

@@ -86,7 +86,7 @@ func (l *ledger) doubt(k key) {
 	l.unsure[k]++
 }
 
-// compare checks that an object at a revision is the same whoever reads it.
+// compare checks that an object at a revision is the same for every reader.
 func (l *ledger) compare(resource string, o object) {
 	bytes, err := o.Marshal()
 	if err != nil {

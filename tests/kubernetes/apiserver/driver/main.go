@@ -1,6 +1,6 @@
 // driver judges a server through Kubernetes' own apiserver: it fills the apiserver with objects,
-// follows them as controllers do, kills the server in the middle of it, and compares what everybody
-// was told with every change that the server announced.
+// follows them as controllers do, kills the server in the middle of it, and compares what each
+// client was told with every change that the server announced.
 package main
 
 import (
@@ -243,7 +243,7 @@ func (r *run) acknowledged(total int64) bool {
 	return true
 }
 
-// check waits until everybody has seen everything, and compares.
+// check waits until every watcher has seen everything, and compares.
 func (r *run) check(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, recoverWithin)
 	defer cancel()

@@ -301,8 +301,9 @@ func (w *work) updateConfigMap(ctx context.Context, k key, mark string) bool {
 	})
 }
 
-// fence writes one object of each resource and returns their revisions: whoever has seen these has
-// seen all that was written before. After a crash it takes a while until a write succeeds.
+// fence writes one object of each resource and returns their revisions: a watcher that has seen
+// these has seen all that was written before. After a crash it takes a while until a write
+// succeeds.
 func (w *work) fence(ctx context.Context) (fences map[string]int64, ok bool) {
 	fences = map[string]int64{}
 	for n := 0; ctx.Err() == nil; n++ {

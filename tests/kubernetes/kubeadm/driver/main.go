@@ -3,7 +3,7 @@
 // place of etcd, backup and restore, the way from etcd to Ringbolt and back, and three nodes.
 //
 // It takes /etc/kubernetes, /var/lib and the ports of etcd and kube-apiserver for its own, and leaves
-// its processes to whoever ends its process namespace: see ../run.sh.
+// its processes to the caller, which ends its process namespace: see ../run.sh.
 package main
 
 import (

@@ -154,7 +154,7 @@ fn a_run_by_root_leaves_the_files_to_their_owner() {
     let mut dir = store(&scratch);
     let identity = scratch.data().join("ringbolt/identity");
     if chown_all(&scratch.data()).is_err() {
-        // Nobody else may give files away.
+        // Only root may change the owner of a file.
         return;
     }
     let staged = dir.stage(2).expect("staged");
