@@ -400,17 +400,9 @@ fn one_full_member_does_not_stop_the_others() {
         // If the member has noticed its full disk already, the leader refuses.
         let _: Result<pb::MoveLeaderResponse, _> = moved.await;
         let (client, value) = (cluster.client(1).await, "v".repeat(1 << 18));
-        let mut refused = 0;
-        for key in (0..160).map(|number| format!("k{number}")) {
-            // If the filesystem is slow to report that it is full, the log ends before the
-            // hand-over begins. The put that is under way then is not executed.
-            if let Err(status) = client.put(put(&key, &value)).await {
-                assert_eq!(status.message(), "etcdserver: leader changed");
-                assert_eq!(client.range(get(&key)).await.expect("a range").count, 0);
-                refused += 1;
-            }
+        for number in 0..160 {
+            client.put(put(&format!("k{number}"), &value)).await.expect("a put");
         }
-        assert!(refused <= 1, "{refused} puts were refused");
         assert_ne!(cluster.leader().await, 0);
         assert_eq!(cluster.status(1).await.errors, [""; 0]);
     });
