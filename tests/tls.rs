@@ -532,25 +532,19 @@ fn connections_move_between_cores_with_their_sessions_calls_and_watches() {
             clients.push(client);
             watches.push(watch);
         }
-        // So many keys that even a release build works longer on a list than this client does.
-        for batch in 0..10 {
-            let puts =
-                (0..1_000).map(|key| clients[0].put(put(&format!("load/{batch}/{key}"), "v")));
-            futures_util::future::try_join_all(puts).await.expect("puts");
-        }
-        // The core of the log is home to one of the five, so four move with each change. The load
-        // comes and goes until they have moved away and back twice.
-        let (goal, began) = (moves() + 16, Instant::now());
-        for is_busy in [false, true].into_iter().cycle().take_while(|_| moves() < goal) {
-            assert!(began.elapsed().as_secs() < 120, "{} moves, not {goal}", moves());
-            let (before, ends) = (moves(), Instant::now() + Duration::from_secs(5));
-            let busy = clients.iter().filter(|_| is_busy);
+        let puts = (0..1_000).map(|key| clients[0].put(put(&format!("load/{key}"), "v")));
+        futures_util::future::try_join_all(puts).await.expect("puts");
+        // The core of the log is home to one of the five, so four move with each change.
+        tokio::time::sleep(Duration::from_millis(2_500)).await;
+        for is_busy in [true, false, true, false] {
+            let (before, began) = (moves(), Instant::now());
+            let busy = clients.iter().cycle().take(if is_busy { 20 } else { 0 });
             let stop = Arc::new(AtomicBool::new(false));
             let load =
                 busy.map(|client| tokio::spawn(keep_busy(client.clone(), Arc::clone(&stop))));
             let load: Vec<_> = load.collect();
-            let lasts = || moves() < before + 4 && Instant::now() < ends;
-            for client in clients.iter().cycle().take_while(|_| lasts()) {
+            for client in clients.iter().cycle().take_while(|_| moves() < before + 4) {
+                assert!(began.elapsed().as_secs() < 60, "nothing moves; busy: {is_busy}");
                 let written = client.put(put("k", "v")).await.expect("a put");
                 for watch in &mut watches {
                     let events = watch.next().await.events.into_iter();
