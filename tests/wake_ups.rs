@@ -21,7 +21,7 @@ use bytes::Bytes;
 use ringbolt::base::prng::Prng;
 use ringbolt::base::shared::Shared;
 use ringbolt::base::{CoreId, Tick};
-use ringbolt::node::{Boot, Core, Input, MemberLog, Outbox, Topology};
+use ringbolt::node::{Boot, Core, Input, Outbox, Replica, Topology};
 use ringbolt::router::Router;
 use ringbolt::sim::disk::SimLogDisk;
 use ringbolt::sim::machine::MachinePlan;
@@ -117,7 +117,7 @@ impl Board {
         let (starts, node) = (boot.starts.clone(), Arc::new(plan.node.clone()));
         let (mut inputs, mut out) = (VecDeque::new(), Outbox::default());
         let log = (id == Topology::ORDERER)
-            .then(|| MemberLog::boot(boot, &node, topology, NOW, &mut out).expect("an empty log"));
+            .then(|| Replica::boot(boot, &node, topology, NOW, &mut out).expect("an empty log"));
         let mut core = Core::new(id, Arc::clone(topology), Arc::clone(shared), node, &starts, log);
         let (stall, mut prng) = (Stall::new(), Prng::new((plan.node.seed << 8) | u64::from(id.0)));
         let mut taken = 1;

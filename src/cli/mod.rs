@@ -25,7 +25,7 @@ use std::io::{self, Read as _, Write};
 
 use crate::config::{self, Config, Exit, LogLevel, StdStream, shards_by_rule};
 use crate::log;
-use crate::runtime::log::{self as member_log, LogField};
+use crate::runtime::log::{self as replica, LogField};
 use crate::runtime::names;
 use crate::runtime::peers::{join, recall};
 use crate::runtime::process::probe::{self, Cores, Grant};
@@ -70,7 +70,7 @@ pub fn server(
             let mut line = vec![("error", LogField::Text(&message))];
             line.extend(fields.iter().map(|(name, value)| (*name, LogField::Text(value))));
             let caller = concat!(file!(), ":", line!());
-            member_log::line(LogLevel::Fatal, caller, "failed to start", &line);
+            replica::line(LogLevel::Fatal, caller, "failed to start", &line);
             1
         }
     }
@@ -90,13 +90,13 @@ fn prepare(
         Some((name.into_string().ok()?, value.to_string_lossy().into_owned()))
     });
     let (mut config, warnings) = config::load(&args, env, &read_config)?;
-    member_log::init(&config.log).map_err(refuse)?;
+    replica::init(&config.log).map_err(refuse)?;
     for warning in &warnings {
         let fields: Vec<(&str, LogField<'_>)> =
             warning.fields.iter().map(|(name, value)| (*name, LogField::Text(value))).collect();
-        if member_log::is_on(LogLevel::Warn) {
+        if replica::is_on(LogLevel::Warn) {
             let caller = concat!(file!(), ":", line!());
-            member_log::line(LogLevel::Warn, caller, &warning.message, &fields);
+            replica::line(LogLevel::Warn, caller, &warning.message, &fields);
         }
     }
     if config.hides_its_address()
@@ -182,7 +182,7 @@ fn new_member(config: &Config, cores: u16) -> Result<NewMember, String> {
 
 /// The configuration in force, once.
 fn log_config(config: &Config, cores: u16) {
-    if !member_log::is_on(LogLevel::Info) {
+    if !replica::is_on(LogLevel::Info) {
         return;
     }
     let described = config.describe();
@@ -193,7 +193,7 @@ fn log_config(config: &Config, cores: u16) {
     ];
     fields.extend(described.iter().map(|(name, value)| (*name, LogField::from(value))));
     let caller = concat!(file!(), ":", line!());
-    member_log::line(LogLevel::Info, caller, "starting an etcd server", &fields);
+    replica::line(LogLevel::Info, caller, "starting an etcd server", &fields);
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@
 
 use super::confirmations::is_linearizable;
 use super::mail::{Origin, SharedToken, Submission, ToOrderer};
-use super::{Core, Outbox, StepContext};
+use super::{Core, Outbox, PasswordWork, StepContext};
 use crate::auth::{Permit, Policy};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::limits::PASSWORD_BYTES_MAX;
@@ -20,20 +20,6 @@ use crate::base::reject::{AuthReject, Reject};
 use crate::base::secret::Secret;
 use crate::wire::auth::{AuthAnswer, AuthRequest, Caller, Login, Password};
 use crate::wire::call::{Answer, CallId, Reply, Request};
-
-/// A password that has to be hashed, or held against a hash. That takes a core a tenth of a second,
-/// so it is not done in a step: the call comes in again with what came of it.
-#[derive(Debug)]
-pub struct PasswordWork {
-    /// The call.
-    pub call: CallId,
-    /// The caller.
-    pub caller: Caller,
-    /// What for; the password is in it.
-    pub request: AuthRequest,
-    /// The hash that a login is held against, and the auth revision that it is of.
-    pub against: Option<(Secret, u64)>,
-}
 
 impl StepContext {
     /// Whether what let a call in still stands.

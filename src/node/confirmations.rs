@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::mail::ToOrderer;
-use super::{Outbox, StepContext, election_ms};
+use super::{Outbox, StepContext};
 use crate::base::Tick;
 use crate::base::limits::request_timeout_ms;
 use crate::base::reject::Reject;
@@ -64,7 +64,7 @@ impl Confirmations {
     pub(super) fn expire(&mut self, ctx: &StepContext, out: &mut Outbox) -> Option<Tick> {
         loop {
             let (since, _, (call, ..)) = self.waiting.front()?;
-            let due = since.plus_ms(request_timeout_ms(election_ms(&ctx.config)));
+            let due = since.plus_ms(request_timeout_ms(ctx.config.election_ms()));
             if due > ctx.now {
                 return Some(due);
             }

@@ -9,17 +9,14 @@
 
 use std::collections::BTreeMap;
 
-use super::mail::{Origin, SharedToken, Submission, ToCore};
-use super::{Outbox, StepContext, Topology};
+use super::mail::{Origin, Submission, ToCore};
+use super::{Outbox, PeerMessage, StepContext, Topology};
 use crate::base::canary::{Canary, is_planted};
-use crate::base::kv_hashes::KvHash;
 use crate::base::limits::request_timeout_ms;
 use crate::base::members::{Member, MemberRole, Members};
 use crate::base::reject::Reject;
-use crate::base::secret::Secret;
-use crate::base::{RaftIndex, Revision, Term, Tick};
+use crate::base::{RaftIndex, Tick};
 use crate::config::Url;
-use crate::orderer::Message;
 use crate::wire::call::{CallId, MemberRequest, Reply, Request};
 use crate::wire::etcdserverpb as pb;
 
@@ -27,57 +24,6 @@ use crate::wire::etcdserverpb as pb;
 const PEER_URLS_BYTES_MAX: usize = 8 << 10;
 /// Calls of this member that the leader evaluates.
 const FORWARDED_MAX: usize = 10_000;
-
-/// What one member says to another.
-#[derive(Debug)]
-pub enum PeerMessage {
-    /// A message of raft.
-    Raft(Message),
-    /// Evaluate this call of mine.
-    Call(u32, Submission),
-    /// The answer to that. It holds once the entry of this index is applied.
-    Answer(u32, Reply, RaftIndex),
-    /// This member does not lead, and has not evaluated the call.
-    Unevaluated(u32),
-    /// This member has no log, and others have one. May it take part?
-    Admit,
-    /// It may, from this term of the sender's on. It votes once it holds this entry.
-    Admitted(Term, RaftIndex),
-    /// The leader no longer keeps entries up to this one, and the member seems to lack it.
-    OutOfReach(RaftIndex),
-    /// The sender's disk is full.
-    DiskFull,
-    /// What is your HashKV at this revision?
-    AskHash(Revision),
-    /// The answer. `None`: the sender does not have that revision.
-    Hash(Revision, Option<KvHash>),
-    /// A client has logged in at the sender.
-    Token(SharedToken),
-    /// The sender knows that token now.
-    TokenKnown(Secret),
-}
-
-impl PeerMessage {
-    /// Whether only the process that asked may hear this, and no later start of its member.
-    pub(super) fn is_for_one_life(&self) -> bool {
-        matches!(self, Self::Answer(..) | Self::Unevaluated(_) | Self::Admitted(..))
-    }
-}
-
-/// How a member describes itself, before anything else that it says in its present life.
-#[derive(Clone, Debug)]
-pub struct Greeting {
-    /// Its ID.
-    pub member: u64,
-    /// Random, another one for each of its starts.
-    pub life: u64,
-    /// Its name.
-    pub name: String,
-    /// Where it serves clients.
-    pub client_urls: Vec<String>,
-    /// Whether its log has entries.
-    pub has_entries: bool,
-}
 
 /// A call that the leader evaluates.
 #[derive(Debug)]
@@ -186,7 +132,7 @@ impl ForwardedCalls {
 
     /// Forgets calls whose clients have given up.
     pub(super) fn expire(&mut self, ctx: &StepContext) {
-        let timeout_ms = 2 * request_timeout_ms(super::election_ms(&ctx.config));
+        let timeout_ms = 2 * request_timeout_ms(ctx.config.election_ms());
         self.calls.retain(|_, call| call.since.plus_ms(timeout_ms) > ctx.now);
     }
 }

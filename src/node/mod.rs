@@ -15,6 +15,8 @@
 mod access;
 mod applier;
 mod boot;
+mod buckets;
+mod config;
 mod confirmations;
 pub mod copy;
 mod downgrade;
@@ -22,51 +24,51 @@ mod etcd_access;
 pub mod import;
 mod leadership;
 mod mail;
-mod member_log;
 mod member_metrics;
 mod member_state;
 mod members;
+mod node_metrics;
 mod notice;
 pub mod offline;
+mod peer_message;
 mod reader;
 mod renewer;
+mod replica;
 pub mod reshard;
 mod shards;
 mod snapshot;
+mod step;
 mod submissions;
 mod topology;
 mod view;
+mod work;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use crate::auth::Policy;
-use crate::base::members::Members;
-use crate::base::metrics::{Counter, Gauge, Histogram};
 use crate::base::reject::Reject;
 use crate::base::shared::Shared;
 use crate::base::{CoreId, LeaseId, ShardId, Tick};
-use crate::config::Membership;
-use crate::shard::disk::{DiskFault, Token};
-use crate::shard::pages::HeldPages;
-use crate::shard::wal::LogOp;
-use crate::shard::{pages, store};
+use crate::shard::store;
 use crate::watch::{
     AskId, Compacted, DetachedWatches, Hub, HubOutput, HubSettings, Interest, More, WatchMetrics,
 };
-use crate::wire::auth::Caller;
-use crate::wire::call::{Answer, CallId, MemberRequest, Reply, Request, WatchMessage};
+use crate::wire::call::{Answer, MemberRequest, Reply, Request};
 
-pub use access::PasswordWork;
 pub use boot::{Boot, Covered, Ownership, Refused, ShardStart};
+pub use buckets::{Bucket, Contents};
+pub use config::{HashCheckSettings, NodeConfig};
 pub use mail::{Mail, Origin, Saved, SharedToken, Submission, ToCore, ToOrderer, ToShard};
-pub use member_log::{BootError, HashCheckSettings, MemberLog};
 pub use member_metrics::{Applied, MemberMetrics};
-pub use members::{Greeting, PeerMessage, described};
+pub use members::described;
+pub use node_metrics::NodeMetrics;
 pub use notice::{HashCheck, Notice};
-pub use snapshot::{Bucket, Contents, SaveAction, SaveOp};
+pub use peer_message::{Greeting, PeerMessage};
+pub use replica::{BootError, Replica};
+pub use step::{Input, Outbox};
+pub use work::{PasswordWork, SaveAction, SaveOp};
+
 pub use topology::Topology;
 
 use applier::Applier;
@@ -74,299 +76,11 @@ use confirmations::Confirmations;
 use reader::Reader;
 use renewer::Renewer;
 use snapshot::SnapshotBuilder;
+use step::StepContext;
 use submissions::Submissions;
 
 /// Rounds of mail and apply that one step of a core takes on before it lets others run.
 const STEP_ROUNDS_MAX: usize = 64;
-
-/// What one core's shards and reads count.
-#[derive(Debug)]
-pub struct NodeMetrics {
-    /// Puts applied. What the log held at the start is not counted, here and below.
-    pub puts: Counter,
-    /// Bytes of their keys and values.
-    pub put_bytes: Counter,
-    /// Keys deleted.
-    pub deletes: Counter,
-    /// Transactions asked for on this core.
-    pub txns: Counter,
-    /// Ranges asked for on this core.
-    pub ranges: Counter,
-    /// Leases renewed by this core.
-    pub renewals: Counter,
-    /// Writes that failed because a leader was lost or missing.
-    pub failed_proposals: Counter,
-    /// Rounds that took long.
-    pub slow_rounds: Counter,
-    /// Reads whose round did not end in time.
-    pub unconfirmed_reads: Counter,
-    /// Reads that this core has under way.
-    pub reads: Gauge,
-    /// Versions forgotten after compactions.
-    pub forgotten: Counter,
-    /// Time that Hash took, by the ticks of its first and last step.
-    pub hashes: Histogram<15>,
-    /// The same of HashKV.
-    pub kv_hashes: Histogram<15>,
-    /// The same of snapshots that were taken to their end.
-    pub snapshots: Histogram<17>,
-}
-
-impl Default for NodeMetrics {
-    fn default() -> NodeMetrics {
-        NodeMetrics {
-            puts: Counter::default(),
-            put_bytes: Counter::default(),
-            deletes: Counter::default(),
-            txns: Counter::default(),
-            ranges: Counter::default(),
-            renewals: Counter::default(),
-            failed_proposals: Counter::default(),
-            slow_rounds: Counter::default(),
-            unconfirmed_reads: Counter::default(),
-            reads: Gauge::default(),
-            forgotten: Counter::default(),
-            hashes: Histogram::new(10_000_000),
-            kv_hashes: Histogram::new(10_000_000),
-            snapshots: Histogram::new(10_000_000),
-        }
-    }
-}
-
-/// What is fixed for the whole process.
-#[derive(Clone, Debug)]
-pub struct NodeConfig {
-    /// This member's ID.
-    pub member: u64,
-    /// The members of the group, this member among them, until the log names the members.
-    pub founders: Members,
-    /// Bytes that the quota allows; `None`: no quota.
-    pub quota_bytes: Option<u64>,
-    /// Milliseconds between raft's ticks.
-    pub tick_ms: u64,
-    /// Ticks without a leader until an election.
-    pub election_ticks: usize,
-    /// How large log entries get.
-    pub entry_sizes: crate::orderer::EntrySizes,
-    /// Automatic compaction.
-    pub compaction: crate::compactor::Mode,
-    /// Milliseconds between automatic progress messages of a watcher.
-    pub progress_interval_ms: u64,
-    /// Bytes queued on a watch stream above which its watchers lag.
-    pub watch_stream_bytes: usize,
-    /// Bytes of a watch message from which on it is cut, for a watcher that asked for fragments.
-    pub watch_fragment_bytes: usize,
-    /// Records that one slice of a long read visits.
-    pub read_slice_records: usize,
-    /// Bytes of pages in memory, of all shards.
-    pub page_cache_bytes: usize,
-    /// Pages in memory of each shard however large they are.
-    pub page_cache_pages: usize,
-    /// Bytes of changes in memory that are not on pages yet, of all shards.
-    pub memtable_bytes: u64,
-    /// What changes of members are allowed.
-    pub membership: Membership,
-    /// When members compare their hashes.
-    pub hash_checks: HashCheckSettings,
-    /// Whether tokens are simple ones, which other members have to be told.
-    pub shares_tokens: bool,
-    /// Records, or bytes of log, after which a checkpoint is due.
-    pub checkpoint_behind: (u64, u64),
-    /// Pause between two slices of a checkpoint that has time.
-    pub checkpoint_pause_ns: u64,
-    /// Passes over all pages.
-    pub scrub: store::ScrubSettings,
-    /// Sizes of pages.
-    pub page_sizes: crate::shard::PageSizes,
-    /// Seed of everything that is chosen at random.
-    pub seed: u64,
-}
-
-/// What reaches a core.
-#[derive(Debug)]
-pub enum Input {
-    /// A client's call, or one message of its watch stream.
-    Call(CallId, Caller, Request),
-    /// The client is gone, or has ended its stream.
-    Gone(CallId),
-    /// So many bytes of a watch stream's messages have left.
-    Drained(CallId, usize),
-    /// Mail from a core.
-    Mail(CoreId, Mail),
-    /// What another member says; only the first core takes any.
-    Peer(u64, PeerMessage),
-    /// A member says who it is; only the first core hears of it, and of the next two.
-    Greeted(Greeting),
-    /// A connection to a member is made.
-    Connected(u64),
-    /// The connection to a member broke. What was sent on it may be lost.
-    Disconnected(u64),
-    /// Another member wants to copy the store. The copy has this number.
-    Lend(u64),
-    /// That copy has ended, or was given up.
-    TakeBack(u64),
-    /// An operation of the log has ended.
-    Disk(u64, Result<(), DiskFault>),
-    /// A read of a shard's page file has ended: its bytes.
-    PageRead(ShardId, Token, Result<Bytes, DiskFault>),
-    /// Any other operation of a shard's page file has ended.
-    PageDone(ShardId, Token, Result<(), DiskFault>),
-}
-
-/// What a step leaves to be done. The caller owns it, empties it and hands it in again.
-#[derive(Debug, Default)]
-pub struct Outbox {
-    /// Answers to calls of this core.
-    pub replies: Vec<(CallId, Reply)>,
-    /// Messages to watch streams of this core.
-    pub watch: Vec<(CallId, WatchMessage)>,
-    /// Passwords to be hashed elsewhere, after which their calls come in again.
-    pub passwords: Vec<PasswordWork>,
-    /// Mail to other cores, in order.
-    pub mail: Vec<(CoreId, Mail)>,
-    /// Messages to other members; only the orderer's core has any.
-    pub peers: Vec<(u64, PeerMessage)>,
-    /// Operations of the log; only the orderer's core has any.
-    pub disk: Vec<LogOp>,
-    /// Operations of page files, of shards that are at home on this core.
-    pub pages: Vec<(ShardId, pages::PageOp)>,
-    /// Work on scratch files of snapshots; only the orderer's core has any.
-    pub saves: Vec<SaveOp>,
-    /// Batches that became visible in this step; only the orderer's core has any.
-    pub applied: Vec<Applied>,
-    /// What members may copy, by the number of the copy. `None`: not now.
-    pub lent: Vec<(u64, Option<Vec<HeldPages>>)>,
-    /// The members of the group, if that has changed: whom to connect to.
-    pub members: Option<Arc<Members>>,
-    /// The other members no longer have the entries that this one needs: it has to copy a store.
-    pub lacks_entries: bool,
-    /// The member cannot go on: a fault of the machine, in a sentence.
-    pub halt: Option<String>,
-    /// That fault is a damaged page, so another member's store would help.
-    pub is_damaged: bool,
-    /// The member has become lost, or is no longer. This has to be durable before any operation of
-    /// the log begins and before any message leaves.
-    pub is_lost: Option<bool>,
-    /// Tokens of logins at other members. They have to count before any message leaves.
-    pub tokens: Vec<SharedToken>,
-    /// Events for the log.
-    pub notices: Vec<Notice>,
-    /// Step again at this tick though nothing arrives.
-    pub wake_at: Option<Tick>,
-    /// Step again at once: there is more to do than one step takes on.
-    pub more: bool,
-}
-
-impl Outbox {
-    fn wake(&mut self, at: Tick) {
-        self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
-    }
-}
-
-/// What a core's parts share during a step.
-#[derive(Debug)]
-pub(crate) struct StepContext {
-    pub(crate) core: CoreId,
-    pub(crate) now: Tick,
-    pub(crate) topology: Arc<Topology>,
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) config: Arc<NodeConfig>,
-    pub(crate) metrics: Arc<NodeMetrics>,
-    /// Mail to this very core, delivered within the step.
-    pub(crate) own: VecDeque<Mail>,
-}
-
-impl StepContext {
-    /// Sends mail, to this core too.
-    pub(crate) fn send(&mut self, to: CoreId, mail: Mail, out: &mut Outbox) {
-        if to == Topology::MEMBERS {
-            return self.send_member(mail, out);
-        }
-        if to == Topology::ITSELF {
-            // A call of its own that found no leader is dropped.
-            if let Mail::Core(ToCore::Answers(replies)) = mail {
-                self.send_orderer(ToOrderer::AnswerItself(replies), out);
-            }
-            return;
-        }
-        if to == self.core {
-            self.own.push_back(mail);
-        } else {
-            out.mail.push((to, mail));
-        }
-    }
-
-    /// Sends mail that is meant for the core of a client, where that is another member's.
-    fn send_member(&mut self, mail: Mail, out: &mut Outbox) {
-        match mail {
-            Mail::Core(ToCore::Answers(replies)) => {
-                self.send_orderer(ToOrderer::AnswerMembers(replies), out);
-            }
-            Mail::Core(ToCore::Returned(_, submission)) => {
-                let call = submission.origin().call;
-                self.send_orderer(ToOrderer::ReturnToMember(call), out);
-            }
-            other => unreachable!("{other:?} is for a core of this member"),
-        }
-    }
-
-    /// Whether this member is the only one.
-    pub(crate) fn is_alone(&self) -> bool {
-        !self.shared.has_others()
-    }
-
-    /// Sends mail to the orderer's core.
-    pub(crate) fn send_orderer(&mut self, mail: ToOrderer, out: &mut Outbox) {
-        self.send(Topology::ORDERER, Mail::Orderer(mail), out);
-    }
-
-    /// Sends mail to a shard.
-    pub(crate) fn send_shard(&mut self, shard: ShardId, mail: ToShard, out: &mut Outbox) {
-        self.send(self.topology.home(shard), Mail::Shard(shard, mail), out);
-    }
-
-    /// Sends mail to a core.
-    pub(crate) fn send_core(&mut self, core: CoreId, mail: ToCore, out: &mut Outbox) {
-        self.send(core, Mail::Core(mail), out);
-    }
-
-    /// Bytes that the quota has left; `None` if there is no quota.
-    pub(crate) fn quota_left(&self) -> Option<u64> {
-        let quota = self.config.quota_bytes?;
-        Some(quota.saturating_sub(self.shared.store_bytes()))
-    }
-
-    /// A shard of this core has applied something: moves V if that was the last to wait for.
-    /// The orderer's core has answers to release then, and hubs have events to match.
-    pub(crate) fn advance_visible(&mut self, out: &mut Outbox) {
-        let before = self.shared.visible();
-        if !self.shared.advance_visible() {
-            return;
-        }
-        let visible = self.shared.visible();
-        // A core that nothing concerns has to follow too, or the ring fills up behind it. It can
-        // pass what is visible and no more, so it is rung as V goes on: from half the ring on at
-        // every sixteenth batch.
-        let sixteenth = before / 16 != visible / 16;
-        let half = self.shared.ring_batches() / 2;
-        for core in self.topology.all_cores() {
-            let lags = sixteenth && visible.saturating_sub(self.shared.consumed(core)) >= half;
-            let due = core == Topology::ORDERER || lags || self.shared.wants_visible(core);
-            if core != self.core && due {
-                out.mail.push((core, Mail::Core(ToCore::Ring)));
-            }
-        }
-    }
-
-    /// Answers a call, wherever it was taken.
-    pub(crate) fn answer(&mut self, origin: Origin, reply: Reply, out: &mut Outbox) {
-        if origin.core == self.core {
-            out.replies.push((origin.call, reply));
-        } else {
-            self.send_core(origin.core, ToCore::Answers(vec![(origin.call, reply)]), out);
-        }
-    }
-}
 
 /// One executor's share of the member.
 #[derive(Debug)]
@@ -382,11 +96,11 @@ pub struct Core {
     watch_metrics: Arc<WatchMetrics>,
     submissions: Submissions,
     confirmations: Confirmations,
-    member_log: Option<Box<MemberLog>>,
+    replica: Option<Box<Replica>>,
 }
 
 impl Core {
-    /// A core of the placement. `starts` are those of all shards, by number; `member_log` goes to
+    /// A core of the placement. `starts` are those of all shards, by number; `replica` goes to
     /// the orderer's core.
     #[must_use]
     pub fn new(
@@ -395,9 +109,9 @@ impl Core {
         shared: Arc<Shared>,
         config: Arc<NodeConfig>,
         starts: &[ShardStart],
-        member_log: Option<MemberLog>,
+        replica: Option<Replica>,
     ) -> Core {
-        assert_eq!(member_log.is_some(), core == Topology::ORDERER, "the member's log on {core}");
+        assert_eq!(replica.is_some(), core == Topology::ORDERER, "the member's log on {core}");
         let shards = topology.shards_on(core).iter().map(|shard| {
             let shards = topology.router().shards();
             let settings = store::StoreSettings {
@@ -441,7 +155,7 @@ impl Core {
             watch_metrics,
             submissions: Submissions::default(),
             confirmations: Confirmations::default(),
-            member_log: member_log.map(Box::new),
+            replica: replica.map(Box::new),
         }
     }
 
@@ -453,8 +167,8 @@ impl Core {
 
     /// The orderer's part, if this core has it.
     #[must_use]
-    pub fn member_log(&self) -> Option<&MemberLog> {
-        self.member_log.as_deref()
+    pub fn replica(&self) -> Option<&Replica> {
+        self.replica.as_deref()
     }
 
     /// How many calls of this core wait for a leader.
@@ -466,16 +180,16 @@ impl Core {
     /// This member gives up its lead, if it has it. Another election follows.
     pub fn step_down(&mut self, now: Tick, out: &mut Outbox) {
         self.ctx.now = now;
-        if let Some(member_log) = &mut self.member_log {
-            member_log.step_down(&mut self.ctx, out);
+        if let Some(replica) = &mut self.replica {
+            replica.step_down(&mut self.ctx, out);
         }
     }
 
     /// Another member takes over the lead, if this one has it and another can.
     pub fn hand_over(&mut self, now: Tick) {
         self.ctx.now = now;
-        if let Some(member_log) = &mut self.member_log {
-            member_log.hand_over();
+        if let Some(replica) = &mut self.replica {
+            replica.hand_over();
         }
     }
 
@@ -491,8 +205,8 @@ impl Core {
 
     /// The process is told to stop: no more work of the core's own, and a stamp after the log.
     pub fn stop(&mut self) {
-        if let Some(member_log) = &mut self.member_log {
-            member_log.stop();
+        if let Some(replica) = &mut self.replica {
+            replica.stop();
         }
     }
 
@@ -508,7 +222,7 @@ impl Core {
             ("mail to itself", self.ctx.own.len()),
         ];
         held.extend(self.shards.iter().flat_map(Applier::held));
-        held.extend(self.member_log.iter().flat_map(|member_log| member_log.held()));
+        held.extend(self.replica.iter().flat_map(|replica| replica.held()));
         held.retain(|(_, count)| *count > 0);
         held
     }
@@ -530,8 +244,8 @@ impl Core {
         self.ctx.now = now;
         out.wake_at = None;
         out.more = false;
-        if let Some(member_log) = &mut self.member_log {
-            member_log.begin_step(&self.ctx);
+        if let Some(replica) = &mut self.replica {
+            replica.begin_step(&self.ctx);
         }
         while let Some(input) = inputs.pop_front() {
             self.input(input, out);
@@ -540,8 +254,8 @@ impl Core {
         for round in 0.. {
             self.confirmations.ask(&mut self.ctx, out);
             let mut moved = self.follow_ring(out);
-            if let Some(member_log) = &mut self.member_log {
-                moved |= member_log.advance(&mut self.ctx, out);
+            if let Some(replica) = &mut self.replica {
+                moved |= replica.advance(&mut self.ctx, out);
             }
             moved |= !self.ctx.own.is_empty();
             self.own_mail(out);
@@ -587,16 +301,16 @@ impl Core {
             Input::Greeted(greeting) => self.log_mut().greeted(greeting, out),
             Input::Lend(copy) => self.log_mut().lend(copy, out),
             Input::TakeBack(copy) => {
-                let member_log = self.member_log.as_mut().expect("only the first core has a log");
-                member_log.take_back(&mut self.ctx, copy, out);
+                let replica = self.replica.as_mut().expect("only the first core has a log");
+                replica.take_back(&mut self.ctx, copy, out);
             }
             Input::Connected(member) => {
                 let now = self.ctx.now;
                 self.log_mut().connected(member, now);
             }
             Input::Disconnected(member) => {
-                let member_log = self.member_log.as_mut().expect("only the first core has a log");
-                member_log.disconnected(&mut self.ctx, member, out);
+                let replica = self.replica.as_mut().expect("only the first core has a log");
+                replica.disconnected(&mut self.ctx, member, out);
             }
             Input::Disk(token, result) => self.log_mut().on_disk(token, result, out),
         }
@@ -715,8 +429,8 @@ impl Core {
 
     /// Takes what another member says.
     fn receive(&mut self, member: u64, message: PeerMessage, out: &mut Outbox) {
-        let member_log = self.member_log.as_mut().expect("only the first core has a log");
-        let call = member_log.receive(&mut self.ctx, member, message, out);
+        let replica = self.replica.as_mut().expect("only the first core has a log");
+        let call = replica.receive(&mut self.ctx, member, message, out);
         let Some(call) = call else { return };
         // Members place keys on shards of their own.
         let call = match call {
@@ -735,8 +449,8 @@ impl Core {
         self.submit(call, out);
     }
 
-    fn log_mut(&mut self) -> &mut MemberLog {
-        self.member_log.as_mut().expect("only the first core has a log")
+    fn log_mut(&mut self) -> &mut Replica {
+        self.replica.as_mut().expect("only the first core has a log")
     }
 
     fn shard(&mut self, shard: ShardId) -> (&mut Applier, &mut StepContext) {
@@ -751,16 +465,16 @@ impl Core {
                 role.mail(ctx, mail, out);
             }
             Mail::Orderer(ToOrderer::Snapshot(origin, ticket)) => {
-                let member_log = self.member_log.as_deref().expect("mail for the orderer's core");
-                let parts = (&mut self.reader, member_log);
+                let replica = self.replica.as_deref().expect("mail for the orderer's core");
+                let parts = (&mut self.reader, replica);
                 self.snapshot.ask(&mut self.ctx, parts, origin, &ticket, out);
             }
             Mail::Orderer(ToOrderer::Saved(number, saved)) => {
                 self.snapshot.saved(&mut self.ctx, &mut self.reader, number, saved, out);
             }
             Mail::Orderer(mail) => {
-                let member_log = self.member_log.as_mut().expect("mail for the orderer's core");
-                member_log.mail(&mut self.ctx, mail, out);
+                let replica = self.replica.as_mut().expect("mail for the orderer's core");
+                replica.mail(&mut self.ctx, mail, out);
             }
             Mail::Core(mail) => self.own(mail, out),
         }
@@ -877,9 +591,4 @@ impl Core {
         }
         out.more |= makes_room && self.ctx.core == Topology::ORDERER;
     }
-}
-
-/// Milliseconds without a leader until an election.
-fn election_ms(config: &NodeConfig) -> u64 {
-    config.tick_ms * config.election_ticks as u64
 }

@@ -61,7 +61,7 @@ impl Submissions {
     /// Refuses calls that have waited for as long as a request may take, just before their clients
     /// are told that their outcome is unknown. When the next one is due.
     pub(super) fn expire(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> Option<Tick> {
-        let timeout_ms = request_timeout_ms(super::election_ms(&ctx.config));
+        let timeout_ms = request_timeout_ms(ctx.config.election_ms());
         let wait_ms = timeout_ms.saturating_sub(LEADER_AWAITED_MARGIN_MS);
         while let Some((since, submission)) = self.waiting.pop_front() {
             let due = since.plus_ms(wait_ms);

@@ -12,8 +12,8 @@ use crate::base::shared::Shared;
 use crate::base::{CoreId, RaftIndex, ShardId, Tick};
 use crate::compactor::Mode;
 use crate::node::{
-    Boot, Core, Input, Mail, MemberLog, NodeConfig, Outbox, Ownership, PeerMessage, Refused,
-    SaveOp, ShardStart, Topology,
+    Boot, Core, Input, Mail, NodeConfig, Outbox, Ownership, PeerMessage, Refused, Replica, SaveOp,
+    ShardStart, Topology,
 };
 use crate::router::Router;
 use crate::shard::PageSizes;
@@ -272,7 +272,7 @@ impl Machine {
         let shared = Arc::new(Shared::with_ring(plan.cores, plan.shards, plan.ring));
         let node = Arc::new(plan.node.clone());
         let mut first = Outbox::default();
-        let leader = MemberLog::boot(boot, &node, &topology, now, &mut first);
+        let leader = Replica::boot(boot, &node, &topology, now, &mut first);
         let mut leader = Some(leader.expect("a log of this program's own format"));
         let mut stations = Vec::new();
         for core in (0..plan.cores).map(CoreId) {
@@ -303,8 +303,8 @@ impl Machine {
 
     /// The first core's own part.
     #[must_use]
-    pub fn member_log(&self) -> Option<&MemberLog> {
-        self.stations[0].core.member_log()
+    pub fn replica(&self) -> Option<&Replica> {
+        self.stations[0].core.replica()
     }
 
     /// What the first core's steps have left to be done, beside what is collected here.
@@ -315,7 +315,7 @@ impl Machine {
     /// Whether clients may come.
     #[must_use]
     pub fn is_open(&self) -> bool {
-        self.member_log().is_some_and(MemberLog::is_open)
+        self.replica().is_some_and(Replica::is_open)
     }
 
     /// The member gives up its lead. The core's next step says what follows.
@@ -337,7 +337,7 @@ impl Machine {
     /// Whether it has: everything durable, witnessed and answered.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
-        self.member_log().is_some_and(MemberLog::is_stopped)
+        self.replica().is_some_and(Replica::is_stopped)
     }
 
     /// What is held for work under way: nothing when the member rests.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ringbolt::base::shared::Shared;
 use ringbolt::base::{ShardId, Tick};
 use ringbolt::node::{
-    Boot, Core, Greeting, Input, MemberLog, Origin, Outbox, PeerMessage, Submission, Topology,
+    Boot, Core, Greeting, Input, Origin, Outbox, PeerMessage, Replica, Submission, Topology,
 };
 use ringbolt::router::Router;
 use ringbolt::sim::disk::SimLogDisk;
@@ -23,7 +23,7 @@ fn first_step(mut inputs: VecDeque<Input>) -> Vec<(u64, PeerMessage)> {
     let boot = Boot::recover(&disk, &pages, &plan.whose(false), plan.layout).expect("a start");
     let (starts, node) = (boot.starts.clone(), Arc::new(plan.node));
     let (topology, shared) = (Arc::new(Topology::new(1, Router::new(1, 1))), Shared::new(1, 1));
-    let log = MemberLog::boot(boot, &node, &topology, Tick(1), &mut out).expect("an empty log");
+    let log = Replica::boot(boot, &node, &topology, Tick(1), &mut out).expect("an empty log");
     let mut core = Core::new(Topology::ORDERER, topology, shared.into(), node, &starts, Some(log));
     core.step(Tick(1), &mut inputs, &mut out);
     out.peers

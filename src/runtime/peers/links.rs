@@ -327,7 +327,7 @@ impl Links {
 
     fn hello_to(&self, member: u64) -> Hello {
         let has_entries = self.event_loop.upgrade().is_some_and(|event_loop| {
-            event_loop.look(|core| core.member_log().is_some_and(|log| log.last_index().0 > 0))
+            event_loop.look(|core| core.replica().is_some_and(|log| log.last_index().0 > 0))
         });
         Hello { to: member, has_entries, ..self.setup.hello.clone() }
     }

@@ -8,7 +8,7 @@ use super::ServerContext;
 use super::store::note_damage;
 use crate::config::{Config, Scheme};
 use crate::log;
-use crate::node::{Core, MemberLog, Topology};
+use crate::node::{Core, Replica, Topology};
 use crate::runtime::core::event_loop::{EventLoop, Leaving};
 use crate::runtime::core::reactor::{self, sleep};
 use crate::runtime::net::acceptor::Acceptor;
@@ -106,7 +106,7 @@ pub(super) async fn lead(
         }
         if is_serving {
             event_loop.noticed().await;
-        } else if let Some(what) = event_loop.look(|core| core.member_log()?.awaited()) {
+        } else if let Some(what) = event_loop.look(|core| core.replica()?.awaited()) {
             if tell_at <= start.clock.now() {
                 (tell_at, has_waited) = (start.clock.now().plus_ms(WAITING_MS.1), true);
                 log!(Warn, "this member does not serve yet", "waits-for" => what);
@@ -209,15 +209,15 @@ fn announce(start: &ServerContext, config: &Config) {
 /// Lets another member lead, the log witness everything, and answers leave.
 async fn stop(start: &ServerContext, event_loop: &Rc<EventLoop>) {
     let log_says =
-        |ask: fn(&MemberLog) -> bool| event_loop.look(|core| core.member_log().is_some_and(ask));
-    if log_says(MemberLog::can_hand_over) {
+        |ask: fn(&Replica) -> bool| event_loop.look(|core| core.replica().is_some_and(ask));
+    if log_says(Replica::can_hand_over) {
         log!(Info, "leadership transfer starting");
         event_loop.with_core(|core| core.hand_over(start.clock.now()));
         let deadline = start.clock.now().plus_ms(HAND_OVER_MS);
-        while !log_says(MemberLog::follows) && start.clock.now() < deadline {
+        while !log_says(Replica::follows) && start.clock.now() < deadline {
             sleep(2).await;
         }
-        match log_says(MemberLog::follows) {
+        match log_says(Replica::follows) {
             true => log!(Info, "leadership transfer finished"),
             false => log!(Warn, "leadership transfer failed"),
         }
@@ -227,7 +227,7 @@ async fn stop(start: &ServerContext, event_loop: &Rc<EventLoop>) {
     event_loop.with_core(Core::stop);
     let deadline = start.clock.now().plus_ms(STOP_MS);
     loop {
-        let stopped = event_loop.look(|core| core.member_log().is_none_or(MemberLog::is_stopped));
+        let stopped = event_loop.look(|core| core.replica().is_none_or(Replica::is_stopped));
         let open = start.mailboxes.placement.connections();
         let late = start.clock.now() >= deadline || event_loop.halted().is_some();
         if late || (stopped && open == 0) {

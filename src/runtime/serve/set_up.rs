@@ -11,7 +11,7 @@ use crate::base::CoreId;
 use crate::config::{Config, WalSync};
 use crate::frontend::http::{PeerSite, Scope, Site};
 use crate::frontend::port::FrontendContext;
-use crate::node::{Core, MemberLog, Outbox};
+use crate::node::{Core, Outbox, Replica};
 use crate::runtime::auth::logins::{Passwords, Peers};
 use crate::runtime::core::event_loop::EventLoop;
 use crate::runtime::core::executor::{ReadySender, not_started};
@@ -69,20 +69,20 @@ fn set_up(
     first: Option<First>,
 ) -> Result<RunningCore, String> {
     let mut out = Outbox::default();
-    let (mut member_log, mut log, mut leads) = (None, None, None);
+    let (mut replica, mut log, mut leads) = (None, None, None);
     let (mut snapshot_writer, mut peer_port) = (None, None);
     if let Some(first) = first {
         let now = start.clock.now();
-        let booted = MemberLog::boot(first.boot, &start.node, &start.topology, now, &mut out);
+        let booted = Replica::boot(first.boot, &start.node, &start.topology, now, &mut out);
         let booted = booted.map_err(|error| format!("cannot start from the log: {error}"))?;
-        member_log = Some(booted);
+        replica = Some(booted);
         log = Some((first.wal_dir, first.config.wal_sync));
         (snapshot_writer, peer_port) = (Some(first.snapshot_writer), first.peers);
         leads = Some((first.ports, first.config));
     }
     let (topology, shared) = (Arc::clone(&start.topology), Arc::clone(&start.shared));
     let config = Arc::clone(&start.node);
-    let node = Core::new(core, topology, Arc::clone(&shared), config, &start.starts, member_log);
+    let node = Core::new(core, topology, Arc::clone(&shared), config, &start.starts, replica);
     let addresses = Peers::default();
     let event_loop = EventLoop::new(
         core,
@@ -120,8 +120,8 @@ fn publish_metrics(start: &ServerContext, core: CoreId, event_loop: &EventLoop) 
         let known = (node.watch_metrics(), node.metrics());
         let counted = &start.metrics.cores[usize::from(core.0)].node;
         counted.set(known).expect("a core is set up once");
-        if let Some(member_log) = node.member_log() {
-            let known = (member_log.lease_metrics(), member_log.metrics());
+        if let Some(replica) = node.replica() {
+            let known = (replica.lease_metrics(), replica.metrics());
             start.metrics.leader.set(known).expect("one core has the log");
         }
     });

@@ -10,7 +10,7 @@ use crate::base::members::Members;
 use crate::base::prng::Prng;
 use crate::base::shared::RingIndex;
 use crate::base::{CoreId, RaftIndex, ShardId, Term, Tick};
-use crate::node::{Boot, Greeting, Input, MemberLog};
+use crate::node::{Boot, Greeting, Input, Replica};
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::wal::Recovered;
 use crate::sim::disk::{CrashKind, SimLogDisk};
@@ -165,7 +165,7 @@ impl SimMember {
 
     pub(super) fn last_index(&self) -> RaftIndex {
         let stored = self.stored.as_ref().map(|log| log.last().index);
-        self.log().map(MemberLog::last_index).or(stored).unwrap_or_default()
+        self.log().map(Replica::last_index).or(stored).unwrap_or_default()
     }
 
     /// Whether it has a store and a log that it can vouch for, or has left.
@@ -186,13 +186,13 @@ impl SimMember {
         self.machine.as_mut().expect("a member that runs")
     }
 
-    pub(super) fn log(&self) -> Option<&MemberLog> {
-        self.machine.as_ref().and_then(Machine::member_log)
+    pub(super) fn log(&self) -> Option<&Replica> {
+        self.machine.as_ref().and_then(Machine::replica)
     }
 
     /// The term that it leads.
     pub(super) fn leading(&self) -> Option<Term> {
-        self.log().and_then(MemberLog::leading)
+        self.log().and_then(Replica::leading)
     }
 
     /// Whether it serves, has applied an entry, and holds nothing for any call.

@@ -6,13 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::MemberLog;
+use super::Replica;
 use crate::base::kv_hashes::KvHash;
 use crate::base::{Revision, Tick};
+use crate::node::PeerMessage;
 use crate::node::mail::{Origin, Submission, ToCore};
-use crate::node::members::PeerMessage;
 use crate::node::notice::{HashCheck, Notice};
-use crate::node::{Outbox, StepContext, Topology};
+use crate::node::{HashCheckSettings, Outbox, StepContext, Topology};
 use crate::wire::call::{Answer, CallId, Reply, Request};
 use crate::wire::etcdserverpb as pb;
 
@@ -22,17 +22,6 @@ const INITIAL_CHECK_MS: u64 = 10_000;
 const ANSWERS_MS: u64 = 600_000;
 /// Time for a member to reach the revision that it is asked about.
 const CATCH_UP_MS: u64 = 2_000;
-
-/// When members compare their hashes.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct HashCheckSettings {
-    /// At the start, before the member serves.
-    pub at_start: bool,
-    /// Time between two comparisons of the leader; 0: none.
-    pub period_ms: u64,
-    /// Time between two looks of the leader for a new compaction; 0: none.
-    pub compaction_period_ms: u64,
-}
 
 /// A comparison of this member that is under way.
 #[derive(Debug)]
@@ -65,7 +54,7 @@ impl HashChecks {
     }
 }
 
-impl MemberLog {
+impl Replica {
     /// Begins a comparison if one is due, and ends one that has all its answers.
     pub(super) fn check_hashes(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
         if self.hash_checks.comparison.is_none()

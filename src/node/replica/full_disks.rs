@@ -9,11 +9,11 @@
 
 use std::collections::BTreeMap;
 
-use super::MemberLog;
+use super::Replica;
 use crate::base::Tick;
-use crate::node::members::PeerMessage;
+use crate::node::PeerMessage;
 use crate::node::notice::Notice;
-use crate::node::{Outbox, StepContext, election_ms};
+use crate::node::{Outbox, StepContext};
 
 /// A disk counts as full for so long after an operation found no space. The log and checkpoints
 /// try again sooner than that.
@@ -34,7 +34,7 @@ impl FullDisks {
     }
 }
 
-impl MemberLog {
+impl Replica {
     /// An operation of this member found no space.
     pub(super) fn lacks_space(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
         let own = self.state.own;
@@ -56,7 +56,7 @@ impl MemberLog {
         member: u64,
         out: &mut Outbox,
     ) {
-        if self.full_disks.insert(member, ctx.now.plus_ms(election_ms(&ctx.config))) {
+        if self.full_disks.insert(member, ctx.now.plus_ms(ctx.config.election_ms())) {
             self.act_on_full_disks(ctx, out);
         }
     }

@@ -13,20 +13,20 @@
 //!
 //! Mail between two cores keeps its order, so no proposal of the old term follows `Closed`.
 
-use super::MemberLog;
+use super::Replica;
 use super::hand_over::HandOver;
 use crate::base::Term;
 use crate::base::batch::Batch;
 use crate::base::effect::Effect;
 use crate::base::reject::Reject;
+use crate::node::PeerMessage;
 use crate::node::leadership::Leadership;
 use crate::node::mail::{Submission, ToCore, ToOrderer};
-use crate::node::members::PeerMessage;
 use crate::node::notice::Notice;
-use crate::node::{Outbox, StepContext, Topology, election_ms};
+use crate::node::{Outbox, StepContext, Topology};
 use crate::orderer::Proposal;
 
-impl MemberLog {
+impl Replica {
     /// Notices that this member leads, or leads no more. True if anything changed.
     pub(super) fn follow_term(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
         let leading = self.orderer.leading();
@@ -67,7 +67,7 @@ impl MemberLog {
         }
         // Calls that require a leader wait through a hand-over or a quick election.
         if leader != 0 {
-            self.leader_expected_until = ctx.now.plus_ms(election_ms(&ctx.config) / 2);
+            self.leader_expected_until = ctx.now.plus_ms(ctx.config.election_ms() / 2);
         }
         let state = (term, ctx.now < self.leader_expected_until);
         if state != (ctx.shared.term(), ctx.shared.has_leader()) {
@@ -89,7 +89,7 @@ impl MemberLog {
         ctx.shared.open_counter_at(revision);
         self.ask_round();
         self.state.metrics.leads.set(1);
-        self.state.leases.lead(ctx.now, election_ms(&ctx.config));
+        self.state.leases.lead(ctx.now, ctx.config.election_ms());
         self.leadership = Some(Box::new(Leadership::open(&self.state, ctx, (term, revision))));
         for core in ctx.topology.all_cores() {
             ctx.send_core(core, ToCore::Open(term), out);

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{MemberLog, MemberMetrics, answer};
+use super::{MemberMetrics, Replica, answer};
 use crate::base::limits::COMPACTION_PATIENCE_NS;
 use crate::base::{CoreId, Revision, ShardId, Tick};
 use crate::node::mail::{ToCore, ToShard};
@@ -100,7 +100,7 @@ impl Pruning {
     }
 }
 
-impl MemberLog {
+impl Replica {
     /// A core holds no older read any more. When none does, the shards prune.
     pub(super) fn readers_released(
         &mut self,

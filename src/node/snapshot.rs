@@ -12,18 +12,16 @@
 //!
 //! Tests: buckets.rs, tests/crash.rs, tests/go/snapshot_test.go.
 
-mod buckets;
-
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 
 use super::mail::{Origin, ReadAsk, ReadId, ReadShare, ReadWhat, Saved, ToShard};
-use super::member_log::MemberLog;
 use super::members::described;
 use super::reader::Reader;
-use super::{Outbox, StepContext};
+use super::replica::Replica;
+use super::{Contents, Outbox, SaveAction, SaveOp, StepContext};
 use crate::base::limits::SNAPSHOT_IDLE_MS;
 use crate::base::record::Record;
 use crate::base::reject::Reject;
@@ -31,35 +29,10 @@ use crate::base::shared::RingIndex;
 use crate::base::{Revision, ShardId, Tick};
 use crate::wire::call::{Answer, SnapshotTicket};
 
-pub use buckets::{Bucket, Contents};
-
 /// Snapshots under way at a time. One more is refused.
 const SNAPSHOTS_MAX: usize = 2;
 /// Time between two checks whether a client still wants a snapshot.
 const SNAPSHOT_LOOK_MS: u64 = 1_000;
-
-/// Work for the keeper of the scratch files. It is done in order, and answered by
-/// [`Saved`](super::mail::ToOrderer::Saved), but for the last.
-#[derive(Debug)]
-pub struct SaveOp {
-    /// Of which snapshot.
-    pub number: u64,
-    /// What to do.
-    pub action: SaveAction,
-}
-
-/// What is done with a scratch file.
-#[derive(Debug)]
-pub enum SaveAction {
-    /// Keep these records, in whatever order they come.
-    Add(Vec<Arc<Record>>),
-    /// All records are there; this is what is beside them.
-    Seal(Box<Contents>),
-    /// Make the next part.
-    Part,
-    /// No client wants it any more.
-    End,
-}
 
 /// Snapshots under way.
 #[derive(Debug, Default)]
@@ -152,7 +125,7 @@ impl SnapshotBuilder {
     pub(super) fn ask(
         &mut self,
         ctx: &mut StepContext,
-        (reader, member_log): (&mut Reader, &MemberLog),
+        (reader, replica): (&mut Reader, &Replica),
         origin: Origin,
         ticket: &Arc<SnapshotTicket>,
         out: &mut Outbox,
@@ -180,7 +153,7 @@ impl SnapshotBuilder {
         reader.hold(ctx, held);
         let members = described(&ctx.shared.members());
         let directory = ctx.shared.directory();
-        let contents = Contents { kept: member_log.kept(), directory, members, compact };
+        let contents = Contents { kept: replica.kept(), directory, members, compact };
         self.begun += 1;
         let gathering = Gathering {
             at,

@@ -17,10 +17,10 @@
 
 use std::collections::BTreeMap;
 
-use super::MemberLog;
+use super::Replica;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::{RaftIndex, Term};
-use crate::node::members::PeerMessage;
+use crate::node::PeerMessage;
 use crate::node::{Boot, Greeting, Outbox};
 use crate::orderer::{Message, MessageKind};
 
@@ -95,7 +95,7 @@ impl Admission {
     }
 }
 
-impl MemberLog {
+impl Replica {
     /// A member says who it is, before anything else that it says in its present life.
     pub(in crate::node) fn greeted(&mut self, greeting: Greeting, out: &mut Outbox) {
         let is_fresh = self.admission.standing == AdmissionState::Fresh;

@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 
-use super::MemberLog;
+use super::Replica;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::{CoreId, RaftIndex};
 use crate::node::mail::ToCore;
@@ -44,7 +44,7 @@ impl Rounds {
     }
 }
 
-impl MemberLog {
+impl Replica {
     /// A core has reads that wait for a round.
     pub(super) fn await_round(&mut self, core: CoreId, number: u64) {
         if is_planted(Canary::LeaderReadsWithoutRound) && self.is_open() {

@@ -1,13 +1,13 @@
 //! What other members say to this one, and connections to them that come and go.
 
-use super::MemberLog;
+use super::Replica;
 use super::hand_over::HandOver;
 use crate::base::{RaftIndex, Tick};
+use crate::node::PeerMessage;
 use crate::node::mail::Submission;
-use crate::node::members::PeerMessage;
 use crate::node::{Outbox, StepContext};
 
-impl MemberLog {
+impl Replica {
     /// Takes what another member says. A call of its clients comes back: this core sends it on as
     /// those of its own clients.
     pub(in crate::node) fn receive(

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use super::MemberLog;
+use super::Replica;
 use crate::base::Tick;
 use crate::base::secret::Secret;
+use crate::node::PeerMessage;
 use crate::node::mail::{Origin, SharedToken};
-use crate::node::members::PeerMessage;
 use crate::node::{Outbox, StepContext};
 use crate::wire::auth::AuthAnswer;
 use crate::wire::call::Answer;
@@ -26,7 +26,7 @@ pub(super) struct SharedLogin {
     until: Tick,
 }
 
-impl MemberLog {
+impl Replica {
     pub(super) fn share_token(
         &mut self,
         origin: Origin,

@@ -7,7 +7,7 @@
 //! Meanwhile this member works as ever. The pages that later checkpoints replace take space until
 //! the copy has ended.
 
-use super::MemberLog;
+use super::Replica;
 use crate::node::mail::ToShard;
 use crate::node::{Outbox, StepContext};
 use crate::shard::pages::HeldPages;
@@ -45,7 +45,7 @@ impl Lending {
     }
 }
 
-impl MemberLog {
+impl Replica {
     /// A member wants to copy the store. Only one can at a time. It takes no quorum, since the
     /// members that would form one may be those that need a store.
     pub(in crate::node) fn lend(&mut self, copy: u64, out: &mut Outbox) {

@@ -37,12 +37,13 @@ use crate::base::record::Malformed;
 use crate::base::shared::RingIndex;
 use crate::base::{CoreId, RaftIndex, Term, Tick};
 use crate::lease::LeaseMetrics;
+use crate::node::PeerMessage;
 use crate::node::leadership::Leadership;
 use crate::node::mail::{Mail, Origin, ToCore};
 use crate::node::member_metrics::{Applied, MemberMetrics};
 use crate::node::member_state::{MemberState, SnapshotMeta};
-use crate::node::members::{ForwardedCalls, PeerCallers, PeerMessage};
-use crate::node::{Boot, NodeConfig, Outbox, StepContext, Topology, election_ms};
+use crate::node::members::{ForwardedCalls, PeerCallers};
+use crate::node::{Boot, NodeConfig, Outbox, StepContext, Topology};
 use crate::orderer::{Base, Committed, GroupConfig, Orderer, OrdererOutput, Prepared};
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::wal::{ChainPoint, Wal};
@@ -52,7 +53,7 @@ use admission::Admission;
 use checkpoints::Checkpoints;
 use full_disks::FullDisks;
 use hand_over::{HandOver, Movers};
-pub use hash_checks::HashCheckSettings;
+
 use hash_checks::HashChecks;
 use lending::Lending;
 use log_space::LogSpace;
@@ -86,7 +87,7 @@ struct PublishedBatch {
 
 /// The first core's own part.
 #[derive(Debug)]
-pub struct MemberLog {
+pub struct Replica {
     orderer: Orderer,
     /// What the group has brought about and is not dealt with.
     group: OrdererOutput,
@@ -139,7 +140,7 @@ pub struct MemberLog {
     stepped: Tick,
 }
 
-impl MemberLog {
+impl Replica {
     /// The part over a recovered log. Disk operations begin in `out`.
     ///
     /// # Errors
@@ -150,7 +151,7 @@ impl MemberLog {
         topology: &Topology,
         now: Tick,
         out: &mut Outbox,
-    ) -> Result<MemberLog, BootError> {
+    ) -> Result<Replica, BootError> {
         let router = topology.router();
         let oldest = boot.oldest().state;
         let state = MemberState::new(&boot, config, oldest.compact_revision, now);
@@ -175,7 +176,7 @@ impl MemberLog {
         let orderer = Orderer::recover(&group, hard_state, base, boot.entries, place)
             .map_err(BootError::Malformed)?;
         let wal = Wal::open(boot.layout, &boot.recovered, now, &mut out.disk);
-        Ok(MemberLog {
+        Ok(Replica {
             orderer,
             group: OrdererOutput::default(),
             wal,
@@ -552,7 +553,7 @@ impl MemberLog {
     /// their whole TTL again, as after a change of leader.
     pub(in crate::node) fn begin_step(&mut self, ctx: &StepContext) {
         let passed_ns = ctx.now.since(std::mem::replace(&mut self.stepped, ctx.now));
-        let election_ms = election_ms(&ctx.config);
+        let election_ms = ctx.config.election_ms();
         if passed_ns > election_ms.saturating_mul(1_000_000) && self.is_open() {
             self.state.leases.prolong(ctx.now, election_ms);
         }

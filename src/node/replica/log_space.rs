@@ -4,7 +4,7 @@
 //! checkpoint makes the segments free to be used again. While that is under way the log looks for
 //! no space itself, since it could take what the pages need.
 
-use super::MemberLog;
+use super::Replica;
 use crate::base::Tick;
 use crate::base::limits::LOG_SPACE_RETRY_MS;
 use crate::node::{Outbox, StepContext};
@@ -38,7 +38,7 @@ impl LogSpace {
     }
 }
 
-impl MemberLog {
+impl Replica {
     /// A shard's checkpoint found no space. The shard tries again.
     pub(super) fn checkpoint_failed(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
         self.log_space.has_failed = true;

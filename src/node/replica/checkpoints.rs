@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::MemberLog;
+use super::Replica;
 use crate::base::batch::Batch;
 use crate::base::block::BLOCK_BYTES;
 use crate::base::canary::{Canary, is_planted};
@@ -116,7 +116,7 @@ impl Checkpoints {
     }
 }
 
-impl MemberLog {
+impl Replica {
     /// Begins a checkpoint if one is due. True if it did.
     pub(super) fn begin_checkpoint(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
         // Within the replay of a start a shard may be ahead of what is published.

@@ -6,12 +6,12 @@
 //!     -> raft tells the member that has most of the log to take over
 //! ```
 
-use super::MemberLog;
+use super::Replica;
 use crate::base::Tick;
 use crate::base::reject::Reject;
 use crate::node::leadership::Leadership;
 use crate::node::mail::Origin;
-use crate::node::{Outbox, StepContext, election_ms};
+use crate::node::{Outbox, StepContext};
 use crate::orderer::Proposals;
 use crate::wire::call::Answer;
 
@@ -50,7 +50,7 @@ pub(super) struct Movers {
     origins: Vec<Origin>,
 }
 
-impl MemberLog {
+impl Replica {
     /// Lets a member take over because a client says so.
     pub(super) fn move_leader(
         &mut self,
@@ -126,14 +126,14 @@ impl MemberLog {
                     && !self.rounds.has_answers()
                     && self.orderer.uncommitted() == 0;
                 // A log that is full or stands still never takes the rest.
-                if is_settled || since.plus_ms(election_ms(&ctx.config)) < ctx.now {
+                if is_settled || since.plus_ms(ctx.config.election_ms()) < ctx.now {
                     self.end_hand_over();
                     self.begin_hand_over(ctx.now);
                 }
             }
             HandOver::Begun(since) => {
                 // The other member did not take over.
-                if since.plus_ms(election_ms(&ctx.config)) < ctx.now {
+                if since.plus_ms(ctx.config.election_ms()) < ctx.now {
                     self.step_down(ctx, out);
                 }
             }

@@ -1,0 +1,72 @@
+//! The settings of a member, as its cores see them.
+
+use crate::base::members::Members;
+use crate::config::Membership;
+use crate::shard::store;
+
+/// What is fixed for the whole process.
+#[derive(Clone, Debug)]
+pub struct NodeConfig {
+    /// This member's ID.
+    pub member: u64,
+    /// The members of the group, this member among them, until the log names the members.
+    pub founders: Members,
+    /// Bytes that the quota allows; `None`: no quota.
+    pub quota_bytes: Option<u64>,
+    /// Milliseconds between raft's ticks.
+    pub tick_ms: u64,
+    /// Ticks without a leader until an election.
+    pub election_ticks: usize,
+    /// How large log entries get.
+    pub entry_sizes: crate::orderer::EntrySizes,
+    /// Automatic compaction.
+    pub compaction: crate::compactor::Mode,
+    /// Milliseconds between automatic progress messages of a watcher.
+    pub progress_interval_ms: u64,
+    /// Bytes queued on a watch stream above which its watchers lag.
+    pub watch_stream_bytes: usize,
+    /// Bytes of a watch message from which on it is cut, for a watcher that asked for fragments.
+    pub watch_fragment_bytes: usize,
+    /// Records that one slice of a long read visits.
+    pub read_slice_records: usize,
+    /// Bytes of pages in memory, of all shards.
+    pub page_cache_bytes: usize,
+    /// Pages in memory of each shard however large they are.
+    pub page_cache_pages: usize,
+    /// Bytes of changes in memory that are not on pages yet, of all shards.
+    pub memtable_bytes: u64,
+    /// What changes of members are allowed.
+    pub membership: Membership,
+    /// When members compare their hashes.
+    pub hash_checks: HashCheckSettings,
+    /// Whether tokens are simple ones, which other members have to be told.
+    pub shares_tokens: bool,
+    /// Records, or bytes of log, after which a checkpoint is due.
+    pub checkpoint_behind: (u64, u64),
+    /// Pause between two slices of a checkpoint that has time.
+    pub checkpoint_pause_ns: u64,
+    /// Passes over all pages.
+    pub scrub: store::ScrubSettings,
+    /// Sizes of pages.
+    pub page_sizes: crate::shard::PageSizes,
+    /// Seed of everything that is chosen at random.
+    pub seed: u64,
+}
+
+impl NodeConfig {
+    /// Milliseconds without a leader until an election.
+    pub(super) fn election_ms(&self) -> u64 {
+        self.tick_ms * self.election_ticks as u64
+    }
+}
+
+/// When members compare their hashes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct HashCheckSettings {
+    /// At the start, before the member serves.
+    pub at_start: bool,
+    /// Time between two comparisons of the leader; 0: none.
+    pub period_ms: u64,
+    /// Time between two looks of the leader for a new compaction; 0: none.
+    pub compaction_period_ms: u64,
+}

@@ -1,0 +1,57 @@
+//! What the shards and reads of one core count.
+
+use crate::base::metrics::{Counter, Gauge, Histogram};
+
+/// What one core's shards and reads count.
+#[derive(Debug)]
+pub struct NodeMetrics {
+    /// Puts applied. What the log held at the start is not counted, here and below.
+    pub puts: Counter,
+    /// Bytes of their keys and values.
+    pub put_bytes: Counter,
+    /// Keys deleted.
+    pub deletes: Counter,
+    /// Transactions asked for on this core.
+    pub txns: Counter,
+    /// Ranges asked for on this core.
+    pub ranges: Counter,
+    /// Leases renewed by this core.
+    pub renewals: Counter,
+    /// Writes that failed because a leader was lost or missing.
+    pub failed_proposals: Counter,
+    /// Rounds that took long.
+    pub slow_rounds: Counter,
+    /// Reads whose round did not end in time.
+    pub unconfirmed_reads: Counter,
+    /// Reads that this core has under way.
+    pub reads: Gauge,
+    /// Versions forgotten after compactions.
+    pub forgotten: Counter,
+    /// Time that Hash took, by the ticks of its first and last step.
+    pub hashes: Histogram<15>,
+    /// The same of HashKV.
+    pub kv_hashes: Histogram<15>,
+    /// The same of snapshots that were taken to their end.
+    pub snapshots: Histogram<17>,
+}
+
+impl Default for NodeMetrics {
+    fn default() -> NodeMetrics {
+        NodeMetrics {
+            puts: Counter::default(),
+            put_bytes: Counter::default(),
+            deletes: Counter::default(),
+            txns: Counter::default(),
+            ranges: Counter::default(),
+            renewals: Counter::default(),
+            failed_proposals: Counter::default(),
+            slow_rounds: Counter::default(),
+            unconfirmed_reads: Counter::default(),
+            reads: Gauge::default(),
+            forgotten: Counter::default(),
+            hashes: Histogram::new(10_000_000),
+            kv_hashes: Histogram::new(10_000_000),
+            snapshots: Histogram::new(10_000_000),
+        }
+    }
+}

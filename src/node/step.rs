@@ -1,0 +1,209 @@
+//! What goes into a step of a core, what comes out of it, and what its parts share meanwhile.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::config::NodeConfig;
+use super::mail::{Mail, Origin, SharedToken, ToCore, ToOrderer, ToShard};
+use super::member_metrics::Applied;
+use super::node_metrics::NodeMetrics;
+use super::notice::Notice;
+use super::peer_message::{Greeting, PeerMessage};
+use super::topology::Topology;
+use super::work::{PasswordWork, SaveOp};
+use crate::base::members::Members;
+use crate::base::shared::Shared;
+use crate::base::{CoreId, ShardId, Tick};
+use crate::shard::disk::{DiskFault, Token};
+use crate::shard::pages::{self, HeldPages};
+use crate::shard::wal::LogOp;
+use crate::wire::auth::Caller;
+use crate::wire::call::{CallId, Reply, Request, WatchMessage};
+
+/// What reaches a core.
+#[derive(Debug)]
+pub enum Input {
+    /// A client's call, or one message of its watch stream.
+    Call(CallId, Caller, Request),
+    /// The client is gone, or has ended its stream.
+    Gone(CallId),
+    /// So many bytes of a watch stream's messages have left.
+    Drained(CallId, usize),
+    /// Mail from a core.
+    Mail(CoreId, Mail),
+    /// What another member says; only the first core takes any.
+    Peer(u64, PeerMessage),
+    /// A member says who it is; only the first core hears of it, and of the next two.
+    Greeted(Greeting),
+    /// A connection to a member is made.
+    Connected(u64),
+    /// The connection to a member broke. What was sent on it may be lost.
+    Disconnected(u64),
+    /// Another member wants to copy the store. The copy has this number.
+    Lend(u64),
+    /// That copy has ended, or was given up.
+    TakeBack(u64),
+    /// An operation of the log has ended.
+    Disk(u64, Result<(), DiskFault>),
+    /// A read of a shard's page file has ended: its bytes.
+    PageRead(ShardId, Token, Result<Bytes, DiskFault>),
+    /// Any other operation of a shard's page file has ended.
+    PageDone(ShardId, Token, Result<(), DiskFault>),
+}
+
+/// What a step leaves to be done. The caller owns it, empties it and hands it in again.
+#[derive(Debug, Default)]
+pub struct Outbox {
+    /// Answers to calls of this core.
+    pub replies: Vec<(CallId, Reply)>,
+    /// Messages to watch streams of this core.
+    pub watch: Vec<(CallId, WatchMessage)>,
+    /// Passwords to be hashed elsewhere, after which their calls come in again.
+    pub passwords: Vec<PasswordWork>,
+    /// Mail to other cores, in order.
+    pub mail: Vec<(CoreId, Mail)>,
+    /// Messages to other members; only the orderer's core has any.
+    pub peers: Vec<(u64, PeerMessage)>,
+    /// Operations of the log; only the orderer's core has any.
+    pub disk: Vec<LogOp>,
+    /// Operations of page files, of shards that are at home on this core.
+    pub pages: Vec<(ShardId, pages::PageOp)>,
+    /// Work on scratch files of snapshots; only the orderer's core has any.
+    pub saves: Vec<SaveOp>,
+    /// Batches that became visible in this step; only the orderer's core has any.
+    pub applied: Vec<Applied>,
+    /// What members may copy, by the number of the copy. `None`: not now.
+    pub lent: Vec<(u64, Option<Vec<HeldPages>>)>,
+    /// The members of the group, if that has changed: whom to connect to.
+    pub members: Option<Arc<Members>>,
+    /// The other members no longer have the entries that this one needs: it has to copy a store.
+    pub lacks_entries: bool,
+    /// The member cannot go on: a fault of the machine, in a sentence.
+    pub halt: Option<String>,
+    /// That fault is a damaged page, so another member's store would help.
+    pub is_damaged: bool,
+    /// The member has become lost, or is no longer. This has to be durable before any operation of
+    /// the log begins and before any message leaves.
+    pub is_lost: Option<bool>,
+    /// Tokens of logins at other members. They have to count before any message leaves.
+    pub tokens: Vec<SharedToken>,
+    /// Events for the log.
+    pub notices: Vec<Notice>,
+    /// Step again at this tick though nothing arrives.
+    pub wake_at: Option<Tick>,
+    /// Step again at once: there is more to do than one step takes on.
+    pub more: bool,
+}
+
+impl Outbox {
+    pub(super) fn wake(&mut self, at: Tick) {
+        self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
+    }
+}
+
+/// What a core's parts share during a step.
+#[derive(Debug)]
+pub(crate) struct StepContext {
+    pub(crate) core: CoreId,
+    pub(crate) now: Tick,
+    pub(crate) topology: Arc<Topology>,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) config: Arc<NodeConfig>,
+    pub(crate) metrics: Arc<NodeMetrics>,
+    /// Mail to this very core, delivered within the step.
+    pub(crate) own: VecDeque<Mail>,
+}
+
+impl StepContext {
+    /// Sends mail, to this core too.
+    pub(crate) fn send(&mut self, to: CoreId, mail: Mail, out: &mut Outbox) {
+        if to == Topology::MEMBERS {
+            return self.send_member(mail, out);
+        }
+        if to == Topology::ITSELF {
+            // A call of its own that found no leader is dropped.
+            if let Mail::Core(ToCore::Answers(replies)) = mail {
+                self.send_orderer(ToOrderer::AnswerItself(replies), out);
+            }
+            return;
+        }
+        if to == self.core {
+            self.own.push_back(mail);
+        } else {
+            out.mail.push((to, mail));
+        }
+    }
+
+    /// Sends mail that is meant for the core of a client, where that is another member's.
+    fn send_member(&mut self, mail: Mail, out: &mut Outbox) {
+        match mail {
+            Mail::Core(ToCore::Answers(replies)) => {
+                self.send_orderer(ToOrderer::AnswerMembers(replies), out);
+            }
+            Mail::Core(ToCore::Returned(_, submission)) => {
+                let call = submission.origin().call;
+                self.send_orderer(ToOrderer::ReturnToMember(call), out);
+            }
+            other => unreachable!("{other:?} is for a core of this member"),
+        }
+    }
+
+    /// Whether this member is the only one.
+    pub(crate) fn is_alone(&self) -> bool {
+        !self.shared.has_others()
+    }
+
+    /// Sends mail to the orderer's core.
+    pub(crate) fn send_orderer(&mut self, mail: ToOrderer, out: &mut Outbox) {
+        self.send(Topology::ORDERER, Mail::Orderer(mail), out);
+    }
+
+    /// Sends mail to a shard.
+    pub(crate) fn send_shard(&mut self, shard: ShardId, mail: ToShard, out: &mut Outbox) {
+        self.send(self.topology.home(shard), Mail::Shard(shard, mail), out);
+    }
+
+    /// Sends mail to a core.
+    pub(crate) fn send_core(&mut self, core: CoreId, mail: ToCore, out: &mut Outbox) {
+        self.send(core, Mail::Core(mail), out);
+    }
+
+    /// Bytes that the quota has left; `None` if there is no quota.
+    pub(crate) fn quota_left(&self) -> Option<u64> {
+        let quota = self.config.quota_bytes?;
+        Some(quota.saturating_sub(self.shared.store_bytes()))
+    }
+
+    /// A shard of this core has applied something: moves V if that was the last to wait for.
+    /// The orderer's core has answers to release then, and hubs have events to match.
+    pub(crate) fn advance_visible(&mut self, out: &mut Outbox) {
+        let before = self.shared.visible();
+        if !self.shared.advance_visible() {
+            return;
+        }
+        let visible = self.shared.visible();
+        // A core that nothing concerns has to follow too, or the ring fills up behind it. It can
+        // pass what is visible and no more, so it is rung as V goes on: from half the ring on at
+        // every sixteenth batch.
+        let sixteenth = before / 16 != visible / 16;
+        let half = self.shared.ring_batches() / 2;
+        for core in self.topology.all_cores() {
+            let lags = sixteenth && visible.saturating_sub(self.shared.consumed(core)) >= half;
+            let due = core == Topology::ORDERER || lags || self.shared.wants_visible(core);
+            if core != self.core && due {
+                out.mail.push((core, Mail::Core(ToCore::Ring)));
+            }
+        }
+    }
+
+    /// Answers a call, wherever it was taken.
+    pub(crate) fn answer(&mut self, origin: Origin, reply: Reply, out: &mut Outbox) {
+        if origin.core == self.core {
+            out.replies.push((origin.call, reply));
+        } else {
+            self.send_core(origin.core, ToCore::Answers(vec![(origin.call, reply)]), out);
+        }
+    }
+}
