@@ -54,6 +54,17 @@ impl fmt::Display for LogPosition {
     }
 }
 
+/// Bytes of a segment file. Offset and length are multiples of 4 KiB.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogSpan {
+    /// The file.
+    pub segment: SegmentId,
+    /// Bytes from its start.
+    pub offset: u64,
+    /// How many bytes.
+    pub len: u64,
+}
+
 /// One operation with its token. Operations of different tokens may run and end in any order.
 #[derive(Debug)]
 pub struct LogOp {

@@ -39,7 +39,7 @@
 
 use std::fmt;
 
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 
 use crate::base::block::{BLOCK_BYTES, Blocks};
 use crate::base::limits::{COUNT_MAX, ENTRY_BYTES_MAX, ENTRY_EFFECTS_MAX};
@@ -308,6 +308,16 @@ impl VerifiedHeader {
     pub fn frame_len(&self) -> u64 {
         padded(self.len() + self.payload_len)
     }
+
+    /// Cuts the frame's whole payload into chunks. `None`: a chunk is damaged.
+    #[must_use]
+    pub fn chunks(&self, mut payload: Bytes) -> Option<Chunks> {
+        let chunk = |&(len, crc): &(u32, u32)| {
+            let chunk = payload.split_to(len as usize);
+            (crc32c::crc32c(&chunk) == crc).then_some((chunk, crc))
+        };
+        self.table.iter().map(chunk).collect()
+    }
 }
 
 impl fmt::Display for HardState {
@@ -341,8 +351,6 @@ const fn padded(len: usize) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
 
     fn place() -> FrameAddress {

@@ -15,7 +15,6 @@ use std::collections::VecDeque;
 
 use crate::base::RaftIndex;
 use crate::base::block::Blocks;
-use crate::base::limits::WAL_SEGMENTS_SPARE;
 
 use super::disk::{LogAction, LogFault, LogOp, SegmentId};
 use super::scan::SegmentState;
@@ -37,6 +36,10 @@ pub(super) struct Released {
     pub(super) base: u64,
     /// Sequence of the newest frame that is durable: it holds the newest hard state.
     pub(super) newest_durable: u64,
+    /// Segments with entries after this one are held for other members.
+    pub(super) held_after: RaftIndex,
+    /// Released segments that are kept to be used again.
+    pub(super) spare_max: usize,
 }
 
 #[derive(Debug)]
@@ -45,6 +48,8 @@ struct Full {
     len: u64,
     /// Sequence of its last frame.
     newest: u64,
+    /// No live entry in it has a higher index.
+    last_index: RaftIndex,
 }
 
 #[derive(Debug)]
@@ -54,6 +59,7 @@ struct Current {
     /// Where the next frame goes.
     offset: u64,
     newest: u64,
+    last_index: RaftIndex,
 }
 
 /// What is done to the lane's files beside writing frames.
@@ -87,7 +93,7 @@ pub(super) type WriteFrames = Vec<(Option<RaftIndex>, u64)>;
 /// One write on its way to disk.
 #[derive(Debug)]
 pub(super) struct LaneWrite {
-    token: Token,
+    pub(super) token: Token,
     segment: u64,
     pub(super) frames: WriteFrames,
     /// The hard state that its frames carry.
@@ -144,11 +150,12 @@ impl Lane {
         };
         let last_used = found.iter().rposition(|segment| segment.newest > 0);
         for (at, segment) in found.iter().enumerate() {
-            let SegmentState { len, end, newest, id: SegmentId { sequence, .. } } = *segment;
+            let SegmentState { len, end, newest, last_index, id: SegmentId { sequence, .. } } =
+                *segment;
             if is_retired || last_used.is_some_and(|last| at < last) {
-                lane.full.push_back(Full { sequence, len, newest });
+                lane.full.push_back(Full { sequence, len, newest, last_index });
             } else if last_used == Some(at) {
-                lane.current = Some(Current { sequence, len, offset: end, newest });
+                lane.current = Some(Current { sequence, len, offset: end, newest, last_index });
             } else if len == segment_bytes && lane.unprepared.is_empty() {
                 // A full length says that every block was written; recovery synced the file.
                 lane.ready.push_back(sequence);
@@ -211,6 +218,8 @@ impl Lane {
         current.offset += blocks.padded_len() as u64;
         self.write_bytes = (7 * self.write_bytes + blocks.padded_len() as u64) / 8;
         current.newest = frames.last().map_or(current.newest, |(_, sequence)| *sequence);
+        let indexes = frames.iter().filter_map(|(index, _)| *index);
+        current.last_index = indexes.fold(current.last_index, RaftIndex::max);
         self.writes.push(LaneWrite { token, segment: current.sequence, frames, hard_state });
         let segment = SegmentId { lane: self.id, sequence: current.sequence };
         out.push(LogOp { token, segment, action: LogAction::Write { offset, blocks } });
@@ -305,7 +314,7 @@ impl Lane {
             return;
         }
         let spare = self.full.iter().take_while(|full| self.is_released(full, released)).count();
-        let spare_max = if self.is_retired { 0 } else { WAL_SEGMENTS_SPARE };
+        let spare_max = if self.is_retired { 0 } else { released.spare_max };
         let wants_one = !self.is_retired && self.ready.len() < SEGMENTS_AHEAD;
         let is_blank = self.unprepared.is_empty() || self.is_out_of_space;
         let oldest = self.full.front().filter(|_| spare > 0);
@@ -327,7 +336,18 @@ impl Lane {
         self.start(oldest.sequence, work, tokens, out);
     }
 
+    /// Length and highest index of each segment that only other members need, the oldest first.
+    pub(super) fn held(&self, released: Released) -> impl Iterator<Item = (u64, RaftIndex)> {
+        let rest = self.full.iter().skip_while(move |full| self.is_released(full, released));
+        let held = rest.take_while(move |full| self.is_covered(full, released));
+        held.map(|full| (full.len, full.last_index))
+    }
+
     fn is_released(&self, full: &Full, released: Released) -> bool {
+        full.last_index <= released.held_after && self.is_covered(full, released)
+    }
+
+    fn is_covered(&self, full: &Full, released: Released) -> bool {
         full.newest <= released.base
             && full.newest < released.newest_durable
             && self.writes.iter().all(|write| write.segment != full.sequence)
@@ -382,9 +402,10 @@ impl Lane {
         let Some(sequence) = self.ready.pop_front() else {
             return;
         };
-        if let Some(Current { sequence, len, newest, .. }) = self.current.take() {
-            self.full.push_back(Full { sequence, len, newest });
+        if let Some(Current { sequence, len, newest, last_index, .. }) = self.current.take() {
+            self.full.push_back(Full { sequence, len, newest, last_index });
         }
-        self.current = Some(Current { sequence, len: self.segment_bytes, offset: 0, newest: 0 });
+        let (len, last_index) = (self.segment_bytes, RaftIndex(0));
+        self.current = Some(Current { sequence, len, offset: 0, newest: 0, last_index });
     }
 }

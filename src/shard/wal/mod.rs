@@ -29,6 +29,7 @@
 mod chain;
 mod disk;
 mod frame;
+mod held;
 mod lane;
 mod recovery;
 mod scan;
@@ -38,18 +39,21 @@ mod tests;
 use crate::base::block::{BLOCK_BYTES, BlockPool, Blocks};
 use crate::base::limits::{
     SEGMENT_BYTES, SEGMENT_BYTES_MAX, WAL_DEPTH_MAX, WAL_LANES_MAX, WAL_RUN_BYTES_MAX,
+    WAL_SEGMENTS_SPARE,
 };
 use crate::base::log::{Chunks, Entry, HardState, Unwritten};
 use crate::base::{RaftIndex, Term, Tick};
 use crate::shard::disk::{DiskFault, Token, TokenCounter};
 
 pub use chain::ChainPoint;
-pub use disk::{LogAction, LogFault, LogOp, LogPosition, Medium, SegmentId};
+pub use disk::{LogAction, LogFault, LogOp, LogPosition, LogSpan, Medium, SegmentId};
 pub use frame::FRAME_BYTES_MAX;
-pub use recovery::{Corrupt, LogExpectation, LogVerdict, Recovered, recover};
+pub use held::{FrameIndex, Retention};
+pub use recovery::{Corrupt, LogExpectation, LogVerdict, Recovered, recover, recover_intact_part};
 
 use chain::LogChain;
 use frame::{FrameAddress, FrameHeader, FrameKind, frame_len};
+use held::FramePlace;
 use lane::{Lane, LaneCompletion, Released};
 
 /// An idle leader stamps `durable_upto` this long after its last batch.
@@ -82,6 +86,9 @@ pub struct Wal {
     lanes: Vec<Lane>,
     /// The live entries, and whether each is on disk.
     chain: LogChain<bool>,
+    frames: FrameIndex,
+    /// What is held for other members. Its first entry only moves forward.
+    retention: Retention,
     durable: RaftIndex,
     /// The highest `durable_upto` that a frame of this log carries.
     stamped: RaftIndex,
@@ -103,6 +110,18 @@ impl Wal {
     /// without segments has no free lane until the first is filled with zeros.
     #[must_use]
     pub fn open(layout: Layout, recovered: &Recovered, now: Tick, out: &mut Vec<LogOp>) -> Wal {
+        Wal::open_retaining(layout, Retention::default(), recovered, now, out)
+    }
+
+    /// Opens a log that holds entries for other members.
+    #[must_use]
+    pub fn open_retaining(
+        layout: Layout,
+        retention: Retention,
+        recovered: &Recovered,
+        now: Tick,
+        out: &mut Vec<LogOp>,
+    ) -> Wal {
         let Layout { lanes, depth, segment_bytes } = layout;
         assert!((1..=WAL_LANES_MAX).contains(&lanes), "a log of {lanes} lanes was asked for");
         assert!((1..=WAL_DEPTH_MAX).contains(&depth), "a depth of {depth} was asked for");
@@ -127,6 +146,13 @@ impl Wal {
             durable: chain.last().index,
             stamped: recovered.witnessed,
             stamp_max: None,
+            frames: FrameIndex::new(
+                recovered.data_dir,
+                chain.base(),
+                &recovered.places,
+                &recovered.lanes,
+            ),
+            retention,
             chain,
             hard_state: recovered.hard_state,
             newest_durable: (recovered.newest, recovered.hard_state),
@@ -136,7 +162,7 @@ impl Wal {
             last_append: now,
             fault: None,
         };
-        wal.submit_pending(out);
+        wal.retain(retention, out);
         wal
     }
 
@@ -270,6 +296,12 @@ impl Wal {
         self.lanes.iter().all(|lane| lane.writes.is_empty())
     }
 
+    /// The oldest write in flight.
+    #[must_use]
+    pub fn oldest_write(&self) -> Option<Token> {
+        self.lanes.iter().flat_map(|lane| &lane.writes).map(|write| write.token).min()
+    }
+
     /// Whether a segment could not be made for want of space. Writes go on while the others
     /// last, so that there is time to raise an alarm.
     #[must_use]
@@ -290,7 +322,51 @@ impl Wal {
     pub fn release(&mut self, upto: RaftIndex, out: &mut Vec<LogOp>) {
         assert!(upto <= self.durable, "the log was released up to {upto}, beyond what is durable");
         self.chain.rebase(upto);
+        self.retain(self.retention, out);
+    }
+
+    /// Says what is held for other members from now on. Released entries do not come back.
+    pub fn retain(&mut self, retention: Retention, out: &mut Vec<LogOp>) {
+        let base = self.chain.base().index;
+        let unheld = if retention.bytes_max == 0 { base } else { RaftIndex(0) };
+        let after = retention.after.max(self.retention.after).max(unheld);
+        self.retention = Retention { after, ..retention };
+        while self.held_bytes() > retention.bytes_max {
+            let oldest = self.lanes.iter().filter_map(|lane| lane.held(self.released()).next());
+            self.retention.after = oldest.map(|(_, index)| index).min().expect("a held segment");
+        }
+        self.frames.forget(self.retention.after.min(base));
         self.submit_pending(out);
+    }
+
+    /// Gives up reading the entries up to this one, which is committed: its frame is damaged.
+    pub fn give_up(&mut self, upto: RaftIndex) {
+        self.frames.forget(upto);
+        self.retention.after = self.retention.after.max(upto);
+    }
+
+    /// Bytes of the segments that only other members need.
+    #[must_use]
+    pub fn held_bytes(&self) -> u64 {
+        self.lanes.iter().flat_map(|lane| lane.held(self.released())).map(|(len, _)| len).sum()
+    }
+
+    /// No entry up to this one can be read, even after the index has grown.
+    #[must_use]
+    pub fn unheld(&self) -> RaftIndex {
+        let oldest = self.frames.oldest();
+        self.frames.older_segment().map_or(oldest, |_| self.retention.after.min(oldest))
+    }
+
+    /// Finds entries in the files.
+    #[must_use]
+    pub fn frames(&self) -> &FrameIndex {
+        &self.frames
+    }
+
+    /// The index of the files, to extend it.
+    pub fn frames_mut(&mut self) -> &mut FrameIndex {
+        &mut self.frames
     }
 
     /// Tries again to make segments that there was no space for.
@@ -314,6 +390,7 @@ impl Wal {
     /// Drops every entry: the log goes on after `point`.
     pub fn reset(&mut self, point: ChainPoint, out: &mut Vec<LogOp>) {
         self.chain = LogChain::new(point);
+        self.frames = FrameIndex::new(self.data_dir, point, &[], &Default::default());
         self.durable = point.index;
         self.stamped = point.index;
         self.stamp_max = None;
@@ -345,7 +422,7 @@ impl Wal {
         entry: Entry,
         blocks: &mut Blocks,
     ) -> (Option<RaftIndex>, u64) {
-        let Entry { index, term, chunks } = entry;
+        let (len, Entry { index, term, chunks }) = (frame_len(&entry), entry);
         let before = index.0.checked_sub(1).and_then(|before| self.chain.point(RaftIndex(before)));
         let Some(before) = before else {
             let last = self.chain.last().index;
@@ -363,6 +440,7 @@ impl Wal {
         sealed.write(blocks);
         let (checksum, sequence) = (sealed.checksum, head.sequence);
         self.chain.put(ChainPoint { index, term, checksum, sequence }, false);
+        self.frames.put(index, FramePlace::new(term, place.segment, place.offset, len));
         (Some(index), sequence)
     }
 
@@ -419,13 +497,22 @@ impl Wal {
         }
     }
 
+    fn released(&self) -> Released {
+        let Retention { after, bytes_max, frees_space } = self.retention;
+        Released {
+            base: self.chain.base().sequence,
+            newest_durable: self.newest_durable.0,
+            held_after: if bytes_max == 0 { RaftIndex(u64::MAX) } else { after },
+            spare_max: if frees_space { 0 } else { WAL_SEGMENTS_SPARE },
+        }
+    }
+
     fn submit_pending(&mut self, out: &mut Vec<LogOp>) {
         // Another file after one that could not be made would leave a gap for the next start.
         if self.fault.is_some() {
             return;
         }
-        let base = self.chain.base().sequence;
-        let released = Released { base, newest_durable: self.newest_durable.0 };
+        let released = self.released();
         for lane in &mut self.lanes {
             lane.submit_pending(released, &mut self.tokens, out);
         }

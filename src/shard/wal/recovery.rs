@@ -43,6 +43,7 @@ use crate::base::limits::WAL_LANES_MAX;
 use super::chain::{ChainPoint, LogChain};
 use super::disk::{LogPosition, Medium, SegmentId};
 use super::frame::{self, FrameHeader, FrameKind};
+use super::held::FramePlace;
 use super::scan::{FoundFrame, LaneScan, ScanStop, SegmentState};
 use crate::base::log::{Chunks, Entry, HardState};
 use crate::shard::disk::{DiskFault, NO_START, REMEDY};
@@ -85,6 +86,8 @@ pub struct Recovered {
     pub log_bytes: u64,
     pub(super) data_dir: u128,
     pub(super) chain: LogChain<()>,
+    /// The frame of each entry.
+    pub(super) places: Vec<FramePlace>,
     pub(super) witnessed: RaftIndex,
     /// The newest frame found; 0 if there is none.
     pub(super) newest: u64,
@@ -154,11 +157,25 @@ pub enum Corrupt {
 /// # Errors
 /// [`Corrupt`] when an entry is missing that was durable, or when that cannot be ruled out.
 pub fn recover(medium: &dyn Medium, known: &LogExpectation) -> Result<Recovered, Corrupt> {
+    let (recovered, damage) = recover_intact_part(medium, known)?;
+    damage.map_or(Ok(recovered), Err)
+}
+
+/// Reads the log up to its first damage, and names that damage. The member may have acknowledged
+/// entries after it. Their frames stay on disk until a checkpoint covers a newer frame.
+///
+/// # Errors
+/// [`Corrupt`] when the files cannot be read or are of another format.
+pub fn recover_intact_part(
+    medium: &dyn Medium,
+    known: &LogExpectation,
+) -> Result<(Recovered, Option<Corrupt>), Corrupt> {
     let on_directory = |cause| Corrupt::Unreadable { at: None, cause };
     medium.settle().map_err(on_directory)?;
     let files = by_lane(medium.segments().map_err(on_directory)?)?;
     let scan = |files: &Vec<_>| LaneScan::new(medium, known.data_dir, known.base.sequence, files);
     let mut scans = files.values().map(scan).collect::<Result<Vec<_>, _>>()?;
+    let gap = scans.iter().find_map(LaneScan::gap).map(|segment| Corrupt::Gap { segment });
     let mut heads = Vec::with_capacity(scans.len());
     for scan in &mut scans {
         heads.push(scan.next()?);
@@ -177,10 +194,11 @@ pub fn recover(medium: &dyn Medium, known: &LogExpectation) -> Result<Recovered,
             merge.take(found);
         }
     }
-    merge.finish(known, &scans)
+    let damage = gap.or_else(|| merge.damage(known, &scans));
+    Ok((merge.finish(known, &scans), damage))
 }
 
-/// Files by lane, each lane's by sequence and without a gap.
+/// Files by lane, each lane's by sequence.
 fn by_lane(
     mut files: Vec<(SegmentId, u64)>,
 ) -> Result<BTreeMap<u16, Vec<(SegmentId, u64)>>, Corrupt> {
@@ -190,20 +208,14 @@ fn by_lane(
         if id.lane >= WAL_LANES_MAX {
             return Err(Corrupt::Lanes { segment: id });
         }
-        let lane = lanes.entry(id.lane).or_default();
-        if let Some((last, _)) = lane.last()
-            && last.sequence + 1 != id.sequence
-        {
-            return Err(Corrupt::Gap { segment: SegmentId { sequence: last.sequence + 1, ..id } });
-        }
-        lane.push((id, len));
+        lanes.entry(id.lane).or_default().push((id, len));
     }
     Ok(lanes)
 }
 
 /// The log as taken so far.
 struct LaneMerge {
-    chain: LogChain<Chunks>,
+    chain: LogChain<(Chunks, FramePlace)>,
     hard_state: HardState,
     newest: u64,
     /// Sequence of the last live entry.
@@ -269,7 +281,8 @@ impl LaneMerge {
             checksum: found.checksum,
             sequence: head.sequence,
         };
-        self.chain.put(point, chunks);
+        let LogPosition { segment, offset } = found.location;
+        self.chain.put(point, (chunks, FramePlace::new(head.term, segment, offset, found.len)));
         self.accepted = head.sequence;
         self.witnessed = self.witnessed.min(RaftIndex(head.index.0 - 1));
         self.doubt = None;
@@ -288,17 +301,14 @@ impl LaneMerge {
         }
     }
 
-    fn finish(
-        mut self,
-        known: &LogExpectation,
-        scans: &[LaneScan<'_>],
-    ) -> Result<Recovered, Corrupt> {
+    fn damage(&self, known: &LogExpectation, scans: &[LaneScan<'_>]) -> Option<Corrupt> {
         if known.is_used && self.newest == 0 {
-            return Err(Corrupt::Empty);
+            return Some(Corrupt::Empty);
         }
-        if let Some((durable_upto, witness)) = self.doubt {
-            return Err(self.missing(durable_upto, witness, scans));
-        }
+        self.doubt.map(|(durable_upto, witness)| self.missing(durable_upto, witness, scans))
+    }
+
+    fn finish(mut self, known: &LogExpectation, scans: &[LaneScan<'_>]) -> Recovered {
         let torn = scans.iter().filter_map(|scan| scan.damage).find_map(|damage| {
             let is_news = damage.next.is_none_or(|next| next > self.accepted);
             is_news.then_some(damage.location)
@@ -316,25 +326,27 @@ impl LaneMerge {
         let lanes = scans.iter().filter_map(|scan| {
             scan.segments.first().map(|first| (first.id.lane, scan.segments.clone()))
         });
-        let (chain, payloads) = self.chain.split();
+        let (chain, frames) = self.chain.split();
+        let (payloads, places): (Vec<_>, Vec<_>) = frames.into_iter().unzip();
         let entry = |((point, ()), chunks): (&(ChainPoint, ()), Chunks)| Entry {
             index: point.index,
             term: point.term,
             chunks,
         };
         let entries = chain.links().zip(payloads).map(entry).collect();
-        Ok(Recovered {
+        Recovered {
             verdict,
             hard_state: self.hard_state,
             entries,
             log_bytes: scans.iter().map(|scan| scan.uncovered_bytes).sum(),
             data_dir: known.data_dir,
             chain,
+            places,
             witnessed: self.witnessed,
             newest: self.newest,
             next_sequence: self.newest.max(base.sequence).saturating_add(1),
             lanes: lanes.collect(),
-        })
+        }
     }
 
     fn missing(

@@ -27,6 +27,8 @@ pub(super) struct FoundFrame {
     pub(super) head: FrameHeader,
     pub(super) checksum: u32,
     pub(super) location: LogPosition,
+    /// Bytes on disk.
+    pub(super) len: u64,
     /// The payload, if it is intact as well. The header's facts hold either way.
     pub(super) chunks: Option<Chunks>,
 }
@@ -42,6 +44,8 @@ pub(super) struct SegmentState {
     /// Sequence of the last frame found, which is not above that if it was skipped; 0 if there
     /// is none.
     pub(super) newest: u64,
+    /// No live entry in it has a higher index.
+    pub(super) last_index: RaftIndex,
 }
 
 /// The last place in a lane where a frame begins that is not intact.
@@ -106,7 +110,8 @@ impl<'a> LaneScan<'a> {
             .iter()
             .map(|&(id, len)| {
                 let len = len.min(SEGMENT_BYTES_MAX);
-                SegmentState { id, len: len - len % BLOCK_BYTES as u64, end: 0, newest: 0 }
+                let len = len - len % BLOCK_BYTES as u64;
+                SegmentState { id, len, end: 0, newest: 0, last_index: RaftIndex(0) }
             })
             .collect();
         let mut scan = LaneScan {
@@ -136,14 +141,38 @@ impl<'a> LaneScan<'a> {
             let Probed::Frame(first) = self.look(location, len)? else { continue };
             let before = first.head.sequence.saturating_sub(1);
             if before <= self.covered {
-                for passed in &mut self.segments[..at] {
-                    (passed.end, passed.newest) = (passed.len, before.max(1));
-                }
                 self.at = at;
+                self.describe_passed(first.head);
                 break;
             }
         }
         Ok(())
+    }
+
+    /// Bounds what each passed segment holds by the first frame of the next one. `next` is the first
+    /// frame that is not passed.
+    fn describe_passed(&mut self, mut next: FrameHeader) {
+        for at in (0..self.at).rev() {
+            let passed = &mut self.segments[at];
+            passed.end = passed.len;
+            (passed.newest, passed.last_index) =
+                (next.sequence.saturating_sub(1).max(1), next.index);
+            let (location, len) = (LogPosition { segment: passed.id, offset: 0 }, passed.len);
+            // This member does not need these segments, so their damage refuses no start.
+            if let Ok(Probed::Frame(first)) = self.look(location, len)
+                && first.head.sequence < next.sequence
+            {
+                next = first.head;
+            }
+        }
+    }
+
+    /// A file that is missing among those that the scan has to read.
+    pub(super) fn gap(&self) -> Option<SegmentId> {
+        self.segments[self.at..].windows(2).find_map(|pair| {
+            let expected = SegmentId { sequence: pair[0].id.sequence + 1, ..pair[0].id };
+            (pair[1].id != expected).then_some(expected)
+        })
     }
 
     /// The next frame. After one that is not intact the scan goes on at the next block.
@@ -175,17 +204,19 @@ impl<'a> LaneScan<'a> {
             } else {
                 self.name_damage(location, preamble.head.index);
             }
-            self.note_found(preamble.head.sequence, location.offset, end.min(segment.len));
-            let VerifiedHeader { head, checksum, .. } = preamble;
-            return Ok(Some(FoundFrame { head, checksum, location, chunks }));
+            self.note_found(&preamble.head, location.offset, end.min(segment.len));
+            let (len, VerifiedHeader { head, checksum, .. }) = (preamble.frame_len(), preamble);
+            return Ok(Some(FoundFrame { head, checksum, location, len, chunks }));
         }
         Ok(None)
     }
 
-    fn note_found(&mut self, sequence: u64, begin: u64, end: u64) {
+    fn note_found(&mut self, head: &FrameHeader, begin: u64, end: u64) {
+        let sequence = head.sequence;
         self.newest = sequence;
         let segment = &mut self.segments[self.at];
         segment.newest = sequence;
+        segment.last_index = segment.last_index.max(head.index);
         // The payload of a torn frame may hold the remains of frames that end before it does.
         if sequence > self.covered {
             self.uncovered_bytes += end.saturating_sub(begin.max(segment.end));
@@ -257,19 +288,11 @@ impl<'a> LaneScan<'a> {
             return Ok(None);
         }
         // A holder that keeps a short entry must not keep all that was read with it.
-        let mut payload = match preamble.payload_len < WAL_SCAN_COPY_BYTES {
+        let payload = match preamble.payload_len < WAL_SCAN_COPY_BYTES {
             true => Bytes::copy_from_slice(&frame[start..]),
             false => frame.slice(start..),
         };
-        let mut chunks = Chunks::with_capacity(preamble.table.len());
-        for &(len, crc) in &preamble.table {
-            let chunk = payload.split_to(len as usize);
-            if crc32c::crc32c(&chunk) != crc {
-                return Ok(None);
-            }
-            chunks.push((chunk, crc));
-        }
-        Ok(Some(chunks))
+        Ok(preamble.chunks(payload))
     }
 }
 

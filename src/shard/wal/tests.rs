@@ -2,6 +2,7 @@
 //! with its disk: a test says which operations end, in which order, and what a crash leaves.
 
 mod garbage;
+mod held;
 mod life;
 mod soak;
 mod verdicts;
