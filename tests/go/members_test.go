@@ -2,8 +2,6 @@ package contract
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"fmt"
 	"net"
 	"path/filepath"
@@ -46,24 +44,12 @@ func holds(t *testing.T, members []*server, key, value string) {
 // the guide, one certificate serves all members and clients.
 func TestMembersTheHardWay(t *testing.T) {
 	members := newCluster(t, 3)
-	ca, folder := newAuthority(t), t.TempDir()
-	pair := ca.pair("kubernetes")
-	secret, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
-	must(t, err)
-	cert := ca.write(filepath.Join(folder, "kubernetes.pem"), "CERTIFICATE", pair.Certificate[0])
-	key := ca.write(filepath.Join(folder, "kubernetes-key.pem"), "PRIVATE KEY", secret)
-	trusted := ca.write(filepath.Join(folder, "ca.pem"), "CERTIFICATE", ca.cert.Raw)
-	roots := x509.NewCertPool()
-	roots.AddCert(ca.cert)
+	secured, config := newAuthority(t).shared(t.TempDir())
 	advertise(members, func(s *server) string { return "https://" + s.peer })
 	for _, s := range members {
-		s.tls = &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{pair}}
-		s.words = []string{
+		s.tls = config
+		s.words = append([]string{
 			"--name", s.name,
-			"--cert-file=" + cert, "--key-file=" + key,
-			"--peer-cert-file=" + cert, "--peer-key-file=" + key,
-			"--trusted-ca-file=" + trusted, "--peer-trusted-ca-file=" + trusted,
-			"--peer-client-cert-auth", "--client-cert-auth",
 			"--initial-advertise-peer-urls", "https://" + s.peer,
 			"--listen-peer-urls", "https://" + s.peer,
 			"--listen-client-urls", "https://" + s.address + ",https://" + freeAddress(t),
@@ -72,7 +58,7 @@ func TestMembersTheHardWay(t *testing.T) {
 			"--initial-cluster", s.cluster,
 			"--initial-cluster-state", "new",
 			"--data-dir=" + filepath.Join(s.dir, "data"),
-		}
+		}, secured...)
 	}
 
 	exchange(t, runCluster(t, members[:2]), "early")

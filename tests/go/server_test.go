@@ -79,6 +79,8 @@ type server struct {
 	words []string    // the whole command line, if the test dictates it
 	tls   *tls.Config // of the test's clients, if the server wants TLS
 
+	onLine func(string) // if set, it gets each line of the log
+
 	process *exec.Cmd
 	exited  chan struct{}
 	log     *logReader
@@ -138,7 +140,7 @@ func (s *server) launch() {
 	stderr, err := s.process.StderrPipe()
 	must(s.t, err)
 	must(s.t, s.process.Start())
-	s.log = &logReader{ready: make(chan struct{})}
+	s.log = &logReader{ready: make(chan struct{}), onLine: s.onLine}
 	s.exited = make(chan struct{})
 	go func() {
 		s.log.read(stderr)
@@ -194,11 +196,19 @@ func (s *server) kill() {
 	}
 }
 
+// scheme is the prefix of the server's URLs.
+func (s *server) scheme() string {
+	if s.tls != nil {
+		return "https://"
+	}
+	return "http://"
+}
+
 func (s *server) arguments() []string {
 	if s.words != nil {
 		return s.words
 	}
-	client, peer := "http://"+s.address, "http://"+s.peer
+	client, peer := s.scheme()+s.address, s.scheme()+s.peer
 	if s.file != "" {
 		return append([]string{"--config-file=" + s.file}, s.given()...)
 	}
@@ -353,6 +363,8 @@ type logReader struct {
 	lines []string
 	once  sync.Once
 	ready chan struct{} // closed by the line that says the server serves
+
+	onLine func(string)
 }
 
 type logLine struct {
@@ -368,6 +380,9 @@ func (l *logReader) read(r io.Reader) {
 		l.mutex.Lock()
 		l.lines = append(l.lines, scanner.Text())
 		l.mutex.Unlock()
+		if l.onLine != nil {
+			l.onLine(scanner.Text())
+		}
 		var line logLine
 		if json.Unmarshal(scanner.Bytes(), &line) == nil && line.Msg == "ready to serve client requests" {
 			l.once.Do(func() { close(l.ready) })

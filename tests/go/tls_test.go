@@ -40,7 +40,7 @@ func (a *authority) make(template *x509.Certificate) (*x509.Certificate, *ecdsa.
 	key, err := ecdsa.GenerateKey(elliptic.P521(), rand.Reader)
 	must(a.t, err)
 	template.SerialNumber = big.NewInt(a.next)
-	template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().Add(time.Hour)
+	template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().AddDate(1, 0, 0)
 	a.next++
 	parent, signer := a.cert, a.key
 	if parent == nil {
@@ -66,6 +66,25 @@ func (a *authority) pair(name string) tls.Certificate {
 func (a *authority) write(path, label string, der []byte) string {
 	must(a.t, os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: label, Bytes: der}), 0o600))
 	return path
+}
+
+// shared issues one certificate for all members and clients, and writes it to a folder. It returns
+// the servers' flags for both ports and the clients' configuration.
+func (a *authority) shared(folder string) ([]string, *tls.Config) {
+	pair := a.pair("kubernetes")
+	secret, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
+	must(a.t, err)
+	cert := a.write(filepath.Join(folder, "kubernetes.pem"), "CERTIFICATE", pair.Certificate[0])
+	key := a.write(filepath.Join(folder, "kubernetes-key.pem"), "PRIVATE KEY", secret)
+	trusted := a.write(filepath.Join(folder, "ca.pem"), "CERTIFICATE", a.cert.Raw)
+	roots := x509.NewCertPool()
+	roots.AddCert(a.cert)
+	return []string{
+		"--cert-file=" + cert, "--key-file=" + key,
+		"--peer-cert-file=" + cert, "--peer-key-file=" + key,
+		"--trusted-ca-file=" + trusted, "--peer-trusted-ca-file=" + trusted,
+		"--peer-client-cert-auth", "--client-cert-auth",
+	}, &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{pair}}
 }
 
 // A client's certificate lets it in, and says which user it is.

@@ -5,6 +5,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -18,15 +19,27 @@ type wires struct {
 	changed *sync.Cond
 	pids    map[*server]int
 	open    map[net.Conn]wire
-	victim  *server
-	cut     bool          // nothing passes, not even the end of a connection
-	delay   time.Duration // of each direction
+	fault   linkFault
 }
+
+// linkFault says which connections are faulty, and how.
+type linkFault struct {
+	hits      func(wire) bool
+	cut       bool          // nothing passes, not even the end of a connection
+	delay     time.Duration // of each direction
+	rate      int           // bytes per second of each direction; 0 is no limit
+	packetMax int           // a connection stalls at the first larger packet; 0 is no limit
+}
+
+// around selects the connections between these members and the others.
+func around(side ...*server) func(wire) bool {
+	return func(w wire) bool { return slices.Contains(side, w.from) != slices.Contains(side, w.to) }
+}
+
+func (f linkFault) affects(ends wire) bool { return f.hits != nil && f.hits(ends) }
 
 // wire names the ends of one connection.
 type wire struct{ from, to *server }
-
-func (w wire) touches(s *server) bool { return w.from == s || w.to == s }
 
 // newWires puts a proxy before each member. The members must not run yet.
 func newWires(t *testing.T, members []*server) *wires {
@@ -46,7 +59,7 @@ func newWires(t *testing.T, members []*server) *wires {
 				go w.serve(conn, s)
 			}
 		}()
-		url := "http://" + listener.Addr().String()
+		url := s.scheme() + listener.Addr().String()
 		s.flags = append(s.flags, "--initial-advertise-peer-urls="+url)
 		return url
 	})
@@ -56,12 +69,17 @@ func newWires(t *testing.T, members []*server) *wires {
 // run starts members and waits until they serve.
 func (w *wires) run(members ...*server) {
 	for _, s := range members {
-		s.launch()
-		w.change(func() { w.pids[s] = s.process.Process.Pid })
+		w.launch(s)
 	}
 	for _, s := range members {
 		s.ready()
 	}
+}
+
+// launch starts a member without waiting for it.
+func (w *wires) launch(s *server) {
+	s.launch()
+	w.change(func() { w.pids[s] = s.process.Process.Pid })
 }
 
 func (w *wires) change(do func()) {
@@ -71,33 +89,39 @@ func (w *wires) change(do func()) {
 	w.changed.Broadcast()
 }
 
-func (w *wires) isolate(s *server) { w.change(func() { w.victim, w.cut = s, true }) }
+func (w *wires) inflict(fault linkFault) { w.change(func() { w.fault = fault }) }
 
-func (w *wires) slow(s *server, by time.Duration) { w.change(func() { w.victim, w.delay = s, by }) }
+func (w *wires) isolate(s *server) { w.inflict(linkFault{hits: around(s), cut: true}) }
+
+func (w *wires) slow(s *server, by time.Duration) { w.inflict(linkFault{hits: around(s), delay: by}) }
 
 // heal ends the fault. Bytes that were held arrive late, or are lost with their connection.
 func (w *wires) heal(lose bool) {
 	w.change(func() {
 		for conn, ends := range w.open {
-			if lose && ends.touches(w.victim) {
+			if lose && w.fault.affects(ends) {
 				_ = conn.Close()
 			}
 		}
-		w.victim, w.cut, w.delay = nil, false, 0
+		w.fault = linkFault{}
 	})
 }
 
-// hold returns when something that was sent at this time may arrive.
-func (w *wires) hold(ends wire, sent time.Time) {
+// hold returns when a packet of this size that was sent at this time may arrive.
+func (w *wires) hold(ends wire, sent time.Time, size int) {
 	w.mutex.Lock()
-	for w.cut && ends.touches(w.victim) {
+	for w.fault.affects(ends) && (w.fault.cut || w.fault.packetMax > 0 && size > w.fault.packetMax) {
 		w.changed.Wait()
 	}
-	if ends.touches(w.victim) {
-		sent = sent.Add(w.delay)
-	}
+	fault := w.fault
 	w.mutex.Unlock()
-	time.Sleep(time.Until(sent))
+	if !fault.affects(ends) {
+		return
+	}
+	time.Sleep(time.Until(sent.Add(fault.delay)))
+	if fault.rate > 0 {
+		time.Sleep(time.Duration(size) * time.Second / time.Duration(fault.rate))
+	}
 }
 
 func (w *wires) serve(in net.Conn, to *server) {
@@ -106,7 +130,7 @@ func (w *wires) serve(in net.Conn, to *server) {
 	if ends.from == nil {
 		return // It could pass a partition. A member dials again.
 	}
-	w.hold(ends, time.Now())
+	w.hold(ends, time.Now(), 0)
 	out, err := net.Dial("tcp", to.peer)
 	if err != nil {
 		return
@@ -141,7 +165,7 @@ func (w *wires) carry(ends wire, from, to net.Conn) {
 		}
 	}()
 	for p := range packets {
-		w.hold(ends, p.sent)
+		w.hold(ends, p.sent, len(p.bytes))
 		_, _ = to.Write([]byte(p.bytes)) // The other direction notices a broken connection.
 	}
 	_ = to.Close()
