@@ -96,7 +96,11 @@ fn a_late_founder_and_an_empty_disk_are_admitted() {
 
 #[test]
 fn a_member_that_the_log_no_longer_reaches_copies_a_store() {
-    let mut cluster = Cluster::new("reach", "http", &["--memtable-bytes=16777216"]);
+    let mut cluster = Cluster::new(
+        "reach",
+        "http",
+        &["--memtable-bytes=16777216", "--log-retention-bytes=16777216"],
+    );
     cluster.start(&ALL);
     run(cluster.write_and_read(&ALL, "first"));
     let away = (run(cluster.leader()) + 1) % 3;

@@ -10,6 +10,8 @@ use std::ops::Range;
 
 use ringbolt::sim::group::{self, GroupReport};
 
+#[path = "group/bad_days.rs"]
+mod bad_days;
 #[path = "group/interleavings.rs"]
 mod interleavings;
 #[path = "seeds/mod.rs"]
@@ -43,6 +45,16 @@ fn members_agree_whatever_fails() {
         ("members added", sum(|report| report.added), 50),
         ("members removed", sum(|report| report.removed), 30),
         ("hashes compared", sum(|report| report.compared), 100),
+        ("stores damaged", sum(|report| report.damaged), 30),
+        ("logs damaged", sum(|report| report.damaged_logs), 5),
+        ("stores cut for a copy", sum(|report| report.cut), 1),
+        ("addresses changed", sum(|report| report.moved), 5),
+        ("founders rejoined", sum(|report| report.rejoined), 3),
+        ("handshakes refused", sum(|report| report.refused_peers), 50),
+        ("leaders stalled", sum(|report| report.stalled_leaders), 10),
+        ("token lists sent", sum(|report| report.tokens_shared), 100),
+        ("entries read from files", sum(|report| report.entries_from_files as usize), 100),
+        ("checks that writes resume", sum(|report| report.resumed), 200),
     ];
     let told = counts.map(|(what, count, _)| format!("{count} {what}")).join(", ");
     println!("{} seeds in {cpu_s:.0} s of CPU: {told}", reports.len());

@@ -1,9 +1,10 @@
-//! Data directories that the first release wrote: this server opens them, finds all that was
+//! Data directories that earlier releases wrote: this server opens them, finds all that was
 //! stored, writes to them, and opens them again after a crash.
 //!
-//! `released/KIND.tar.zst` holds a directory each: `killed` by SIGKILL, `stopped` by SIGTERM, and
-//! `shards`, killed with two shards of the keyspace. Each has pages, and later changes that are in
-//! the log alone. They are never replaced: a change of a format on disk comes with a migration that
+//! `released/COMMIT/KIND.tar.zst` holds a directory each: `killed` by SIGKILL, `stopped` by SIGTERM,
+//! and `shards`, killed with two shards of the keyspace. Each has pages, and later changes that are
+//! in the log alone. `cluster` has the three directories of a cluster that was killed.
+//! They are never replaced: a change of a format on disk comes with a migration that
 //! reads them.
 
 #![allow(clippy::disallowed_methods, reason = "a test waits in real time")]
@@ -14,6 +15,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use member::cluster::{ALL, Cluster};
 use member::{Client, Folder, Member, Ports, bytes, get, list, put, revision, run};
 use ringbolt::wire::etcdserverpb as pb;
 
@@ -22,19 +24,26 @@ const REVISION: i64 = 909;
 /// Revision up to which history was compacted.
 const COMPACTED: i64 = 300;
 /// Bytes that a directory's archive expands to, at most.
-const ARCHIVE_BYTES_MAX: usize = 128 << 20;
+const ARCHIVE_BYTES_MAX: usize = 256 << 20;
 
 /// Revisions and HashKV there, which covers every key, value and revision up to it. The directories
 /// differ in their last write.
 const HASHES: [(i64, u32); 2] = [(COMPACTED, 2_257_592_155), (600, 139_410_389)];
-/// Each directory with its HashKV at the last revision.
-const RELEASED: [(&str, u32); 3] =
-    [("killed", 2_354_957_783), ("stopped", 962_095_312), ("shards", 3_587_671_965)];
+/// Each directory with its release and its HashKV at the last revision.
+const RELEASED: [(&str, &str, u32); 6] = [
+    ("788cb58", "killed", 2_354_957_783),
+    ("788cb58", "stopped", 962_095_312),
+    ("788cb58", "shards", 3_587_671_965),
+    ("d7ed5be", "killed", 3_227_702_315),
+    ("d7ed5be", "stopped", 2_224_544_834),
+    ("d7ed5be", "shards", 3_067_350_384),
+];
+/// The last revision of the cluster, and its HashKV there.
+const CLUSTER_HASH: (i64, u32) = (683, 36_014_355);
 
-/// Unpacks a directory to where `Member` looks for its data.
-fn unpack(kind: &str, folder: &Path) {
-    let archive =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/released/{kind}.tar.zst"));
+fn unpack(release: &str, kind: &str, folder: &Path) {
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join(format!("tests/released/{release}/{kind}.tar.zst"));
     let packed = fs::read(archive).expect("an archive");
     let mut unpacked = Vec::with_capacity(ARCHIVE_BYTES_MAX);
     zstd_safe::decompress(&mut unpacked, &packed).expect("an intact archive");
@@ -42,7 +51,6 @@ fn unpack(kind: &str, folder: &Path) {
     fs::write(&plain, &unpacked).expect("room for an archive");
     let tar = Command::new("tar").arg("-xf").arg(&plain).arg("-C").arg(folder).status();
     assert!(tar.expect("tar runs").success(), "tar unpacks {kind}");
-    fs::rename(folder.join(kind), folder.join("data")).expect("the directory of that name");
 }
 
 async fn hash(client: &Client, revision: i64) -> u32 {
@@ -95,9 +103,10 @@ async fn check_access(client: &Client) {
 
 #[test]
 fn released_directories_open_whole() {
-    for (kind, last_hash) in RELEASED {
+    for (release, kind, last_hash) in RELEASED {
         let folder = Folder::new("released");
-        unpack(kind, &folder.path);
+        unpack(release, kind, &folder.path);
+        fs::rename(folder.path.join(kind), folder.path.join("data")).expect("a directory");
         let ports = Ports::free();
         let mut member = Member::start(&folder.path, &ports, &[]);
         run(async {
@@ -115,5 +124,34 @@ fn released_directories_open_whole() {
             assert_eq!(after.kvs[0].value, "it");
             assert_eq!(hash(&client, REVISION).await, last_hash);
         });
+    }
+}
+
+/// The second member got its store by a copy, and the third lacks the last writes.
+#[test]
+fn a_released_cluster_opens_whole() {
+    let (archive, mut cluster) = (Folder::new("released"), Cluster::new("released", "http", &[]));
+    unpack("d7ed5be", "cluster", &archive.path);
+    for at in ALL {
+        let (from, to) = (archive.path.join(format!("m{}", at + 1)), &cluster.folders[at].path);
+        fs::rename(from, to.join("data")).expect("a directory");
+        // The log names these addresses.
+        cluster.ports[at].peer = format!("127.0.0.1:{}", 30_965 + at);
+    }
+    for mark in ["first", "second"] {
+        ALL.into_iter().for_each(|at| {
+            cluster.launch_with(
+                at,
+                &[&format!("--initial-cluster={}={}", ["a", "b", "c"][at], cluster.peer_url(at))],
+            )
+        });
+        run(async {
+            for at in ALL {
+                cluster.member(at).wait_logged(member::READY);
+                assert_eq!(hash(&cluster.client(at).await, CLUSTER_HASH.0).await, CLUSTER_HASH.1);
+            }
+            cluster.write_and_read(&ALL, mark).await;
+        });
+        ALL.into_iter().for_each(|at| cluster.kill(at));
     }
 }

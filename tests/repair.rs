@@ -6,6 +6,8 @@
 mod member;
 
 use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,6 +20,8 @@ use ringbolt::base::prng::Prng;
 use ringbolt::wire::etcdserverpb as pb;
 
 const DAMAGED: &str = "the store is damaged";
+const LOG_DAMAGED: &str = "the log is damaged";
+const COPYING: &str = "copying the store of another member";
 const COPIED: &str = "applied snapshot";
 const MIB: usize = 1 << 20;
 
@@ -41,7 +45,9 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 
 /// Overwrites bytes of all files in a folder of a data directory.
 fn spoil(cluster: &Cluster, at: usize, folder: &str, (offset, len): (usize, usize)) {
-    for path in files(&cluster.store(at).join(folder)) {
+    for path in
+        files(&cluster.store(at).join(folder)).iter().filter(|path| path.extension().is_some())
+    {
         let file = fs::OpenOptions::new().write(true).open(path).expect("a file");
         file.write_all_at(&vec![0x5a; len], offset as u64)
             .and_then(|()| file.sync_all())
@@ -65,11 +71,12 @@ fn a_damaged_member_heals_itself() {
     run(cluster.compare());
 
     // Both superblocks, then the log.
-    for (folder, bytes) in [("shards", 16 << 10), ("wal", 4 * MIB)] {
+    for (folder, bytes, text) in [("shards", 16 << 10, DAMAGED), ("wal", 4 * MIB, LOG_DAMAGED)] {
         cluster.kill(at);
         spoil(&cluster, at, folder, (0, bytes));
         cluster.start(&[at]);
-        assert!(cluster.member(at).has_logged(DAMAGED) && cluster.member(at).has_logged(COPIED));
+        assert!(cluster.member(at).has_logged(text));
+        assert_eq!(cluster.member(at).has_logged(COPIED), text == DAMAGED, "pages need a copy");
         run(cluster.write_and_read(&ALL, folder));
         run(cluster.compare());
     }
@@ -132,9 +139,9 @@ fn a_broken_copy_goes_on_where_it_was() {
     run(cluster.compare());
 }
 
-#[test]
-fn a_wiped_founder_rejoins_instead_of_founding() {
-    let mut cluster = Cluster::new("refound", "http", &["--strict-reconfig-check=false"]);
+/// Three members with the flags of kubeadm: each names itself and those before it.
+fn grown(name: &str) -> Cluster {
+    let mut cluster = Cluster::new(name, "http", &["--strict-reconfig-check=false"]);
     // At 127.0.0.1 a founder expects no peer.
     cluster.ports[0].peer = cluster.ports[0].peer.replace("127.0.0.1", "127.0.0.2");
     cluster.start_alone();
@@ -145,10 +152,184 @@ fn a_wiped_founder_rejoins_instead_of_founding() {
         cluster.member(at).wait_logged(READY);
     }
     run(cluster.write_and_read(&ALL, "before"));
+    cluster
+}
+
+#[test]
+fn a_wiped_founder_rejoins_instead_of_founding() {
+    let mut cluster = grown("refound");
     cluster.kill(0);
     cluster.wipe(0);
     cluster.start_alone();
     run(cluster.write_and_read(&ALL, "after"));
+    run(cluster.compare());
+}
+
+#[test]
+fn a_wiped_founder_that_has_served_alone_sets_its_data_aside_and_rejoins() {
+    let mut cluster = grown("second-cluster");
+    ALL.into_iter().for_each(|at| cluster.kill(at));
+    cluster.wipe(0);
+    cluster.start_alone();
+    run(cluster.write_and_read(&[0], "alone"));
+    cluster.start(&[1, 2]);
+    cluster.member(0).wait_logged_after(COPIED, READY);
+    run(cluster.compare());
+    let count =
+        |key| run(async { cluster.client(0).await.range(get(key)).await }).expect("a range").count;
+    assert_eq!((count("before/1"), count("alone/0")), (1, 0));
+    let is_aside = |path: &PathBuf| path.to_string_lossy().contains("/set-aside-");
+    assert!(files(&cluster.store(0)).iter().any(is_aside));
+}
+
+#[test]
+fn a_wiped_member_returns_with_flags_that_lack_a_later_member() {
+    let mut cluster = grown("second-member");
+    cluster.kill(1);
+    cluster.wipe(1);
+    cluster.join(1, &[0]);
+    cluster.member(1).wait_logged(READY);
+    run(cluster.compare());
+}
+
+#[test]
+fn a_directory_of_an_earlier_cluster_with_the_same_flags_is_refused() {
+    let mut cluster = Cluster::started("twice");
+    run(cluster.write_and_read(&ALL, "earlier"));
+    ALL.into_iter().for_each(|at| cluster.kill(at));
+    [0, 1].into_iter().for_each(|at| cluster.wipe(at));
+    cluster.start(&[0, 1]);
+    run(cluster.write_and_read(&[0, 1], "later"));
+    cluster.launch(2);
+    cluster.member(2).wait_logged("was founded twice");
+    run(cluster.write_and_read(&[0, 1], "still"));
+    assert!(!cluster.member(2).has_logged(READY));
+}
+
+#[test]
+fn a_start_before_the_disk_of_the_log_is_mounted_leaves_no_trace() {
+    let mut cluster = Cluster::new("mounted-late", "http", &[]);
+    let logs: Vec<PathBuf> = cluster.folders.iter().map(|folder| folder.path.join("log")).collect();
+    let launch = |cluster: &mut Cluster, at: usize| {
+        cluster.launch_more(at, &[&format!("--wal-dir={}", logs[at].display())]);
+    };
+    let serve = |cluster: &mut Cluster, mark| {
+        ALL.into_iter().for_each(|at| launch(cluster, at));
+        ALL.into_iter().for_each(|at| cluster.member(at).wait_logged(READY));
+        run(cluster.write_and_read(&ALL, mark));
+        ALL.into_iter().for_each(|at| cluster.kill(at));
+    };
+    serve(&mut cluster, "before");
+    for at in ALL {
+        let disk = logs[at].with_extension("disk");
+        fs::rename(&logs[at], &disk).and_then(|()| fs::create_dir(&logs[at])).expect("a folder");
+        launch(&mut cluster, at);
+        let mut member = cluster.members[at].take().expect("it was launched");
+        assert_eq!(member.wait(STOP_LIMIT).code(), Some(1));
+        assert!(member.fatal_line().contains("mount the disk of --wal-dir"));
+        fs::rename(&disk, &logs[at]).expect("an empty mount point");
+    }
+    serve(&mut cluster, "after");
+}
+
+#[test]
+fn a_page_that_reads_well_again_needs_no_copy() {
+    let mut cluster = Cluster::new("recovered-page", "http", &["--shards=1"]);
+    cluster.start(&ALL);
+    let at = run(cluster.leader());
+    run(async { fill(&cluster.client(at).await, 8, MIB / 8).await });
+    cluster.kill(at);
+    let file = cluster.store(at).join("shards/0.pages");
+    let intact = fs::read(&file).expect("a page file");
+    spoil(&cluster, at, "shards", (MIB / 2, 100));
+    cluster.start(&[at]);
+    // No member lends it a store.
+    [1, 2].into_iter().for_each(|step| cluster.kill((at + step) % 3));
+    let all = pb::RangeRequest { serializable: true, ..list("k", "l") };
+    assert!(run(async { cluster.client(at).await.range(all.clone()).await }).is_err());
+    wait_for("the mark", || cluster.store(at).join("behind").exists());
+    cluster.kill(at);
+    let file = fs::OpenOptions::new().write(true).open(file).expect("a page file");
+    file.write_all_at(&intact[MIB / 2..][..100], MIB as u64 / 2).expect("the old bytes");
+    cluster.start(&ALL);
+    assert!(!cluster.member(at).has_logged(COPYING) && !cluster.store(at).join("behind").exists());
+    run(cluster.compare());
+}
+
+/// The answer to an HTTP request with a JSON body.
+fn http(address: &str, request: &str, header: &str, body: &str) -> String {
+    let mut stream = TcpStream::connect(address).expect("an open port");
+    let len = body.len();
+    let head = format!("{request} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{header}");
+    write!(stream, "{head}Content-Length: {len}\r\n\r\n{body}").expect("a request");
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).expect("an answer");
+    answer
+}
+
+#[test]
+fn a_member_answers_probes_and_scrapes_while_it_copies() {
+    let mut cluster = Cluster::alone("probes", &[]);
+    run(async {
+        let client = cluster.client(0).await;
+        fill(&client, 60, MIB).await;
+        client.add_member(&cluster.peer_url(1), false).await.expect("a new member");
+    });
+    let probes = Ports::free().client;
+    cluster.flags.push(format!("--listen-metrics-urls=http://{probes}"));
+    cluster.join(1, &[0]);
+    cluster.member(1).wait_logged(COPYING);
+    cluster.member(0).signal("STOP");
+    let ask = |path: &str| http(&probes, &format!("GET {path}"), "", "");
+    assert!(
+        ask("/livez").starts_with("HTTP/1.1 200") && ask("/readyz").starts_with("HTTP/1.1 503")
+    );
+    assert!(ask("/metrics").contains("\nringbolt_lagging 1\n"));
+    assert!(!cluster.member(1).has_logged(COPIED));
+    cluster.member(0).signal("CONT");
+    cluster.member(1).wait_logged(READY);
+}
+
+#[test]
+fn a_member_that_was_away_knows_the_tokens_of_that_time() {
+    let mut cluster = Cluster::new("tokens", "http", &["--bcrypt-cost=4"]);
+    cluster.start(&ALL);
+    cluster.kill(2);
+    run(cluster.write_and_read(&[0, 1], "k"));
+    let first = cluster.ports[0].client.clone();
+    for words in ["user add root:pw", "user grant-role root root", "auth enable"] {
+        tool(
+            &[&["ctl", "--endpoints", &first], &words.split(' ').collect::<Vec<_>>()[..]].concat(),
+        );
+    }
+    let login =
+        http(&first, "POST /v3/auth/authenticate", "", r#"{"name":"root","password":"pw"}"#);
+    let token = login.split(r#""token":""#).nth(1).and_then(|rest| rest.split('"').next());
+    let header = format!("Authorization: {}\r\n", token.expect("a token"));
+    cluster.start(&[2]);
+    let read = |header| {
+        http(
+            &cluster.ports[2].client,
+            "POST /v3/kv/range",
+            header,
+            r#"{"key":"YQ==","serializable":true}"#,
+        )
+    };
+    assert!(read("").contains("user name is empty"), "it serves before it has caught up");
+    assert!(read(&header).starts_with("HTTP/1.1 200"));
+}
+
+#[test]
+fn a_member_that_was_away_gets_entries_from_the_files_of_restarted_members() {
+    let mut cluster = Cluster::new("held-log", "http", &["--memtable-bytes=16777216"]);
+    cluster.start(&ALL);
+    cluster.kill(2);
+    run(cluster.write_and_read(&[0, 1], "away"));
+    run(async { fill(&cluster.client(0).await, 50, MIB).await });
+    [0, 1].into_iter().for_each(|at| cluster.kill(at));
+    cluster.start(&[0, 1]);
+    cluster.start(&[2]);
+    assert!(!cluster.member(2).has_logged(COPYING));
     run(cluster.compare());
 }
 

@@ -149,7 +149,7 @@ impl Board {
     }
 
     fn hand_out(&self, id: CoreId, out: &mut Outbox) {
-        assert_eq!(out.halt, None);
+        assert_eq!(out.stop, None);
         out.applied.clear();
         self.unanswered.fetch_sub(out.replies.drain(..).count(), SeqCst);
         self.events.fetch_add(out.watch.drain(..).map(|(_, told)| told.events()).sum(), SeqCst);

@@ -51,15 +51,23 @@ impl SimpleTokens {
             random /= 52;
         }
         let token = Secret::new(format!("{text}.{index}").into_bytes());
-        self.remember(token.clone(), user, revision, now);
+        self.remember(token.clone(), user, revision, None, now);
         token
     }
 
-    /// Accepts a token from now on, whichever member gave it out.
-    pub fn remember(&mut self, token: Secret, user: Arc<str>, revision: u64, now: Tick) {
+    /// Accepts a token from now on, whichever member gave it out. `left_ms`: it is not new, and
+    /// expires after this time.
+    pub fn remember(
+        &mut self,
+        token: Secret,
+        user: Arc<str>,
+        revision: u64,
+        left_ms: Option<u64>,
+        now: Tick,
+    ) {
         self.forget(now);
         if !self.held.contains_key(&token) {
-            let ends = now.plus_ms(self.ttl_ms);
+            let ends = now.plus_ms(left_ms.unwrap_or(u64::MAX).min(self.ttl_ms));
             self.by_end.insert((ends, token.clone()));
             self.held.insert(token, IssuedToken { user, revision, ends });
         }
@@ -75,6 +83,14 @@ impl SimpleTokens {
             held.ends = ends;
         }
         Some((Arc::clone(&held.user), held.revision))
+    }
+
+    /// Each valid token with its user, its auth revision and the milliseconds until it expires.
+    pub fn live(&self, now: Tick) -> impl Iterator<Item = (&Secret, &Arc<str>, u64, u64)> {
+        let live = self.held.iter().filter(move |(_, held)| held.ends > now);
+        live.map(move |(token, held)| {
+            (token, &held.user, held.revision, held.ends.since(now) / 1_000_000)
+        })
     }
 
     /// Drops expired tokens, and the oldest if there are too many.

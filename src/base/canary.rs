@@ -62,6 +62,16 @@ pub enum Canary {
     TwoMemberChanges,
     /// A removed member is told so before the others know.
     RemovedAtOnce,
+    /// A member without a store does not vote.
+    CopyingMemberDoesNotVote,
+    /// The handshake does not compare history IDs.
+    HistoriesMix,
+    /// An admitted member does not vote before it holds its barrier entry.
+    AdmittedMemberDoesNotVote,
+    /// An admitted member votes for a candidate that lacks its barrier entry.
+    AdmittedMemberVotesForAny,
+    /// A leader that makes no progress goes on leading.
+    StalledLeaderStays,
 }
 
 thread_local! {

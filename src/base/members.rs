@@ -7,14 +7,21 @@
 //!
 //! A text is its length u32 and its bytes, a list its length u16 and its texts. The id is
 //! big-endian, other numbers little-endian. The keys stand in the tree `meta`.
+//!
+//! The **history ID** tells two clusters apart that were founded with the same flags. A leader
+//! draws it once. It is stored as the ID of a removed member, so log, pages and copies carry it,
+//! also through releases that do not know it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
+use super::canary::{Canary, is_planted};
 use super::record::Malformed;
 
 const MEMBER: u8 = 6;
+/// IDs with these upper 32 bits are history IDs.
+const HISTORY: u64 = 0x6869_7374 << 32;
 
 /// How a member takes part.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,6 +62,18 @@ pub struct MemberChange {
 }
 
 impl MemberChange {
+    /// The change that gives a cluster its history ID.
+    #[must_use]
+    pub fn history(random: u32) -> MemberChange {
+        MemberChange { id: HISTORY | u64::from(random), member: None }
+    }
+
+    /// Whether a member was removed.
+    #[must_use]
+    pub fn is_removal(&self) -> bool {
+        self.member.is_none() && self.id >> 32 != HISTORY >> 32
+    }
+
     /// The entry's key in the tree `meta`.
     #[must_use]
     pub fn key(&self) -> Bytes {
@@ -104,6 +123,12 @@ impl MemberChange {
         }
         Ok(MemberChange { id, member: Some(Member { role, name, peer_urls, client_urls }) })
     }
+}
+
+/// Whether two history IDs prove that their members are of different clusters.
+#[must_use]
+pub fn histories_differ(one: u64, other: u64) -> bool {
+    one != other && one != 0 && other != 0 && !is_planted(Canary::HistoriesMix)
 }
 
 fn put_text(out: &mut BytesMut, text: &str) {
@@ -161,6 +186,31 @@ impl Members {
     /// The same members, but for one whose removal must not be announced yet.
     pub fn hide_removal(&mut self, id: u64) {
         self.removed.remove(&id);
+    }
+
+    /// The cluster's history ID; 0: it has none yet.
+    #[must_use]
+    pub fn history(&self) -> u64 {
+        self.removed.range(HISTORY..HISTORY + (1 << 32)).next().copied().unwrap_or(0)
+    }
+
+    /// The changes that make these members out of none.
+    pub fn changes(&self) -> impl Iterator<Item = MemberChange> {
+        let known = self.iter().map(|(id, member)| (id, Some(member.clone())));
+        let removed = self.removed.iter().map(|id| (*id, None));
+        known.chain(removed).map(|(id, member)| MemberChange { id, member })
+    }
+
+    /// How many voters are a quorum.
+    #[must_use]
+    pub fn quorum(&self) -> usize {
+        self.voters().count() / 2 + 1
+    }
+
+    /// Whether one more voter leaves the quorum as it is.
+    #[must_use]
+    pub fn has_free_vote(&self) -> bool {
+        self.voters().count().is_multiple_of(2)
     }
 
     /// Whether the log names them.

@@ -61,6 +61,8 @@ pub struct Shared {
     has_others: AtomicBool,
     is_learner: AtomicBool,
     term: AtomicU64,
+    is_lagging: AtomicBool,
+    page_waits: Vec<AtomicU64>,
     has_leader: AtomicBool,
     admitted: AtomicI64,
     answers: Arc<AnswerBudget>,
@@ -117,10 +119,12 @@ impl Shared {
             is_learner: AtomicBool::new(false),
             term: AtomicU64::new(0),
             has_leader: AtomicBool::new(false),
+            is_lagging: AtomicBool::new(false),
             admitted: AtomicI64::new(0),
             answers: Arc::default(),
             kv_hashes: KvHashes::default(),
             consumed: (0..cores).map(|_| AtomicU64::new(0)).collect(),
+            page_waits: (0..cores).map(|_| AtomicU64::new(0)).collect(),
             wants_visible: (0..cores).map(|_| AtomicBool::new(false)).collect(),
             wants_committed: (0..cores).map(|_| AtomicBool::new(false)).collect(),
             wants_room: AtomicBool::new(false),
@@ -437,6 +441,33 @@ impl Shared {
     #[must_use]
     pub fn has_leader(&self) -> bool {
         self.has_leader.load(Ordering::Relaxed)
+    }
+
+    /// Says whether this member cannot apply what the cluster commits.
+    pub fn set_lagging(&self, is_lagging: bool) {
+        self.is_lagging.store(is_lagging, Ordering::Relaxed);
+    }
+
+    /// Whether this member cannot apply what the cluster commits. It sends its clients away then.
+    #[must_use]
+    pub fn is_lagging(&self) -> bool {
+        self.is_lagging.load(Ordering::Relaxed)
+    }
+
+    /// Whether calls that require a leader can be served here.
+    #[must_use]
+    pub fn follows_leader(&self) -> bool {
+        self.has_leader() && !self.is_lagging()
+    }
+
+    /// Sets a number that changes whenever a page operation of a core ends; 0: none is under way.
+    pub fn set_page_wait(&self, core: CoreId, number: u64) {
+        self.page_waits[core.0 as usize].store(number, Ordering::Relaxed);
+    }
+
+    /// That number of each core.
+    pub fn page_waits(&self) -> impl Iterator<Item = u64> {
+        self.page_waits.iter().map(|number| number.load(Ordering::Relaxed))
     }
 
     // --- admission and sizes --------------------------------------------------------------

@@ -120,7 +120,8 @@ fn prepare(
     let location = DataLocation { root: &config.data_dir, wal_dir: config.wal_dir.as_deref() };
     let data_dir = DataDir::open(location, || {
         let member = new_member(&config, grant.cores)?;
-        Ok(if member.founders.is_empty() { recall(&config).unwrap_or(member) } else { member })
+        let recalled = member.founders.is_empty().then(|| recall(&config, member.cluster_id));
+        Ok(recalled.flatten().unwrap_or(member))
     });
     let data_dir = data_dir.map_err(refuse)?;
     for warning in &data_dir.warnings {

@@ -34,6 +34,12 @@ pub struct InitialCluster {
 }
 
 impl InitialCluster {
+    /// Whether the operator has left `--initial-cluster-token` as it is.
+    #[must_use]
+    pub fn has_default_token(&self) -> bool {
+        self.token == "etcd-cluster"
+    }
+
     /// Reads `name=URL,name=URL`.
     pub(super) fn parse_members(text: &str) -> Result<Vec<(String, Url)>, String> {
         let mut members = Vec::new();

@@ -137,11 +137,13 @@ pub struct Membership {
     pub is_strict: bool,
     /// Whether this member goes on alone, since the others are lost.
     pub is_forced: bool,
+    /// Whether the operator says that this member has never run.
+    pub is_first_start: bool,
 }
 
 impl Default for Membership {
     fn default() -> Membership {
-        Membership { learners_max: 1, is_strict: true, is_forced: false }
+        Membership { learners_max: 1, is_strict: true, is_forced: false, is_first_start: false }
     }
 }
 
@@ -240,6 +242,8 @@ pub struct Config {
     pub page_cache_bytes: Option<u64>,
     /// Bytes of changes in memory that are not on pages yet; `None`: by rule.
     pub memtable_bytes: Option<u64>,
+    /// Bytes of log that stay on disk for other members after a checkpoint.
+    pub log_retention_bytes: u64,
     /// Rest between two passes over all pages; 0: there are none.
     pub page_scrub_interval_ms: u64,
     /// Changes after which a checkpoint is due.

@@ -147,6 +147,7 @@ pub(super) fn config(
         wal_segment_bytes,
         page_cache_bytes: memory_of(settings, "page-cache-bytes")?,
         memtable_bytes: memory_of(settings, "memtable-bytes")?,
+        log_retention_bytes: uint_of(settings, "log-retention-bytes"),
         page_scrub_interval_ms: ms_of(settings, "page-scrub-interval")?,
         checkpoint_records: uint_of(settings, "checkpoint-records").max(1),
     })
@@ -172,6 +173,7 @@ fn membership(settings: &GivenSettings) -> Membership {
         },
         is_strict: flag_is_on(settings, "strict-reconfig-check"),
         is_forced: flag_is_on(settings, "force-new-cluster"),
+        is_first_start: flag_is_on(settings, "first-start"),
     }
 }
 

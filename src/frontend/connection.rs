@@ -115,7 +115,8 @@ impl Connection {
     pub(super) fn housekeeping_ms(&self) -> Option<u64> {
         let shared = self.ctx.port.shared();
         let is_waiting = self.deadlines > 0 || self.has_unfinished || self.slots.has_waiting();
-        if self.has_timed_calls || is_waiting || self.leader_waiters > 0 && !shared.has_leader() {
+        if self.has_timed_calls || is_waiting || self.leader_waiters > 0 && !shared.follows_leader()
+        {
             return Some(HOUSEKEEPING_MS);
         }
         (!self.calls.is_empty() || self.leader_waiters > 0).then_some(IDLE_HOUSEKEEPING_MS)
@@ -576,7 +577,7 @@ impl Connection {
         self.has_timed_calls = self.calls.iter().any(|(_, call)| call.deadline != Tick(u64::MAX));
         self.end_unread();
         self.ask_waiting();
-        let has_leader = self.ctx.port.shared().has_leader();
+        let has_leader = self.ctx.port.shared().follows_leader();
         let since = if has_leader { None } else { self.leaderless_since.or(Some(now)) };
         self.leaderless_since = since;
         let leaderless_ms = LEADERLESS_POLLS * self.ctx.settings.election_timeout_ms;

@@ -208,7 +208,7 @@ impl Connection {
         if self.ctx.is_stopping() && !matches!(role, CallRole::Unary) {
             return Err(Reject::Stopped.into());
         }
-        if headers.requires_leader && !self.ctx.port.shared().has_leader() {
+        if headers.requires_leader && !self.ctx.port.shared().follows_leader() {
             return Err(Reject::NoLeader.into());
         }
         if self.ctx.port.shared().is_learner() && !methods::serves_learner(method) {

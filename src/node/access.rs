@@ -10,7 +10,7 @@
 //!                            and comes back as a call; changes go to the coordinator
 //! ```
 
-use super::confirmations::is_linearizable;
+use super::confirmations::{is_linearizable, is_read_only};
 use super::mail::{Origin, SharedToken, Submission, ToOrderer};
 use super::{Core, Outbox, PasswordWork, StepContext};
 use crate::auth::{Permit, Policy};
@@ -50,6 +50,9 @@ impl Core {
         let is_client = !matches!(caller, Caller::Member);
         if is_client && self.ctx.shared.is_learner() && is_linearizable(&request) {
             return out.replies.push((call, Err(Reject::NotForLearner)));
+        }
+        if self.ctx.shared.is_lagging() && needs_current_state(&request) {
+            return out.replies.push((call, Err(Reject::NoLeader)));
         }
         if self.ctx.is_alone() || !(is_linearizable(&request) || self.may_lag(&caller, &request)) {
             return self.admit(call, caller, request, out);
@@ -110,7 +113,8 @@ impl Core {
         let plain = match &request {
             AuthRequest::Authenticate { name, login } => match self.login(name, login) {
                 Ok(LoginStep::Token(token, revision)) if self.ctx.config.shares_tokens => {
-                    let shared = SharedToken { token, user: name.as_str().into(), revision };
+                    let shared =
+                        SharedToken { token, user: name.as_str().into(), revision, left_ms: None };
                     return self.ctx.send_orderer(ToOrderer::ShareToken(origin, shared), out);
                 }
                 Ok(LoginStep::Token(token, _)) => {
@@ -156,6 +160,23 @@ impl Core {
             }
             Login::Checked(..) => Err(AuthReject::Failed),
         }
+    }
+}
+
+/// Whether the answer to a call waits until this member has applied what the leader has. A member
+/// that lags refuses such a call before it has any effect, so its client can ask another member.
+fn needs_current_state(request: &Request) -> bool {
+    match request {
+        Request::Txn(_) => !is_read_only(request) || is_linearizable(request),
+        Request::Put(_)
+        | Request::DeleteRange(_)
+        | Request::Compact(_)
+        | Request::LeaseGrant(_)
+        | Request::LeaseRevoke(_)
+        | Request::LeaseKeepAlive(_)
+        | Request::ChangeMembers(_)
+        | Request::Auth(_) => true,
+        _ => is_linearizable(request),
     }
 }
 

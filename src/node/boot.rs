@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::marks::Marks;
 use crate::base::access::Directory;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::log::Entry as LogEntry;
@@ -39,6 +40,14 @@ pub struct Ownership {
     pub hash_seed: u64,
     /// Whether the log was ever written to: an empty one is then a loss, not a beginning.
     pub is_used: bool,
+}
+
+impl Ownership {
+    /// What a shard's page file has to say of itself.
+    pub(super) fn file(&self, shard: ShardId) -> FileIdentity {
+        let Ownership { store, cluster, member, shards, hash_seed, .. } = *self;
+        FileIdentity { data_dir: store, cluster, member, shard, shards, hash_seed }
+    }
 }
 
 /// What a shard starts from.
@@ -131,6 +140,17 @@ impl ShardStart {
     }
 }
 
+/// Whether a member has a store. Without one it serves no clients, and copies another member's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoreState {
+    /// It has one.
+    Whole,
+    /// Its pages cannot be used. Its log follows their checkpoint, so it still takes entries.
+    Damaged,
+    /// It has no checkpoint that a log could follow.
+    Missing,
+}
+
 /// What a member starts from.
 #[derive(Debug)]
 pub struct Boot {
@@ -144,8 +164,16 @@ pub struct Boot {
     pub starts: Vec<ShardStart>,
     /// Whether the member has served from this log.
     pub is_used: bool,
-    /// Whether the data directory says that the member may have forgotten what it acknowledged.
-    pub is_lost: bool,
+    /// Whether the shards have a store.
+    pub store: StoreState,
+    /// The last entry that any of the member's own checkpoints covers.
+    pub covered: RaftIndex,
+    /// Why the pages cannot be used.
+    pub store_damage: Option<Refused>,
+    /// Why the log may lack entries that the member has acknowledged.
+    pub log_damage: Option<Refused>,
+    /// What else the data directory says.
+    pub marks: Marks,
 }
 
 /// Why a member must not start from what it has.
@@ -178,6 +206,14 @@ pub enum Refused {
         /// Where the log ends.
         last: RaftIndex,
     },
+    /// The log's folder has nothing of this member.
+    LogAbsent,
+    /// An earlier run has found damaged pages.
+    Marked,
+    /// The member is to go on alone, and has never had a store.
+    NoStore,
+    /// The member was repaired too often, and has this damage.
+    Worn(Box<Refused>),
 }
 
 impl fmt::Display for Refused {
@@ -196,6 +232,22 @@ impl fmt::Display for Refused {
                 "the log ends at entry {last}, though {file} holds the store as of entry \
                  {applied}; put the log's files back if they were moved; else {NO_START}; {REMEDY}"
             ),
+            Refused::LogAbsent => write!(
+                f,
+                "ringbolt/wal has nothing of this member's log: mount the disk of --wal-dir; if \
+                 that disk was replaced, start the member with an empty --data-dir too"
+            ),
+            Refused::Marked => write!(f, "this member has found a damaged page"),
+            Refused::NoStore => write!(
+                f,
+                "this member has not copied a store yet; give --force-new-cluster to a member \
+                 that has served"
+            ),
+            Refused::Worn(damage) => write!(
+                f,
+                "it was repaired too often within a day and is damaged again: replace the disk, or \
+                 remove the file ringbolt/repairs to repair it once more; the damage: {damage}"
+            ),
         }
     }
 }
@@ -206,7 +258,7 @@ impl Refused {
     /// Whether stored bytes are damaged, so that another member's store would help. It would not
     /// help a disk that cannot be read, or files of another member or release.
     #[must_use]
-    pub fn is_damage(&self) -> bool {
+    pub(super) fn is_damage(&self) -> bool {
         matches!(
             self,
             Refused::Log(Corrupt::Entry { .. } | Corrupt::Gap { .. } | Corrupt::Empty)
@@ -235,27 +287,36 @@ impl Boot {
             start.meta = Arc::clone(&meta);
             start.meta_index = first.state.applied.index;
         }
-        let mut recovered = log_after(log, whose, &starts)?;
+        let recovered = log_after(log, whose, &starts)?;
+        Ok(Boot::of(recovered, starts, layout, whose))
+    }
+
+    /// The start of a member with a whole store and an intact log.
+    pub(super) fn of(
+        mut recovered: Recovered,
+        mut starts: Vec<ShardStart>,
+        layout: Layout,
+        whose: &Ownership,
+    ) -> Boot {
         starts.iter_mut().for_each(|start| start.log_index = recovered.last().index);
         // What a checkpoint covers is committed, though the log may not say so yet. It is applied
         // before anything else happens, as some shards have it already.
         let newest = starts.iter().map(|start| start.superblock.state.applied.index).max();
-        let commit = &mut recovered.hard_state.commit;
-        *commit = newest.map_or(*commit, |newest| newest.max(*commit));
+        let covered = newest.unwrap_or_default();
+        recovered.hard_state.commit = recovered.hard_state.commit.max(covered);
         let entries = std::mem::take(&mut recovered.entries);
-        Ok(Boot { recovered, entries, layout, starts, is_used: whose.is_used, is_lost: false })
-    }
-
-    /// Reads the superblocks and the log, and no page: what a member with damaged pages keeps.
-    ///
-    /// # Errors
-    /// [`Refused`]: the log is lost too.
-    pub fn recover_log(
-        log: &dyn Medium,
-        files: &dyn PageMedium,
-        whose: &Ownership,
-    ) -> Result<Recovered, Refused> {
-        log_after(log, whose, &starts_of(files, whose)?)
+        Boot {
+            recovered,
+            entries,
+            layout,
+            starts,
+            is_used: whose.is_used,
+            store: StoreState::Whole,
+            covered,
+            store_damage: None,
+            log_damage: None,
+            marks: Marks::default(),
+        }
     }
 
     /// The oldest checkpoint of any shard: the log is applied from there on.
@@ -276,7 +337,7 @@ impl Boot {
 }
 
 fn starts_of(files: &dyn PageMedium, whose: &Ownership) -> Result<Vec<ShardStart>, Refused> {
-    (0..whose.shards).map(|shard| start_of(files, whose, ShardId(shard))).collect()
+    (0..whose.shards).map(|shard| start_of(files, whose, ShardId(shard), None)).collect()
 }
 
 /// The log after the oldest checkpoint. It has to reach the newest one.
@@ -299,10 +360,12 @@ fn log_after(
     Ok(recovered)
 }
 
-fn start_of(
+/// Reads a shard's superblock. `assumed_bytes` takes the place of the file's length.
+pub(super) fn start_of(
     files: &dyn PageMedium,
     whose: &Ownership,
     shard: ShardId,
+    assumed_bytes: Option<u64>,
 ) -> Result<ShardStart, Refused> {
     let file = FileId(shard);
     let unreadable = |cause| Refused::Unreadable { file, cause };
@@ -310,9 +373,8 @@ fn start_of(
     let front = Extent { unit: 0, units: SUPERBLOCK_UNITS };
     let mut head = files.read(file, front).map_err(unreadable)?;
     head.truncate(HEAD_BYTES);
-    let Ownership { store, cluster, member, shards, hash_seed, .. } = *whose;
-    let identity = FileIdentity { data_dir: store, cluster, member, shard, shards, hash_seed };
-    let opened = pages::open(&head, file_bytes, &identity).map_err(Refused::Pages)?;
+    let opened = pages::open(&head, assumed_bytes.unwrap_or(file_bytes), &whose.file(shard));
+    let opened = opened.map_err(Refused::Pages)?;
     check_roots(file, &opened.superblock)?;
     let (superblock, meta) = (opened.superblock, Arc::default());
     let (meta_index, log_index) = (RaftIndex(0), RaftIndex(0));
@@ -373,7 +435,10 @@ impl Pages for ReadPages<'_> {
 }
 
 /// What the first shard keeps for the member: few pages, read before anything runs.
-fn read_meta(files: &dyn PageMedium, superblock: &Superblock) -> Result<Vec<MetaEntry>, Refused> {
+pub(super) fn read_meta(
+    files: &dyn PageMedium,
+    superblock: &Superblock,
+) -> Result<Vec<MetaEntry>, Refused> {
     let file = FileId(superblock.identity.shard);
     let Some(stored) = superblock.state.roots.meta else { return Ok(Vec::new()) };
     let damaged = |what: &str| Refused::Damaged { file, what: what.to_owned() };

@@ -11,6 +11,8 @@ pub struct NodeConfig {
     pub member: u64,
     /// The members of the group, this member among them, until the log names the members.
     pub founders: Members,
+    /// Where this member's flags say that others reach it.
+    pub peer_urls: Vec<String>,
     /// Bytes that the quota allows; `None`: no quota.
     pub quota_bytes: Option<u64>,
     /// Milliseconds between raft's ticks.
@@ -35,6 +37,8 @@ pub struct NodeConfig {
     pub page_cache_pages: usize,
     /// Bytes of changes in memory that are not on pages yet, of all shards.
     pub memtable_bytes: u64,
+    /// Bytes of log that stay on disk for other members after a checkpoint.
+    pub log_retention_bytes: u64,
     /// What changes of members are allowed.
     pub membership: Membership,
     /// When members compare their hashes.

@@ -1,143 +1,289 @@
-//! Copies the store of another member, page by page.
+//! One pass of a copy: brings page files up to a checkpoint of another member.
 //!
-//! The copying member walks the trees of a checkpoint from their roots. Each reference has the
+//! The copying member walks the trees of the checkpoint from their roots. Each reference has the
 //! checksum of its page, so the member asks only for pages that its files lack, and checks every
 //! page that it gets. That is all it takes to resume a broken copy, and to bring a copy up to a
 //! newer checkpoint.
+//!
+//! `replica/copying.rs` decides when a pass begins, and `startup.rs` switches to its result.
 
 use std::collections::BTreeSet;
 
-use crate::base::canary::{Canary, is_planted};
-use crate::base::{RaftIndex, Term};
-use crate::shard::pages::{Codec, Extent, PageOwner, PageRef, Roots, SUPERBLOCK_UNITS, Superblock};
+use super::marks::StoreCopy;
+use crate::base::limits::SHARDS_MAX;
+use crate::base::{RaftIndex, ShardId};
+use crate::shard::pages::{
+    Codec, Extent, FileIdentity, PageOwner, PageRef, Roots, SUPERBLOCK_UNITS, Superblock,
+};
 use crate::shard::tree::{self, Root};
-use crate::shard::wal::{ChainPoint, Recovered};
+use crate::wire::peer::Store;
 
-/// Units of the pages that are asked for at once. One page may be larger.
-const BATCH_UNITS: u32 = 512;
+/// Units of the pages that one step looks at. One page may be larger.
+const STEP_UNITS: u32 = 512;
+/// Space on the disk that a copy leaves to the log.
+const ROOM_LEFT_BYTES: u64 = 32 << 20;
 
-/// One shard's page file here, and the member that lends the original.
-pub trait CopiedFile {
-    /// Reads from the file here. What was never written may read as anything, or as nothing.
-    ///
-    /// # Errors
-    /// [`CopyError::Own`].
-    fn read(&mut self, extent: Extent) -> Result<Vec<u8>, CopyError>;
-
-    /// Gets extents from the other member, writes them to the file here, and returns their bytes.
-    ///
-    /// # Errors
-    /// [`CopyError`].
-    fn fetch(&mut self, extents: &[Extent]) -> Result<Vec<u8>, CopyError>;
+/// Where a member gets a store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopyOrder {
+    /// The member that lends it.
+    pub source: u64,
+    /// Where that member is reached.
+    pub peer_urls: Vec<String>,
+    /// The store has to cover this entry.
+    pub least: RaftIndex,
 }
 
-/// Why a copy did not end.
+/// What the runtime does for a copy. Each operation ends the pass before it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CopyOp {
+    /// Begins the pass of this number.
+    Begin(u64, CopyOrder),
+    /// Only ends the pass. Its files stay for the next one.
+    Cancel,
+    /// Deletes the files of the copy.
+    Discard,
+}
+
+/// What the runtime reports of a pass.
+#[derive(Debug)]
+pub enum CopyEvent {
+    /// The source holds a checkpoint, and pages arrive.
+    Progress,
+    /// The pass has ended.
+    Ended(Result<StoreCopy, CopyError>),
+}
+
+/// Why a pass has failed.
 #[derive(Debug)]
 pub enum CopyError {
-    /// The other member, or the way to it. Another attempt may help.
+    /// The source, or the way to it. Another attempt may help.
     Source(String),
-    /// This member's disk.
-    Own(String),
+    /// This member's disk has no room for the copy.
+    NoRoom(String),
+    /// This member's disk has failed.
+    Disk(String),
 }
 
-/// Makes a file hold all pages of a checkpoint, and returns their references. `known` is what the
-/// call before returned for this file: those leaves are not read again.
-///
-/// # Errors
-/// [`CopyError`]. What was copied until then still counts for the next attempt.
-pub fn copy_pages(
-    superblock: &Superblock,
-    known: &BTreeSet<PageRef>,
-    file: &mut dyn CopiedFile,
-) -> Result<BTreeSet<PageRef>, CopyError> {
-    let shard = superblock.identity.shard;
-    let damaged = |what: &str| CopyError::Source(format!("its shard {shard} is damaged: {what}"));
-    let mut codec =
-        Codec::new(PageOwner { data_dir: superblock.identity.data_dir, shard }, tree::FORM);
-    let Roots { current, undo, leased, meta } = superblock.state.roots;
-    let mut level = Vec::new();
-    for root in [current, undo, leased, meta].iter().flatten() {
-        let root = Root::from_stored(root).map_err(|what| damaged(what.0))?;
-        level.push((root.page, root.height));
+/// Bytes of this member's disk.
+#[derive(Clone, Copy, Debug)]
+pub struct DiskSpace {
+    /// Free.
+    pub free: u64,
+    /// Taken by its own pages.
+    pub own: u64,
+    /// Taken by earlier passes.
+    pub copied: u64,
+}
+
+/// The files of the copy, and the source. Each call fails with a [`CopyError`].
+pub trait CopyFiles {
+    /// Makes a shard's file, or gives it another length.
+    ///
+    /// # Errors
+    /// The disk fails.
+    fn resize(&mut self, shard: ShardId, units: u32) -> Result<(), CopyError>;
+
+    /// Reads from a shard's file. What was never written may read as anything, or as nothing.
+    ///
+    /// # Errors
+    /// The disk fails.
+    fn read(&mut self, shard: ShardId, extent: Extent) -> Result<Vec<u8>, CopyError>;
+
+    /// Gets extents from the source, writes them to a shard's file, and returns their bytes.
+    ///
+    /// # Errors
+    /// The source or the disk fails.
+    fn fetch(&mut self, shard: ShardId, extents: &[Extent]) -> Result<Vec<u8>, CopyError>;
+
+    /// Makes a shard's file durable.
+    ///
+    /// # Errors
+    /// The disk fails.
+    fn sync(&mut self, shard: ShardId) -> Result<(), CopyError>;
+}
+
+/// A pass under way.
+#[derive(Debug)]
+pub struct CopyPass {
+    copy: StoreCopy,
+    /// Shards that are complete.
+    done: usize,
+    walk: Option<TreeWalk>,
+}
+
+impl CopyPass {
+    /// Checks the store that the source offers to a member of `cluster`.
+    ///
+    /// # Errors
+    /// The store is malformed or too old, or it does not fit on the disk.
+    pub fn begin(
+        order: &CopyOrder,
+        cluster: u64,
+        store: &Store,
+        room: DiskSpace,
+    ) -> Result<CopyPass, CopyError> {
+        let superblocks = superblocks(store, cluster);
+        let malformed = || CopyError::Source("it sends a malformed store".to_owned());
+        let (source, superblocks) = (order.source, superblocks.ok_or_else(malformed)?);
+        let mut copy = StoreCopy { source, superblocks, bytes: store.bytes, fetched: Some(0) };
+        if copy.index() < order.least {
+            let (index, least) = (copy.index(), order.least);
+            let why = format!("its store ends at entry {index}, and entry {least} is needed");
+            return Err(CopyError::Source(why));
+        }
+        let needed = store.bytes.saturating_sub(room.copied).saturating_add(ROOM_LEFT_BYTES);
+        if needed > room.free.saturating_add(room.own) {
+            let free = room.free;
+            return Err(CopyError::NoRoom(format!("it needs {needed} B, and {free} B are free")));
+        }
+        copy.fetched.take_if(|_| needed > room.free);
+        Ok(CopyPass { copy, done: 0, walk: None })
     }
-    let mut all = BTreeSet::new();
-    while !level.is_empty() {
-        level.sort_unstable();
+
+    /// The store, and how much of it has come.
+    #[must_use]
+    pub fn copy(&self) -> &StoreCopy {
+        &self.copy
+    }
+
+    /// Copies some pages. True when the pass has ended.
+    ///
+    /// # Errors
+    /// [`CopyError`]. What was copied until then still counts for the next pass.
+    pub fn step(&mut self, files: &mut dyn CopyFiles) -> Result<bool, CopyError> {
+        let StoreCopy { superblocks, fetched, .. } = &mut self.copy;
+        let Some((superblock, fetched)) = superblocks.get(self.done).zip(fetched.as_mut()) else {
+            return Ok(true);
+        };
+        let shard = superblock.identity.shard;
+        let Some(walk) = &mut self.walk else {
+            files.resize(shard, superblock.file_units)?;
+            self.walk = Some(TreeWalk::from_roots(superblock)?);
+            return Ok(false);
+        };
+        let pages = walk.next_pages()?;
+        if pages.is_empty() {
+            files.sync(shard)?;
+            (self.done, self.walk) = (self.done + 1, None);
+            return Ok(false);
+        }
         let mut missing = Vec::new();
-        for (page, _) in &level {
-            let end = u64::from(page.unit) + u64::from(page.units);
-            let is_inside =
-                page.unit >= SUPERBLOCK_UNITS && end <= u64::from(superblock.file_units);
-            if !is_inside || !all.insert(*page) {
-                return Err(damaged("a page lies outside its file, or has two references"));
-            }
-            if !known.contains(page) && !begins_with(&file.read(page.extent())?, *page) {
+        for (page, _) in &pages {
+            if !begins_with(&files.read(shard, page.extent())?, *page) {
                 missing.push(*page);
             }
         }
-        if let Some(wrong) = fetch_checked(file, &missing)? {
-            return Err(damaged(&format!("the page at unit {} has a wrong checksum", wrong.unit)));
-        }
-        for (page, height) in
-            std::mem::take(&mut level).into_iter().filter(|(_, height)| *height > 0)
-        {
-            let branch = codec.open(page, &file.read(page.extent())?);
-            let branch = branch.map_err(|damage| damaged(&damage.to_string()))?;
-            let below = tree::references(&branch).map_err(|what| damaged(what.0))?;
-            level.extend(below.into_iter().map(|page| (page, height - 1)));
-        }
+        *fetched += fetch_checked(files, shard, &missing)?;
+        walk.descend(files, &pages).map(|()| false)
     }
-    Ok(all)
+}
+
+/// The superblocks of one checkpoint of all shards of a member of `cluster`.
+fn superblocks(store: &Store, cluster: u64) -> Option<Vec<Superblock>> {
+    let all = store.superblocks.iter().map(|unit| Superblock::decode(unit));
+    let all = all.collect::<Option<Vec<_>>>()?;
+    let Superblock { identity, state, .. } = *all.first()?;
+    let fits = |(shard, one): (u16, &Superblock)| {
+        one.identity == FileIdentity { shard: ShardId(shard), cluster, ..identity }
+            && one.state.applied == state.applied
+    };
+    let is_whole = identity.shards <= SHARDS_MAX && usize::from(identity.shards) == all.len();
+    (is_whole && (0..).zip(&all).all(fits)).then_some(all)
+}
+
+/// A page and the number of levels below it.
+type Node = (PageRef, u8);
+
+/// Visits the pages of a shard level by level, each level in the order of the file.
+#[derive(Debug)]
+struct TreeWalk {
+    owner: PageOwner,
+    file_units: u32,
+    /// The rest of this level, the next page last.
+    level: Vec<Node>,
+    below: Vec<Node>,
+    seen: BTreeSet<u32>,
+}
+
+impl TreeWalk {
+    fn from_roots(superblock: &Superblock) -> Result<TreeWalk, CopyError> {
+        let FileIdentity { data_dir, shard, .. } = superblock.identity;
+        let Roots { current, undo, leased, meta } = superblock.state.roots;
+        let mut below = Vec::new();
+        for root in [current, undo, leased, meta].iter().flatten() {
+            let root = Root::from_stored(root).map_err(|what| damaged(shard, what.0))?;
+            below.push((root.page, root.height));
+        }
+        let (owner, file_units) = (PageOwner { data_dir, shard }, superblock.file_units);
+        Ok(TreeWalk { owner, file_units, level: Vec::new(), below, seen: BTreeSet::new() })
+    }
+
+    /// The pages of the next step, sorted. None at the end of the walk.
+    fn next_pages(&mut self) -> Result<Vec<Node>, CopyError> {
+        if self.level.is_empty() {
+            self.level = std::mem::take(&mut self.below);
+            self.level.sort_unstable_by(|one, other| other.cmp(one));
+        }
+        let (mut pages, mut units) = (Vec::new(), 0);
+        while let Some((page, height)) = self.level.pop_if(|_| units < STEP_UNITS) {
+            let end = u64::from(page.unit) + u64::from(page.units);
+            let is_inside = page.unit >= SUPERBLOCK_UNITS && end <= u64::from(self.file_units);
+            if !is_inside || !self.seen.insert(page.unit) {
+                let what = "a page lies outside its file, or has two references";
+                return Err(damaged(self.owner.shard, what));
+            }
+            units = page.units.saturating_add(units);
+            pages.push((page, height));
+        }
+        Ok(pages)
+    }
+
+    /// Adds the children of these pages to the next level.
+    fn descend(&mut self, files: &mut dyn CopyFiles, pages: &[Node]) -> Result<(), CopyError> {
+        let (shard, mut codec) = (self.owner.shard, None);
+        for (page, height) in pages.iter().filter(|(_, height)| *height > 0) {
+            let codec = codec.get_or_insert_with(|| Codec::new(self.owner, tree::FORM));
+            let branch = codec.open(*page, &files.read(shard, page.extent())?);
+            let branch = branch.map_err(|damage| damaged(shard, &damage.to_string()))?;
+            let children = tree::references(&branch).map_err(|what| damaged(shard, what.0))?;
+            self.below.extend(children.into_iter().map(|child| (child, height - 1)));
+        }
+        Ok(())
+    }
+}
+
+fn damaged(shard: ShardId, what: &str) -> CopyError {
+    CopyError::Source(format!("its shard {shard} is damaged: {what}"))
 }
 
 fn begins_with(bytes: &[u8], page: PageRef) -> bool {
     bytes.get(..page.stored as usize).is_some_and(|bytes| crc32c::crc32c(bytes) == page.checksum)
 }
 
-/// Fetches pages, which are sorted. Returns the first one that is not what its reference says.
+/// Fetches sorted pages and checks each against its reference. Returns their bytes on disk.
 fn fetch_checked(
-    file: &mut dyn CopiedFile,
-    mut pages: &[PageRef],
-) -> Result<Option<PageRef>, CopyError> {
-    while !pages.is_empty() {
-        let (mut extents, mut units, mut count) = (Vec::<Extent>::new(), 0, 0);
-        while let Some(page) = pages.get(count).filter(|_| units < BATCH_UNITS) {
-            match extents.last_mut() {
-                Some(last) if last.end() == page.unit => last.units += page.units,
-                _ => extents.push(page.extent()),
-            }
-            (units, count) = (units + page.units, count + 1);
-        }
-        let (bytes, mut at) = (file.fetch(&extents)?, 0);
-        for page in &pages[..count] {
-            if !begins_with(bytes.get(at..).unwrap_or_default(), *page) {
-                return Ok(Some(*page));
-            }
-            at += page.extent().bytes() as usize;
-        }
-        pages = &pages[count..];
+    files: &mut dyn CopyFiles,
+    shard: ShardId,
+    pages: &[PageRef],
+) -> Result<u64, CopyError> {
+    if pages.is_empty() {
+        return Ok(0);
     }
-    Ok(None)
-}
-
-/// Where this member's log goes on after a store as of an entry. If the log holds that entry, all
-/// later ones stay: the member may have acknowledged them.
-///
-/// # Errors
-/// The store is older than the log's first entry.
-pub fn point_of_copy(
-    log: &Recovered,
-    index: RaftIndex,
-    term: Term,
-) -> Result<ChainPoint, CopyError> {
-    let base = log.base();
-    if index < base.index {
-        return Err(CopyError::Source(format!(
-            "its store is as of entry {index}, and the log here begins after entry {}",
-            base.index
-        )));
+    let mut extents = Vec::<Extent>::new();
+    for page in pages {
+        match extents.last_mut() {
+            Some(last) if last.end() == page.unit => last.units += page.units,
+            _ => extents.push(page.extent()),
+        }
     }
-    let own = log.points().chain([base]).find(|point| (point.index, point.term) == (index, term));
-    let own = own.filter(|_| !is_planted(Canary::CopyDropsLog));
-    Ok(own.unwrap_or_else(|| ChainPoint::made(log.data_dir(), index, term, log.next_sequence())))
+    let (bytes, mut at) = (files.fetch(shard, &extents)?, 0);
+    for page in pages {
+        if !begins_with(bytes.get(at..).unwrap_or_default(), *page) {
+            let what = format!("the page at unit {} has a wrong checksum", page.unit);
+            return Err(damaged(shard, &what));
+        }
+        at += page.extent().bytes() as usize;
+    }
+    Ok(at as u64)
 }

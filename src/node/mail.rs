@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::copy::CopyEvent;
+use super::marks::Mark;
 use crate::auth::Rights;
 use crate::base::answers::Reservation;
 use crate::base::change::HistoryWindow;
@@ -58,6 +60,8 @@ pub struct SharedToken {
     pub user: Arc<str>,
     /// The auth revision of the login.
     pub revision: u64,
+    /// Milliseconds until it expires, if it is not new.
+    pub left_ms: Option<u64>,
 }
 
 /// A read under way: the core that assembles it and its number there.
@@ -290,6 +294,10 @@ pub enum ToOrderer {
     Snapshot(Origin, Arc<SnapshotTicket>),
     /// The thread that writes snapshots has done what it was asked for the snapshot of this number.
     Saved(u64, Saved),
+    /// The pass of this number has gone on, or has ended.
+    Copy(u64, Box<CopyEvent>),
+    /// A mark is durable, or it could not be written.
+    Marked(Box<Mark>, Result<(), String>),
 }
 
 /// Messages to a core as such.

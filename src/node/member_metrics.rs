@@ -32,6 +32,12 @@ pub struct MemberMetrics {
     pub late_heartbeats: Counter,
     /// 1 while this member's disk is full.
     pub is_disk_full: Gauge,
+    /// Times that this member gave up its lead because it made no progress.
+    pub stalled_leads: Counter,
+    /// Bytes of log that only other members need.
+    pub held_log_bytes: Gauge,
+    /// Entries that were read from the log's files for other members.
+    pub entries_from_files: Counter,
     /// Learners that this leader has promoted.
     pub promotions: Counter,
     /// Promotions that it refused, by [`MemberMetrics::PROMOTION_REFUSALS`].
@@ -51,6 +57,9 @@ impl Default for MemberMetrics {
             leads: Gauge::default(),
             late_heartbeats: Counter::default(),
             is_disk_full: Gauge::default(),
+            stalled_leads: Counter::default(),
+            held_log_bytes: Gauge::default(),
+            entries_from_files: Counter::default(),
             promotions: Counter::default(),
             refused_promotions: Default::default(),
             alarms: Mutex::default(),

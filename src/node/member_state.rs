@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::applier::set_alarm;
 use super::member_metrics::MemberMetrics;
-use super::{Boot, NodeConfig, Outbox, StepContext};
+use super::{Boot, NodeConfig, Outbox, Roster, StepContext, StoreState};
 use crate::base::access::Directory;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::effect::{AlarmKind, Effect};
@@ -44,6 +44,12 @@ pub(super) struct MemberState {
     pub(super) introduced: BTreeMap<u64, (String, Vec<String>)>,
     /// Members that have nearly all of the log, while this one leads.
     pub(super) in_sync: BTreeSet<u64>,
+    /// Members without a vote that this leader has admitted and hears.
+    pub(super) present: BTreeSet<u64>,
+    /// The cluster's history ID; 0: not known.
+    pub(super) history: u64,
+    /// The last entry that `members` covers. `None`: a member without a store knows only addresses.
+    members_as_of: Option<RaftIndex>,
     pub(super) compact: Revision,
     pub(super) metrics: Arc<MemberMetrics>,
     pub(super) lease_metrics: Arc<LeaseMetrics>,
@@ -77,6 +83,16 @@ impl MemberState {
         let is_recorded = first.members().next().is_some();
         let mut members = if is_recorded { Members::default() } else { config.founders.clone() };
         first.members().for_each(|change| members.apply(change));
+        let mut members_as_of = Some(first.meta_index);
+        let roster = boot.marks.roster.clone().unwrap_or_default();
+        let is_unread = !is_recorded && boot.covered > RaftIndex(0);
+        if boot.store == StoreState::Missing || boot.store == StoreState::Damaged && is_unread {
+            members_as_of = roster.as_of.filter(|_| boot.store == StoreState::Damaged);
+            if !roster.members.is_empty() {
+                members = Members::clone(&roster.members);
+            }
+        }
+        let history = Some(members.history()).filter(|id| *id != 0).unwrap_or(roster.history);
         let is_forced = config.membership.is_forced;
         let mut forced_out = BTreeSet::new();
         if is_forced {
@@ -103,6 +119,9 @@ impl MemberState {
             connected: BTreeMap::new(),
             introduced: BTreeMap::from([own]),
             in_sync: BTreeSet::new(),
+            present: BTreeSet::new(),
+            history,
+            members_as_of,
             compact,
             lease_metrics,
             covered: first.meta_index,
@@ -114,6 +133,9 @@ impl MemberState {
         match effect {
             Effect::Record(_) => {}
             Effect::Compact { at } => self.compact = self.compact.max(*at),
+            Effect::Member(_) if self.members_as_of.is_none_or(|as_of| index <= as_of) => {
+                return false;
+            }
             _ if index <= self.covered => return false,
             Effect::Access(change) => {
                 Arc::make_mut(&mut self.directory).apply(change);
@@ -122,6 +144,9 @@ impl MemberState {
             Effect::Member(change) => {
                 let members = Arc::make_mut(&mut self.members);
                 members.apply(change);
+                if members.history() != 0 {
+                    self.history = members.history();
+                }
                 self.forced_out.remove(&change.id);
                 if index <= self.forced_upto {
                     let others = members.iter().map(|(id, _)| id).filter(|id| *id != self.own);
@@ -147,6 +172,24 @@ impl MemberState {
             && self.forced_out.is_empty()
     }
 
+    /// Whether `members` says who votes. If not, this member must not ask for votes.
+    pub(super) fn knows_voters(&self) -> bool {
+        self.members_as_of.is_some()
+    }
+
+    /// The members for the data directory, now that the log is applied up to `applied`.
+    pub(super) fn roster(&self, applied: RaftIndex) -> Roster {
+        let as_of = self.members_as_of.map(|as_of| as_of.max(applied));
+        Roster { members: Arc::clone(&self.members), as_of, history: self.history }
+    }
+
+    /// Takes the history ID of the leader that has admitted this member, if it knows none.
+    pub(super) fn adopt_history(&mut self, history: u64) {
+        if self.history == 0 {
+            (self.history, self.has_new_members) = (history, true);
+        }
+    }
+
     /// Whether a member is this one, or connected to it.
     pub(super) fn reaches(&self, member: u64) -> bool {
         member == self.own || self.connected.contains_key(&member)
@@ -162,7 +205,7 @@ impl MemberState {
     /// A change of members is committed while the log ends at `last`. A removed member keeps voting
     /// until a later entry is committed: that one tells a quorum of the removal.
     pub(super) fn member_changed(&mut self, change: &MemberChange, last: RaftIndex) {
-        if change.member.is_none() && !is_planted(Canary::RemovedAtOnce) {
+        if change.is_removal() && !is_planted(Canary::RemovedAtOnce) {
             self.leaving.insert(change.id, (last.next(), 0));
         }
         self.has_new_members = true;
@@ -175,22 +218,24 @@ impl MemberState {
         }
     }
 
-    /// Tells all cores and the runtime who belongs to the group, if that has changed.
+    /// Tells all cores and the runtime who belongs to the group. True if that has changed.
     pub(super) fn publish_members(
         &mut self,
         ctx: &StepContext,
         committed: RaftIndex,
         out: &mut Outbox,
-    ) {
+    ) -> bool {
         let before = self.leaving.len();
         let ticks_max = LEAVING_TIMEOUTS * ctx.config.election_ticks;
         self.leaving.retain(|_, (after, ticks)| *after > committed && *ticks < ticks_max);
-        if std::mem::take(&mut self.has_new_members) || self.leaving.len() < before {
+        let has_changed = std::mem::take(&mut self.has_new_members);
+        if has_changed || self.leaving.len() < before {
             ctx.shared.set_members(Arc::clone(&self.members), ctx.config.member);
             let mut told = Members::clone(&self.members);
             self.leaving.keys().for_each(|id| told.hide_removal(*id));
             out.members = Some(Arc::new(told));
         }
+        has_changed
     }
 
     pub(super) fn kept(&self, applied: (RaftIndex, Term)) -> SnapshotMeta {

@@ -31,6 +31,8 @@ struct Forwarded {
     member: u64,
     submission: Submission,
     since: Tick,
+    /// Ticks that another member has led since.
+    deposed_ticks: usize,
 }
 
 /// Calls of this member that another one evaluates.
@@ -62,7 +64,8 @@ impl ForwardedCalls {
             return ctx.answer(submission.origin(), Err(Reject::TooManyRequests), out);
         }
         self.next = self.next.wrapping_add(1);
-        let call = Forwarded { member, submission: submission.clone(), since: ctx.now };
+        let call =
+            Forwarded { member, submission: submission.clone(), since: ctx.now, deposed_ticks: 0 };
         self.calls.insert(self.next, call);
         out.peers.push((member, PeerMessage::Call(self.next, submission)));
     }
@@ -113,8 +116,17 @@ impl ForwardedCalls {
 
     /// The connection to a member broke: what it was asked may have been executed or not.
     pub(super) fn disconnected(&mut self, ctx: &mut StepContext, member: u64, out: &mut Outbox) {
-        for (_, Forwarded { submission, .. }) in
-            self.calls.extract_if(.., |_, call| call.member == member)
+        self.give_up(ctx, out, |call| call.member == member);
+    }
+
+    /// Ends calls whose answers will not come.
+    fn give_up(
+        &mut self,
+        ctx: &mut StepContext,
+        out: &mut Outbox,
+        mut is_lost: impl FnMut(&mut Forwarded) -> bool,
+    ) {
+        for (_, Forwarded { submission, .. }) in self.calls.extract_if(.., |_, call| is_lost(call))
         {
             match submission {
                 // These do no harm if they are executed twice.
@@ -130,8 +142,14 @@ impl ForwardedCalls {
         }
     }
 
-    /// Forgets calls whose clients have given up.
-    pub(super) fn expire(&mut self, ctx: &StepContext) {
+    /// With each tick: forgets calls whose clients have given up, and ends those that a former
+    /// leader has not answered for an election timeout. Its disk may stand still.
+    pub(super) fn tick(&mut self, ctx: &mut StepContext, leader: u64, out: &mut Outbox) {
+        let ticks_max = ctx.config.election_ticks;
+        self.give_up(ctx, out, |call| {
+            call.deposed_ticks += usize::from(![0, call.member].contains(&leader));
+            call.deposed_ticks > ticks_max
+        });
         let timeout_ms = 2 * request_timeout_ms(ctx.config.election_ms());
         self.calls.retain(|_, call| call.since.plus_ms(timeout_ms) > ctx.now);
     }

@@ -24,12 +24,14 @@ mod etcd_access;
 pub mod import;
 mod leadership;
 mod mail;
+mod marks;
 mod member_metrics;
 mod member_state;
 mod members;
 mod node_metrics;
 mod notice;
 pub mod offline;
+mod page_waits;
 mod peer_message;
 mod reader;
 mod renewer;
@@ -37,7 +39,9 @@ mod replica;
 pub mod reshard;
 mod shards;
 mod snapshot;
+mod startup;
 mod step;
+mod stop;
 mod submissions;
 mod topology;
 mod view;
@@ -56,23 +60,27 @@ use crate::watch::{
 };
 use crate::wire::call::{Answer, MemberRequest, Reply, Request};
 
-pub use boot::{Boot, Covered, Ownership, Refused, ShardStart};
+pub use boot::{Boot, Covered, Ownership, Refused, ShardStart, StoreState};
 pub use buckets::{Bucket, Contents};
 pub use config::{HashCheckSettings, NodeConfig};
 pub use mail::{Mail, Origin, Saved, SharedToken, Submission, ToCore, ToOrderer, ToShard};
+pub use marks::{Damage, Loss, Mark, Marks, Roster, StoreCopy};
 pub use member_metrics::{Applied, MemberMetrics};
 pub use members::described;
 pub use node_metrics::NodeMetrics;
-pub use notice::{HashCheck, Notice};
-pub use peer_message::{Greeting, PeerMessage};
+pub use notice::{HashCheck, Notice, Obstacle};
+pub use peer_message::{FollowerReport, Greeting, Introduction, LeaderReport, PeerMessage};
 pub use replica::{BootError, Replica};
-pub use step::{Input, Outbox};
+pub use startup::{Disks, REPAIRS_MAX, StartupPlan, startup_plan};
+pub use step::{Input, LogRead, Outbox};
+pub use stop::{Rejoin, Stop};
 pub use work::{PasswordWork, SaveAction, SaveOp};
 
 pub use topology::Topology;
 
 use applier::Applier;
 use confirmations::Confirmations;
+use page_waits::PageWaits;
 use reader::Reader;
 use renewer::Renewer;
 use snapshot::SnapshotBuilder;
@@ -96,6 +104,7 @@ pub struct Core {
     watch_metrics: Arc<WatchMetrics>,
     submissions: Submissions,
     confirmations: Confirmations,
+    page_waits: PageWaits,
     replica: Option<Box<Replica>>,
 }
 
@@ -155,6 +164,7 @@ impl Core {
             watch_metrics,
             submissions: Submissions::default(),
             confirmations: Confirmations::default(),
+            page_waits: PageWaits::default(),
             replica: replica.map(Box::new),
         }
     }
@@ -244,6 +254,7 @@ impl Core {
         self.ctx.now = now;
         out.wake_at = None;
         out.more = false;
+        let page_ops = out.pages.len();
         if let Some(replica) = &mut self.replica {
             replica.begin_step(&self.ctx);
         }
@@ -281,6 +292,7 @@ impl Core {
         let (_, committed) = self.ctx.shared.committed();
         let behind = |role: &Applier| role.awaits_revision() && role.position() < committed;
         out.more |= self.shards.iter().any(behind);
+        self.page_waits.begun(out.pages.len() - page_ops, &self.ctx);
     }
 
     fn input(&mut self, input: Input, out: &mut Outbox) {
@@ -290,29 +302,20 @@ impl Core {
             Input::Drained(call, bytes) => self.hub.on_drained(call, bytes),
             Input::Mail(_, mail) => self.mail(mail, out),
             Input::PageRead(shard, token, result) => {
+                self.page_waits.ended();
                 let (role, ctx) = self.shard(shard);
                 role.on_page_read(ctx, token, result, out);
             }
             Input::PageDone(shard, token, result) => {
+                self.page_waits.ended();
                 let (role, ctx) = self.shard(shard);
                 role.on_page_done(ctx, token, result, out);
             }
             Input::Peer(member, message) => self.receive(member, message, out),
-            Input::Greeted(greeting) => self.log_mut().greeted(greeting, out),
-            Input::Lend(copy) => self.log_mut().lend(copy, out),
-            Input::TakeBack(copy) => {
+            input => {
                 let replica = self.replica.as_mut().expect("only the first core has a log");
-                replica.take_back(&mut self.ctx, copy, out);
+                replica.input(&mut self.ctx, input, out);
             }
-            Input::Connected(member) => {
-                let now = self.ctx.now;
-                self.log_mut().connected(member, now);
-            }
-            Input::Disconnected(member) => {
-                let replica = self.replica.as_mut().expect("only the first core has a log");
-                replica.disconnected(&mut self.ctx, member, out);
-            }
-            Input::Disk(token, result) => self.log_mut().on_disk(token, result, out),
         }
     }
 
@@ -403,7 +406,7 @@ impl Core {
     }
 
     fn member_list(&self, linearizable: bool) -> Reply {
-        if linearizable && !self.ctx.shared.has_leader() {
+        if linearizable && !self.ctx.shared.follows_leader() {
             return Err(Reject::NoLeader);
         }
         Ok(Answer::MemberList(described(&self.ctx.shared.members())))
@@ -447,10 +450,6 @@ impl Core {
             call => call,
         };
         self.submit(call, out);
-    }
-
-    fn log_mut(&mut self) -> &mut Replica {
-        self.replica.as_mut().expect("only the first core has a log")
     }
 
     fn shard(&mut self, shard: ShardId) -> (&mut Applier, &mut StepContext) {

@@ -1,6 +1,6 @@
 //! Events that an operator wants to read in the log.
 
-use crate::base::{Revision, Term};
+use crate::base::{RaftIndex, Revision, Term};
 
 /// One event. The runtime puts it into words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,8 +17,31 @@ pub enum Notice {
     HashesCompared(HashCheck, Revision, usize),
     /// The store of a member differs from most others at a revision. 0: no majority agrees.
     HashDiffers(u64, Revision),
-    /// The comparison at the start has failed, so this member must not serve.
-    StoreDiffers(Revision),
+    /// It begins to copy the store of this member.
+    CopyBegins(u64),
+    /// The log has reached it again, so it gives up the copy.
+    CopyUnneeded,
+    /// It cannot apply what the cluster commits, or can again.
+    Lagging(bool),
+    /// It gives up its lead, because it makes no progress.
+    NoProgress(Obstacle),
+    /// It releases the log that it held for other members, because its disk is full.
+    HeldLogReleased(u64),
+    /// The frame of this entry cannot be read from the log's files.
+    EntryUnreadable(RaftIndex),
+    /// A leader has admitted it.
+    Admitted(u64),
+}
+
+/// Why a leader makes no progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// A write of its log does not end.
+    Log,
+    /// An operation of its page files does not end.
+    Pages,
+    /// Its entries do not reach the followers.
+    Links,
 }
 
 /// Why members compare their hashes.

@@ -1,5 +1,6 @@
 //! What members say to each other, as plain values.
 
+use super::copy::CopyOrder;
 use super::mail::{SharedToken, Submission};
 use crate::base::kv_hashes::KvHash;
 use crate::base::secret::Secret;
@@ -34,17 +35,73 @@ pub enum PeerMessage {
     Token(SharedToken),
     /// The sender knows that token now.
     TokenKnown(Secret),
+    /// The leader's report, with each tick. Version 2.
+    Leader(Box<LeaderReport>),
+    /// A follower's answer to that report. Version 2.
+    Follower(FollowerReport),
+}
+
+/// What a leader tells a follower besides raft's messages.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LeaderReport {
+    /// It has entries that the follower has not acknowledged.
+    pub is_ahead: bool,
+    /// The last committed entry.
+    pub commit: RaftIndex,
+    /// No member needs the entries up to this one.
+    pub unneeded: RaftIndex,
+    /// The follower has to copy a store.
+    pub copy: Option<CopyOrder>,
+}
+
+/// How a follower is doing. A member of version 1 counts as well.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FollowerReport {
+    /// It has no store.
+    pub lacks_store: bool,
+    /// It takes no entries before it has a store.
+    pub refuses_entries: bool,
+    /// An operation of its disk has been under way for half an election timeout.
+    pub is_stalled: bool,
+    /// Its disk has stalled within the last ten election timeouts.
+    pub was_stalled: bool,
+    /// The leader is ahead, and no append arrives.
+    pub is_starved: bool,
+    /// The voters that it is connected to, with itself and without the leader.
+    pub reached: u32,
+}
+
+/// What a running member says of itself in a handshake.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Introduction {
+    /// Its log has entries.
+    pub has_entries: bool,
+    /// It leads, or it is connected to its leader.
+    pub has_leader: bool,
+    /// Its cluster's history ID; 0: not known.
+    pub history: u64,
+    /// It serves a store that has never had a second member.
+    pub is_lone_founder: bool,
+    /// Its list of members may be out of date, so a member that it does not know may lead.
+    pub takes_strangers: bool,
 }
 
 impl PeerMessage {
     /// Whether only the process that asked may hear this, and no later start of its member.
     pub(super) fn is_for_one_life(&self) -> bool {
-        matches!(self, Self::Answer(..) | Self::Unevaluated(_) | Self::Admitted(..))
+        matches!(
+            self,
+            Self::Answer(..)
+                | Self::Unevaluated(_)
+                | Self::Admitted(..)
+                | Self::Leader(_)
+                | Self::Follower(_)
+        )
     }
 }
 
 /// How a member describes itself, before anything else that it says in its present life.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Greeting {
     /// Its ID.
     pub member: u64,
@@ -56,4 +113,10 @@ pub struct Greeting {
     pub client_urls: Vec<String>,
     /// Whether its log has entries.
     pub has_entries: bool,
+    /// Whether it speaks version 2.
+    pub has_reports: bool,
+    /// Its cluster's history ID; 0: not known.
+    pub history: u64,
+    /// Whether its log says that this member has run.
+    pub knows_receiver: bool,
 }

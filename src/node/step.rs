@@ -6,19 +6,22 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::config::NodeConfig;
+use super::copy::CopyOp;
 use super::mail::{Mail, Origin, SharedToken, ToCore, ToOrderer, ToShard};
+use super::marks::Mark;
 use super::member_metrics::Applied;
 use super::node_metrics::NodeMetrics;
 use super::notice::Notice;
 use super::peer_message::{Greeting, PeerMessage};
+use super::stop::Stop;
 use super::topology::Topology;
 use super::work::{PasswordWork, SaveOp};
 use crate::base::members::Members;
 use crate::base::shared::Shared;
-use crate::base::{CoreId, ShardId, Tick};
+use crate::base::{CoreId, RaftIndex, ShardId, Tick};
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::pages::{self, HeldPages};
-use crate::shard::wal::LogOp;
+use crate::shard::wal::{LogOp, LogSpan};
 use crate::wire::auth::Caller;
 use crate::wire::call::{CallId, Reply, Request, WatchMessage};
 
@@ -41,16 +44,42 @@ pub enum Input {
     Connected(u64),
     /// The connection to a member broke. What was sent on it may be lost.
     Disconnected(u64),
-    /// Another member wants to copy the store. The copy has this number.
-    Lend(u64),
+    /// A part of a large message has come from a member.
+    Receiving(u64),
+    /// Another member wants to copy the store.
+    Lend {
+        /// That member.
+        member: u64,
+        /// The number of the copy.
+        copy: u64,
+    },
     /// That copy has ended, or was given up.
     TakeBack(u64),
     /// An operation of the log has ended.
     Disk(u64, Result<(), DiskFault>),
+    /// A read of the log's files has ended: the bytes of each span.
+    LogRead(LogRead, Result<Vec<Bytes>, DiskFault>),
     /// A read of a shard's page file has ended: its bytes.
     PageRead(ShardId, Token, Result<Bytes, DiskFault>),
     /// Any other operation of a shard's page file has ended.
     PageDone(ShardId, Token, Result<(), DiskFault>),
+}
+
+/// A read of the log's files, for a member that lags.
+#[derive(Debug)]
+pub struct LogRead {
+    /// What to read.
+    pub spans: Vec<LogSpan>,
+    /// `None`: the read extends the index of the files.
+    pub(super) entries: Option<WantedEntries>,
+}
+
+/// Entries that a member lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct WantedEntries {
+    pub(super) member: u64,
+    pub(super) after: RaftIndex,
+    pub(super) upto: RaftIndex,
 }
 
 /// What a step leaves to be done. The caller owns it, empties it and hands it in again.
@@ -68,6 +97,8 @@ pub struct Outbox {
     pub peers: Vec<(u64, PeerMessage)>,
     /// Operations of the log; only the orderer's core has any.
     pub disk: Vec<LogOp>,
+    /// Reads of the log's files; only the orderer's core has any.
+    pub log_reads: Vec<LogRead>,
     /// Operations of page files, of shards that are at home on this core.
     pub pages: Vec<(ShardId, pages::PageOp)>,
     /// Work on scratch files of snapshots; only the orderer's core has any.
@@ -78,15 +109,14 @@ pub struct Outbox {
     pub lent: Vec<(u64, Option<Vec<HeldPages>>)>,
     /// The members of the group, if that has changed: whom to connect to.
     pub members: Option<Arc<Members>>,
-    /// The other members no longer have the entries that this one needs: it has to copy a store.
-    pub lacks_entries: bool,
-    /// The member cannot go on: a fault of the machine, in a sentence.
-    pub halt: Option<String>,
-    /// That fault is a damaged page, so another member's store would help.
-    pub is_damaged: bool,
-    /// The member has become lost, or is no longer. This has to be durable before any operation of
-    /// the log begins and before any message leaves.
-    pub is_lost: Option<bool>,
+    /// Changes to the data directory. The runtime makes them durable in order, and reports each.
+    pub marks: Vec<Mark>,
+    /// Work on the copy of another member's store.
+    pub copy: Vec<CopyOp>,
+    /// The member cannot stay as it is.
+    pub stop: Option<Stop>,
+    /// Members that get all simple tokens which this member knows.
+    pub token_receivers: Vec<u64>,
     /// Tokens of logins at other members. They have to count before any message leaves.
     pub tokens: Vec<SharedToken>,
     /// Events for the log.
@@ -98,6 +128,11 @@ pub struct Outbox {
 }
 
 impl Outbox {
+    /// Ends the member's present run.
+    pub(super) fn stop(&mut self, why: Stop) {
+        why.add_to(&mut self.stop);
+    }
+
     pub(super) fn wake(&mut self, at: Tick) {
         self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
     }

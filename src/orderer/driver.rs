@@ -220,8 +220,10 @@ impl Driver {
     /// Starts an election if one is due. True if it did.
     pub(super) fn campaign_if_due(&mut self, is_leader_gone: bool) -> bool {
         let raft = &self.raft.raft;
-        // The crate aborts if a member wins before its log is durable.
-        if raft.state == StateRole::Leader || !raft.promotable() || !self.is_settled() {
+        // The crate aborts if a member wins before its log is durable. A Ready that only holds a
+        // message is no obstacle: a member whose reads wait makes one with every tick.
+        let is_durable = self.unfinished.iter().all(|ready| ready.last.is_none());
+        if raft.state == StateRole::Leader || !raft.promotable() || !is_durable {
             return false;
         }
         if let Some(take_over) = self.take_over.take() {
@@ -309,11 +311,37 @@ impl Driver {
 
     /// Hands the lead to the one of these members that has most of the log.
     pub(super) fn hand_over(&mut self, candidates: &[u64]) {
-        let able = self.raft.raft.prs().iter().filter(|(id, _)| candidates.contains(id));
-        let best = able.max_by_key(|(id, one)| (one.matched, one.recent_active, **id));
-        if let Some(target) = best.map(|(id, _)| *id).filter(|_| self.leading().is_some()) {
+        if let Some(target) = self.successor(candidates) {
             self.raft.transfer_leader(target);
         }
+    }
+
+    /// Tells that member to take over, without waiting until it has the whole log.
+    pub(super) fn timeout_now(&self, candidates: &[u64]) -> Option<Message> {
+        let raft = RaftMessage {
+            to: self.successor(candidates)?,
+            term: self.term().0,
+            ..Default::default()
+        };
+        Some(self.plain(MessageKind::TimeoutNow, &raft, Bytes::new(), Vec::new()))
+    }
+
+    fn successor(&self, candidates: &[u64]) -> Option<u64> {
+        let able = self.raft.raft.prs().iter().filter(|(id, _)| candidates.contains(id));
+        let best = able.max_by_key(|(id, one)| (one.matched, one.recent_active, **id));
+        best.map(|(id, _)| *id).filter(|_| self.leading().is_some())
+    }
+
+    pub(super) fn matched(&self, member: u64) -> Option<RaftIndex> {
+        self.raft.raft.prs().get(member).map(|progress| RaftIndex(progress.matched))
+    }
+
+    /// An append with entries that the tail no longer has.
+    pub(super) fn append(&self, to: u64, after: (RaftIndex, Term), entries: Vec<Entry>) -> Message {
+        let (RaftIndex(index), Term(log_term)) = after;
+        let (term, commit) = (self.term().0, self.committed_index().0);
+        let raft = RaftMessage { to, term, index, log_term, commit, ..Default::default() };
+        self.plain(MessageKind::Append, &raft, Bytes::new(), entries)
     }
 
     /// Forgets what a member has acknowledged.

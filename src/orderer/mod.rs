@@ -290,6 +290,31 @@ impl Orderer {
         out.messages.push(self.driver.acknowledgement(self.committed));
     }
 
+    /// The last entry that a member has acknowledged to this leader. `None`: it is no member.
+    #[must_use]
+    pub fn matched(&self, member: u64) -> Option<RaftIndex> {
+        self.driver.matched(member)
+    }
+
+    /// The term of an entry in memory, or of the one before them.
+    #[must_use]
+    pub fn term_of(&self, index: RaftIndex) -> Option<Term> {
+        self.driver.tail().term(index)
+    }
+
+    /// An append of this leader that raft has not made: committed entries after this one.
+    #[must_use]
+    pub fn append(&self, to: u64, after: (RaftIndex, Term), entries: Vec<Entry>) -> Message {
+        self.driver.append(to, after, entries)
+    }
+
+    /// Tells the one of these members that has most of the log to ask for votes, and gives up the
+    /// lead. Entries that the member lacks may be lost.
+    pub fn abdicate(&mut self, candidates: &[u64], out: &mut OrdererOutput) {
+        out.messages.extend(self.driver.timeout_now(candidates));
+        self.step_down(out);
+    }
+
     /// What was sent to a member may be lost.
     pub fn unreachable(&mut self, member: u64) {
         self.driver.unreachable(member);

@@ -10,6 +10,12 @@ use crate::base::batch::Placed;
 use crate::base::log::{Entry, Unwritten};
 use crate::base::{RaftIndex, Revision, Term};
 
+/// Memory of an entry besides its chunks: its slot, twice since the queue doubles as it grows, and
+/// the headers of its allocations.
+const ENTRY_COST_BYTES: usize = 2 * size_of::<TailEntry>() + 64;
+/// Memory of a chunk besides its bytes: its handle, and the header of its allocation.
+const CHUNK_COST_BYTES: usize = size_of::<(Bytes, u32)>() + 64;
+
 /// What an entry means once it is committed.
 #[derive(Debug, Default)]
 pub(super) enum EntryBody {
@@ -169,7 +175,8 @@ impl Tail {
         if self.kept_bytes_max == 0 {
             return 0;
         }
-        logged.entry.chunks.iter().map(|(bytes, _)| bytes.len()).sum()
+        let chunks = logged.entry.chunks.iter().map(|(bytes, _)| bytes.len() + CHUNK_COST_BYTES);
+        ENTRY_COST_BYTES + chunks.sum::<usize>()
     }
 
     fn slot(&self, index: RaftIndex) -> Option<usize> {
@@ -229,15 +236,16 @@ mod tests {
 
     #[test]
     fn applied_entries_stay_while_others_may_lack_them() {
+        let two = 2 * (ENTRY_COST_BYTES + CHUNK_COST_BYTES + 8);
         let mut alone = Tail::new((RaftIndex(0), Term(0)), VecDeque::new(), 0);
-        let mut one_of_three = Tail::new((RaftIndex(0), Term(0)), VecDeque::new(), 20);
+        let mut one_of_three = Tail::new((RaftIndex(0), Term(0)), VecDeque::new(), two);
         for tail in [&mut alone, &mut one_of_three] {
             (1..=5).for_each(|index| drop(tail.append(logged(index, 1))));
             assert_eq!(written(tail).len(), 5);
             tail.release(RaftIndex(4));
         }
         assert_eq!(alone.base().0, RaftIndex(4));
-        assert_eq!(one_of_three.base().0, RaftIndex(3), "20 bytes are two entries");
+        assert_eq!(one_of_three.base().0, RaftIndex(3), "two entries fit, with all that they cost");
         assert!(one_of_three.get(RaftIndex(4)).is_some_and(|four| !four.entry.chunks.is_empty()));
     }
 

@@ -3,7 +3,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message as _;
 
-use super::{answer, call, log, needed};
+use super::{answer, call, log, needed, reports};
 use crate::base::kv_hashes::KvHash;
 use crate::base::limits::PEER_FRAME_BYTES_MAX;
 use crate::base::log::Entry;
@@ -98,12 +98,17 @@ fn encode_message(message: PeerMessage, entries: &mut Vec<Entry>) -> Message {
             compact_revision: hash.map_or(0, |hash| hash.compact.0),
             hash: hash.map(|hash| hash.hash),
         }),
-        PeerMessage::Token(SharedToken { token, user, revision }) => Message::Token(pb::Token {
-            token: revealed(&token),
-            user: user.to_string(),
-            auth_revision: revision,
-        }),
+        PeerMessage::Token(SharedToken { token, user, revision, left_ms }) => {
+            Message::Token(pb::Token {
+                token: revealed(&token),
+                user: user.to_string(),
+                auth_revision: revision,
+                left_ms,
+            })
+        }
         PeerMessage::TokenKnown(token) => Message::TokenKnown(revealed(&token)),
+        PeerMessage::Leader(report) => Message::Leader(reports::encode_leader(*report)),
+        PeerMessage::Follower(report) => Message::Follower(reports::encode_follower(report)),
     }
 }
 
@@ -134,6 +139,12 @@ impl FrameDecoder {
         // Memory is taken as bytes come, whatever a length says.
         self.received.reserve(missing.clamp(1 << 13, PEER_READ_BYTES_MAX));
         &mut self.received
+    }
+
+    /// Whether a part of a frame has come, and the rest has not.
+    #[must_use]
+    pub fn is_within_frame(&self) -> bool {
+        !self.received.is_empty()
     }
 
     fn lengths(&self) -> Option<(usize, usize)> {
@@ -197,12 +208,16 @@ impl FrameDecoder {
                 let (revision, compact) = (Revision(revision), Revision(compact_revision));
                 PeerMessage::Hash(revision, hash.map(|hash| KvHash { revision, compact, hash }))
             }
-            Message::Token(pb::Token { token, user, auth_revision }) => {
+            Message::Token(pb::Token { token, user, auth_revision, left_ms }) => {
                 // A token is kept for minutes, and the buffer that it came in is not.
                 let (token, user) = (Secret::new(token.to_vec()), user.into());
-                PeerMessage::Token(SharedToken { token, user, revision: auth_revision })
+                PeerMessage::Token(SharedToken { token, user, revision: auth_revision, left_ms })
             }
             Message::TokenKnown(token) => PeerMessage::TokenKnown(Secret::new(token)),
+            Message::Leader(report) => {
+                PeerMessage::Leader(Box::new(reports::decode_leader(report)))
+            }
+            Message::Follower(report) => PeerMessage::Follower(reports::decode_follower(report)),
             Message::Ping(number) => return Ok(PeerFrame::Ping(number)),
             Message::Pong(number) => return Ok(PeerFrame::Pong(number)),
             Message::Store(store) => return Ok(PeerFrame::Store(store)),

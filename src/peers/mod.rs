@@ -20,13 +20,16 @@
 mod answer;
 mod call;
 mod frame;
+mod handshake;
 mod hello;
 mod log;
 mod numbers;
+mod reports;
 #[cfg(test)]
 mod tests;
 
 pub use frame::{FrameDecoder, PeerFrame, encode};
+pub use handshake::{Handshake, Verdict, check_source, greeting};
 pub use hello::{Hello, Preamble};
 
 pub use crate::wire::peer::Store;
@@ -39,7 +42,7 @@ use crate::orderer::MessageKind;
 /// The two connections to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Channel {
-    /// Votes, heartbeats, acknowledgements and rounds. They are short and never wait for an entry.
+    /// Votes, heartbeats, acknowledgements, reports and rounds. They never wait for an entry.
     Talk,
     /// Entries, calls of clients and their answers.
     Load,
@@ -62,6 +65,7 @@ impl Channel {
             }
             // An admission follows the heartbeats that speak of what the member has forgotten.
             PeerMessage::Admit | PeerMessage::Admitted(..) => Channel::Talk,
+            PeerMessage::Leader(_) | PeerMessage::Follower(_) => Channel::Talk,
             _ => Channel::Load,
         }
     }

@@ -14,6 +14,8 @@ use crate::base::reject::{AuthReject, Reject};
 use crate::base::secret::Secret;
 use crate::base::{LeaseId, RaftIndex, Revision, ShardId, Sub, Term};
 use crate::frontend::sniff::{Protocol, sniff};
+use crate::node::copy::CopyOrder;
+use crate::node::{FollowerReport, LeaderReport};
 use crate::node::{Origin, PeerMessage, SharedToken, Submission, Topology};
 use crate::orderer::{Descriptor, Message, MessageKind};
 use crate::shard::pages::Extent;
@@ -183,6 +185,28 @@ fn all() -> Vec<PeerFrame> {
             token: Secret::new("a.1"),
             user: "ada".into(),
             revision: 3,
+            left_ms: Some(5),
+        }),
+        PeerMessage::Leader(Box::default()),
+        PeerMessage::Leader(Box::new(LeaderReport {
+            is_ahead: true,
+            commit: RaftIndex(8),
+            unneeded: RaftIndex(7),
+            copy: Some(CopyOrder {
+                source: 2,
+                peer_urls: vec!["http://a:1".to_owned()],
+                least: RaftIndex(6),
+            }),
+        })),
+        PeerMessage::Follower(FollowerReport {
+            lacks_store: true,
+            is_stalled: true,
+            ..Default::default()
+        }),
+        PeerMessage::Follower(FollowerReport {
+            refuses_entries: true,
+            is_starved: true,
+            ..Default::default()
         }),
         PeerMessage::TokenKnown(Secret::new("a.1")),
         PeerMessage::OutOfReach(RaftIndex(7)),
@@ -261,7 +285,7 @@ fn members_of_other_protocols_are_told_apart() {
     let (head, rest) = bytes.split_first_chunk::<{ Preamble::BYTES }>().expect("a preamble");
     assert_eq!(Preamble::decode(head).map(|preamble| preamble.hello_len), Ok(rest.len()));
     let mut newer = *head;
-    newer[8..12].copy_from_slice(&[2, 0, 9, 0]);
+    newer[8..12].copy_from_slice(&[3, 0, 9, 0]);
     assert!(Preamble::decode(&newer).expect_err("newer").0.contains("no version"));
     assert!(Preamble::decode(b"HTTP/1.1 400 Bad").expect_err("HTTP").0.contains("no member"));
     let mut large = *head;

@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::base::block::Blocks;
+use crate::base::block::{BLOCK_BYTES, Blocks};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::prng::Prng;
 use crate::shard::disk::{DiskFault, Token};
-use crate::shard::wal::{LogAction, LogOp, Medium, SegmentId};
+use crate::shard::wal::{LogAction, LogOp, LogPosition, Medium, SegmentId};
 
 /// What a disk writes whole or not at all.
 pub(super) const SECTOR_BYTES: usize = 512;
@@ -159,6 +159,34 @@ impl SimLogDisk {
             }
         }
         true
+    }
+
+    /// Where frames begin, by their sequence.
+    #[must_use]
+    pub fn frames(&self) -> Vec<LogPosition> {
+        let mut frames = Vec::new();
+        for (segment, file) in self.files.borrow().iter() {
+            let blocks = file
+                .seen
+                .as_deref()
+                .unwrap_or_default()
+                .chunks(BLOCK_BYTES)
+                .zip((0..).step_by(BLOCK_BYTES));
+            for (block, offset) in blocks.filter(|(block, _)| block.starts_with(b"RINGBOLT")) {
+                let sequence = u64::from_le_bytes(block[40..48].try_into().expect("eight bytes"));
+                frames.push((sequence, LogPosition { segment: *segment, offset }));
+            }
+        }
+        frames.sort_by_key(|(sequence, _)| *sequence);
+        frames.into_iter().map(|(_, at)| at).collect()
+    }
+
+    /// Inverts a byte.
+    pub fn spoil(&mut self, at: LogPosition) {
+        let file = self.files.get_mut().get_mut(&at.segment).expect("a segment");
+        for form in [&mut file.seen, &mut file.durable].into_iter().flatten() {
+            form[at.offset as usize] ^= 0xff;
+        }
     }
 
     /// Carries an operation out; of a write only the sectors that `lands` names.

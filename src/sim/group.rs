@@ -1,17 +1,24 @@
 //! One seed of a group: members that elect a leader, replicate, lose messages, crash, copy stores,
 //! come and go.
 //!
-//! `ledger` checks safety at each moment, `clients` checks each answer. After the last fault the
-//! group has a leader within three election timeouts, and all members come to the same store.
-//! [`Script`] drives the same group by hand.
+//! `ledger` checks safety at each moment, `clients` checks each answer, and `liveness` checks that
+//! writes resume while faults last. Handshakes, starts and copies are the server's own. After the
+//! last fault the group has a leader within three election timeouts, and all members come to the
+//! same store. [`Script`] drives the same group by hand.
 
 mod clients;
 mod copies;
+mod damage;
+mod directory;
 mod faults;
 mod ledger;
+mod links;
+mod liveness;
 mod member;
 mod network;
 mod script;
+mod script_faults;
+mod starts;
 
 use std::collections::BTreeSet;
 
@@ -36,6 +43,10 @@ const US: u64 = 1_000;
 const MS: u64 = 1_000_000;
 /// Events of one seed. More of them: something spins.
 const EVENTS_MAX: u64 = 3_000_000;
+/// The cluster's ID.
+const CLUSTER: u64 = 1;
+/// Time between two attempts of all members to make their missing connections.
+const REDIAL_MS: u64 = 1_000;
 
 /// What happens next.
 #[derive(Clone, Copy, Debug)]
@@ -52,6 +63,9 @@ enum GroupEvent {
     /// The others notice that this life of a member has ended.
     Missed(usize, u32),
     Start(usize),
+    Redial,
+    /// Only moves the clock.
+    Nothing,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -61,6 +75,12 @@ enum Internal {
     Mail(CoreId, CoreId),
     Disk(Token),
     Page(ShardId, Token),
+    /// The oldest mark is durable.
+    Mark,
+    /// The oldest read of the log ends.
+    LogRead,
+    /// The pass of this number goes on.
+    CopyStep(u64),
 }
 
 /// What became of a seed.
@@ -96,6 +116,26 @@ pub struct GroupReport {
     pub full: usize,
     /// Comparisons of hashes between members.
     pub compared: usize,
+    /// Members whose pages were damaged.
+    pub damaged: usize,
+    /// Members whose logs were damaged.
+    pub damaged_logs: usize,
+    /// Members that gave up their pages to make room for a copy.
+    pub cut: usize,
+    /// Members that got another address.
+    pub moved: usize,
+    /// Members that had founded a second cluster and rejoined.
+    pub rejoined: usize,
+    /// Handshakes that were refused.
+    pub refused_peers: usize,
+    /// Leaders that gave up because they made no progress.
+    pub stalled_leaders: usize,
+    /// Times that a member was sent all tokens.
+    pub tokens_shared: usize,
+    /// Entries that leaders read from their log's files.
+    pub entries_from_files: u64,
+    /// Times that writes resumed while all faults stayed.
+    pub resumed: usize,
 }
 
 /// The world of one seed.
@@ -108,6 +148,12 @@ struct Group {
     calls: u32,
     is_busy: bool,
     has_faults: bool,
+    /// Something has happened after which writes have to resume.
+    wants_check: bool,
+    /// While all faults stay as they are: their ends, and the next faults.
+    postponed: Option<Vec<GroupEvent>>,
+    /// Copies that were asked for.
+    loans: u64,
     /// Clients change the members, and keep at least so many voters.
     voters_min: Option<usize>,
     /// Members that a client has asked to remove.
@@ -140,13 +186,20 @@ fn founders(count: u64, prng: &mut Prng) -> Vec<MachinePlan> {
         let mut plan = MachinePlan::new(1, 1, prng.next_u64());
         plan.ring = 1_024;
         plan.node.member = id;
-        plan.node.founders =
-            Members::founding((1..=count).map(|id| (id, members::Member::default())));
+        plan.node.founders = Members::founding(
+            (1..=count).map(|id| (id, member_at(id, &format!("http://m{id}:2380")))),
+        );
         plan.node.membership.is_strict = false;
         plan.node.entry_sizes.entry_effects_max = 2;
         plan
     };
     (1..=count).map(plan).collect()
+}
+
+/// A member as its flags describe it.
+fn member_at(id: u64, address: &str) -> members::Member {
+    let (peer_urls, client_urls) = (vec![address.to_owned()], vec![format!("http://m{id}:2379")]);
+    members::Member { name: format!("m{id}"), peer_urls, client_urls, ..Default::default() }
 }
 
 fn vary(plan: &mut MachinePlan, prng: &mut Prng) {
@@ -158,19 +211,21 @@ fn vary(plan: &mut MachinePlan, prng: &mut Prng) {
     if prng.percent(50) {
         plan.node.checkpoint_behind.0 = 20 + prng.below(200);
     }
-    if prng.percent(20) {
-        // The leader's log soon fails to reach a member that is away.
+    if prng.percent(40) {
+        // The leader's memory soon fails to reach a member that is away, and perhaps its files too.
         plan.node.memtable_bytes = 60_000 + prng.below(100_000);
+        plan.node.log_retention_bytes = [0, 1 << 20, 4 << 30][prng.below(3) as usize];
     }
+    plan.node.shares_tokens = prng.percent(30);
     plan.node.hash_checks.at_start = prng.percent(20);
     plan.node.hash_checks.period_ms = if prng.percent(20) { 2_000 } else { 0 };
 }
 
 impl Group {
     fn new(plans: Vec<MachinePlan>, prng: Prng) -> Group {
-        Group {
+        let mut group = Group {
             ledger: Ledger::new(plans[0].node.founders.clone()),
-            members: plans.into_iter().map(SimMember::new).collect(),
+            members: plans.into_iter().map(|plan| SimMember::new(plan, false)).collect(),
             network: Network::default(),
             clients: Vec::new(),
             calls: 0,
@@ -178,27 +233,44 @@ impl Group {
             clock: SimClock::new(Tick(MS)),
             is_busy: true,
             has_faults: false,
+            wants_check: false,
+            postponed: None,
+            loans: 0,
             voters_min: None,
             dismissed: BTreeSet::new(),
             report: GroupReport::default(),
             sink: None,
-        }
+        };
+        group.clock.after_ns(REDIAL_MS * MS, GroupEvent::Redial);
+        group
     }
 
     /// Clients work while faults happen.
     fn suffer(&mut self) {
         for at in 0..self.members.len() {
             // One founder may come late, when the others have a log.
+            self.members[at].has_room = self.prng.percent(70);
             let longest_ms = if at == 0 && self.prng.percent(30) { 6_000 } else { 100 };
             self.within_ms(longest_ms, GroupEvent::Start(at));
         }
-        for at in 0..2 + self.prng.below(3) as usize {
+        let clients = 2 + self.prng.below(3) as usize;
+        self.add_clients(clients);
+        self.within_ms(2_000, GroupEvent::Fault);
+        let mut left_ms = 4_000 + self.prng.below(8_000);
+        while left_ms > 0 {
+            let begun = self.clock.now();
+            let is_early = self.turn_until(left_ms, |group| group.wants_check);
+            let took_ms = self.clock.now().since(begun) / MS;
+            left_ms = if is_early { left_ms.saturating_sub(took_ms) } else { 0 };
+            self.expect_writes();
+        }
+    }
+
+    fn add_clients(&mut self, count: usize) {
+        for at in 0..count {
             self.clients.push(GroupClient::default());
             self.within_ms(1_000, GroupEvent::Act(at));
         }
-        self.within_ms(2_000, GroupEvent::Fault);
-        let lasts_ms = 4_000 + self.prng.below(8_000);
-        self.turn_until(lasts_ms, |_| false);
     }
 
     /// All faults end, and the group serves again.
@@ -210,10 +282,8 @@ impl Group {
         assert!(has_leader || !is_whole, "no leader three election timeouts after the last fault");
         let written = self.report.written;
         let is_served = |group: &Group| group.report.written > written + 3;
-        assert!(
-            self.turn_until(30_000, is_served),
-            "the group does not serve after its last fault"
-        );
+        let serves = self.turn_until(30_000, is_served);
+        assert!(serves, "the group does not serve after its last fault: {:?}", self.describe());
         self.is_busy = false;
     }
 
@@ -224,9 +294,11 @@ impl Group {
             group.clients.iter().all(GroupClient::is_idle) && group.present().all(rests)
         };
         if !self.turn_until(30_000, is_settled) {
-            let all: Vec<String> = self.present().map(|at| self.members[at].describe()).collect();
+            let all = self.describe();
             panic!("the members do not come to rest at entry {}: {all:?}", self.ledger.newest());
         }
+        self.report.entries_from_files +=
+            self.members.iter().map(SimMember::entries_from_files).sum::<u64>();
         let mut hashes = BTreeSet::new();
         for at in self.present().collect::<Vec<_>>() {
             let call = self.call(at, Caller::Member, Request::HashKv(Revision(0)));
@@ -239,6 +311,11 @@ impl Group {
         assert_eq!(hashes.len(), 1, "members differ: {hashes:?}");
     }
 
+    fn describe(&self) -> Vec<String> {
+        let network = format!("held: {:?}, cut: {:?}", self.network.held, self.network.cuts);
+        self.present().map(|at| self.members[at].describe()).chain([network]).collect()
+    }
+
     /// The members that were not removed.
     fn present(&self) -> impl Iterator<Item = usize> {
         (0..self.members.len()).filter(|at| !self.ledger.members.is_removed(self.members[*at].id()))
@@ -246,8 +323,12 @@ impl Group {
 
     /// The member that leads the newest term.
     fn leader(&self) -> Option<usize> {
-        let leaders =
-            self.members.iter().enumerate().filter_map(|(at, one)| Some((one.leading()?, at)));
+        let leaders = self
+            .members
+            .iter()
+            .enumerate()
+            .filter(|(_, one)| !one.dir.is_foreign)
+            .filter_map(|(at, one)| Some((one.leading()?, at)));
         leaders.max().map(|(_, at)| at)
     }
 
@@ -294,6 +375,11 @@ impl Group {
     }
 
     fn turn(&mut self, event: GroupEvent) {
+        if let Some(postponed) = &mut self.postponed
+            && matches!(event, GroupEvent::Fault | GroupEvent::Relief(_) | GroupEvent::Start(_))
+        {
+            return postponed.push(event);
+        }
         match event {
             GroupEvent::Within(at, life, internal) if self.members[at].is_in_life(life) => {
                 self.turn_within(at, internal)
@@ -314,7 +400,12 @@ impl Group {
             }
             GroupEvent::Missed(at, life) if self.members[at].life == life => self.disconnect(at),
             GroupEvent::Start(at) => self.start(at),
+            GroupEvent::Redial => {
+                (0..self.members.len()).for_each(|at| self.redial(at));
+                self.clock.after_ns(REDIAL_MS * MS, GroupEvent::Redial);
+            }
             GroupEvent::Within(..)
+            | GroupEvent::Nothing
             | GroupEvent::Fault
             | GroupEvent::Crash(..)
             | GroupEvent::Missed(..) => {}
@@ -323,8 +414,12 @@ impl Group {
 
     fn turn_within(&mut self, at: usize, internal: Internal) {
         let member = &mut self.members[at];
-        let is_disk = matches!(internal, Internal::Disk(_) | Internal::Page(..));
-        if member.is_paused || is_disk && member.is_stalled {
+        let is_stalled = match internal {
+            Internal::Step(_) | Internal::Wake(..) | Internal::Mail(..) => false,
+            Internal::Disk(_) | Internal::LogRead => member.is_log_stalled,
+            Internal::Page(..) | Internal::Mark | Internal::CopyStep(_) => member.are_pages_stalled,
+        };
+        if member.is_paused || is_stalled {
             return member.parked.push(internal);
         }
         let (core, pause_ns) = match internal {
@@ -337,6 +432,9 @@ impl Group {
             Internal::Mail(from, to) => (member.deliver(from, to), self.prng.below(20 * US)),
             Internal::Disk(token) => (member.disk_done(token, &mut self.prng), 0),
             Internal::Page(shard, token) => (member.page_done(shard, token, &mut self.prng), 0),
+            Internal::Mark => (member.mark_done(), 0),
+            Internal::LogRead => (member.log_read_done(), 0),
+            Internal::CopyStep(number) => return self.step_copy(at, number),
         };
         self.wake(at, core, pause_ns);
     }
@@ -377,11 +475,15 @@ impl Group {
             self.after_ns(tick.since(now), at, Internal::Mail(from, to));
         }
         for token in self.members[at].begin_disk() {
-            let delay_ns = 20 * US + self.delay_ns(5, 20 * MS);
+            let delay_ns = 20 * US + self.delay_ns(5, 20 * MS) + self.members[at].disk_ms * MS;
             self.after_ns(delay_ns, at, Internal::Disk(token));
         }
         for (shard, token) in self.members[at].begin_pages() {
-            self.after_ns(100 * US, at, Internal::Page(shard, token));
+            self.after_ns(
+                100 * US + self.members[at].disk_ms * MS,
+                at,
+                Internal::Page(shard, token),
+            );
         }
         for (to, message) in std::mem::take(&mut self.members[at].running().peers) {
             self.send(at, to, message);

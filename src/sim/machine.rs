@@ -13,7 +13,7 @@ use crate::base::{CoreId, RaftIndex, ShardId, Tick};
 use crate::compactor::Mode;
 use crate::node::{
     Boot, Core, Input, Mail, NodeConfig, Outbox, Ownership, PeerMessage, Refused, Replica, SaveOp,
-    ShardStart, Topology,
+    ShardStart, Stop, Topology,
 };
 use crate::router::Router;
 use crate::shard::PageSizes;
@@ -43,8 +43,7 @@ pub struct MachinePlan {
     pub layout: Layout,
     /// Writes of pages, of a hundred, that find no space.
     pub page_no_space_percent: u64,
-    /// Whether its directory says that it may have forgotten what it acknowledged.
-    pub is_lost: bool,
+
     /// The rest.
     pub node: NodeConfig,
 }
@@ -59,10 +58,12 @@ impl MachinePlan {
             ring: 64,
             layout: Layout { lanes: shards, depth: 1, segment_bytes: 64 * 4096 },
             page_no_space_percent: 0,
-            is_lost: false,
+
             node: NodeConfig {
                 member: 1,
                 founders: Members::founding([(1, Member::default())]),
+                peer_urls: Vec::new(),
+                log_retention_bytes: 4 << 30,
                 membership: crate::config::Membership::default(),
                 hash_checks: crate::node::HashCheckSettings::default(),
                 shares_tokens: false,
@@ -230,6 +231,8 @@ pub struct Machine {
     pub told: Vec<(CoreId, CallId, WatchMessage)>,
     /// Why the member cannot go on, once it cannot.
     pub halted: Option<String>,
+    /// Why it cannot stay as it is, be that a fault or not.
+    pub stop: Option<Stop>,
 }
 
 impl std::fmt::Debug for Machine {
@@ -259,9 +262,13 @@ impl Machine {
         is_used: bool,
         now: Tick,
     ) -> Result<Machine, Refused> {
-        let whose = plan.whose(is_used);
-        let boot =
-            Boot { is_lost: plan.is_lost, ..Boot::recover(disk, pages, &whose, plan.layout)? };
+        Boot::recover(disk, pages, &plan.whose(is_used), plan.layout)
+            .map(|boot| Machine::start(plan, boot, now))
+    }
+
+    /// Starts a member from what its start has found.
+    #[must_use]
+    pub fn start(plan: &MachinePlan, boot: Boot, now: Tick) -> Machine {
         let starts = boot.starts.clone();
         let verdict = boot.recovered.verdict;
         let base = boot.recovered.base().index;
@@ -282,7 +289,7 @@ impl Machine {
             let out = std::mem::take(&mut first);
             stations.push(SimCore { core, inputs: VecDeque::new(), out });
         }
-        Ok(Machine {
+        Machine {
             topology,
             shared,
             verdict,
@@ -298,7 +305,8 @@ impl Machine {
             replies: Vec::new(),
             told: Vec::new(),
             halted: None,
-        })
+            stop: None,
+        }
     }
 
     /// The first core's own part.
@@ -375,8 +383,9 @@ impl Machine {
         self.saves.append(&mut out.saves);
         out.applied.clear();
         assert!(out.passwords.is_empty(), "no simulated client has a password");
-        if let Some(why) = out.halt.take() {
-            self.halted.get_or_insert(why);
+        if let Some(why) = out.stop.take() {
+            self.halted = self.halted.take().or(why.fault().map(str::to_owned));
+            why.add_to(&mut self.stop);
         }
         if self.halted.is_none() {
             self.peers.append(&mut out.peers);

@@ -252,6 +252,14 @@ impl SimPageDisk {
         self.files.borrow().iter().any(|file| file.seen.iter().any(|byte| *byte != 0))
     }
 
+    /// Inverts a byte.
+    pub fn spoil(&mut self, shard: ShardId, offset: u64) {
+        let file = &mut self.files.get_mut()[usize::from(shard.0)];
+        file.sync(file.unsynced.len());
+        file.seen[offset as usize] ^= 0xff;
+        file.durable.clone_from(&file.seen);
+    }
+
     /// Spoils one bit of what was written. True if there was anything to spoil.
     pub fn rot(&mut self, prng: &mut Prng) -> bool {
         let mut written: Vec<(&mut SimPageFile, usize)> = Vec::new();

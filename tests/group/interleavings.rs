@@ -15,7 +15,7 @@ use ringbolt::wire::etcdserverpb as pb;
 use crate::seeds::first_line;
 
 /// Runs the steps, then again without a rule. That run has to fail with these words.
-fn needs(rule: Canary, failure: &str, steps: fn()) {
+pub fn needs(rule: Canary, failure: &str, steps: fn()) {
     steps();
     if cfg!(debug_assertions) {
         plant(Some(rule));
@@ -27,28 +27,28 @@ fn needs(rule: Canary, failure: &str, steps: fn()) {
 }
 
 /// Writes a key. Its value fills several sectors.
-fn put(key: &str) -> Request {
+pub fn put(key: &str) -> Request {
     let (key, value) = (key.to_owned().into(), format!("{key:2000}").into());
     Request::Put(pb::PutRequest { key, value, ..Default::default() })
 }
 
-fn get(key: &'static str) -> Request {
+pub fn get(key: &'static str) -> Request {
     Request::Range(pb::RangeRequest { key: key.into(), ..Default::default() })
 }
 
-fn write(group: &mut Script, at: usize, key: &str) {
+pub fn write(group: &mut Script, at: usize, key: &str) {
     group.ask(at, put(key)).expect("a write");
 }
 
-fn is_found(reply: &Reply) -> bool {
+pub fn is_found(reply: &Reply) -> bool {
     matches!(reply, Ok(Answer::Range(range)) if range.count == 1)
 }
 
-fn is_answered(reply: Option<Reply>) -> bool {
+pub fn is_answered(reply: Option<Reply>) -> bool {
     reply.is_some_and(|reply| reply.is_ok())
 }
 
-fn expect_kept(group: &mut Script, key: &'static str) {
+pub fn expect_kept(group: &mut Script, key: &'static str) {
     group.settle();
     assert!(is_found(&group.ask(1, get(key))), "an acknowledged write is gone");
 }
@@ -403,21 +403,8 @@ fn barrier_within_a_large_delete() {
     });
 }
 
-#[test]
-fn two_damaged_pages_stop_three_members() {
-    let mut group = Script::new(3);
-    group.partition(&[0]);
-    group.damage(1);
-    group.damage(2);
-    group.run(3_000);
-    // The only store is on a member that has no quorum.
-    group.settle();
-    write(&mut group, 1, "k");
-    assert_eq!(group.report().copies, 2);
-}
-
-/// Member 2 copies the older store of member 1.
-fn with_older_copy() -> Script {
+/// Member 2 has the longest log and a damaged store. Member 1 has a store and lacks "k".
+fn with_older_store() -> Script {
     let mut group = Script::new(3);
     lose_leader_after_write(&mut group);
     group.damage(2);
@@ -427,15 +414,25 @@ fn with_older_copy() -> Script {
 
 #[test]
 fn longer_log_without_a_store() {
-    assert_eq!(with_older_copy().leader_among(&[1, 2]), Some(2));
+    let mut group = with_older_store();
+    group.expect_writes();
+    assert!(is_found(&group.ask(1, get("k"))));
 }
 
 #[test]
 fn switch_forgets_acknowledgements() {
-    needs(Canary::CopyDropsLog, "committed another entry", || {
-        let mut group = with_older_copy();
-        group.leader_among(&[1, 2]).expect("a leader");
-        assert!(is_found(&group.ask(1, get("k"))));
+    needs(Canary::CopyDropsLog, "deletes acknowledged entry", || {
+        let mut group = Script::new(3);
+        write(&mut group, 0, "k");
+        group.hold_copy(2, true);
+        group.damage(2);
+        group.run(1_000);
+        // The source has made its checkpoint. Member 2 acknowledges a later write.
+        group.partition(&[1]);
+        let call = group.call(0, Caller::Anonymous, put("later"));
+        assert!(is_answered(group.reply(call, 1_000)));
+        group.acknowledge_all();
+        expect_kept(&mut group, "later");
     });
 }
 
@@ -529,7 +526,7 @@ fn removed_member_leaves_too_early() {
 
 /// Three members with segments of the least real size. The last segment takes what a hand-over or
 /// an alarm needs. Ticks are rare, so that a client can fill that segment between two of them.
-fn group_with_real_segments() -> Script {
+pub fn group_with_real_segments() -> Script {
     Script::planned(3, |plan| {
         (plan.layout.segment_bytes, plan.node.memtable_bytes) = (8 << 20, 256 << 20);
         (plan.node.tick_ms, plan.node.election_ticks) = (500, 5);
@@ -537,7 +534,7 @@ fn group_with_real_segments() -> Script {
 }
 
 /// Writes more than two segments at a member, without a pause. Returns the first refusal.
-fn write_many(group: &mut Script, at: usize, name: &str) -> Option<Reject> {
+pub fn write_many(group: &mut Script, at: usize, name: &str) -> Option<Reject> {
     (0..80).find_map(|number| {
         let key = format!("{name}{number}");
         let value = [key.as_bytes(), &[0; 256 << 10]].concat().into();

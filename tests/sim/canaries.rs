@@ -16,7 +16,7 @@ use ringbolt::sim::{group, world};
 
 use crate::seeds::first_line;
 
-const CANARIES: [Canary; 12] = [
+const CANARIES: [Canary; 17] = [
     Canary::AcknowledgedBeforeSync,
     Canary::SuperblockBeforePages,
     Canary::LogReleasedEarly,
@@ -29,6 +29,11 @@ const CANARIES: [Canary; 12] = [
     Canary::AcknowledgementOvertakesEntry,
     Canary::VoteBeforeDurable,
     Canary::ReplacedEntryAnswered,
+    Canary::CopyingMemberDoesNotVote,
+    Canary::CopyDropsLog,
+    Canary::HistoriesMix,
+    Canary::AdmittedMemberDoesNotVote,
+    Canary::StalledLeaderStays,
 ];
 
 /// Whether it takes several members to find it.
@@ -39,6 +44,11 @@ fn needs_group(canary: Canary) -> bool {
             | Canary::AcknowledgementOvertakesEntry
             | Canary::VoteBeforeDurable
             | Canary::ReplacedEntryAnswered
+            | Canary::CopyingMemberDoesNotVote
+            | Canary::CopyDropsLog
+            | Canary::HistoriesMix
+            | Canary::AdmittedMemberDoesNotVote
+            | Canary::StalledLeaderStays
     )
 }
 

@@ -30,8 +30,7 @@ fn first_step(mut inputs: VecDeque<Input>) -> Vec<(u64, PeerMessage)> {
 }
 
 fn greeting(life: u64) -> Input {
-    let (name, client_urls) = Default::default();
-    Input::Greeted(Greeting { member: OTHER, life, name, client_urls, has_entries: false })
+    Input::Greeted(Greeting { member: OTHER, life, ..Greeting::default() })
 }
 
 /// The new start numbers its calls from the beginning. It would send a write again that is being

@@ -79,7 +79,7 @@ pub(super) const MEMBER: [Flag; 31] = [
 ];
 
 #[rustfmt::skip]
-pub(super) const OWN: [Flag; 10] = [
+pub(super) const OWN: [Flag; 12] = [
     Flag::new("cores", Uint32, "0", Own,
         "Cores to run on. 0: all that the process may use."),
     Flag::new("shards", Uint32, "0", Own,
@@ -99,6 +99,13 @@ pub(super) const OWN: [Flag; 10] = [
         "Memory for changes that no checkpoint has written yet, at least 16 MiB.\n\
          0: a sixteenth of the memory that the process may use, 64 to 256 MiB.\n\
          More memory means fewer page writes, and a longer start after a crash."),
+    Flag::new("log-retention-bytes", Size, "4294967296", Own,
+        "Most bytes of log that stay on disk for members that are away.\n\
+         A member that has missed more copies a store; the log after that copy is held besides.\n\
+         A full disk releases this log."),
+    Flag::new("first-start", Bool, "false", Own,
+        "This member has never run, so it may vote before a quorum of the others has admitted it.\n\
+         For one start only. After the loss of a disk it can lose acknowledged writes."),
     Flag::new("page-scrub-interval", Duration, "24h", Own,
         "Pause between two checks of all pages on disk. 0: no checks."),
     Flag::new("checkpoint-records", Uint, "400000", Hidden,

@@ -6,7 +6,7 @@ use super::{Applier, Awaited, ShardState, is_due};
 use crate::base::shared::RingIndex;
 use crate::base::{Revision, Tick};
 use crate::node::mail::ToOrderer;
-use crate::node::{Outbox, StepContext};
+use crate::node::{Damage, Outbox, StepContext, Stop};
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::mvcc::source::ReadStop;
 use crate::shard::pages::{FileId, PageFault, PageOp, ReadOutcome};
@@ -38,8 +38,14 @@ pub(super) struct PageWork {
 }
 
 fn halt(fault: &PageFault, out: &mut Outbox) {
-    out.is_damaged |= out.halt.is_none() && !matches!(fault, PageFault::Failed { .. });
-    out.halt.get_or_insert_with(|| fault.to_string());
+    let why = fault.to_string();
+    out.stop(match *fault {
+        PageFault::Failed { .. } => Stop::Fault(why),
+        PageFault::Overlap { .. } => Stop::Damaged(why, Damage::default()),
+        PageFault::Damaged { file, at, .. } => {
+            Stop::Damaged(why, Damage { page: Some((file.0, at)) })
+        }
+    });
 }
 
 impl ShardState {
@@ -55,13 +61,11 @@ impl ShardState {
             ReadStop::Damaged(damaged) => {
                 let file = FileId(self.id);
                 let remedy = crate::shard::disk::REMEDY;
-                out.is_damaged |= out.halt.is_none();
-                out.halt.get_or_insert_with(|| {
-                    format!(
-                        "{file}: {damaged}; this member stops, since it would answer from it; \
-                         see to the disk; {remedy}"
-                    )
-                });
+                let why = format!(
+                    "{file}: {damaged}; this member stops, since it would answer from it; see to \
+                     the disk; {remedy}"
+                );
+                out.stop(Stop::Damaged(why, Damage::default()));
                 None
             }
         }

@@ -1,7 +1,8 @@
 //! Changes of members: one at a time, since each counts for the next.
 //!
-//! A member that is to vote first follows without a vote, whatever its request says. This leader
-//! promotes it when it has caught up, so that the group never waits for a log to be copied.
+//! A member that is to vote first follows without a vote, whatever its request says. If its
+//! vote raises the quorum, this leader promotes it when it has caught up, so that the cluster never
+//! waits for a copy. Otherwise its vote can only help, and it gets it at its first contact.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use super::{Leadership, Outbox};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::effect::Effect;
 use crate::base::members::{Member, MemberChange, MemberRole, Members};
+use crate::base::prng::Prng;
 use crate::base::reject::Reject;
 use crate::node::StepContext;
 use crate::node::mail::{DependsOn, Origin, Submission};
@@ -55,6 +57,11 @@ impl Leadership {
     /// Whether another member has to lead before the next change.
     pub(in crate::node) fn leaves(&self) -> bool {
         self.members.removes_leader
+    }
+
+    /// Whether a change of members is decided and not committed.
+    pub(in crate::node) fn changes_members(&self) -> bool {
+        self.members.in_flight > 0
     }
 
     /// A member has said something of itself, or has caught up.
@@ -139,7 +146,7 @@ impl Leadership {
     ) {
         self.members.in_flight = self.members.in_flight.saturating_sub(1);
         self.members.is_unseen = true;
-        if change.member.is_none() {
+        if change.is_removal() {
             // Once this is committed, the others know that the member is gone.
             self.proposals.want_barrier();
         }
@@ -175,15 +182,11 @@ impl Leadership {
             }
         }
         if changes.is_empty() {
-            let mut all = state.members.iter();
-            let is_ready = |(id, member): &(u64, &Member)| {
-                member.role == MemberRole::Joining && state.in_sync.contains(id)
-            };
-            let ready = all.find(is_ready).map(|(id, member)| MemberChange {
-                id,
-                member: Some(Member { role: MemberRole::Voter, ..member.clone() }),
-            });
-            changes.extend(ready);
+            changes.extend(promotion(state));
+        }
+        if state.members.history() == 0 {
+            let random = Prng::new(ctx.config.seed ^ self.term.0).next_u64();
+            changes.push(MemberChange::history(random as u32));
         }
         if changes.is_empty() {
             return false;
@@ -191,6 +194,16 @@ impl Leadership {
         self.propose_members(ctx, changes, None);
         true
     }
+}
+
+/// Gives its vote to a member that has joined, if its time has come.
+fn promotion(state: &MemberState) -> Option<MemberChange> {
+    let present = state.present.iter().filter(|_| state.members.has_free_vote());
+    state.in_sync.iter().chain(present).find_map(|id| {
+        let member = state.members.get(*id).filter(|one| one.role == MemberRole::Joining)?;
+        let member = Member { role: MemberRole::Voter, ..member.clone() };
+        Some(MemberChange { id: *id, member: Some(member) })
+    })
 }
 
 /// All members as entries, if the log does not name them yet.

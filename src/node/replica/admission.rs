@@ -1,87 +1,183 @@
 //! A lost member: it may have forgotten what it voted for or acknowledged. Its disk was replaced,
-//! its log is damaged or an old copy, or it is new. It is silent in raft until the others can do
-//! without what it forgot.
+//! or its log is damaged or an old copy. It is silent in raft until the others can do without what
+//! it forgot. A new member looks the same, and passes here once.
 //!
 //! ```text
 //! lost member                        leader
 //!   |--- Admit ----------------------->|  forgets what it knew of that member's log, appends a
 //!   |                                  |  barrier entry, waits until a quorum of the others has it
 //!   |<------ Admitted(term, barrier) --|
-//!   |  takes entries and acknowledges them
-//!   |  votes once it holds the barrier entry
+//!   |  notes that in its data directory
+//!   |  takes entries, and votes for candidates that hold the barrier entry
 //! ```
 //!
-//! Whatever the member once acknowledged is on a quorum of the others by then, and no candidate
-//! that it may have voted for can win any more. The data directory says that the member is lost
-//! until it votes, so a restart does not shorten this.
+//! Whatever the member once acknowledged precedes the barrier entry, and no candidate that it may
+//! have voted for can win any more. So it votes as if it held that entry, also while it copies a
+//! store. It asks for votes itself only when it does hold the entry.
 
 use std::collections::BTreeMap;
 
-use super::Replica;
+use super::log::MemberLog;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::{RaftIndex, Term};
-use crate::node::PeerMessage;
-use crate::node::{Boot, Greeting, Outbox};
+use crate::config::Membership;
+use crate::node::{Boot, Greeting, Loss, Mark, Outbox, PeerMessage, StoreState};
 use crate::orderer::{Message, MessageKind};
-
-/// Whether this member takes part.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum AdmissionState {
-    /// It does.
-    Member,
-    /// It has neither entries nor votes, and has heard of no member that has entries.
-    Fresh,
-    /// It is lost and asks to be admitted.
-    Asks,
-    /// It is admitted, and votes once it holds this entry.
-    CatchesUp(RaftIndex),
-}
 
 #[derive(Debug)]
 pub(super) struct Admission {
-    standing: AdmissionState,
-    /// Whether the data directory says that this member is lost.
-    is_marked: bool,
+    loss: Loss,
+    /// The start found no entry.
+    is_empty: bool,
+    /// It has neither entries nor votes, and has heard of no member that has entries.
+    is_fresh: bool,
+    /// The operator says that it has never run.
+    is_first_start: bool,
+    /// Each start finds the loss by itself. A mark would outlive a cause that goes away.
+    is_evident: bool,
+    /// Its admission completes the repair of a damaged log.
+    is_repair: bool,
+    /// What the data directory says, and what it will say when all marks are written.
+    saved: Loss,
+    saving: Loss,
     /// Members that ask this one, each with the entry that a quorum of the others has to have.
     asking: BTreeMap<u64, RaftIndex>,
 }
 
 impl Admission {
-    /// `is_forced`: the operator says that this member goes on alone with what it has.
-    pub(super) fn new(boot: &Boot, is_forced: bool) -> Admission {
-        let is_fresh = boot.recovered.last().index == RaftIndex(0) && !boot.is_used;
-        let is_lost = boot.is_lost && !is_forced && !is_planted(Canary::LostMemberVotes);
-        let standing = match (is_lost, is_fresh) {
-            (true, _) => AdmissionState::Asks,
-            (false, true) => AdmissionState::Fresh,
-            (false, false) => AdmissionState::Member,
+    pub(super) fn new(boot: &Boot, rules: Membership) -> Admission {
+        let saved = boot.marks.loss;
+        let is_empty = boot.recovered.last().index == RaftIndex(0) && !boot.is_used;
+        let is_damaged = boot.log_damage.is_some();
+        let is_first_start = rules.is_first_start && is_empty && !is_damaged;
+        let has_joined = boot.marks.lacks_store && boot.recovered.hard_state.term == Term(0);
+        let loss = match saved {
+            _ if rules.is_forced || is_planted(Canary::LostMemberVotes) => Loss::None,
+            Loss::Unadmitted | Loss::None if is_first_start => Loss::None,
+            Loss::None if is_damaged || has_joined => Loss::Unadmitted,
+            saved => saved,
         };
-        Admission { standing, is_marked: boot.is_lost, asking: BTreeMap::new() }
+        Admission {
+            loss,
+            is_empty: is_empty && !is_damaged,
+            is_fresh: is_empty && loss == Loss::None,
+            is_first_start,
+            is_evident: loss == Loss::Unadmitted && saved == Loss::None,
+            is_repair: is_damaged && loss == Loss::Unadmitted && boot.store == StoreState::Whole,
+            saved,
+            saving: saved,
+            asking: BTreeMap::new(),
+        }
     }
 
-    /// Whether this member neither votes nor asks for votes.
+    /// Whether this member must not ask for votes.
     pub(super) fn is_lost(&self) -> bool {
-        matches!(self.standing, AdmissionState::Asks | AdmissionState::CatchesUp(_))
+        self.loss != Loss::None
+    }
+
+    /// Whether this member waits for a leader to admit it.
+    pub(super) fn asks(&self) -> bool {
+        self.loss == Loss::Unadmitted
     }
 
     /// Whether this member hears and says nothing of raft's.
     pub(super) fn is_silent(&self) -> bool {
-        self.standing == AdmissionState::Asks
+        self.asks() || self.is_lost() && self.saved != self.loss
+    }
+
+    /// What a silent member waits for, for the operator.
+    pub(super) fn awaited(&self) -> &'static str {
+        match self.is_empty {
+            true => {
+                "a quorum of the other members, since it may have had data before; if it has never \
+                 run and that quorum will not return, start it once with --first-start"
+            }
+            false => "a quorum of the other members, since its own log is incomplete",
+        }
     }
 
     /// Whether raft may see a message.
     pub(super) fn lets_in(&self, message: &Message) -> bool {
-        match message.kind {
-            MessageKind::Vote | MessageKind::PreVote | MessageKind::TimeoutNow => !self.is_lost(),
-            _ => !self.is_silent(),
+        match (message.kind, self.loss) {
+            _ if self.is_silent() => false,
+            (MessageKind::Vote | MessageKind::PreVote, Loss::Admitted(term, barrier)) => {
+                let holds_barrier = (message.log_term, message.index) >= (term, barrier);
+                holds_barrier && !is_planted(Canary::AdmittedMemberDoesNotVote)
+                    || is_planted(Canary::AdmittedMemberVotesForAny)
+            }
+            (MessageKind::TimeoutNow, _) => !self.is_lost(),
+            _ => true,
+        }
+    }
+
+    /// Limits an acknowledgement while the data directory names a barrier entry. A start with that
+    /// mark votes for every candidate that holds the entry, even if its own log is damaged.
+    pub(super) fn limit(&self, message: &mut Message) {
+        if let Loss::Admitted(_, barrier) = self.saved
+            && message.kind == MessageKind::AppendResponse
+            && !message.reject
+        {
+            message.index = message.index.min(barrier);
+        }
+    }
+
+    /// Another member greets this one. `has_promised`: this member has voted or has entries.
+    pub(super) fn greeted(&mut self, greeting: &Greeting, has_promised: bool) {
+        self.is_fresh &= !has_promised;
+        let is_late = greeting.has_entries && (!self.is_first_start || greeting.knows_receiver);
+        if self.is_fresh && is_late {
+            self.lose();
         }
     }
 
     /// This member turns out to be lost.
     pub(super) fn lose(&mut self) {
         if !is_planted(Canary::LostMemberVotes) {
-            self.standing = AdmissionState::Asks;
+            (self.loss, self.is_fresh, self.is_evident) = (Loss::Unadmitted, false, false);
         }
+    }
+
+    /// The leader of a term admits this member. False if it has not asked.
+    pub(super) fn admitted(&mut self, term: Term, barrier: RaftIndex, out: &mut Outbox) -> bool {
+        if !self.asks() {
+            return false;
+        }
+        (self.loss, self.is_evident) = (Loss::Admitted(term, barrier), false);
+        out.marks.extend(std::mem::take(&mut self.is_repair).then_some(Mark::Repair));
+        true
+    }
+
+    /// Ends the loss once the barrier entry is durable here, and keeps the mark up to date.
+    pub(super) fn poll(&mut self, log: &MemberLog, out: &mut Outbox) {
+        if matches!(self.loss, Loss::Admitted(term, barrier) if log.stores(barrier, term)) {
+            self.loss = Loss::None;
+        }
+        if self.saving != self.loss && !self.is_evident {
+            self.saving = self.loss;
+            out.marks.push(Mark::Loss(self.loss));
+        }
+    }
+
+    /// A mark is durable.
+    pub(super) fn marked(&mut self, loss: Loss) {
+        self.saved = loss;
+    }
+
+    // --- the leader's side ----------------------------------------------------------------
+
+    /// A member asks, while the log ends at `last`. True if it needs a new barrier entry: a member
+    /// repeats its request until it is answered.
+    pub(super) fn asked(&mut self, member: u64, last: RaftIndex) -> bool {
+        let is_planted = is_planted(Canary::AdmittedWithoutBarrier);
+        let is_new = !self.asking.contains_key(&member);
+        self.asking.entry(member).or_insert(if is_planted { RaftIndex(0) } else { last.next() });
+        is_new
+    }
+
+    /// Admits members that the cluster no longer depends on.
+    pub(super) fn admit(&mut self, term: Term, committed: RaftIndex, out: &mut Outbox) {
+        let ready = self.asking.extract_if(.., |_, barrier| *barrier <= committed);
+        out.peers.extend(ready.map(|(to, barrier)| (to, PeerMessage::Admitted(term, barrier))));
     }
 
     /// The member is gone, and with it what it asked.
@@ -92,88 +188,5 @@ impl Admission {
     /// The term of this member has ended.
     pub(super) fn abandon(&mut self) {
         self.asking.clear();
-    }
-}
-
-impl Replica {
-    /// A member says who it is, before anything else that it says in its present life.
-    pub(in crate::node) fn greeted(&mut self, greeting: Greeting, out: &mut Outbox) {
-        let is_fresh = self.admission.standing == AdmissionState::Fresh;
-        if is_fresh && (self.orderer.has_voted() || self.last_index() > RaftIndex(0)) {
-            self.admission.standing = AdmissionState::Member;
-        } else if is_fresh && greeting.has_entries {
-            self.admission.lose();
-        }
-        if self.callers.greeted(greeting.member, greeting.life) {
-            self.admission.disconnected(greeting.member);
-            out.peers.retain(|(to, message)| *to != greeting.member || !message.is_for_one_life());
-        }
-        let described = (greeting.name, greeting.client_urls);
-        self.state.introduced.insert(greeting.member, described);
-        self.look_at_members();
-    }
-
-    /// The leader notes what members say of themselves, and lets those vote that have caught up.
-    fn look_at_members(&mut self) {
-        if let Some(leadership) = &mut self.leadership {
-            leadership.look_at_members();
-        }
-    }
-
-    /// The leader notes which members without a vote have caught up.
-    pub(super) fn look_at_learners(&mut self) {
-        let is_in_sync = |id: &u64| self.state.reaches(*id) && self.orderer.is_in_sync(*id);
-        let in_sync = self.state.members.learners().filter(is_in_sync).collect();
-        if self.state.in_sync != in_sync {
-            self.state.in_sync = in_sync;
-            self.look_at_members();
-        }
-    }
-
-    /// Asks all members, of which the leader answers.
-    pub(super) fn ask_admission(&self, out: &mut Outbox) {
-        out.peers.extend(self.state.connected.keys().map(|member| (*member, PeerMessage::Admit)));
-    }
-
-    /// A member asks. Its request repeats until it is answered.
-    pub(super) fn asked_admission(&mut self, member: u64) {
-        let Some(leadership) = &mut self.leadership else { return };
-        if self.admission.asking.contains_key(&member) {
-            return;
-        }
-        self.orderer.forget(member);
-        self.state.in_sync.remove(&member);
-        leadership.proposals.want_barrier();
-        let barrier = match is_planted(Canary::AdmittedWithoutBarrier) {
-            true => RaftIndex(0),
-            false => self.orderer.indexes().0.next(),
-        };
-        self.admission.asking.insert(member, barrier);
-    }
-
-    /// Admits members that the group no longer depends on, and notes whether this one is lost.
-    pub(super) fn advance_admission(&mut self, out: &mut Outbox) {
-        let admission = &mut self.admission;
-        if let AdmissionState::CatchesUp(barrier) = admission.standing
-            && barrier <= self.orderer.handed_out()
-        {
-            admission.standing = AdmissionState::Member;
-        }
-        if admission.is_marked != admission.is_lost() {
-            admission.is_marked = admission.is_lost();
-            out.is_lost = Some(admission.is_marked);
-        }
-        let Some(term) = self.leading.filter(|_| !admission.asking.is_empty()) else { return };
-        let committed = self.orderer.indexes().1;
-        let ready = admission.asking.extract_if(.., |_, barrier| *barrier <= committed);
-        out.peers.extend(ready.map(|(to, barrier)| (to, PeerMessage::Admitted(term, barrier))));
-    }
-
-    /// The leader of a term admits this member.
-    pub(super) fn admitted(&mut self, leader: u64, term: Term, barrier: RaftIndex) {
-        if self.admission.is_silent() {
-            self.admission.standing = AdmissionState::CatchesUp(barrier);
-            self.orderer.join(term, leader, &mut self.group);
-        }
     }
 }

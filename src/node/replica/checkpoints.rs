@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::Replica;
 use crate::base::batch::Batch;
 use crate::base::block::BLOCK_BYTES;
 use crate::base::canary::{Canary, is_planted};
@@ -15,6 +14,7 @@ use crate::base::limits::CURRENT_LEAF_UNITS;
 use crate::base::{RaftIndex, Revision, ShardId, Term};
 use crate::node::mail::ToShard;
 use crate::node::{Outbox, StepContext};
+use crate::shard::wal::Wal;
 
 /// Bytes of log that make a checkpoint worthwhile for each byte of pages that the last one wrote.
 const CHECKPOINT_LOG_FACTOR: u64 = 8;
@@ -114,35 +114,39 @@ impl Checkpoints {
     pub(super) fn want(&mut self) {
         self.wanted = true;
     }
-}
 
-impl Replica {
-    /// Begins a checkpoint if one is due. True if it did.
-    pub(super) fn begin_checkpoint(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
-        // Within the replay of a start a shard may be ahead of what is published.
-        let is_behind = !self.group.committed.is_empty();
-        let due_permille = self.checkpoints.due_permille(ctx.config.checkpoint_behind);
-        ctx.shared.set_log_ahead(due_permille + self.checkpoints.overdue);
-        let is_awaited = self.pruning.is_awaited(ctx.now) || self.lending.is_awaited();
-        ctx.shared.set_checkpoint_awaited(is_awaited);
-        let Checkpoints { last, records, bytes, wanted, under_way, overdue, .. } =
-            &mut self.checkpoints;
-        let (at, revision) = *last;
+    /// Bytes of log since the newest checkpoint began.
+    pub(super) fn log_bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Whether one is due and can begin. Tells the shards how far the log is ahead.
+    pub(super) fn is_due(&self, ctx: &StepContext) -> bool {
+        let due_permille = self.due_permille(ctx.config.checkpoint_behind);
+        ctx.shared.set_log_ahead(due_permille + self.overdue);
         // Only an entry of this life lies after all that a crash has voided.
-        let is_due = *wanted || (at.0 > self.found && due_permille >= 1000);
-        if !is_due || is_behind || !under_way.is_empty() || !ctx.shared.has_room() {
-            return false;
-        }
-        let point = self.wal.point(at.0).expect("the log holds what no checkpoint covers");
-        let is_lent = self.lending.begin();
+        let is_due = self.wanted || (self.newest().0 > self.found && due_permille >= 1000);
+        is_due && self.under_way.is_empty() && ctx.shared.has_room()
+    }
+
+    /// Begins one in all shards. `is_lent`: its pages are held for a member that copies them.
+    pub(super) fn begin(
+        &mut self,
+        ctx: &mut StepContext,
+        wal: &mut Wal,
+        is_lent: bool,
+        out: &mut Outbox,
+    ) {
+        let (at, revision) = self.last;
+        let point = wal.point(at.0).expect("the log holds what no checkpoint covers");
         if is_planted(Canary::LogReleasedEarly) {
-            self.wal.release(at.0, &mut out.disk);
+            wal.release(at.0, &mut out.disk);
         }
         let position = ctx.shared.publish(Arc::new(Batch::checkpoint(at, revision)));
-        (*records, *bytes, *wanted) = (0, 0, false);
-        *overdue = due_permille.saturating_sub(1000);
-        ctx.shared.set_log_ahead(*overdue);
-        under_way.extend(ctx.topology.router().all().iter());
+        self.overdue = self.due_permille(ctx.config.checkpoint_behind).saturating_sub(1000);
+        (self.records, self.bytes, self.wanted) = (0, 0, false);
+        ctx.shared.set_log_ahead(self.overdue);
+        self.under_way.extend(ctx.topology.router().all().iter());
         for shard in ctx.topology.router().all().iter() {
             let mail = match is_lent {
                 true => ToShard::HoldCheckpoint(position, point),
@@ -150,25 +154,19 @@ impl Replica {
             };
             ctx.send_shard(shard, mail, out);
         }
-        true
     }
 
-    /// A shard has ended its checkpoint. When all have, the log up to there is free.
-    pub(super) fn checkpointed(
-        &mut self,
-        shard: ShardId,
-        index: RaftIndex,
-        written: u64,
-        out: &mut Outbox,
-    ) {
-        let Checkpoints { under_way, written: last, writing, .. } = &mut self.checkpoints;
-        assert!(under_way.remove(&shard), "shard {shard} ended a checkpoint that it had not begun");
-        *writing += written;
-        if under_way.is_empty() {
-            *last = std::mem::take(writing);
-            self.wal.release(index, &mut out.disk);
-            self.state.metrics.checkpoints.one();
+    /// A shard has ended its checkpoint. True when all have: the log up to there is free then.
+    pub(super) fn ended(&mut self, shard: ShardId, written: u64) -> bool {
+        assert!(
+            self.under_way.remove(&shard),
+            "shard {shard} ended a checkpoint that it had not begun"
+        );
+        self.writing += written;
+        if self.under_way.is_empty() {
+            self.written = std::mem::take(&mut self.writing);
         }
+        self.under_way.is_empty()
     }
 }
 

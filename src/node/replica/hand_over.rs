@@ -7,47 +7,31 @@
 //! ```
 
 use super::Replica;
-use crate::base::Tick;
+use super::role::TermRole;
 use crate::base::reject::Reject;
-use crate::node::leadership::Leadership;
 use crate::node::mail::Origin;
 use crate::node::{Outbox, StepContext};
-use crate::orderer::Proposals;
 use crate::wire::call::Answer;
 
-/// How far that is.
+/// The wish that another member leads.
 #[derive(Debug, Default)]
-pub(super) enum HandOver {
-    /// No hand-over is wanted.
-    #[default]
-    None,
-    /// It is to begin.
-    Asked,
-    /// What was evaluated goes into the log, since this tick.
-    Settles(Box<Proposals>, Tick),
-    /// Another member takes over, since this tick.
-    Begun(Tick),
+pub(super) struct HandOver {
+    /// It begins with this step.
+    pub(super) is_wanted: bool,
+    /// The member that clients want to lead, and their calls.
+    target: Option<u64>,
+    origins: Vec<Origin>,
 }
 
 impl HandOver {
-    /// Where evaluated operations wait for the log, if their term still takes any.
-    pub(super) fn proposals<'a>(
-        &'a mut self,
-        leadership: &'a mut Option<Box<Leadership>>,
-    ) -> Option<&'a mut Proposals> {
-        match (leadership, self) {
-            (Some(leadership), _) => Some(&mut leadership.proposals),
-            (None, HandOver::Settles(proposals, _)) => Some(proposals),
-            (None, _) => None,
+    /// A new term has its leader: is it the one that clients wanted?
+    pub(super) fn answer(&mut self, ctx: &mut StepContext, leader: u64, out: &mut Outbox) {
+        let is_it = self.target.take() == Some(leader);
+        for origin in self.origins.drain(..) {
+            let reply = if is_it { Ok(Answer::LeaderMoved) } else { Err(Reject::Timeout) };
+            ctx.answer(origin, reply, out);
         }
     }
-}
-
-/// Clients that want a certain member to lead.
-#[derive(Debug, Default)]
-pub(super) struct Movers {
-    target: Option<u64>,
-    origins: Vec<Origin>,
 }
 
 impl Replica {
@@ -55,103 +39,124 @@ impl Replica {
     pub(super) fn move_leader(
         &mut self,
         ctx: &mut StepContext,
-        (origin, target): (Origin, u64),
+        origin: Origin,
+        target: u64,
         out: &mut Outbox,
     ) {
-        let reply = if self.leading.is_none() {
+        let reply = if self.role.term().is_none() {
             Err(Reject::NotLeader)
         } else if !self.state.members.voters().any(|voter| voter == target) {
             Err(Reject::LeaderUnfit)
         } else if target == ctx.config.member {
             Ok(Answer::LeaderMoved)
-        } else if self.full_disks.contains(target) {
+        } else if !self.could_lead(target) {
             Err(Reject::LeaderUnfit)
         } else if !self.state.reaches(target) {
             Err(Reject::Timeout)
-        } else if self.movers.target.is_some_and(|other| other != target) {
+        } else if self.hand_over.target.is_some_and(|other| other != target) {
             Err(Reject::TooManyRequests)
         } else {
-            self.movers.target = Some(target);
-            self.movers.origins.push(origin);
+            self.hand_over.target = Some(target);
+            self.hand_over.origins.push(origin);
             return self.hand_over();
         };
         ctx.answer(origin, reply, out);
     }
 
-    /// A new term has its leader: is it the one that clients wanted?
-    pub(super) fn answer_movers(&mut self, ctx: &mut StepContext, leader: u64, out: &mut Outbox) {
-        let Movers { target, origins } = std::mem::take(&mut self.movers);
-        for origin in origins {
-            let is_it = target == Some(leader);
-            let reply = if is_it { Ok(Answer::LeaderMoved) } else { Err(Reject::Timeout) };
-            ctx.answer(origin, reply, out);
-        }
+    /// Whether another member has space and a store.
+    pub(super) fn could_lead(&self, member: u64) -> bool {
+        !self.full_disks.contains(member)
+            && !self.peers.get(member).report().lacks_store
+            && !self.backfills.needs_store(member)
+    }
+
+    /// The connected voters that could take over best.
+    pub(super) fn successors(&self) -> Vec<u64> {
+        self.fittest(self.state.members.voters().filter(|id| self.state.connected.contains_key(id)))
+    }
+
+    /// Those of these members that could lead. One that is stalled, or that reaches no quorum,
+    /// counts only if all are like that.
+    pub(super) fn fittest(&self, members: impl Iterator<Item = u64>) -> Vec<u64> {
+        let (weak, well): (Vec<u64>, Vec<u64>) =
+            members.filter(|id| self.could_lead(*id)).partition(|id| {
+                self.peers.get(*id).report.is_some_and(|report| {
+                    report.is_stalled || (report.reached as usize) < self.state.members.quorum()
+                })
+            });
+        if well.is_empty() { weak } else { well }
     }
 
     /// Whether this member leads and another one could take over.
     #[must_use]
     pub fn can_hand_over(&self) -> bool {
-        self.leading.is_some() && !self.able_voters().is_empty()
-    }
-
-    /// Whether another member leads, and this one is connected to it.
-    #[must_use]
-    pub fn follows(&self) -> bool {
-        self.followed.is_some()
+        self.role.term().is_some() && !self.successors().is_empty()
     }
 
     /// Lets another member take over, if this one leads.
     pub(in crate::node) fn hand_over(&mut self) {
-        if self.leading.is_some() && matches!(self.hand_over, HandOver::None) {
-            self.hand_over = HandOver::Asked;
-        }
+        self.hand_over.is_wanted |=
+            matches!(self.role, TermRole::Elected { .. } | TermRole::Leader(_));
     }
 
-    /// Goes on with it.
+    /// Goes on with a hand-over.
     pub(super) fn advance_hand_over(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
-        match &self.hand_over {
-            HandOver::None => {}
-            HandOver::Asked => {
-                if let Some(leadership) = self.leadership.take() {
-                    self.close_term(leadership.term(), ctx, out);
-                    let proposals = leadership.leave(ctx, &mut self.group, out);
-                    self.hand_over = HandOver::Settles(Box::new(proposals), ctx.now);
-                } else {
-                    self.begin_hand_over(ctx.now);
-                }
-            }
-            HandOver::Settles(proposals, since) => {
-                let is_settled = self.closing.is_empty()
-                    && proposals.is_empty()
-                    && !self.rounds.has_answers()
-                    && self.orderer.uncommitted() == 0;
-                // A log that is full or stands still never takes the rest.
-                if is_settled || since.plus_ms(ctx.config.election_ms()) < ctx.now {
-                    self.end_hand_over();
-                    self.begin_hand_over(ctx.now);
-                }
-            }
-            HandOver::Begun(since) => {
-                // The other member did not take over.
-                if since.plus_ms(ctx.config.election_ms()) < ctx.now {
-                    self.step_down(ctx, out);
-                }
-            }
+        if std::mem::take(&mut self.hand_over.is_wanted) {
+            return self.stop_evaluating(ctx, out);
+        }
+        let TermRole::Transferring { since, proposals, .. } = &self.role else { return };
+        let is_late = since.plus_ms(ctx.config.election_ms()) < ctx.now;
+        let Some(proposals) = proposals else {
+            // The other member did not take over.
+            return if is_late {
+                self.step_down(ctx, out)
+            };
+        };
+        let is_settled = self.terms.is_closed()
+            && proposals.is_empty()
+            && !self.rounds.has_answers()
+            && self.log.unconfirmed.is_empty()
+            && self.log.orderer.uncommitted() == 0;
+        // A log that is full or stands still never takes the rest.
+        if is_settled || is_late {
+            self.transfer(ctx);
         }
     }
 
-    fn begin_hand_over(&mut self, now: Tick) {
-        self.hand_over = HandOver::Begun(now);
-        let candidates = self.movers.target.map_or_else(|| self.able_voters(), |one| vec![one]);
-        self.orderer.hand_over(&candidates, &mut self.group);
+    /// Closes the open term. What it has evaluated still goes into the log.
+    pub(super) fn stop_evaluating(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        let (Some(term), since) = (self.role.term(), ctx.now) else { return };
+        match std::mem::replace(
+            &mut self.role,
+            TermRole::Transferring { term, since, proposals: None },
+        ) {
+            TermRole::Leader(leadership) => {
+                self.terms.close(term, ctx, out);
+                let proposals = Some(Box::new(leadership.leave(ctx, &mut self.log.group, out)));
+                self.role = TermRole::Transferring { term, since, proposals };
+            }
+            TermRole::Elected { .. } => self.transfer(ctx),
+            transferring => self.role = transferring,
+        }
     }
 
-    /// What did not get into the log never takes effect.
-    pub(super) fn end_hand_over(&mut self) {
-        if let HandOver::Settles(proposals, _) = std::mem::take(&mut self.hand_over) {
+    /// Has raft hand over. What did not get into the log never takes effect.
+    pub(super) fn transfer(&mut self, ctx: &StepContext) {
+        self.refuse_proposals();
+        if let TermRole::Transferring { since, .. } = &mut self.role {
+            *since = ctx.now;
+        }
+        let candidates = self.hand_over.target.map_or_else(|| self.successors(), |one| vec![one]);
+        self.log.orderer.hand_over(&candidates, &mut self.log.group);
+    }
+
+    pub(super) fn refuse_proposals(&mut self) {
+        if let TermRole::Transferring { proposals, .. } = &mut self.role
+            && let Some(proposals) = proposals.take()
+        {
             let (answers, credit) = proposals.abandon();
-            self.group.refuse(answers);
-            self.group.credit += credit;
+            self.log.group.refuse(answers);
+            self.log.group.credit += credit;
         }
     }
 }

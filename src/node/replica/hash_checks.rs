@@ -6,13 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Replica;
 use crate::base::kv_hashes::KvHash;
 use crate::base::{Revision, Tick};
 use crate::node::PeerMessage;
 use crate::node::mail::{Origin, Submission, ToCore};
+use crate::node::member_state::MemberState;
 use crate::node::notice::{HashCheck, Notice};
-use crate::node::{HashCheckSettings, Outbox, StepContext, Topology};
+use crate::node::{HashCheckSettings, Outbox, StepContext, Stop, Topology};
 use crate::wire::call::{Answer, CallId, Reply, Request};
 use crate::wire::etcdserverpb as pb;
 
@@ -36,7 +36,7 @@ struct Comparison {
 #[derive(Debug, Default)]
 pub(super) struct HashChecks {
     /// The member does not serve before the initial comparison.
-    pub(super) holds_start: bool,
+    holds_start: bool,
     has_failed_start: bool,
     comparison: Option<Comparison>,
     last_periodic: Tick,
@@ -52,47 +52,60 @@ impl HashChecks {
     pub(super) fn new(settings: HashCheckSettings) -> HashChecks {
         HashChecks { holds_start: settings.at_start, ..HashChecks::default() }
     }
-}
 
-impl Replica {
-    /// Begins a comparison if one is due, and ends one that has all its answers.
-    pub(super) fn check_hashes(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
-        if self.hash_checks.comparison.is_none()
-            && let Some(kind) = self.due_hash_check(ctx)
+    /// Whether the member must not serve yet.
+    pub(super) fn holds_start(&self) -> bool {
+        self.holds_start
+    }
+
+    /// Begins a comparison if one is due, and ends one that has all its answers. Returns the alarms
+    /// to raise. `takes_part`: this member has caught up with a leader, or `leads`.
+    pub(super) fn poll(
+        &mut self,
+        ctx: &mut StepContext,
+        state: &MemberState,
+        leads: bool,
+        takes_part: bool,
+        out: &mut Outbox,
+    ) -> Vec<Submission> {
+        if self.comparison.is_none()
+            && let Some(kind) = self.due(ctx, state, leads, takes_part)
         {
             let revision = ctx.shared.visible_revision();
-            let mut awaited: BTreeSet<u64> = self.state.connected.keys().copied().collect();
+            let mut awaited: BTreeSet<u64> = state.connected.keys().copied().collect();
             out.peers.extend(awaited.iter().map(|to| (*to, PeerMessage::AskHash(revision))));
             awaited.insert(ctx.config.member);
-            self.hash_checks.asked.insert(ctx.config.member, (revision, ctx.now));
+            self.asked.insert(ctx.config.member, (revision, ctx.now));
             let (begun, hashes) = (ctx.now, BTreeMap::new());
-            self.hash_checks.comparison =
-                Some(Comparison { kind, revision, begun, awaited, hashes });
+            self.comparison = Some(Comparison { kind, revision, begun, awaited, hashes });
         }
         self.hash_next(ctx, out);
-        let checks = &mut self.hash_checks;
-        let Some(comparison) = &mut checks.comparison else { return };
-        checks.holds_start &= comparison.begun.plus_ms(INITIAL_CHECK_MS) > ctx.now;
-        comparison.awaited.retain(|id| self.state.reaches(*id));
+        let Some(comparison) = &mut self.comparison else { return Vec::new() };
+        self.holds_start &= comparison.begun.plus_ms(INITIAL_CHECK_MS) > ctx.now;
+        comparison.awaited.retain(|id| state.reaches(*id));
         let is_over = |one: &mut Comparison| {
             one.awaited.is_empty() || one.begun.plus_ms(ANSWERS_MS) < ctx.now
         };
-        if let Some(comparison) = checks.comparison.take_if(is_over) {
-            self.conclude(ctx, &comparison, out);
-        }
+        let over = self.comparison.take_if(is_over);
+        over.map_or_else(Vec::new, |comparison| self.conclude(ctx, &comparison, out))
     }
 
-    fn due_hash_check(&mut self, ctx: &StepContext) -> Option<HashCheck> {
-        let (leads, settings) = (self.is_open(), ctx.config.hash_checks);
-        if self.hash_checks.has_failed_start || self.hash_checks.holds_start && !self.takes_part() {
+    fn due(
+        &mut self,
+        ctx: &StepContext,
+        state: &MemberState,
+        leads: bool,
+        takes_part: bool,
+    ) -> Option<HashCheck> {
+        let settings = ctx.config.hash_checks;
+        if self.has_failed_start || self.holds_start && !takes_part {
             return None;
         }
-        let checks = &mut self.hash_checks;
-        if self.state.connected.is_empty() {
-            checks.holds_start = false;
+        if state.connected.is_empty() {
+            self.holds_start = false;
             return None;
         }
-        if checks.holds_start {
+        if self.holds_start {
             return Some(HashCheck::Initial);
         }
         let has_passed = |last: &mut Tick, period_ms: u64| {
@@ -100,27 +113,34 @@ impl Replica {
             *last = if is_due { ctx.now } else { *last };
             is_due
         };
-        if has_passed(&mut checks.last_periodic, settings.period_ms) {
+        if has_passed(&mut self.last_periodic, settings.period_ms) {
             return Some(HashCheck::Periodic);
         }
-        let ((looked, compared), compact) = (&mut checks.last_compaction, self.state.compact);
+        let ((looked, compared), compact) = (&mut self.last_compaction, state.compact);
         let is_due = has_passed(looked, settings.compaction_period_ms)
             && std::mem::replace(compared, compact) < compact;
         is_due.then_some(HashCheck::Compaction)
     }
 
-    fn conclude(&mut self, ctx: &mut StepContext, comparison: &Comparison, out: &mut Outbox) {
+    fn conclude(
+        &mut self,
+        ctx: &mut StepContext,
+        comparison: &Comparison,
+        out: &mut Outbox,
+    ) -> Vec<Submission> {
         let Comparison { kind, revision, hashes, .. } = comparison;
         let own = ctx.config.member;
         let compact = hashes.get(&own).map(|hash| hash.compact);
         let comparable = hashes.iter().filter(|(_, hash)| Some(hash.compact) == compact);
         let hashes: Vec<(u64, u32)> = comparable.map(|(id, hash)| (*id, hash.hash)).collect();
         let differing = differing(&hashes);
-        if self.hash_checks.holds_start && differing.iter().any(|id| [0, own].contains(id)) {
-            self.hash_checks.has_failed_start = true;
-            return out.notices.push(Notice::StoreDiffers(*revision));
+        if self.holds_start && differing.iter().any(|id| [0, own].contains(id)) {
+            self.has_failed_start = true;
+            out.stop(Stop::Differs(*revision));
+            return Vec::new();
         }
-        self.hash_checks.holds_start = false;
+        self.holds_start = false;
+        let mut alarms = Vec::new();
         for member_id in differing {
             out.notices.push(Notice::HashDiffers(member_id, *revision));
             let request = Request::Alarm(pb::AlarmRequest {
@@ -128,41 +148,41 @@ impl Replica {
                 member_id,
                 alarm: pb::AlarmType::Corrupt.into(),
             });
-            self.submit(ctx, Submission::Coordinate(own_call(ctx, ALARM), request), out);
+            alarms.push(Submission::Coordinate(own_call(ctx, ALARM), request));
         }
         out.notices.push(Notice::HashesCompared(*kind, *revision, hashes.len().saturating_sub(1)));
+        alarms
     }
 
     /// Another member asks for the hash at a revision.
-    pub(super) fn asked_hash(&mut self, member: u64, revision: Revision, now: Tick) {
-        self.hash_checks.asked.insert(member, (revision, now));
+    pub(super) fn asked(&mut self, member: u64, revision: Revision, now: Tick) {
+        self.asked.insert(member, (revision, now));
     }
 
     /// Has the core hash the next revision that a member waits for.
     fn hash_next(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
-        let checks = &mut self.hash_checks;
         let is_due = |(revision, since): &&(Revision, Tick)| {
             *revision <= ctx.shared.visible_revision() || since.plus_ms(CATCH_UP_MS) <= ctx.now
         };
-        if checks.hashing.is_none()
-            && let Some((revision, _)) = checks.asked.values().find(is_due)
+        if self.hashing.is_none()
+            && let Some((revision, _)) = self.asked.values().find(is_due)
         {
-            checks.hashing = Some(*revision);
+            self.hashing = Some(*revision);
             ctx.send_core(ctx.core, ToCore::Hash(own_call(ctx, HASH), *revision), out);
         }
     }
 
     /// A call of this member itself is answered.
-    pub(super) fn answered_own(&mut self, (call, reply): (CallId, Reply), out: &mut Outbox) {
+    pub(super) fn answered(&mut self, own: u64, call: CallId, reply: Reply, out: &mut Outbox) {
         // If an alarm is not raised, the next comparison raises it.
-        let Some(revision) = self.hash_checks.hashing.take_if(|_| call == HASH) else { return };
+        let Some(revision) = self.hashing.take_if(|_| call == HASH) else { return };
         let hash = match reply {
             Ok(Answer::HashKv { hash, compact, .. }) => Some(KvHash { revision, compact, hash }),
             _ => None,
         };
-        let asked = self.hash_checks.asked.extract_if(.., |_, (asked, _)| *asked == revision);
+        let asked = self.asked.extract_if(.., |_, (asked, _)| *asked == revision);
         for member in asked.map(|(member, _)| member).collect::<Vec<_>>() {
-            match member == self.state.own {
+            match member == own {
                 true => self.hashed(member, revision, hash),
                 false => out.peers.push((member, PeerMessage::Hash(revision, hash))),
             }
@@ -171,7 +191,7 @@ impl Replica {
 
     /// A member tells its hash, or that it has none at this revision.
     pub(super) fn hashed(&mut self, member: u64, revision: Revision, hash: Option<KvHash>) {
-        if let Some(comparison) = &mut self.hash_checks.comparison
+        if let Some(comparison) = &mut self.comparison
             && comparison.revision == revision
             && comparison.awaited.remove(&member)
         {

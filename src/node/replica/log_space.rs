@@ -4,10 +4,10 @@
 //! checkpoint makes the segments free to be used again. While that is under way the log looks for
 //! no space itself, since it could take what the pages need.
 
-use super::Replica;
+use super::log::MemberLog;
 use crate::base::Tick;
 use crate::base::limits::LOG_SPACE_RETRY_MS;
-use crate::node::{Outbox, StepContext};
+use crate::node::{Outbox, StepContext, Stop};
 
 /// Times that nothing could be done while an entry waited, before the member stops.
 const LOG_SPACE_TRIES: u32 = 3;
@@ -36,64 +36,60 @@ impl LogSpace {
     pub(super) fn new(now: Tick) -> LogSpace {
         LogSpace { look_at: now, is_told: false, has_begun: false, has_failed: false, tries: 0 }
     }
-}
 
-impl Replica {
     /// A shard's checkpoint found no space. The shard tries again.
-    pub(super) fn checkpoint_failed(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
-        self.log_space.has_failed = true;
-        self.lacks_space(ctx, out);
+    pub(super) fn checkpoint_failed(&mut self) {
+        self.has_failed = true;
     }
 
-    /// Looks for room in the log if there is none ahead. Ends a lone member if there is none to be
-    /// had and a write needs it.
-    pub(super) fn make_room(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
-        if self.log_space.tries > 0 && self.wal.has_free_lane() {
-            self.log_space.tries = 0;
+    /// Looks for room in the log if there is none ahead. True if the want of space has to be told.
+    /// Ends a lone member if there is no room to be had and a write needs it.
+    ///
+    /// `is_wanted`: an entry is about to be written. `is_open`: this member can raise the alarm.
+    pub(super) fn poll(
+        &mut self,
+        ctx: &StepContext,
+        log: &mut MemberLog,
+        is_wanted: bool,
+        is_open: bool,
+        out: &mut Outbox,
+    ) -> bool {
+        if self.tries > 0 && log.wal.has_free_lane() {
+            self.tries = 0;
         }
-        if !self.wal.is_out_of_space() {
-            (self.log_space.is_told, self.log_space.has_begun) = (false, false);
-            return;
+        if !log.wal.is_out_of_space() {
+            (self.is_told, self.has_begun) = (false, false);
+            return false;
         }
-        if ctx.now < self.log_space.look_at {
-            return;
+        if ctx.now < self.look_at {
+            return false;
         }
-        self.log_space.look_at = ctx.now.plus_ms(LOG_SPACE_RETRY_MS);
-        let has_failed = std::mem::take(&mut self.log_space.has_failed);
-        let is_under_way = self.checkpoints.is_under_way();
+        self.look_at = ctx.now.plus_ms(LOG_SPACE_RETRY_MS);
+        let has_failed = std::mem::take(&mut self.has_failed);
+        let is_under_way = log.checkpoints.is_under_way();
         // One that made none free would not do so the second time either: what fills the log is not
         // whole yet, such as a large operation.
-        let wants_one = !is_under_way && self.wal.wants_release();
-        let begins = wants_one && !std::mem::replace(&mut self.log_space.has_begun, true);
-        if wants_one && !begins {
-            self.log_space.is_told = false;
-        }
-        if !self.log_space.is_told {
-            self.lacks_space(ctx, out);
-            // Only an open term can raise the alarm.
-            self.log_space.is_told = self.is_open();
-        }
+        let wants_one = !is_under_way && log.wal.wants_release();
+        let begins = wants_one && !std::mem::replace(&mut self.has_begun, true);
+        let tells = !self.is_told || wants_one && !begins;
+        self.is_told = is_open || !tells;
         if begins {
-            return self.checkpoints.want();
+            log.checkpoints.want();
+            return tells;
         }
-        let is_stuck = self.is_stuck();
+        let is_wanted = is_wanted || log.orderer.has_unwritten();
+        let is_stuck = is_wanted && log.wal.is_idle() && !log.wal.has_free_lane();
         if is_under_way && !(has_failed && is_stuck) {
-            return;
+            return tells;
         }
         // Other members go on meanwhile, so a member of a cluster waits for space.
-        self.log_space.tries += u32::from(is_stuck && ctx.is_alone());
-        if self.log_space.tries > LOG_SPACE_TRIES {
-            out.halt.get_or_insert_with(|| NO_ROOM.to_owned());
-            return;
+        self.tries += u32::from(is_stuck && ctx.is_alone());
+        if self.tries > LOG_SPACE_TRIES {
+            out.stop(Stop::Fault(NO_ROOM.to_owned()));
+        } else {
+            self.is_told = false;
+            log.wal.retry_space(&mut out.disk);
         }
-        self.log_space.is_told = false;
-        self.wal.retry_space(&mut out.disk);
-    }
-
-    /// Whether an entry waits that no segment has room for.
-    fn is_stuck(&self) -> bool {
-        let is_wanted = self.leadership.as_ref().is_none_or(|one| !one.proposals.is_empty())
-            || self.orderer.has_unwritten();
-        is_wanted && self.wal.is_idle() && !self.wal.has_free_lane()
+        tells
     }
 }

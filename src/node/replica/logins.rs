@@ -1,16 +1,15 @@
-//! Gives the simple token of a login to the other members, before its client gets it.
+//! Gives simple tokens to the other members: that of a login before its client gets it, and all of
+//! them to a member that connects. Only members that the log names get any.
 //!
-//! Tokens are not in the log. A member that was away or has restarted does not know a token, and
-//! its client logs in again, as after a restart of an etcd.
+//! Tokens are not in the log. If all members restart, clients log in again, as with etcd.
 
 use std::collections::BTreeSet;
 
-use super::Replica;
 use crate::base::Tick;
 use crate::base::secret::Secret;
-use crate::node::PeerMessage;
 use crate::node::mail::{Origin, SharedToken};
-use crate::node::{Outbox, StepContext};
+use crate::node::member_state::MemberState;
+use crate::node::{Outbox, PeerMessage, StepContext};
 use crate::wire::auth::AuthAnswer;
 use crate::wire::call::Answer;
 
@@ -19,37 +18,57 @@ const CONFIRM_MS: u64 = 500;
 
 /// A login that waits for other members. Hashing passwords limits how many there are.
 #[derive(Debug)]
-pub(super) struct SharedLogin {
+struct SharedLogin {
     origin: Origin,
     token: Secret,
     awaited: BTreeSet<u64>,
     until: Tick,
 }
 
-impl Replica {
-    pub(super) fn share_token(
+#[derive(Debug, Default)]
+pub(super) struct SharedLogins {
+    waiting: Vec<SharedLogin>,
+    /// Connected members that have been sent all earlier tokens.
+    receivers: BTreeSet<u64>,
+}
+
+impl SharedLogins {
+    /// Connections or members have changed.
+    pub(super) fn update_receivers(
+        &mut self,
+        ctx: &StepContext,
+        state: &MemberState,
+        out: &mut Outbox,
+    ) {
+        let is_named = |id: &u64| ctx.config.shares_tokens && state.members.get(*id).is_some();
+        let receivers: BTreeSet<u64> = state.connected.keys().copied().filter(is_named).collect();
+        out.token_receivers.extend(receivers.difference(&self.receivers));
+        self.receivers = receivers;
+    }
+
+    pub(super) fn share(
         &mut self,
         origin: Origin,
         shared: SharedToken,
         now: Tick,
         out: &mut Outbox,
     ) {
-        let awaited: BTreeSet<u64> = self.state.connected.keys().copied().collect();
+        let (awaited, until) = (self.receivers.clone(), now.plus_ms(CONFIRM_MS));
         out.peers.extend(awaited.iter().map(|to| (*to, PeerMessage::Token(shared.clone()))));
-        let until = now.plus_ms(CONFIRM_MS);
-        self.logins.push(SharedLogin { origin, token: shared.token, awaited, until });
+        self.waiting.push(SharedLogin { origin, token: shared.token, awaited, until });
     }
 
-    pub(super) fn token_confirmed(&mut self, member: u64, token: &Secret) {
-        if let Some(login) = self.logins.iter_mut().find(|login| login.token == *token) {
+    pub(super) fn confirmed(&mut self, member: u64, token: &Secret) {
+        if let Some(login) = self.waiting.iter_mut().find(|login| login.token == *token) {
             login.awaited.remove(&member);
         }
     }
 
-    pub(super) fn answer_logins(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+    /// Answers the logins that wait no longer.
+    pub(super) fn poll(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
         let now = ctx.now;
         let is_over = |login: &mut SharedLogin| login.awaited.is_empty() || login.until <= now;
-        for SharedLogin { origin, token, .. } in self.logins.extract_if(.., is_over) {
+        for SharedLogin { origin, token, .. } in self.waiting.extract_if(.., is_over) {
             let (revision, answer) = (ctx.shared.committed().0, AuthAnswer::Token(token));
             ctx.answer(origin, Ok(Answer::Auth { revision, answer }), out);
         }

@@ -1,13 +1,77 @@
 //! What other members say to this one, and connections to them that come and go.
 
+use bytes::Bytes;
+
 use super::Replica;
-use super::hand_over::HandOver;
-use crate::base::{RaftIndex, Tick};
-use crate::node::PeerMessage;
+use super::role::TermRole;
+use crate::base::RaftIndex;
+use crate::base::canary::{Canary, is_planted};
+use crate::base::limits::CHECKPOINT_LOG_BYTES;
+use crate::base::members::histories_differ;
+use crate::node::copy::CopyOrder;
 use crate::node::mail::Submission;
-use crate::node::{Outbox, StepContext};
+use crate::node::{
+    FollowerReport, Greeting, Input, LeaderReport, Notice, Outbox, PeerMessage, StepContext,
+    StoreState,
+};
+use crate::orderer::{Message, MessageKind};
 
 impl Replica {
+    /// Takes what only the first core hears, but for messages of members.
+    pub(in crate::node) fn input(&mut self, ctx: &mut StepContext, input: Input, out: &mut Outbox) {
+        match input {
+            Input::Disk(token, result) => self.on_disk(token, result, out),
+            Input::LogRead(read, bytes) => {
+                let bytes: Vec<Bytes> = bytes.unwrap_or_default();
+                self.backfills.on_read(&read, &bytes, &mut self.log, &self.state.metrics, out);
+            }
+            Input::Greeted(greeting) => self.greeted(greeting, out),
+            Input::Connected(member) => {
+                self.state.connected.entry(member).or_insert(ctx.now);
+                self.logins.update_receivers(ctx, &self.state, out);
+            }
+            Input::Disconnected(member) => self.disconnected(ctx, member, out),
+            Input::Receiving(member) if member == self.log.orderer.leader() => self.health.fed(),
+            Input::Receiving(_) => {}
+            Input::Lend { member, copy } => {
+                // It takes no quorum: members of version 1 do not vote while they copy.
+                let can_lend =
+                    self.has_store() && self.has_replayed && self.state.members.is_recorded();
+                match can_lend && self.lending.ask(ctx, member, copy, out) {
+                    true => self.log.checkpoints.want(),
+                    false => out.lent.push((copy, None)),
+                }
+            }
+            Input::TakeBack(copy) => self.lending.take_back(ctx, copy, out),
+            other => unreachable!("{other:?} is for every core"),
+        }
+    }
+
+    /// A member says who it is, before anything else that it says in its present run.
+    fn greeted(&mut self, greeting: Greeting, out: &mut Outbox) {
+        let has_promised = self.log.orderer.has_voted() || self.log.last() > RaftIndex(0);
+        self.admission.greeted(&greeting, has_promised);
+        self.peers.greeted(&greeting);
+        let Greeting { member, life, name, client_urls, .. } = greeting;
+        if self.callers.greeted(member, life) {
+            self.admission.disconnected(member);
+            self.backfills.forget(member);
+            out.peers.retain(|(to, message)| *to != member || !message.is_for_one_life());
+        }
+        self.state.introduced.insert(member, (name, client_urls));
+        self.role.leadership_mut().into_iter().for_each(|term| term.look_at_members());
+    }
+
+    fn disconnected(&mut self, ctx: &mut StepContext, member: u64, out: &mut Outbox) {
+        self.state.connected.remove(&member);
+        self.logins.update_receivers(ctx, &self.state, out);
+        self.admission.disconnected(member);
+        self.log.orderer.unreachable(member);
+        self.forwarded.disconnected(ctx, member, out);
+        // A call of this same step must not be sent to it.
+        self.follow_term(ctx, out);
+    }
+
     /// Takes what another member says. A call of its clients comes back: this core sends it on as
     /// those of its own clients.
     pub(in crate::node) fn receive(
@@ -17,20 +81,24 @@ impl Replica {
         message: PeerMessage,
         out: &mut Outbox,
     ) -> Option<Submission> {
-        let evaluates = self.leading.is_some() && matches!(self.hand_over, HandOver::None);
+        // This member may have learned its history ID after the handshake.
+        if histories_differ(self.state.history, self.peers.get(member).history) {
+            return None;
+        }
         match message {
-            PeerMessage::Raft(message) => {
-                if self.admission.lets_in(&message) {
-                    self.orderer.receive(message, &mut self.group);
-                }
-                if std::mem::take(&mut self.group.has_forgotten) {
-                    self.admission.lose();
+            PeerMessage::Raft(message) => self.receive_raft(ctx, message),
+            PeerMessage::Leader(report) => self.leader_reported(ctx, member, *report, out),
+            PeerMessage::Follower(report) => self.peers.reported(member, report),
+            PeerMessage::Admit => self.asked_admission(member),
+            PeerMessage::Admitted(term, barrier) => {
+                if self.admission.admitted(term, barrier, out) {
+                    self.state.adopt_history(self.peers.get(member).history);
+                    self.log.orderer.join(term, member, &mut self.log.group);
+                    out.notices.push(Notice::Admitted(member));
                 }
             }
-            PeerMessage::Admit => self.asked_admission(member),
-            PeerMessage::Admitted(term, barrier) => self.admitted(member, term, barrier),
-            PeerMessage::OutOfReach(gone) => self.out_of_reach(member, gone, out),
-            PeerMessage::Call(number, submission) if evaluates => {
+            PeerMessage::OutOfReach(gone) => self.out_of_reach(member, gone),
+            PeerMessage::Call(number, submission) if self.evaluates_for(member) => {
                 let origin = self.callers.origin_of(member, number, submission.origin().access)?;
                 return Some(submission.with_origin(origin));
             }
@@ -42,52 +110,134 @@ impl Replica {
             }
             PeerMessage::Unevaluated(number) => {
                 self.forwarded.unevaluated(member, number);
-                if self.followed != Some(member) {
+                if self.role.followed() != Some(member) {
                     self.forwarded.send_again(ctx, out);
                 }
             }
-            PeerMessage::DiskFull => self.peer_lacks_space(ctx, member, out),
-            PeerMessage::AskHash(revision) => self.asked_hash(member, revision, ctx.now),
-            PeerMessage::Hash(revision, hash) => self.hashed(member, revision, hash),
+            PeerMessage::DiskFull => {
+                if self.full_disks.insert(member, ctx.now.plus_ms(ctx.config.election_ms())) {
+                    self.act_on_full_disks(ctx, out);
+                }
+            }
+            PeerMessage::AskHash(revision) if self.has_store() => {
+                self.hash_checks.asked(member, revision, ctx.now);
+            }
+            PeerMessage::AskHash(at) => out.peers.push((member, PeerMessage::Hash(at, None))),
+            PeerMessage::Hash(revision, hash) => self.hash_checks.hashed(member, revision, hash),
             PeerMessage::Token(shared) => {
-                out.peers.push((member, PeerMessage::TokenKnown(shared.token.clone())));
+                let known = PeerMessage::TokenKnown(shared.token.clone());
+                out.peers.extend(shared.left_ms.is_none().then_some((member, known)));
                 out.tokens.push(shared);
             }
-            PeerMessage::TokenKnown(token) => self.token_confirmed(member, &token),
+            PeerMessage::TokenKnown(token) => self.logins.confirmed(member, &token),
         }
         None
     }
 
-    /// The leader no longer keeps entries up to `gone`, and believes that this member lacks some.
-    fn out_of_reach(&mut self, leader: u64, gone: RaftIndex, out: &mut Outbox) {
-        if self.admission.is_silent() || self.orderer.leader() != leader {
-            return;
+    /// Whether this member evaluates the calls of another one, now or when its term opens.
+    fn evaluates_for(&self, member: u64) -> bool {
+        matches!(self.role, TermRole::Elected { .. } | TermRole::Leader(_))
+            && self.has_store()
+            && self.state.members.get(member).is_some()
+    }
+
+    fn receive_raft(&mut self, ctx: &StepContext, message: Message) {
+        self.peers.heard(&message, ctx.now);
+        let is_vote = matches!(message.kind, MessageKind::Vote | MessageKind::PreVote);
+        let is_wanted = match message.kind {
+            MessageKind::Append => {
+                self.health.fed();
+                // A leader learns from a rejection where the log ends.
+                let adds_none = message.entries.is_empty() || message.index > self.log.last();
+                adds_none || self.takes_entries(ctx.config.memtable_bytes)
+            }
+            MessageKind::AppendResponse if Some(message.term) == self.role.term() => {
+                self.backfills.answered(&message);
+                true
+            }
+            MessageKind::TimeoutNow => self.has_store(),
+            _ if is_vote && is_planted(Canary::CopyingMemberDoesNotVote) => {
+                self.has_store() && !self.copying.is_active()
+            }
+            _ => true,
+        };
+        if is_wanted && self.admission.lets_in(&message) {
+            self.log.orderer.receive(message, &mut self.log.group);
         }
-        if self.orderer.indexes().1 >= gone {
-            self.orderer.acknowledge_committed(&mut self.group);
-        } else {
-            // A full disk has no room for a copy either.
-            out.lacks_entries |= !self.full_disks.contains(self.state.own);
+        if std::mem::take(&mut self.log.group.has_forgotten) {
+            self.admission.lose();
         }
     }
 
-    /// A connection to a member is made.
-    pub(in crate::node) fn connected(&mut self, member: u64, now: Tick) {
-        self.state.connected.entry(member).or_insert(now);
+    /// Whether the log may grow. Without a store no checkpoint shortens it, and the next start
+    /// reads all of it into memory.
+    fn takes_entries(&self, memtable_bytes: u64) -> bool {
+        match self.store {
+            StoreState::Whole => true,
+            StoreState::Damaged => {
+                self.log.checkpoints.log_bytes() < 2 * memtable_bytes.max(CHECKPOINT_LOG_BYTES)
+            }
+            StoreState::Missing => false,
+        }
     }
 
-    /// The connection to a member broke.
-    pub(in crate::node) fn disconnected(
+    /// Takes the leader's report, and answers it.
+    fn leader_reported(
         &mut self,
-        ctx: &mut StepContext,
-        member: u64,
+        ctx: &StepContext,
+        leader: u64,
+        mut report: LeaderReport,
         out: &mut Outbox,
     ) {
-        self.state.connected.remove(&member);
-        self.admission.disconnected(member);
-        self.orderer.unreachable(member);
-        self.forwarded.disconnected(ctx, member, out);
-        // A call of this same step must not be sent to it.
-        self.follow_term(ctx, out);
+        if self.admission.is_silent() || self.log.orderer.leader() != leader {
+            return;
+        }
+        self.unneeded = self.unneeded.max(report.unneeded);
+        self.copying.ordered(leader, report.copy.take());
+        self.health.leader_reported(report);
+
+        let members = &self.state.members;
+        // The leader may be about to stop, so its vote does not count.
+        let reached = members.voters().filter(|id| *id != leader && self.state.reaches(*id));
+        let report = FollowerReport {
+            reached: u32::try_from(reached.count()).unwrap_or(u32::MAX),
+            lacks_store: !self.has_store(),
+            refuses_entries: !self.takes_entries(ctx.config.memtable_bytes),
+            ..self.health.report()
+        };
+        out.peers.push((leader, PeerMessage::Follower(report)));
+    }
+
+    /// A leader of version 1 no longer keeps entries up to `gone`, and believes that this member
+    /// lacks some.
+    fn out_of_reach(&mut self, leader: u64, gone: RaftIndex) {
+        if self.admission.is_silent() || self.log.orderer.leader() != leader {
+            return;
+        }
+        if self.log.committed() >= gone {
+            self.log.orderer.acknowledge_committed(&mut self.log.group);
+        } else {
+            self.copy_from_leader(leader, gone);
+        }
+    }
+
+    /// A leader of version 1 names no source.
+    pub(super) fn copy_from_leader(&mut self, source: u64, least: RaftIndex) {
+        let peer_urls = self.state.members.get(source).map(|member| member.peer_urls.clone());
+        let order = CopyOrder { source, peer_urls: peer_urls.unwrap_or_default(), least };
+        self.copying.ordered(source, Some(order));
+    }
+
+    /// A lost member asks this one, which answers if it leads.
+    fn asked_admission(&mut self, member: u64) {
+        let Some(leadership) = self.role.leadership_mut() else { return };
+        if self.admission.asked(member, self.log.last()) {
+            self.log.orderer.forget(member);
+            self.peers.forget(member);
+            self.backfills.forget(member);
+            self.state.in_sync.remove(&member);
+            self.state.present.remove(&member);
+            leadership.proposals.want_barrier();
+        }
     }
 }

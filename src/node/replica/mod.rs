@@ -1,65 +1,83 @@
-//! The member's log and what all members keep of it: raft, the write-ahead log, leases, alarms,
-//! users, pruning and checkpoints. It exists once, on the first core.
+//! The member's part in the cluster. It exists once, on the first core.
 //!
-//! While this member leads, it also owns the `Leadership`: everything that the term has decided
-//! and that is not committed. The end of a term drops that as a whole.
+//! `Replica` owns the log and the parts around it, and [`Replica::advance`] states their order.
+//!
+//! | part | job |
+//! |---|---|
+//! | `log`, `checkpoints`, `log_space` | entries on their way to disk and to the shards |
+//! | `role`, `terms`, `hand_over`, `leading` | who leads |
+//! | `rounds`, `pruning`, `logins`, `hash_checks` | what calls wait for |
+//! | `admission`, `backfill`, `copying`, `lending` | members that are new, lost or far behind |
+//! | `health`, `full_disks`, `peers` | whether members make progress |
+//! | `messages`, `mail`, `clock` | input from members, from cores, and from time |
 //!
 //! Invariants:
 //! - A batch is published only when it is durable.
 //! - An answer is sent only when its batch is visible.
 //! - A term opens after the last `Evaluator` of the one before is gone, and its own first entry is
 //!   applied.
+//! - A member without a store publishes nothing.
 //!
 //! Must not: change a record's bytes, or retry a failed disk operation.
 //!
-//! Tests: tests/sim.rs, tests/write_path.rs.
+//! Tests: tests/sim.rs, tests/group.rs, tests/write_path.rs.
 
 mod admission;
+mod backfill;
 mod checkpoints;
+mod clock;
+mod copying;
 mod full_disks;
 mod hand_over;
 mod hash_checks;
+mod health;
+mod leading;
 mod lending;
+mod log;
 mod log_space;
 mod logins;
+mod mail;
 mod messages;
+mod peers;
 mod pruning;
+mod role;
 mod rounds;
 mod terms;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use crate::base::canary::{Canary, is_planted};
-use crate::base::limits::BATCHES_IN_FLIGHT_MAX;
-use crate::base::log::HardState;
+use crate::base::batch::Batch;
+use crate::base::effect::Effect;
 use crate::base::record::Malformed;
-use crate::base::shared::RingIndex;
-use crate::base::{CoreId, RaftIndex, Term, Tick};
+use crate::base::{RaftIndex, Term, Tick};
 use crate::lease::LeaseMetrics;
-use crate::node::PeerMessage;
 use crate::node::leadership::Leadership;
-use crate::node::mail::{Mail, Origin, ToCore};
-use crate::node::member_metrics::{Applied, MemberMetrics};
+use crate::node::member_metrics::MemberMetrics;
 use crate::node::member_state::{MemberState, SnapshotMeta};
 use crate::node::members::{ForwardedCalls, PeerCallers};
-use crate::node::{Boot, NodeConfig, Outbox, StepContext, Topology};
-use crate::orderer::{Base, Committed, GroupConfig, Orderer, OrdererOutput, Prepared};
+use crate::node::{
+    Boot, Introduction, Mark, NodeConfig, Outbox, PeerMessage, Roster, StepContext, Stop,
+    StoreState, Topology,
+};
 use crate::shard::disk::{DiskFault, Token};
-use crate::shard::wal::{ChainPoint, Wal};
-use crate::wire::call::{Answer, Request, StatusAnswer};
+use crate::shard::wal::{Retention, Wal};
 
 use admission::Admission;
-use checkpoints::Checkpoints;
+use backfill::Backfills;
+use copying::Copying;
 use full_disks::FullDisks;
-use hand_over::{HandOver, Movers};
-
+use hand_over::HandOver;
 use hash_checks::HashChecks;
+use health::Progress;
 use lending::Lending;
+use log::{MemberLog, WriteMode};
 use log_space::LogSpace;
-use logins::SharedLogin;
+use logins::SharedLogins;
+use peers::PeerTable;
 use pruning::Pruning;
+use role::TermRole;
 use rounds::Rounds;
+use terms::Terms;
 
 /// Why a member cannot start from what it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,67 +93,45 @@ impl std::fmt::Display for BootError {
     }
 }
 
-/// A committed batch whose answers wait until it is visible.
-#[derive(Debug)]
-struct PublishedBatch {
-    position: RingIndex,
-    answers: Vec<Prepared>,
-    credit: usize,
-    /// `None`: an earlier life has written it.
-    applied: Option<Applied>,
-}
-
 /// The first core's own part.
 #[derive(Debug)]
 pub struct Replica {
-    orderer: Orderer,
-    /// What the group has brought about and is not dealt with.
-    group: OrdererOutput,
-    wal: Wal,
-    /// What the newest log write carries beside its entries.
-    hard_state: HardState,
-    awaiting: VecDeque<PublishedBatch>,
-    published: RingIndex,
+    log: MemberLog,
+    log_space: LogSpace,
+    store: StoreState,
     state: MemberState,
-    pruning: Pruning,
+    role: TermRole,
+    terms: Terms,
+    hand_over: HandOver,
+
     rounds: Rounds,
-    admission: Admission,
+    pruning: Pruning,
+    logins: SharedLogins,
+    hash_checks: HashChecks,
     /// Calls of this member that another one evaluates.
     forwarded: ForwardedCalls,
     callers: PeerCallers,
-    checkpoints: Checkpoints,
-    lending: Lending,
-    log_space: LogSpace,
+
+    peers: PeerTable,
+    health: Progress,
     full_disks: FullDisks,
-    hash_checks: HashChecks,
-    logins: Vec<SharedLogin>,
-    /// The last entry that the start found.
-    found: RaftIndex,
-    // The term.
-    /// The term that this member leads.
-    leading: Option<Term>,
-    /// Position in the ring of its first entry, once published.
-    own_entry: Option<RingIndex>,
-    /// While the term is open.
-    leadership: Option<Box<Leadership>>,
-    hand_over: HandOver,
-    movers: Movers,
-    /// The member that leads, if another one does.
-    followed: Option<u64>,
-    /// Leader and term as raft last named them, and the newest term whose leader was known.
-    known_leader: (u64, Term),
-    led_term: Term,
-    /// Until then clients are told that there is a leader.
-    leader_expected_until: Tick,
-    /// The newest term of this member that has ended, and cores that have yet to hear of it.
-    closed: Term,
-    closing: BTreeSet<CoreId>,
-    // Time.
-    is_started: bool,
+    admission: Admission,
+    backfills: Backfills,
+    copying: Copying,
+    lending: Lending,
+    /// No member needs the entries up to this one.
+    unneeded: RaftIndex,
+    /// What the data directory says of the members, or will say when so many marks are written.
+    roster: Option<Roster>,
+    unsaved_rosters: usize,
+
     /// All that the start found to be committed is published.
-    has_begun: bool,
+    has_replayed: bool,
     is_stopping: bool,
-    next_tick: Tick,
+    /// `None` before the first step.
+    next_tick: Option<Tick>,
+    /// Before then this member asks for no votes.
+    campaigns_at: Tick,
     /// When the last step began.
     stepped: Tick,
 }
@@ -144,7 +140,7 @@ impl Replica {
     /// The part over a recovered log. Disk operations begin in `out`.
     ///
     /// # Errors
-    /// [`BootError`].
+    /// The log has entries of another format.
     pub fn boot(
         boot: Boot,
         config: &NodeConfig,
@@ -152,117 +148,337 @@ impl Replica {
         now: Tick,
         out: &mut Outbox,
     ) -> Result<Replica, BootError> {
-        let router = topology.router();
-        let oldest = boot.oldest().state;
-        let state = MemberState::new(&boot, config, oldest.compact_revision, now);
-        let group = GroupConfig {
-            member: config.member,
-            voters: state.members.voters().collect(),
-            learners: state.members.learners().collect(),
-            election_ticks: config.election_ticks,
-            heartbeat_ticks: 1,
-            shards: router.all(),
-            tail_bytes: usize::try_from(config.memtable_bytes).unwrap_or(usize::MAX),
-            seed: config.seed,
-        };
-        let hard_state = boot.recovered.hard_state;
-        let admission = Admission::new(&boot, config.membership.is_forced);
-        let ChainPoint { index, term, .. } = oldest.applied;
-        let found = boot.recovered.last().index;
-        let log = (found, boot.recovered.log_bytes);
-        let checkpoints = Checkpoints::new((index, term), oldest.revision, log);
-        let base = Base { index, term, revision: oldest.revision };
-        let place = move |key: &[u8]| router.shard_of(key);
-        let orderer = Orderer::recover(&group, hard_state, base, boot.entries, place)
-            .map_err(BootError::Malformed)?;
-        let wal = Wal::open(boot.layout, &boot.recovered, now, &mut out.disk);
+        let state = MemberState::new(&boot, config, boot.oldest().state.compact_revision, now);
+        // Until a leader says otherwise, another member may need all that the files have.
+        let bytes_max = if state.members.len() > 1 { config.log_retention_bytes } else { 0 };
+        let retention = Retention { bytes_max, ..Retention::default() };
+        let wal = Wal::open_retaining(boot.layout, retention, &boot.recovered, now, &mut out.disk);
+        let (store, roster) = (boot.store, boot.marks.roster.clone());
+        let (admission, copying) = (Admission::new(&boot, config.membership), Copying::new(&boot));
+        let log = MemberLog::new(boot, wal, &state.members, config, topology);
+        let wait_ms = if store == StoreState::Whole { 0 } else { config.election_ms() };
         Ok(Replica {
-            orderer,
-            group: OrdererOutput::default(),
-            wal,
-            hard_state,
-            awaiting: VecDeque::new(),
-            published: 0,
+            log: log.map_err(BootError::Malformed)?,
+            log_space: LogSpace::new(now),
+            store,
             state,
-            pruning: Pruning::default(),
+            role: TermRole::Follower { leader: None },
+            terms: Terms::default(),
+            hand_over: HandOver::default(),
             rounds: Rounds::default(),
-            admission,
+            pruning: Pruning::default(),
+            logins: SharedLogins::default(),
+            hash_checks: HashChecks::new(config.hash_checks),
             forwarded: ForwardedCalls::default(),
             callers: PeerCallers::default(),
-            checkpoints,
-            lending: Lending::default(),
-            log_space: LogSpace::new(now),
+            peers: PeerTable::default(),
+            health: Progress::new(config.election_ticks),
             full_disks: FullDisks::default(),
-            hash_checks: HashChecks::new(config.hash_checks),
-            logins: Vec::new(),
-            found,
-            leading: None,
-            own_entry: None,
-            leadership: None,
-            hand_over: HandOver::None,
-            movers: Movers::default(),
-            followed: None,
-            known_leader: (0, Term(0)),
-            led_term: Term(0),
-            leader_expected_until: now,
-            closed: Term(0),
-            closing: BTreeSet::new(),
-            is_started: false,
-            has_begun: false,
+            admission,
+            backfills: Backfills::default(),
+            copying,
+            lending: Lending::default(),
+            unneeded: RaftIndex(0),
+            roster,
+            unsaved_rosters: 0,
+            has_replayed: false,
             is_stopping: false,
-            next_tick: now,
+            next_tick: None,
+            campaigns_at: now.plus_ms(wait_ms),
             stepped: now,
         })
     }
 
+    /// Moves everything that can move. True if anything did.
+    pub(in crate::node) fn advance(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
+        // What the disk and the other members have committed goes to the shards.
+        let mut moved = self.next_tick.is_some() && self.log.persist();
+        moved |= self.follow_term(ctx, out);
+        self.make_room(ctx, out);
+        moved |= self.publish(ctx, out);
+        self.publish_members(ctx, out);
+        moved |= self.begin_checkpoint(ctx, out);
+        // Calls end whose entries the shards have applied.
+        if self.log.release(ctx, |prepared| self.pruning.await_answer(prepared), out) {
+            self.pruning.ask_readers(ctx, out);
+            moved = true;
+        }
+        self.forwarded.release(ctx, out);
+        let follows = self.follows() && self.has_store() && !self.admission.is_silent();
+        moved |= self.rounds.poll(ctx, &mut self.log, follows, out);
+        self.logins.poll(ctx, out);
+        // The role follows from that, and from the time.
+        moved |= self.open_term(ctx, out);
+        self.admission.poll(&self.log, out);
+        if let Some(term) = self.role.term() {
+            self.admission.admit(term, self.log.committed(), out);
+            self.look_at_learners();
+        }
+        self.check_hashes(ctx, out);
+        // A member can win an election while its removal is in the log and not committed.
+        if self.role.leadership().is_some_and(Leadership::leaves)
+            || self.state.members.is_removed(self.state.own)
+        {
+            self.hand_over();
+        }
+        moved |= self.time(ctx, out);
+        self.advance_hand_over(ctx, out);
+        // New entries go to the disk and to the other members.
+        moved |= self.write(ctx, out);
+        self.log.refuse_abandoned(ctx, out);
+        self.send(out);
+        self.wake(ctx.now, out);
+        moved
+    }
+
+    /// Publishes committed batches, in order, while the ring has room.
+    fn publish(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
+        let mut moved = false;
+        while ctx.shared.has_room()
+            && let Some(committed) = self.log.group.committed.pop_front()
+        {
+            moved = true;
+            self.observe(ctx, &committed.batch, out);
+            if !self.has_store() {
+                self.log.checkpoints.passed(&committed.batch);
+                continue;
+            }
+            let (term, is_empty) = (committed.batch.term, committed.batch.effects.is_empty());
+            let position = self.log.publish(ctx, committed, self.role.term(), out);
+            if let TermRole::Elected { term: own, first_entry } = &mut self.role
+                && is_empty
+                && term == *own
+            {
+                first_entry.get_or_insert(position);
+            }
+            self.state.metrics.batches.one();
+        }
+        self.state.publish_access(ctx);
+        // Said before looking again: a core that makes room from here on rings this core.
+        ctx.shared.want_room(!self.log.group.committed.is_empty());
+        if moved {
+            ctx.advance_visible(out);
+        }
+        moved || !self.log.group.committed.is_empty() && ctx.shared.has_room()
+    }
+
+    /// Takes from a committed batch what this core keeps for itself.
+    fn observe(&mut self, ctx: &mut StepContext, batch: &Batch, out: &mut Outbox) {
+        // Without a store, only the members are known as of the entry before.
+        let has_store = self.has_store();
+        for placed in
+            batch.effects.iter().filter(|one| has_store || matches!(one.effect, Effect::Member(_)))
+        {
+            if !self.state.apply(batch.index, &placed.effect, ctx.now) {
+                continue;
+            }
+            match &placed.effect {
+                Effect::Compact { at } => self.pruning.compacted(ctx, *at),
+                Effect::Member(change) => {
+                    self.log.orderer.set_members(&self.state.members);
+                    self.next_tick = self.next_tick.min(Some(ctx.now.plus_ms(ctx.config.tick_ms)));
+                    self.state.member_changed(change, self.log.last());
+                }
+                _ => {}
+            }
+            if let Some(leadership) = self.role.leadership_mut() {
+                leadership.committed(&mut self.state, ctx, &placed.effect, out);
+            }
+        }
+    }
+
+    /// Tells the cores, the runtime and the data directory who the members are.
+    fn publish_members(&mut self, ctx: &StepContext, out: &mut Outbox) {
+        if self.state.publish_members(ctx, self.log.committed(), out) {
+            self.logins.update_receivers(ctx, &self.state, out);
+        }
+        let (members, history) = (&self.state.members, self.state.history);
+        let is_saved = self.roster.as_ref().is_some_and(|saved| {
+            (&saved.members, saved.history) == (members, history)
+                && saved.as_of.is_some() == self.state.knows_voters()
+        });
+        // Within the replay of a start the members pass through old states.
+        if !is_saved && self.has_replayed && (members.is_recorded() || history != 0) {
+            let roster = self.state.roster(self.log.checkpoints.newest().0);
+            out.marks.push(Mark::Roster(self.roster.insert(roster).clone()));
+            self.unsaved_rosters += 1;
+        }
+    }
+
+    /// Begins a checkpoint if one is due. True if it did.
+    fn begin_checkpoint(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
+        let is_awaited = self.pruning.is_awaited(ctx.now) || self.lending.is_awaited();
+        ctx.shared.set_checkpoint_awaited(is_awaited);
+        // Within the replay of a start a shard may be ahead of what is published. A change of
+        // members stays in the log until the roster has it.
+        let is_ready = self.has_store() && self.log.group.committed.is_empty();
+        let is_due = self.log.checkpoints.is_due(ctx) && is_ready && self.unsaved_rosters == 0;
+        if is_due {
+            self.log.checkpoints.begin(ctx, &mut self.log.wal, self.lending.is_due(), out);
+            self.lending.begun();
+            ctx.advance_visible(out);
+        }
+        is_due
+    }
+
+    fn check_hashes(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        let (leads, takes_part) = (self.is_open(), self.takes_part());
+        for alarm in self.hash_checks.poll(ctx, &self.state, leads, takes_part, out) {
+            self.submit(ctx, alarm, out);
+        }
+    }
+
+    fn write(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
+        // A member that waits for its admission leaves its log as it has found it.
+        if self.admission.is_silent() {
+            return false;
+        }
+        let is_stalled =
+            self.health.is_log_slow() && !ctx.is_alone() && !self.log.wal.is_out_of_space();
+        let mode = WriteMode { is_stopping: self.is_stopping, is_stalled };
+        self.log.write(ctx, self.role.proposals(), mode, &self.state.metrics, out)
+    }
+
+    /// Sends raft's messages.
+    fn send(&mut self, out: &mut Outbox) {
+        if let Some(why) = self.log.group.contradiction {
+            out.stop(Stop::Fault(format!(
+                "{why}: part of its data directory is lost, or the directory is an old copy; put \
+                 the newest one back"
+            )));
+        }
+        for mut message in self.log.group.messages.drain(..) {
+            self.admission.limit(&mut message);
+            out.peers.push((message.to, PeerMessage::Raft(message)));
+        }
+    }
+
+    /// A disk operation has ended. A failure is final.
+    fn on_disk(&mut self, token: u64, result: Result<(), DiskFault>, out: &mut Outbox) {
+        self.health.disk_ended();
+        if let Err(fault) = self.log.wal.on_done(Token(token), result, &mut out.disk) {
+            out.stop(Stop::Fault(fault.to_string()));
+        }
+    }
+
+    /// Looks for room in the log if there is none ahead.
+    fn make_room(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        let is_wanted = self.role.leadership().is_none_or(|term| !term.proposals.is_empty());
+        if self.log_space.poll(ctx, &mut self.log, is_wanted, self.role.leadership().is_some(), out)
+        {
+            self.lacks_space(ctx, out);
+        }
+    }
+
+    /// An operation of this member found no space.
+    fn lacks_space(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        if self.full_disks.lacks_space(ctx.now, &self.state, &mut self.log.wal, out) {
+            self.act_on_full_disks(ctx, out);
+        }
+        let is_full = self.full_disks.contains(self.state.own);
+        if let Some(leadership) = self.role.leadership_mut().filter(|_| is_full && ctx.is_alone()) {
+            leadership.raise_for_space(ctx, self.state.own, out);
+        }
+    }
+
+    // --- what the runtime asks ------------------------------------------------------------
+
     /// Whether a term of this member is open: it evaluates.
     #[must_use]
     pub fn is_open(&self) -> bool {
-        self.leadership.is_some()
+        self.role.leadership().is_some()
+    }
+
+    /// Whether the shards have a store.
+    #[must_use]
+    pub fn has_store(&self) -> bool {
+        self.store == StoreState::Whole
+    }
+
+    /// Whether this member waits for a leader to admit it.
+    #[must_use]
+    pub fn is_unadmitted(&self) -> bool {
+        self.admission.is_silent()
+    }
+
+    /// Whether another member leads, and this one is connected to it.
+    #[must_use]
+    pub fn follows(&self) -> bool {
+        self.role.followed().is_some()
     }
 
     /// What this member waits for before clients may come.
     #[must_use]
     pub fn awaited(&self) -> Option<&'static str> {
         if self.admission.is_silent() {
-            Some("a leader that most of the other members follow, since its own log is incomplete")
-        } else if !self.takes_part() {
+            Some(self.admission.awaited())
+        } else if !self.is_open() && !self.follows() {
             Some("a leader: most members have to run and to reach each other")
+        } else if !self.has_store() || self.copying.is_active() {
+            Some("a copy of another member's store")
+        } else if !self.takes_part() {
+            Some("the entries that it has missed")
         } else {
-            self.hash_checks.holds_start.then_some("the comparison of its store with the others")
+            self.hash_checks.holds_start().then_some("the comparison of its store with the others")
         }
     }
 
-    /// Whether this member leads or follows, and the log has its name and client URLs.
+    /// Whether this member has caught up with a leader, and the log has its name and client URLs.
     fn takes_part(&self) -> bool {
-        let follows = self.followed.is_some() && !self.admission.is_lost();
-        (self.is_open() || follows && self.wal.durable() > RaftIndex(0))
-            && self.state.is_published()
+        let follows = self.follows() && !self.admission.is_lost() && !self.health.lags();
+        (self.is_open() || follows && self.rounds.has_caught_up()) && self.state.is_published()
+    }
+
+    /// What this member says of itself in a handshake.
+    #[must_use]
+    pub fn introduction(&self) -> Introduction {
+        let members = &self.state.members;
+        let is_steady = self.role.leadership().is_some_and(|term| !term.changes_members());
+        let is_current = self.is_open() || self.takes_part();
+        Introduction {
+            has_entries: self.log.last() > RaftIndex(0),
+            has_leader: self.role.term().is_some() || self.follows(),
+            history: self.state.history,
+            is_lone_founder: is_steady && members.len() == 1 && !members.is_recorded(),
+            takes_strangers: members.len() > 1 && !is_current,
+        }
     }
 
     /// The member that leads, as far as this one knows, and the term; 0: no leader is known.
     #[must_use]
     pub fn leader(&self) -> (u64, Term) {
-        (self.orderer.leader(), self.orderer.term())
+        (self.log.orderer.leader(), self.log.orderer.term())
     }
 
     /// The term that this member leads, if it does.
     #[must_use]
     pub fn leading(&self) -> Option<Term> {
-        self.leading
+        self.role.term()
     }
 
     /// The last entry of the log, stored or not.
     #[must_use]
     pub fn last_index(&self) -> RaftIndex {
-        self.orderer.indexes().0
+        self.log.last()
+    }
+
+    /// No entry up to this one can be sent to another member.
+    #[must_use]
+    pub fn unheld(&self) -> RaftIndex {
+        self.log.unheld()
+    }
+
+    /// The last entry that is committed and on this member's disk.
+    #[must_use]
+    pub fn durable_commit(&self) -> RaftIndex {
+        self.log.orderer.handed_out()
     }
 
     /// The term of an entry that is on this member's disk.
     #[must_use]
     pub fn stored_term(&self, index: RaftIndex) -> Option<Term> {
-        let point = self.wal.point(index).filter(|point| point.index <= self.wal.durable());
-        point.map(|point| point.term)
+        let wal = &self.log.wal;
+        wal.point(index).filter(|point| point.index <= wal.durable()).map(|point| point.term)
     }
 
     /// Counters.
@@ -280,20 +496,24 @@ impl Replica {
     /// Operations that wait for the log: proposals pending.
     #[must_use]
     pub fn pending(&self) -> usize {
-        let evaluated = self.leadership.as_ref().map_or(0, |leadership| leadership.pending());
-        self.orderer.uncommitted() + evaluated
+        self.log.orderer.uncommitted() + self.role.leadership().map_or(0, Leadership::pending)
     }
 
     /// What it holds for calls under way.
     pub(in crate::node) fn held(&self) -> impl Iterator<Item = (&'static str, usize)> {
         let own = [
-            ("entries that are not committed", self.orderer.uncommitted()),
-            ("answers of replaced entries", self.orderer.replaced()),
-            ("batches that are not visible", self.awaiting.len() + self.group.committed.len()),
+            ("entries that are not committed", self.log.orderer.uncommitted()),
+            ("answers of replaced entries", self.log.orderer.replaced()),
+            ("batches that are not visible", self.log.invisible()),
             ("compactions that cores hold up", self.pruning.held_up()),
             ("calls of other members", self.forwarded.len()),
         ];
-        own.into_iter().chain(self.leadership.iter().flat_map(|leadership| leadership.held()))
+        own.into_iter().chain(self.role.leadership().into_iter().flat_map(Leadership::held))
+    }
+
+    /// What a snapshot has besides the records.
+    pub(in crate::node) fn kept(&self) -> SnapshotMeta {
+        self.state.kept(self.log.checkpoints.newest())
     }
 
     /// Takes no more time-driven work on and stamps the log as soon as it is idle.
@@ -305,369 +525,7 @@ impl Replica {
     #[must_use]
     pub fn is_stopped(&self) -> bool {
         // The log of a follower never rests while others write, and they have what it lacks.
-        if self.is_stopping && self.leading.is_none() && !self.orderer.is_lone() {
-            return true;
-        }
-        self.is_stopping
-            && self.wal.is_idle()
-            && self.wal.stamp_due().is_none()
-            && !self.orderer.has_unwritten()
-            && self.orderer.uncommitted() == 0
-            && self.awaiting.is_empty()
+        let follows = self.role.term().is_none() && !self.log.orderer.is_lone();
+        self.is_stopping && (follows || self.log.is_at_rest())
     }
-
-    /// A disk operation has ended. A failure is final.
-    pub(in crate::node) fn on_disk(
-        &mut self,
-        token: u64,
-        result: Result<(), DiskFault>,
-        out: &mut Outbox,
-    ) {
-        if let Err(fault) = self.wal.on_done(Token(token), result, &mut out.disk) {
-            out.halt.get_or_insert_with(|| fault.to_string());
-        }
-    }
-
-    /// Moves everything that can move. True if anything did.
-    ///
-    /// ```text
-    ///  proposals --> 1 write --> disk --> 2 persisted --> 3 publish --> shards apply --> 4 release
-    /// ```
-    pub(in crate::node) fn advance(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
-        let mut moved = self.persisted();
-        moved |= self.follow_term(ctx, out);
-        self.make_room(ctx, out);
-        moved |= self.publish(ctx, out);
-        moved |= self.release(ctx, out);
-        self.forwarded.release(ctx, out);
-        moved |= self.run_rounds(ctx, out);
-        moved |= self.open_term(ctx, out);
-        self.advance_admission(out);
-        self.look_at_learners();
-        self.answer_logins(ctx, out);
-        self.check_hashes(ctx, out);
-        self.state.publish_members(ctx, self.orderer.indexes().1, out);
-        if self.leadership.as_ref().is_some_and(|leadership| leadership.leaves()) {
-            self.hand_over();
-        }
-        moved |= self.time(ctx, out);
-        self.advance_hand_over(ctx, out);
-        moved |= self.write(ctx, out);
-        self.refuse_lost(ctx, out);
-        self.wake(ctx.now, out);
-        moved
-    }
-
-    // --- 1: to disk -----------------------------------------------------------------------
-
-    /// Gives waiting entries to free lanes, a vote that no entry carries, and a stamp to an idle
-    /// log.
-    fn write(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
-        let mut moved = false;
-        while self.wal.has_free_lane() && self.in_flight() < BATCHES_IN_FLIGHT_MAX {
-            moved |= self.form_entry(ctx, out);
-            if !self.orderer.has_unwritten() {
-                break;
-            }
-            self.hard_state = self.orderer.hard_state();
-            let entries = self.orderer.unwritten();
-            self.wal.append(ctx.now, entries, Some(self.hard_state), &mut out.disk);
-            self.state.metrics.log_writes.one();
-            moved = true;
-        }
-        let is_due = self.wal.stamp_due().is_some_and(|due| due <= ctx.now || self.is_stopping);
-        let is_idle = self.wal.is_idle() && !self.orderer.has_unwritten();
-        let has_voted = !self.hard_state.covers(&self.orderer.hard_state());
-        let wants_stamp = is_due && is_idle || has_voted && !self.orderer.has_unwritten();
-        if wants_stamp && self.wal.has_free_lane() {
-            self.hard_state = self.orderer.hard_state();
-            self.wal.stamp(ctx.now, Some(self.hard_state), &mut out.disk);
-            moved = true;
-        }
-        moved
-    }
-
-    fn in_flight(&self) -> usize {
-        let logged = self.wal.last().index.0 - self.wal.durable().0;
-        usize::try_from(logged).unwrap_or(usize::MAX)
-    }
-
-    /// Puts what was evaluated into the next entry. True if anything was.
-    fn form_entry(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
-        let proposals = self.hand_over.proposals(&mut self.leadership);
-        let Some(proposals) = proposals else { return false };
-        let mut unchanged = Vec::new();
-        let draft = proposals.next(&mut unchanged);
-        let moved = !unchanged.is_empty();
-        if moved && (self.orderer.is_lone() || is_planted(Canary::UnchangedWithoutRound)) {
-            let settled = self.orderer.attach(unchanged);
-            self.settle(ctx, settled, out);
-        } else if moved {
-            self.await_round_of_answers(unchanged);
-        }
-        let Some(draft) = draft else { return moved };
-        if let Err(draft) = self.orderer.propose(draft, &mut self.group) {
-            let proposals = self.hand_over.proposals(&mut self.leadership);
-            proposals.expect("they have formed the entry").put_back(draft);
-            return moved;
-        }
-        true
-    }
-
-    /// Answers that rest on nothing in the log any more leave with the newest batch.
-    fn settle(&mut self, ctx: &mut StepContext, settled: Vec<Prepared>, out: &mut Outbox) {
-        if settled.is_empty() {
-            return;
-        }
-        if let Some(last) = self.group.committed.back_mut() {
-            last.answers.extend(settled);
-        } else if let Some(last) = self.awaiting.back_mut() {
-            last.answers.extend(settled);
-        } else {
-            settled.into_iter().for_each(|prepared| answer(ctx, prepared, out));
-        }
-    }
-
-    // --- 2: durable -----------------------------------------------------------------------
-
-    /// Tells raft what is durable.
-    fn persisted(&mut self) -> bool {
-        if !self.is_started || self.wal.fault().is_some() {
-            return false;
-        }
-        let before = self.group.committed.len();
-        let (mut durable, hard_state) = (self.wal.durable(), self.wal.durable_hard_state());
-        if is_planted(Canary::AcknowledgedBeforeSync) {
-            durable = self.wal.last().index;
-        }
-        self.orderer.persisted(durable, &hard_state, &mut self.group);
-        self.group.committed.len() != before
-    }
-
-    // --- 3: committed ---------------------------------------------------------------------
-
-    /// Publishes committed batches, in order, while the ring has room.
-    fn publish(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
-        let mut moved = false;
-        while ctx.shared.has_room() {
-            let Some(Committed { batch, answers, credit }) = self.group.committed.pop_front()
-            else {
-                break;
-            };
-            moved = true;
-            self.observe(ctx, &batch, out);
-            self.checkpoints.passed(&batch);
-            let (index, term, shards) = (batch.index, batch.term, batch.shards);
-            let is_new = index > self.found;
-            let evaluated = (Some(term) == self.leading).then_some(&answers[..]);
-            let applied = is_new.then(|| Applied::of(ctx.now, &batch.effects, evaluated));
-            let is_own = batch.effects.is_empty() && Some(term) == self.leading;
-            self.published = ctx.shared.publish(batch);
-            if is_own && self.own_entry.is_none() {
-                self.own_entry = Some(self.published);
-            }
-            self.state.metrics.batches.one();
-            let position = self.published;
-            self.awaiting.push_back(PublishedBatch { position, answers, credit, applied });
-            for core in ctx.topology.all_cores().filter(|core| *core != ctx.core) {
-                let concerned = ctx.topology.shards_on(core).iter().any(|s| shards.contains(s));
-                if concerned || ctx.shared.wants_committed(core) {
-                    out.mail.push((core, Mail::Core(ToCore::Ring)));
-                }
-            }
-        }
-        self.state.publish_access(ctx);
-        moved |= self.begin_checkpoint(ctx, out);
-        // Said before looking again: a core that makes room from here on rings this core.
-        ctx.shared.want_room(!self.group.committed.is_empty());
-        if moved {
-            ctx.advance_visible(out);
-        }
-        moved || !self.group.committed.is_empty() && ctx.shared.has_room()
-    }
-
-    // --- 4: visible -----------------------------------------------------------------------
-
-    /// Releases the answers of what is visible.
-    fn release(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
-        let visible = ctx.shared.visible();
-        let mut moved = false;
-        let mut elsewhere: BTreeMap<CoreId, Vec<_>> = BTreeMap::new();
-        while self.awaiting.front().is_some_and(|front| front.position <= visible) {
-            let Some(done) = self.awaiting.pop_front() else { break };
-            moved = true;
-            ctx.shared.return_credit(done.credit);
-            out.applied.extend(done.applied);
-            for prepared in done.answers {
-                if prepared.pruned.is_some() {
-                    self.pruning.await_answer(prepared);
-                    continue;
-                }
-                let Prepared { core, call, reply, .. } = prepared;
-                if core == ctx.core {
-                    out.replies.push((call, reply));
-                } else {
-                    elsewhere.entry(core).or_default().push((call, reply));
-                }
-            }
-        }
-        for (core, replies) in elsewhere {
-            ctx.send_core(core, ToCore::Answers(replies), out);
-        }
-        if moved {
-            self.pruning.ask_readers(ctx, out);
-        }
-        moved
-    }
-
-    /// Refuses the calls whose operations never take effect.
-    fn refuse_lost(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
-        let credit = std::mem::take(&mut self.group.credit);
-        if credit > 0 {
-            ctx.shared.return_credit(credit);
-        }
-        for prepared in std::mem::take(&mut self.group.refused) {
-            ctx.metrics.failed_proposals.one();
-            answer(ctx, prepared, out);
-        }
-        if let Some(why) = self.group.contradiction {
-            out.halt.get_or_insert_with(|| {
-                format!(
-                    "{why}: part of its data directory is lost, or the directory is an old copy; \
-                     put the newest one back"
-                )
-            });
-        }
-        let behind = std::mem::take(&mut self.group.out_of_reach);
-        let gone = self.orderer.base();
-        out.peers.extend(behind.into_iter().map(|member| (member, PeerMessage::OutOfReach(gone))));
-        let messages = self.group.messages.drain(..);
-        out.peers.extend(messages.map(|message| (message.to, PeerMessage::Raft(message))));
-    }
-
-    // --- time -----------------------------------------------------------------------------
-
-    /// A step begins, before it takes any input. This core steps with every tick of raft's clock at
-    /// least. If an election timeout has passed since the last step, the process stood still: a
-    /// paused process or a frozen virtual machine. Keepalives wait in its sockets, so leases get
-    /// their whole TTL again, as after a change of leader.
-    pub(in crate::node) fn begin_step(&mut self, ctx: &StepContext) {
-        let passed_ns = ctx.now.since(std::mem::replace(&mut self.stepped, ctx.now));
-        let election_ms = ctx.config.election_ms();
-        if passed_ns > election_ms.saturating_mul(1_000_000) && self.is_open() {
-            self.state.leases.prolong(ctx.now, election_ms);
-        }
-    }
-
-    fn time(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
-        let before = self.group.committed.len();
-        if !self.is_started {
-            self.is_started = true;
-            self.next_tick = ctx.now.plus_ms(ctx.config.tick_ms);
-            // What the log proves to be committed may say that there are other voters by now.
-            self.orderer.replay(&mut self.group);
-        }
-        // A lone voter needs no timeout to know that there is no other leader. Its own entry goes
-        // to disk first, as all do.
-        let has_applied = self.group.committed.is_empty() || is_planted(Canary::VotersOfCheckpoint);
-        let may_lead = !self.admission.is_lost();
-        if may_lead && has_applied && !self.has_begun && self.orderer.is_lone() {
-            self.orderer.campaign(&mut self.group);
-        }
-        self.has_begun |= has_applied;
-        let is_tick = self.next_tick <= ctx.now;
-        if is_tick {
-            self.tick(ctx, out);
-        }
-        if may_lead && self.leading.is_none() && !self.is_stopping {
-            // Members tick at different moments, so they do not split the vote.
-            let is_leader_gone = is_tick && self.orderer.leader() != 0 && self.followed.is_none();
-            self.orderer.campaign_if_due(is_leader_gone, &mut self.group);
-        }
-        let mut moved = self.group.committed.len() != before;
-        moved |= self.follow_term(ctx, out);
-        if let Some(leadership) = self.leadership.as_mut().filter(|_| !self.is_stopping) {
-            moved |= leadership.time(&mut self.state, ctx, out);
-        }
-        moved
-    }
-
-    fn tick(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
-        let is_late = self.next_tick.plus_ms(2 * ctx.config.tick_ms) < ctx.now;
-        if is_late && self.leading.is_some() && !ctx.is_alone() {
-            self.state.metrics.late_heartbeats.one();
-        }
-        // A lone leader sends no heartbeats. It ticks only to tell a pause from idleness.
-        let is_idle = self.is_open() && self.state.members.len() == 1;
-        let ticks = if is_idle { ctx.config.election_ticks as u64 / 2 } else { 1 };
-        self.next_tick = ctx.now.plus_ms(ticks * ctx.config.tick_ms);
-        if self.admission.is_silent() {
-            self.ask_admission(out);
-        } else {
-            self.orderer.tick(&mut self.group);
-        }
-        self.state.tick(self.orderer.leader() != 0);
-        self.look_at_disks(ctx, out);
-        self.ask_round();
-        self.forwarded.expire(ctx);
-        self.forwarded.send_again(ctx, out);
-    }
-
-    fn wake(&self, now: Tick, out: &mut Outbox) {
-        out.wake(self.next_tick);
-        // While a write is under way, or no lane is free, the disk is what wakes this core.
-        let stamp = self.wal.stamp_due().filter(|due| *due > now);
-        let leadership = self.leadership.as_ref().filter(|_| !self.is_stopping);
-        let term = leadership.and_then(|leadership| leadership.wake_at(&self.state));
-        for at in [stamp, term].into_iter().flatten() {
-            out.wake(at);
-        }
-    }
-
-    // --- questions ------------------------------------------------------------------------
-
-    /// Answers what any member can say by itself.
-    fn ask(&mut self, ctx: &mut StepContext, origin: Origin, request: &Request, out: &mut Outbox) {
-        let answer = match request {
-            Request::LeaseLeases => {
-                let revision = ctx.shared.committed().0;
-                Answer::LeaseLeases { revision, ids: self.state.leases.by_expiry() }
-            }
-            Request::Status => Answer::Status(self.status(ctx)),
-            Request::MoveLeader(target) => {
-                return self.move_leader(ctx, (origin, *target), out);
-            }
-            other => unreachable!("{other:?} is a matter of the leader"),
-        };
-        ctx.answer(origin, Ok(answer), out);
-    }
-
-    fn status(&self, ctx: &StepContext) -> StatusAnswer {
-        let bytes = ctx.shared.store_bytes();
-        let quota = ctx.config.quota_bytes.unwrap_or(0);
-        StatusAnswer {
-            revision: ctx.shared.visible_revision(),
-            db_bytes: ctx.shared.file_bytes(),
-            db_bytes_in_use: bytes,
-            quota_bytes: i64::try_from(quota).unwrap_or(i64::MAX),
-            leader: self.orderer.leader(),
-            index: self.orderer.indexes().1,
-            applied: ctx.shared.visible_index(),
-            term: self.orderer.term(),
-            alarms: self.state.alarms.iter().copied().collect(),
-            is_learner: ctx.shared.is_learner(),
-            is_disk_full: !ctx.is_alone() && self.full_disks.contains(self.state.own),
-        }
-    }
-
-    /// What a snapshot has beside the records.
-    pub(in crate::node) fn kept(&self) -> SnapshotMeta {
-        self.state.kept(self.checkpoints.newest())
-    }
-}
-
-/// Gives an answer that has nothing more to wait for.
-fn answer(ctx: &mut StepContext, prepared: Prepared, out: &mut Outbox) {
-    let Prepared { core, call, reply, .. } = prepared;
-    ctx.answer(Origin { core, call, access: 0 }, reply, out);
 }

@@ -3,10 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{MemberMetrics, Replica, answer};
+use super::checkpoints::Checkpoints;
+use super::log::answer;
 use crate::base::limits::COMPACTION_PATIENCE_NS;
 use crate::base::{CoreId, Revision, ShardId, Tick};
 use crate::node::mail::{ToCore, ToShard};
+use crate::node::member_metrics::MemberMetrics;
 use crate::node::notice::Notice;
 use crate::node::{Outbox, StepContext};
 use crate::orderer::Prepared;
@@ -98,18 +100,17 @@ impl Pruning {
             }
         }
     }
-}
 
-impl Replica {
     /// A core holds no older read any more. When none does, the shards prune.
     pub(super) fn readers_released(
         &mut self,
         ctx: &mut StepContext,
         core: CoreId,
         below: Revision,
+        checkpoints: &mut Checkpoints,
         out: &mut Outbox,
     ) {
-        let Pruning { readers, shards, answers, .. } = &mut self.pruning;
+        let Pruning { readers, shards, answers, .. } = self;
         let Some(cores) = readers.get_mut(&below) else { return };
         cores.remove(&core);
         if !cores.is_empty() {
@@ -120,8 +121,8 @@ impl Replica {
         // A checkpoint begins now if a client waits for the space, or if enough was written to pay
         // for one.
         let is_awaited = answers.range(..=below).next().is_some();
-        if is_awaited || self.checkpoints.is_worthwhile(ctx.config.checkpoint_behind.0) {
-            self.checkpoints.want();
+        if is_awaited || checkpoints.is_worthwhile(ctx.config.checkpoint_behind.0) {
+            checkpoints.want();
         }
         let all = ctx.topology.router().all();
         shards.insert(below, (ctx.now, all.iter().collect()));

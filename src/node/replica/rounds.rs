@@ -7,9 +7,10 @@
 
 use std::collections::VecDeque;
 
-use super::Replica;
+use super::log::MemberLog;
 use crate::base::canary::{Canary, is_planted};
-use crate::base::{CoreId, RaftIndex};
+use crate::base::shared::RingIndex;
+use crate::base::{CoreId, RaftIndex, Term};
 use crate::node::mail::ToCore;
 use crate::node::{Outbox, StepContext};
 use crate::orderer::Prepared;
@@ -21,6 +22,19 @@ enum Waiter {
     Reads(CoreId, u64),
     /// Answers that change nothing, and the last entry that they rest on.
     Answers(RaftIndex, Vec<Prepared>),
+    /// The start of this member, which lets no client in before it has caught up.
+    Start,
+}
+
+/// How far a starting member has caught up.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum CatchUpStage {
+    #[default]
+    Leaderless,
+    Asked,
+    /// The ring has all that the leader had committed, up to here.
+    Published(RingIndex),
+    Applied,
 }
 
 #[derive(Debug, Default)]
@@ -32,6 +46,9 @@ pub(super) struct Rounds {
     newest: u64,
     /// What waits until as much is committed here as the leader had committed.
     confirmed: VecDeque<(RaftIndex, Waiter)>,
+    start: CatchUpStage,
+    /// The term of the newest published entry.
+    term: Term,
 }
 
 impl Rounds {
@@ -42,86 +59,106 @@ impl Rounds {
         let mut all = self.waiting.iter().chain(under_way).chain(confirmed);
         all.any(|waiter| matches!(waiter, Waiter::Answers(..)))
     }
-}
 
-impl Replica {
-    /// A core has reads that wait for a round.
-    pub(super) fn await_round(&mut self, core: CoreId, number: u64) {
-        if is_planted(Canary::LeaderReadsWithoutRound) && self.is_open() {
-            return self.rounds.confirmed.push_back((RaftIndex(0), Waiter::Reads(core, number)));
+    /// Whether this member has applied all that was committed when it started.
+    pub(super) fn has_caught_up(&self) -> bool {
+        self.start == CatchUpStage::Applied
+    }
+
+    /// This member has opened a term, so it has caught up.
+    pub(super) fn skip_start(&mut self) {
+        self.start = CatchUpStage::Applied;
+    }
+
+    /// A core has reads that wait for a round. `leads`: a term of this member is open.
+    pub(super) fn wait(&mut self, core: CoreId, number: u64, leads: bool) {
+        if is_planted(Canary::LeaderReadsWithoutRound) && leads {
+            return self.confirmed.push_back((RaftIndex(0), Waiter::Reads(core, number)));
         }
-        self.rounds.waiting.push(Waiter::Reads(core, number));
+        self.waiting.push(Waiter::Reads(core, number));
     }
 
     /// Holds answers that change nothing until a round that begins after their evaluation ends.
-    pub(super) fn await_round_of_answers(&mut self, answers: Vec<Prepared>) {
-        let last = self.orderer.indexes().0;
-        self.rounds.waiting.push(Waiter::Answers(last, answers));
+    fn take_answers(&mut self, log: &mut MemberLog) {
+        let answers = log.unconfirmed.drain(..);
+        self.waiting.extend(answers.map(|(last, answers)| Waiter::Answers(last, answers)));
     }
 
-    /// The term has ended: answers of its evaluations rest on a state that others may have left.
-    pub(super) fn abandon_rounds(&mut self) {
-        let Rounds { waiting, under_way, confirmed, .. } = &mut self.rounds;
-        let mut lost = Vec::new();
-        let mut stays = |waiter: &mut Waiter| match waiter {
-            Waiter::Reads(..) => true,
-            Waiter::Answers(_, answers) => {
-                lost.append(answers);
-                false
-            }
+    /// The term has ended: answers of its evaluations depend on a state that others may have left.
+    pub(super) fn abandon(&mut self, log: &mut MemberLog) {
+        self.take_answers(log);
+        let mut stays = |waiter: &mut Waiter| {
+            let Waiter::Answers(_, answers) = waiter else { return true };
+            log.group.refuse(answers.drain(..));
+            false
         };
-        waiting.retain_mut(&mut stays);
-        if let Some((_, waiters)) = under_way {
+        self.waiting.retain_mut(&mut stays);
+        if let Some((_, waiters)) = &mut self.under_way {
             waiters.retain_mut(&mut stays);
         }
-        confirmed.retain_mut(|(_, waiter)| stays(waiter));
-        self.group.refuse(lost);
+        self.confirmed.retain_mut(|(_, waiter)| stays(waiter));
     }
 
     /// Begins a round, ends those that raft has confirmed, and resumes what waited for them.
-    pub(super) fn run_rounds(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
+    /// `follows`: this member has a store and a leader.
+    pub(super) fn poll(
+        &mut self,
+        ctx: &mut StepContext,
+        log: &mut MemberLog,
+        follows: bool,
+        out: &mut Outbox,
+    ) -> bool {
+        self.take_answers(log);
+        if follows && self.start == CatchUpStage::Leaderless {
+            self.start = CatchUpStage::Asked;
+            self.waiting.push(Waiter::Start);
+        }
         let mut moved = false;
-        for (context, index) in std::mem::take(&mut self.group.confirmed) {
+        for (context, index) in std::mem::take(&mut log.group.confirmed) {
             let is_it = |(first, _): &mut (u64, Vec<Waiter>)| {
                 context >= *first || is_planted(Canary::OldAnswerEndsRound)
             };
-            if let Some((_, waiters)) = self.rounds.under_way.take_if(is_it) {
-                let waiters = waiters.into_iter().map(|waiter| match waiter {
-                    Waiter::Answers(last, answers) => {
-                        (index.max(last), Waiter::Answers(last, answers))
-                    }
-                    reads @ Waiter::Reads(..) => (index, reads),
-                });
-                self.rounds.confirmed.extend(waiters);
+            if let Some((_, waiters)) = self.under_way.take_if(is_it) {
+                self.confirmed.extend(waiters.into_iter().map(|waiter| match waiter {
+                    Waiter::Answers(last, _) => (index.max(last), waiter),
+                    Waiter::Reads(..) | Waiter::Start => (index, waiter),
+                }));
                 moved = true;
             }
         }
-        if self.rounds.under_way.is_none() && !self.rounds.waiting.is_empty() {
-            let waiters = std::mem::take(&mut self.rounds.waiting);
-            self.rounds.under_way = Some((self.rounds.newest + 1, waiters));
-            self.ask_round();
+        if self.under_way.is_none() && !self.waiting.is_empty() {
+            self.under_way = Some((self.newest + 1, std::mem::take(&mut self.waiting)));
+            self.ask(log);
             moved = true;
         }
-        let published = self.checkpoints.newest().0;
-        let confirmed = std::mem::take(&mut self.rounds.confirmed);
-        for (index, waiter) in confirmed {
+        let (published, term) = log.checkpoints.newest();
+        if std::mem::replace(&mut self.term, term) != term {
+            // A leader drops all questions until an entry of its term is committed.
+            self.ask(log);
+        }
+        for (index, waiter) in std::mem::take(&mut self.confirmed) {
             match waiter {
-                waiter if index > published => self.rounds.confirmed.push_back((index, waiter)),
+                waiter if index > published => self.confirmed.push_back((index, waiter)),
                 Waiter::Reads(core, number) => {
                     ctx.send_core(core, ToCore::Confirmed(number), out);
                     moved = true;
                 }
-                Waiter::Answers(_, answers) => self.settle(ctx, answers, out),
+                Waiter::Answers(_, answers) => log.settle(ctx, answers, out),
+                Waiter::Start if self.has_caught_up() => {}
+                Waiter::Start => self.start = CatchUpStage::Published(ctx.shared.committed().1),
             }
+        }
+        if matches!(self.start, CatchUpStage::Published(at) if at <= ctx.shared.visible()) {
+            self.start = CatchUpStage::Applied;
         }
         moved
     }
 
     /// Asks for the round under way, once more with each tick.
-    pub(super) fn ask_round(&mut self) {
-        if self.rounds.under_way.is_some() {
-            self.rounds.newest += 1;
-            self.orderer.read_index(self.rounds.newest, &mut self.group);
+    pub(super) fn ask(&mut self, log: &mut MemberLog) {
+        if self.under_way.is_some() {
+            self.newest += 1;
+            log.orderer.read_index(self.newest, &mut log.group);
         }
     }
 }

@@ -45,6 +45,11 @@ impl Logins {
         self.tokens.learn(shared, self.clock.now());
     }
 
+    /// The valid simple tokens, for a member that has connected.
+    pub(in crate::runtime) fn live(&self) -> Vec<SharedToken> {
+        self.tokens.live(self.clock.now())
+    }
+
     /// The user of a call. Asked only while access is controlled.
     pub(in crate::runtime) fn caller(&self, credentials: &Credentials) -> Caller {
         match credentials {

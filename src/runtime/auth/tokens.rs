@@ -79,8 +79,21 @@ impl TokenProvider {
     /// Remembers a simple token of another member.
     pub(in crate::runtime) fn learn(&self, shared: SharedToken, now: Tick) {
         if let TokenProvider::Simple(held) = self {
-            lock(held).remember(shared.token, shared.user, shared.revision, now);
+            lock(held).remember(shared.token, shared.user, shared.revision, shared.left_ms, now);
         }
+    }
+
+    /// The valid simple tokens, for a member that has connected.
+    pub(in crate::runtime) fn live(&self, now: Tick) -> Vec<SharedToken> {
+        let TokenProvider::Simple(held) = self else { return Vec::new() };
+        let shared =
+            |(token, user, revision, left_ms): (&Secret, &Arc<str>, u64, u64)| SharedToken {
+                token: token.clone(),
+                user: Arc::clone(user),
+                revision,
+                left_ms: Some(left_ms),
+            };
+        lock(held).live(now).map(shared).collect()
     }
 
     /// Gives a user a token. It takes as long as a signature.

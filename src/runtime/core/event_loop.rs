@@ -14,7 +14,7 @@ use crate::base::{CoreId, Tick};
 use crate::frontend::port::{Delivery, FrontendContext, Port, Sleep};
 use crate::frontend::slow::SlowCall;
 use crate::log;
-use crate::node::{Core, Input, Mail, Notice, Outbox, Topology};
+use crate::node::{Core, Input, Mail, Outbox, PeerMessage, Stop, Topology};
 use crate::runtime::auth::logins::Passwords;
 use crate::runtime::clock::Clock;
 use crate::runtime::core::mailbox::{Arrival, Mailboxes, MovingConnection, Transfer};
@@ -25,6 +25,7 @@ use crate::runtime::log::{duration, time_before};
 use crate::runtime::peers::Links;
 use crate::runtime::process::metrics::ApplyMetrics;
 use crate::runtime::storage::disk::LogDisk;
+use crate::runtime::storage::mark_writer::MarkWriter;
 use crate::runtime::storage::page_disk::PageDisk;
 use crate::runtime::storage::snapshot_writer::SnapshotWriter;
 use crate::wire::auth::{Caller, Credentials};
@@ -33,17 +34,10 @@ use crate::wire::call::{CallId, Reply, Request};
 /// Steps of a node before the connections of its core have their turn.
 const STEPS_PER_TURN: usize = 4;
 
-/// Why a member cannot stay as it is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::runtime) enum Leaving {
-    /// It lacks entries that the others no longer keep.
-    Behind,
-    /// It does not belong to the cluster any more.
-    Removed,
-    /// A page of its store is damaged.
-    Damaged,
-    /// Its store differs from those of the others.
-    Differs,
+/// The threads that work on the data directory for the orderer's core.
+pub(in crate::runtime) struct Writers {
+    pub(in crate::runtime) snapshots: SnapshotWriter,
+    pub(in crate::runtime) marks: MarkWriter,
 }
 
 /// Serves the connections that come to a core.
@@ -68,8 +62,8 @@ pub(in crate::runtime) struct EventLoop {
     applies: Arc<ApplyMetrics>,
     disk: RefCell<Option<LogDisk>>,
     pages: RefCell<Option<PageDisk>>,
-    /// The thread that keeps the scratch files of snapshots, on the orderer's core.
-    snapshot_writer: RefCell<Option<SnapshotWriter>>,
+    /// On the orderer's core.
+    writers: RefCell<Option<Writers>>,
     frontend: RefCell<Weak<FrontendContext>>,
     /// Connections to other members, on the orderer's core, if there are any members.
     links: RefCell<Option<Rc<Links>>>,
@@ -80,9 +74,8 @@ pub(in crate::runtime) struct EventLoop {
     reactor: Rc<Reactor>,
     wake_at: Cell<Option<Tick>>,
     load: RefCell<LoadWindow>,
-    halted: RefCell<Option<String>>,
     /// Why the member cannot stay as it is.
-    leaving: Cell<Option<Leaving>>,
+    stop: RefCell<Option<Stop>>,
     /// There may be something for the core's keeper to look at.
     noticed: Cell<bool>,
     keeper: RefCell<Option<Waker>>,
@@ -110,7 +103,7 @@ impl EventLoop {
             applies,
             disk: RefCell::new(None),
             pages: RefCell::new(None),
-            snapshot_writer: RefCell::new(None),
+            writers: RefCell::new(None),
             frontend: RefCell::new(Weak::new()),
             links: RefCell::new(None),
             passwords,
@@ -120,8 +113,7 @@ impl EventLoop {
             reactor: Reactor::current(),
             wake_at: Cell::new(Some(Tick(0))),
             load: RefCell::default(),
-            halted: RefCell::new(None),
-            leaving: Cell::new(None),
+            stop: RefCell::new(None),
             noticed: Cell::new(false),
             keeper: RefCell::new(None),
         })
@@ -137,9 +129,9 @@ impl EventLoop {
         *self.pages.borrow_mut() = Some(pages);
     }
 
-    /// Sets the thread that keeps the scratch files of snapshots, on the orderer's core.
-    pub(in crate::runtime) fn set_snapshot_writer(&self, keeper: SnapshotWriter) {
-        *self.snapshot_writer.borrow_mut() = Some(keeper);
+    /// Sets the threads that work for the orderer's core.
+    pub(in crate::runtime) fn set_writers(&self, writers: Writers) {
+        *self.writers.borrow_mut() = Some(writers);
     }
 
     /// The connections to other members, on the orderer's core.
@@ -171,19 +163,19 @@ impl EventLoop {
         }
     }
 
-    /// Why the member cannot go on, once it cannot.
-    pub(in crate::runtime) fn halted(&self) -> Option<String> {
-        self.halted.borrow().clone()
-    }
-
     /// Why the member cannot stay as it is, once it cannot.
-    pub(in crate::runtime) fn leaving(&self) -> Option<Leaving> {
-        self.leaving.get()
+    pub(in crate::runtime) fn stop_reason(&self) -> Option<Stop> {
+        self.stop.borrow().clone()
     }
 
-    /// Makes the core's keeper end the member's present life.
-    pub(in crate::runtime) fn leave(&self, why: Leaving) {
-        self.leaving.set(Some(why));
+    /// Whether the member has a fault, and answers no call any more.
+    pub(in crate::runtime) fn is_halted(&self) -> bool {
+        self.stop.borrow().as_ref().is_some_and(|stop| stop.fault().is_some())
+    }
+
+    /// Makes the core's keeper end the member's present run.
+    pub(in crate::runtime) fn stop(&self, why: Stop) {
+        why.add_to(&mut self.stop.borrow_mut());
         self.notice();
     }
 
@@ -281,8 +273,7 @@ impl EventLoop {
                 break;
             }
             self.step();
-            if self.halted.borrow().is_some() {
-                self.notice();
+            if self.is_halted() {
                 return Poll::Ready(());
             }
         }
@@ -294,7 +285,7 @@ impl EventLoop {
     /// Whether the last step left something to do, or what came since calls for a halt.
     fn has_output(&self) -> bool {
         let out = self.out.borrow();
-        !out.disk.is_empty() || !out.pages.is_empty() || out.halt.is_some()
+        !out.disk.is_empty() || !out.pages.is_empty() || out.stop.is_some()
     }
 
     /// Gathers mail and what the disks have done.
@@ -328,12 +319,6 @@ impl EventLoop {
     }
 
     fn hand_out(&self, out: &mut Outbox) {
-        if let (Some(is_lost), Some(links)) = (out.is_lost.take(), self.links.borrow().as_ref())
-            && let Err(why) = links.set_lost(is_lost)
-        {
-            *self.halted.borrow_mut() = Some(why);
-            return;
-        }
         if let Some(disk) = self.disk.borrow_mut().as_mut().filter(|_| !out.disk.is_empty()) {
             out.disk.drain(..).for_each(|op| disk.begin(op));
             // Work that follows on this core must not hold up the log.
@@ -348,32 +333,19 @@ impl EventLoop {
                 pages.begin(shard, op);
             }
         }
-        if let Some(keeper) = self.snapshot_writer.borrow().as_ref() {
-            out.saves.drain(..).for_each(|op| keeper.begin(op));
+        if let Some(writers) = self.writers.borrow().as_ref() {
+            out.saves.drain(..).for_each(|op| writers.snapshots.begin(op));
+            out.marks.drain(..).for_each(|mark| writers.marks.begin(mark));
         }
-        // A member that cannot write its log answers no call any more.
-        if let Some(why) = out.halt.take() {
-            self.leaving.set(out.is_damaged.then_some(Leaving::Damaged));
-            *self.halted.borrow_mut() = Some(why);
-            return;
-        }
-        out.tokens.drain(..).for_each(|token| self.passwords.logins().learn(token));
-        for notice in out.notices.drain(..) {
-            notices::log(self.core.borrow().member(), notice);
-            if matches!(notice, Notice::StoreDiffers(_)) {
-                self.leave(Leaving::Differs);
+        if let Some(why) = out.stop.take() {
+            self.stop(why);
+            // A member that cannot write its log answers no call any more.
+            if self.is_halted() {
+                return;
             }
         }
-        if let Some(links) = self.links.borrow().as_ref() {
-            out.peers.drain(..).for_each(|(member, message)| links.send(member, message));
-            out.lent.drain(..).for_each(|(copy, pages)| links.lent(copy, pages));
-            out.members.take().iter().for_each(|members| links.set_members(members));
-        }
-        // A member whose peer port cannot be served has no peer to send them to.
-        out.peers.clear();
-        if std::mem::take(&mut out.lacks_entries) {
-            self.leave(Leaving::Behind);
-        }
+        out.notices.drain(..).for_each(|notice| notices::log(self.core.borrow().member(), notice));
+        self.hand_out_to_members(out);
         let frontend = self.frontend.borrow().upgrade();
         if let Some(frontend) = frontend.filter(|_| out.replies.len() + out.watch.len() > 0) {
             for (call, reply) in out.replies.drain(..) {
@@ -388,6 +360,31 @@ impl EventLoop {
             out.passwords.drain(..).for_each(|work| self.passwords.take(&event_loop, work));
         }
         self.post(&mut out.mail);
+    }
+
+    /// Hands out what concerns other members.
+    fn hand_out_to_members(&self, out: &mut Outbox) {
+        out.tokens.drain(..).for_each(|token| self.passwords.logins().learn(token));
+        let links = self.links.borrow();
+        // A member whose peer port cannot be served has no peer.
+        let Some(links) = links.as_ref() else { return out.peers.clear() };
+        for member in out.token_receivers.drain(..) {
+            let tokens = self.passwords.logins().live().into_iter();
+            tokens.for_each(|token| links.send(member, PeerMessage::Token(token)));
+        }
+        out.peers.drain(..).for_each(|(member, message)| links.send(member, message));
+        out.lent.drain(..).for_each(|(copy, pages)| links.lent(copy, pages));
+        out.members.take().iter().for_each(|members| links.set_members(members));
+        out.copy.drain(..).for_each(|op| links.copy(op));
+        for read in out.log_reads.drain(..) {
+            let itself = Weak::clone(&self.itself);
+            let done = move |input| {
+                if let Some(own) = itself.upgrade() {
+                    own.take(input);
+                }
+            };
+            self.disk.borrow().as_ref().expect("the orderer's core has the log").read(read, done);
+        }
     }
 
     /// The newest index that is applied everywhere.

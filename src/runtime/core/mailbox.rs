@@ -128,6 +128,19 @@ impl Mailboxes {
         self.at(to).mail.push((from, mail)).map_err(|(_, mail)| mail)
     }
 
+    /// Gives the orderer's core the result of another thread's work. Blocks while its box is full.
+    pub(in crate::runtime) fn report(&self, result: crate::node::ToOrderer) {
+        let (orderer, mut mail) = (crate::node::Topology::ORDERER, Mail::Orderer(result));
+        while let Err(back) = self.post(orderer, orderer, mail) {
+            if self.is_ended() {
+                return;
+            }
+            mail = back;
+            std::thread::park_timeout(std::time::Duration::from_millis(1));
+        }
+        self.wake(orderer);
+    }
+
     /// Hands a connection over; false if the core has too many to look at.
     pub(in crate::runtime) fn arrive(&self, to: CoreId, arrival: Arrival) -> bool {
         let fits = self.at(to).arrivals.push(arrival).is_ok();

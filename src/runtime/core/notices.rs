@@ -1,7 +1,7 @@
 //! Puts events of the node into words. Tools and log alerts match most of these texts.
 
 use crate::log;
-use crate::node::{HashCheck, Notice};
+use crate::node::{HashCheck, Notice, Obstacle};
 
 pub(super) fn log(own: u64, notice: Notice) {
     match notice {
@@ -33,10 +33,33 @@ pub(super) fn log(own: u64, notice: Notice) {
                 "remedy" => "start the member that differs with an empty --data-dir, then disarm \
                              the CORRUPT alarm");
         }
-        Notice::StoreDiffers(revision) => {
-            log!(Fatal, "checkInitialHashKV failed", "revision" => revision.0,
-                "error" => format!("{own:x} found data inconsistency with peers: find the member \
-                    that differs (etcdctl endpoint hashkv) and start it with an empty --data-dir"));
+        Notice::CopyBegins(source) => {
+            log!(Info, "copying the store of another member",
+                 "remote-peer-id" => format!("{source:x}"));
+        }
+        Notice::CopyUnneeded => log!(Info, "the log has reached this member; it copies no store"),
+        Notice::Lagging(true) => {
+            log!(Warn, "this member cannot apply what the cluster commits; it sends clients away");
+        }
+        Notice::Lagging(false) => log!(Info, "this member has caught up and serves clients again"),
+        Notice::NoProgress(obstacle) => {
+            let reason = match obstacle {
+                Obstacle::Log => "a write of its log does not end: check the disk",
+                Obstacle::Pages => "an operation of its page files does not end: check the disk",
+                Obstacle::Links => "its entries do not reach the followers: check the MTU",
+            };
+            log!(Warn, "this leader makes no progress and hands over", "reason" => reason);
+        }
+        Notice::HeldLogReleased(bytes) => {
+            log!(Warn, "the disk is full; releasing the log that is held for other members",
+                 "bytes" => bytes);
+        }
+        Notice::EntryUnreadable(index) => {
+            log!(Error, "cannot read an entry from the log's files: check the disk; members that \
+                         lack the entry copy a store", "index" => index.0);
+        }
+        Notice::Admitted(leader) => {
+            log!(Info, "the leader has admitted this member", "leader-id" => format!("{leader:x}"));
         }
     }
 }

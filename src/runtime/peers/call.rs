@@ -1,4 +1,4 @@
-//! A connection to another member before this one runs: what is asked on it is waited for.
+//! A connection to another member on which a thread waits for each answer.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -20,16 +20,19 @@ const SILENCE_MS: u64 = 120_000;
 pub(super) trait BlockingPipe: Read + Write {}
 impl<T: Read + Write> BlockingPipe for T {}
 
-/// Dials a member and says who calls. The member's answer, and the connection.
+/// Dials a member and says who calls. The member's answer, and the connection. `on_dialed` gets
+/// the socket before anything is sent.
 ///
 /// # Errors
 /// A sentence.
 pub(super) fn call(
     address: &PeerAddress,
     own: &Hello,
+    on_dialed: impl FnOnce(&TcpStream),
 ) -> Result<(Hello, Box<dyn BlockingPipe>), String> {
     let (stream, secure) = address.dial()?;
     let socket = stream.try_clone().map_err(failed)?;
+    on_dialed(&socket);
     let mut pipe = blocking(stream, secure)?;
     pipe.write_all(&Preamble::encode(own)).and_then(|()| pipe.flush()).map_err(failed)?;
     let hello = read_hello(&mut pipe)?;

@@ -1,234 +1,205 @@
-//! Copies the store of another member before this one starts: it is new, far behind or damaged.
-//!
-//! The copy goes in passes. Each pass brings the files up to a new checkpoint of the other member
-//! and fetches only what they lack. So the last pass is short, and the leader still has the entries
-//! that follow it.
+//! Carries out the passes of a copy on a thread of its own: the connection to the source, and the
+//! files. `node/replica/copying.rs` decides when a pass begins and ends.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
+use std::net::{Shutdown, TcpStream};
 use std::os::unix::fs::FileExt;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek};
 
 use super::call::{BlockingPipe, call};
-use super::greeting::{Setup, check};
-use crate::base::limits::SHARDS_MAX;
-use crate::base::{RaftIndex, ShardId, Tick};
+use super::greeting::Setup;
+use crate::base::{ShardId, Tick};
 use crate::log;
-use crate::node::copy::{CopiedFile, CopyError, copy_pages, point_of_copy};
-use crate::peers::{FrameDecoder, Hello, PeerFrame, Store, encode};
+use crate::node::copy::{CopyError, CopyEvent, CopyFiles, CopyOp, CopyOrder, CopyPass};
+use crate::node::{StoreCopy, ToOrderer};
+use crate::peers::{FrameDecoder, Hello, PeerFrame, check_source, encode};
 use crate::runtime::clock::Clock;
+use crate::runtime::core::mailbox::Mailboxes;
 use crate::runtime::process::notify;
-use crate::runtime::storage::datadir::{CopiedStore, CopyFolder, DataDir};
+use crate::runtime::storage::datadir::{CopyFolder, discard_copy};
 use crate::runtime::storage::direct::{self, Aligned};
-use crate::shard::pages::{Extent, PageRef, Superblock, UNIT_BYTES};
-use crate::shard::wal::{ChainPoint, Recovered};
+use crate::runtime::storage::segments::fault;
+use crate::shard::disk::DiskFault;
+use crate::shard::pages::{Extent, UNIT_BYTES};
 
-/// Pause after a failed attempt.
-const RETRY_MS: u64 = 500;
-/// Failed attempts after which a member that has sent pages is given up for another one.
-const ATTEMPTS_MAX: u32 = 20;
-/// A pass that fetches its pages within this time is the last one.
-const LAST_PASS_MS: u64 = 2_000;
-/// Passes after which the copy ends in any case.
-const PASSES_MAX: u32 = 6;
 /// Time between two lines of the log that say how far the copy is.
 const PROGRESS_MS: u64 = 5_000;
+/// Time between two reports to the replica that a pass goes on.
+const REPORT_MS: u64 = 100;
 /// Bytes that are read at once.
 const READ_BYTES: usize = 256 << 10;
 
-/// How a copy has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::runtime) enum CopyEnd {
-    /// The store is in place.
-    Adopted,
-    /// This member does not belong to the cluster any more.
-    Removed,
+/// The pass that is wanted, and its connection.
+#[derive(Default)]
+struct WantedPass {
+    number: Option<u64>,
+    socket: Option<TcpStream>,
 }
 
-/// Copies the store of any other member. It goes on until it has one. `log` is this member's own,
-/// unless that is damaged.
-///
-/// # Errors
-/// A sentence: this member's own disk refuses the copy.
-pub(in crate::runtime) fn copy_store(
-    setup: &Setup,
-    data_dir: &mut DataDir,
-    log: Option<&Recovered>,
-) -> Result<CopyEnd, String> {
-    log!(Info, "copying the store of another member");
-    let log = log.filter(|log| log.last().index > RaftIndex(0));
-    let mut copier = Copier {
-        setup,
-        log,
-        log_id: data_dir.identity.data_dir_id,
-        folder: data_dir.begin_copy()?,
-        sources: data_dir.peers(),
-        known: Vec::new(),
-        progress: CopyProgress { clock: Clock::new(), told: Tick(0), fetched: 0, bytes: 0 },
-    };
-    let (member, store) = match copier.run() {
-        Ok(Some(copied)) => copied,
-        Ok(None) => return Ok(CopyEnd::Removed),
-        Err(why) => {
-            // After a failed write or sync, what reads back right may not be on the disk.
-            data_dir.discard_copy()?;
-            return Err(format!("cannot copy a store into {}: {why}", data_dir.root.display()));
-        }
-    };
-    if log.is_none() {
-        data_dir.forget_log()?;
+/// The way to the thread, which ends when this is dropped.
+pub(in crate::runtime) struct Copier {
+    ops: Sender<(CopyOp, Hello)>,
+    wanted: Arc<Mutex<WantedPass>>,
+}
+
+fn lock(wanted: &Mutex<WantedPass>) -> MutexGuard<'_, WantedPass> {
+    wanted.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Copier {
+    pub(in crate::runtime) fn start(
+        setup: Setup,
+        clock: Clock,
+        mailboxes: Arc<Mailboxes>,
+    ) -> io::Result<Copier> {
+        let ((ops, queue), wanted) = (channel(), Arc::default());
+        let worker = CopyWorker { setup, clock, mailboxes, wanted: Arc::clone(&wanted) };
+        thread::Builder::new()
+            .name("ringbolt-copy".to_owned())
+            .spawn(move || worker.run(&queue))?;
+        Ok(Copier { ops, wanted })
     }
-    data_dir.adopt_copy(&copier.folder, store)?;
-    let CopyProgress { clock, fetched, bytes, .. } = copier.progress;
-    setup.metrics.of(member).copies_received.end(Some(clock.now().0));
-    log!(Info, "applied snapshot", "remote-peer-id" => format!("{member:x}"),
-        "fetched-bytes" => fetched, "store-bytes" => bytes);
-    Ok(CopyEnd::Adopted)
+
+    /// Ends the pass under way, and begins an operation. `hello` describes this member.
+    pub(super) fn begin(&self, op: CopyOp, hello: Hello) {
+        let number = if let CopyOp::Begin(number, _) = op { Some(number) } else { None };
+        let before =
+            std::mem::replace(&mut *lock(&self.wanted), WantedPass { number, socket: None });
+        before.socket.into_iter().for_each(|socket| drop(socket.shutdown(Shutdown::Both)));
+        // The thread ends after this sender alone, or the process with it.
+        let _ = self.ops.send((op, hello));
+    }
 }
 
-struct Copier<'a> {
-    setup: &'a Setup,
-    log: Option<&'a Recovered>,
-    log_id: u128,
-    folder: CopyFolder,
-    /// Members that may lend a store, with their peer URLs.
-    sources: BTreeMap<u64, Vec<String>>,
-    /// The pages of each shard as the last pass has left them.
-    known: Vec<BTreeSet<PageRef>>,
-    progress: CopyProgress,
-}
-
-struct CopyProgress {
+struct CopyWorker {
+    setup: Setup,
     clock: Clock,
-    told: Tick,
-    fetched: u64,
-    /// Of the whole store.
-    bytes: u64,
+    mailboxes: Arc<Mailboxes>,
+    wanted: Arc<Mutex<WantedPass>>,
 }
 
 fn theirs(why: impl ToString) -> CopyError {
     CopyError::Source(why.to_string())
 }
 
-fn own(why: io::Error) -> CopyError {
-    CopyError::Own(format!("{why}: the disk needs room for the copy beside the present store"))
+fn own(error: io::Error) -> CopyError {
+    let why = format!("cannot write the copy of a store: {error}");
+    if fault(error) == DiskFault::NoSpace { CopyError::NoRoom(why) } else { CopyError::Disk(why) }
 }
 
-impl Copier<'_> {
-    /// The member whose store was copied. `None`: this one was removed.
-    fn run(&mut self) -> Result<Option<(u64, CopiedStore)>, String> {
-        let (mut member, mut attempts, mut passes) = (0, 0, 0);
-        let mut told = BTreeMap::new();
-        loop {
-            if attempts == 0 {
-                let mut next =
-                    self.sources.keys().filter(|id| **id > member).chain(self.sources.keys());
-                (member, attempts) = (*next.next().ok_or("no other member is known")?, 1);
-            }
-            notify::waiting("copying the store of another member");
-            let fetched = self.progress.fetched;
-            match self.pass(member) {
-                Ok(None) => return Ok(None),
-                Ok(Some((store, is_short))) if is_short || passes == PASSES_MAX => {
-                    return Ok(Some((member, store)));
+impl CopyWorker {
+    fn run(&self, queue: &Receiver<(CopyOp, Hello)>) {
+        let (mut told, mut began) = (String::new(), None);
+        while let Ok((op, hello)) = queue.recv() {
+            let (number, order) = match op {
+                CopyOp::Begin(number, order) if self.is_wanted(number) => (number, order),
+                CopyOp::Begin(..) | CopyOp::Cancel => continue,
+                CopyOp::Discard => {
+                    self.discard();
+                    continue;
                 }
-                Ok(Some(_)) => (passes, attempts) = (passes + 1, ATTEMPTS_MAX),
-                Err(CopyError::Own(why)) => return Err(why),
-                Err(CopyError::Source(why)) => {
-                    self.setup.metrics.of(member).copies_received.end(None);
-                    let is_new = told.insert(member, why.clone()).is_none_or(|known| known != why);
-                    if is_new {
-                        log!(Warn, "cannot copy the store of a member; trying on",
-                            "remote-peer-id" => format!("{member:x}"), "error" => why);
-                    }
-                    // The pages of another member would be others, so this one gets more attempts.
-                    let has_sent = is_new && self.progress.fetched > fetched;
-                    attempts = if has_sent { ATTEMPTS_MAX } else { attempts - 1 };
-                    thread::sleep(Duration::from_millis(RETRY_MS));
-                }
+            };
+            let meters = &self.setup.metrics.of(order.source).copies_received;
+            let began = *began.get_or_insert(self.clock.now());
+            meters.under_way.add(1);
+            let ended = self.pass(number, &order, hello);
+            meters.under_way.add(-1);
+            meters.end(ended.is_ok().then(|| self.clock.now().since(began)));
+            lock(&self.wanted).socket = None;
+            if let Err(CopyError::NoRoom(_) | CopyError::Disk(_)) = ended {
+                // After a failed write or sync, what reads back right may not be on the disk.
+                self.discard();
             }
+            if let Err(CopyError::Source(why) | CopyError::NoRoom(why)) = &ended
+                && std::mem::replace(&mut told, why.clone()) != *why
+            {
+                log!(Warn, "cannot copy the store of a member; trying on",
+                     "remote-peer-id" => format!("{:x}", order.source), "error" => why);
+            }
+            self.mailboxes.report(ToOrderer::Copy(number, Box::new(CopyEvent::Ended(ended))));
         }
     }
 
-    /// Brings the files up to a new checkpoint of a member, durably. Says whether that was quick.
-    fn pass(&mut self, member: u64) -> Result<Option<(CopiedStore, bool)>, CopyError> {
-        let has_entries = self.log.is_some();
-        let greeting =
-            Hello { to: member, copies_store: true, has_entries, ..self.setup.hello.clone() };
-        let address = self.setup.address(member, &self.sources[&member]).map_err(theirs)?;
-        let (hello, pipe) = call(&address, &greeting).map_err(theirs)?;
-        if hello.removed && hello.cluster == greeting.cluster {
-            return Ok(None);
-        }
-        check(&greeting, &hello).map_err(theirs)?;
-        for other in hello.members.into_iter().filter(|other| other.id != greeting.from) {
-            self.sources.entry(other.id).or_insert(other.peer_ur_ls);
-        }
-        let mut loan = Loan { pipe, frames: FrameDecoder::new(member, greeting.from) };
-        let PeerFrame::Store(store) = loan.next()? else { return Err(theirs("it sends no store")) };
-        let superblocks = self.superblocks(&store)?;
-        self.progress.bytes = store.bytes;
-        let until = self.progress.clock.now().plus_ms(LAST_PASS_MS);
-        let mut known = std::mem::take(&mut self.known).into_iter();
-        for superblock in &superblocks {
-            let shard = superblock.identity.shard;
-            let file = &self.folder.page_file(shard).map_err(own)?;
-            file.set_len(u64::from(superblock.file_units) * UNIT_BYTES).map_err(own)?;
-            let (loan, progress) = (&mut loan, &mut self.progress);
-            let mut copy = ShardCopy { shard, file, loan, progress };
-            self.known.push(copy_pages(superblock, &known.next().unwrap_or_default(), &mut copy)?);
-            write_at(file, &superblock.head(), 0).and_then(|()| file.sync_all()).map_err(own)?;
-        }
-        let identity = superblocks[0].identity;
-        let store = CopiedStore {
-            id: identity.data_dir,
-            shards: identity.shards,
-            key_hash_seed: identity.hash_seed,
-            birth: hello.birth,
-        };
-        Ok(Some((store, self.progress.clock.now() < until)))
+    fn is_wanted(&self, number: u64) -> bool {
+        lock(&self.wanted).number == Some(number)
     }
 
-    /// The superblocks of a store, as they will be here.
-    fn superblocks(&self, store: &Store) -> Result<Vec<Superblock>, CopyError> {
-        let malformed = || theirs("it sends a store that cannot be one");
-        let all = store.superblocks.iter().map(|unit| Superblock::decode(unit));
-        let mut all = all.collect::<Option<Vec<_>>>().ok_or_else(malformed)?;
-        let Superblock { identity: mut expected, state, .. } =
-            *all.first().ok_or_else(malformed)?;
-        let is_whole = expected.shards <= SHARDS_MAX && usize::from(expected.shards) == all.len();
-        if !is_whole || expected.cluster != self.setup.hello.cluster {
-            return Err(malformed());
+    fn discard(&self) {
+        if let Err(why) = discard_copy(&self.setup.data_dir) {
+            log!(Warn, "cannot remove an unfinished copy of a store", "error" => why);
         }
-        let ChainPoint { index, term, .. } = state.applied;
-        let point = match self.log {
-            Some(log) => point_of_copy(log, index, term)?,
-            None => ChainPoint::made(self.log_id, index, term, 1),
+    }
+
+    fn pass(&self, number: u64, order: &CopyOrder, hello: Hello) -> Result<StoreCopy, CopyError> {
+        let own_hello = Hello { to: order.source, copies_store: true, ..hello };
+        let address = self.setup.address(order.source, &order.peer_urls).map_err(theirs)?;
+        let note_socket = |socket: &TcpStream| match &mut *lock(&self.wanted) {
+            wanted if wanted.number == Some(number) => wanted.socket = socket.try_clone().ok(),
+            _ => drop(socket.shutdown(Shutdown::Both)),
         };
-        for (shard, superblock) in (0..).map(ShardId).zip(&mut all) {
-            expected.shard = shard;
-            if superblock.identity != expected || superblock.state.applied != state.applied {
-                return Err(malformed());
+        let (hello, pipe) = call(&address, &own_hello, note_socket).map_err(theirs)?;
+        check_source(&own_hello, &hello).map_err(theirs)?;
+        let mut files = PassFiles {
+            worker: self,
+            number,
+            pipe,
+            frames: FrameDecoder::new(order.source, own_hello.from),
+            folder: CopyFolder::open(&self.setup.data_dir).map_err(own)?,
+            files: BTreeMap::new(),
+            reported: Tick(0),
+        };
+        let PeerFrame::Store(store) = files.next()? else {
+            return Err(theirs("it sends no store"));
+        };
+        let room = files.folder.room().map_err(own)?;
+        let mut pass = CopyPass::begin(order, own_hello.cluster, &store, room)?;
+        let mut told = self.clock.now();
+        while !pass.step(&mut files)? {
+            files.go_on()?;
+            if told.plus_ms(PROGRESS_MS) <= self.clock.now() {
+                told = self.clock.now();
+                let (fetched, bytes) = (pass.copy().fetched.unwrap_or(0), store.bytes);
+                log!(Info, "copying a store", "fetched-bytes" => fetched, "store-bytes" => bytes);
+                let (fetched, bytes) = (fetched >> 20, bytes >> 20);
+                notify::waiting(&format!("copying a store: {fetched} of {bytes} MiB"));
             }
-            (superblock.identity.member, superblock.state.applied) = (self.setup.hello.from, point);
         }
-        Ok(all)
+        Ok(pass.copy().clone())
     }
 }
 
-/// The connection to the member that holds a checkpoint.
-struct Loan {
+/// The connection to the member that holds a checkpoint, and the files that its pages go to.
+struct PassFiles<'a> {
+    worker: &'a CopyWorker,
+    number: u64,
     pipe: Box<dyn BlockingPipe>,
     frames: FrameDecoder,
+    folder: CopyFolder,
+    files: BTreeMap<ShardId, File>,
+    reported: Tick,
 }
 
-impl Loan {
+impl PassFiles<'_> {
+    /// Tells the replica that the pass goes on. Fails if the replica has given it up.
+    fn go_on(&mut self) -> Result<(), CopyError> {
+        let now = self.worker.clock.now();
+        if self.reported.plus_ms(REPORT_MS) <= now {
+            self.reported = now;
+            let event = Box::new(CopyEvent::Progress);
+            self.worker.mailboxes.report(ToOrderer::Copy(self.number, event));
+        }
+        let is_wanted = self.worker.is_wanted(self.number);
+        if is_wanted { Ok(()) } else { Err(theirs("it is silent, or the copy is not needed")) }
+    }
+
     fn next(&mut self) -> Result<PeerFrame, CopyError> {
         loop {
             if let Some(said) = self.frames.take().map_err(|malformed| theirs(malformed.0))? {
@@ -239,6 +210,7 @@ impl Loan {
             into.resize(into.capacity().min(start + READ_BYTES), 0);
             let read = self.pipe.read(&mut into[start..]);
             into.truncate(start + read.as_ref().map_or(0, |bytes| *bytes));
+            self.go_on()?;
             match read {
                 Ok(0) => return Err(theirs("it hangs up: it lends no store now")),
                 Err(error) if error.kind() != io::ErrorKind::Interrupted => {
@@ -248,70 +220,59 @@ impl Loan {
             }
         }
     }
+
+    fn file(&self, shard: ShardId) -> &File {
+        self.files.get(&shard).expect("a pass resizes a file first")
+    }
 }
 
-struct ShardCopy<'a> {
-    shard: ShardId,
-    file: &'a File,
-    loan: &'a mut Loan,
-    progress: &'a mut CopyProgress,
-}
+impl CopyFiles for PassFiles<'_> {
+    fn resize(&mut self, shard: ShardId, units: u32) -> Result<(), CopyError> {
+        let file = self.folder.page_file(shard).map_err(own)?;
+        file.set_len(u64::from(units) * UNIT_BYTES).map_err(own)?;
+        self.files.insert(shard, file);
+        Ok(())
+    }
 
-impl CopiedFile for ShardCopy<'_> {
-    fn read(&mut self, extent: Extent) -> Result<Vec<u8>, CopyError> {
+    fn read(&mut self, shard: ShardId, extent: Extent) -> Result<Vec<u8>, CopyError> {
         // Most pages are missing at first. Asking for holes is cheaper than reading them.
-        let start = extent.offset().cast_signed();
-        if lseek(self.file, start, Whence::SeekData)
+        let (file, start) = (self.file(shard), extent.offset().cast_signed());
+        if lseek(file, start, Whence::SeekData)
             .map_or_else(|why| why == Errno::ENXIO, |data| data > start)
         {
             return Ok(Vec::new());
         }
-        let bytes = direct::read(self.file, extent.offset(), extent.bytes() as usize);
+        let bytes = direct::read(file, extent.offset(), extent.bytes() as usize);
         Ok(bytes.map_err(own)?.as_ref().to_vec())
     }
 
-    fn fetch(&mut self, extents: &[Extent]) -> Result<Vec<u8>, CopyError> {
-        let (mut frame, pipe) = (BytesMut::new(), &mut self.loan.pipe);
-        encode(PeerFrame::Wanted(self.shard, extents.to_vec()), &mut frame);
-        pipe.write_all(&frame).and_then(|()| pipe.flush()).map_err(theirs)?;
-        let mut all = Vec::with_capacity(extents.iter().map(|one| one.bytes() as usize).sum());
-        let mut bytes = Bytes::new();
+    fn fetch(&mut self, shard: ShardId, extents: &[Extent]) -> Result<Vec<u8>, CopyError> {
+        let mut frame = BytesMut::new();
+        encode(PeerFrame::Wanted(shard, extents.to_vec()), &mut frame);
+        self.pipe.write_all(&frame).and_then(|()| self.pipe.flush()).map_err(theirs)?;
+        let (mut all, mut bytes) = (Vec::new(), Bytes::new());
         for extent in extents {
             let (mut at, end) = (extent.offset(), extent.offset() + extent.bytes());
             while at < end {
                 if bytes.is_empty() {
-                    bytes = match self.loan.next()? {
-                        PeerFrame::Pages(more)
-                            if (more.len() as u64).is_multiple_of(UNIT_BYTES) =>
-                        {
-                            more
-                        }
+                    let is_whole = |more: &Bytes| (more.len() as u64).is_multiple_of(UNIT_BYTES);
+                    bytes = match self.next()? {
+                        PeerFrame::Pages(more) if is_whole(&more) => more,
                         _ => return Err(theirs("it sends no pages")),
                     };
                     all.extend_from_slice(&bytes);
                 }
                 let piece = bytes.split_to(bytes.len().min((end - at) as usize));
-                write_at(self.file, &piece, at).map_err(own)?;
+                let mut aligned = Aligned::new(piece.len());
+                aligned.rest(0).copy_from_slice(&piece);
+                self.file(shard).write_all_at(aligned.as_ref(), at).map_err(own)?;
                 at += piece.len() as u64;
-                self.progress.fetched += piece.len() as u64;
             }
-        }
-        let CopyProgress { clock, told, fetched, bytes } = self.progress;
-        if told.plus_ms(PROGRESS_MS) <= clock.now() {
-            *told = clock.now();
-            log!(Info, "copying a store", "fetched-bytes" => *fetched, "store-bytes" => *bytes);
-            notify::waiting(&format!(
-                "copying a store: {} of {} MiB",
-                *fetched >> 20,
-                *bytes >> 20
-            ));
         }
         Ok(all)
     }
-}
 
-fn write_at(file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
-    let mut aligned = Aligned::new(bytes.len());
-    aligned.rest(0).copy_from_slice(bytes);
-    file.write_all_at(aligned.as_ref(), offset)
+    fn sync(&mut self, shard: ShardId) -> Result<(), CopyError> {
+        self.file(shard).sync_all().map_err(own)
+    }
 }

@@ -1,4 +1,4 @@
-//! The greeting on a connection between members, and the reasons to refuse one.
+//! The greeting on a connection between members. `peers/handshake.rs` judges it.
 
 use std::io;
 use std::net::IpAddr;
@@ -26,6 +26,7 @@ pub(in crate::runtime) struct Setup {
     /// The folder of the page files.
     pub(super) shards: PathBuf,
     pub(super) metrics: PeerMetrics,
+    pub(super) election_ms: u64,
 }
 
 impl Setup {
@@ -62,30 +63,4 @@ pub(super) fn failed(error: io::Error) -> String {
         io::ErrorKind::UnexpectedEof => "it hangs up; its log may say why".to_owned(),
         _ => reason_of_io(&error, TlsSide::Member),
     }
-}
-
-/// Refuses a member of another cluster, and one that refuses this member.
-pub(super) fn check(own: &Hello, hello: &Hello) -> Result<(), String> {
-    if hello.cluster != own.cluster {
-        return Err(format!(
-            "request cluster ID mismatch: member {:x} is of cluster {:x}, this one of {:x}: give \
-             all members the same --initial-cluster and --initial-cluster-token, and each an \
-             empty --data-dir",
-            hello.from, hello.cluster, own.cluster
-        ));
-    }
-    let adopts_birth = |one: &Hello| one.copies_store && is_empty(one);
-    if hello.birth != own.birth && !adopts_birth(own) && !adopts_birth(hello) {
-        return Err(format!(
-            "members {:x} and {:x} were not restored from the same snapshot: restore all members \
-             from one file with the same flags, or start one with an empty --data-dir",
-            own.from, hello.from
-        ));
-    }
-    if hello.refusal.is_empty() { Ok(()) } else { Err(hello.refusal.clone()) }
-}
-
-/// Whether a member has neither entries nor a restored store.
-pub(super) fn is_empty(hello: &Hello) -> bool {
-    hello.birth == 0 && !hello.has_entries
 }

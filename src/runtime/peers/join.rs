@@ -23,11 +23,13 @@ const CALLERS_MAX: usize = 16;
 
 /// Listens for a moment before a member founds a cluster alone. If other members call, its disk was
 /// replaced and it belongs to their cluster: kubeadm's flags name only the member itself.
+/// `cluster_id` is the one that it would found. A token of the operator's own rules out every other
+/// cluster.
 ///
 /// It does not listen at an address that other machines cannot reach, or at a port that cannot be
 /// served.
 #[must_use]
-pub fn recall(config: &Config) -> Option<NewMember> {
+pub fn recall(config: &Config, cluster_id: u64) -> Option<NewMember> {
     let own = &config.group.advertise_peer;
     let is_local =
         |url: &Url| url.is_unix() || ["localhost", "127.0.0.1", "::1"].contains(&url.host());
@@ -50,22 +52,60 @@ pub fn recall(config: &Config) -> Option<NewMember> {
         let left = Duration::from_nanos(until.0.checked_sub(clock.now().0)?);
         let Arrival { stream, secure, .. } = arrivals.recv_timeout(left).ok()?;
         let hello = blocking(stream, secure).and_then(|mut pipe| read_hello(&mut pipe));
-        if let Some(hello) = hello.ok().filter(|hello| hello.has_entries && hello.to != 0) {
+        let is_meant =
+            |hello: &Hello| hello.cluster == cluster_id || config.group.has_default_token();
+        if let Some(hello) =
+            hello.ok().filter(|hello| hello.has_entries && hello.to != 0 && is_meant(hello))
+        {
             break hello;
         }
     };
-    let theirs = Url::parse_list(&hello.peer_urls.join(",")).ok()?;
-    log!(Warn, "the data directory is empty, and a cluster misses this member: it rejoins",
-        "cluster-id" => format!("{:x}", hello.cluster));
+    drop(acceptor);
+    rejoined(config, &hello)
+}
+
+/// This member in the cluster of a member that has called it.
+fn rejoined(config: &Config, caller: &Hello) -> Option<NewMember> {
+    let urls = Url::parse_list(&caller.peer_urls.join(",")).ok()?;
+    log!(Warn, "the data directory is empty, and a cluster misses this member: it rejoins; to \
+                found a new cluster, give it a new --initial-cluster-token and an empty --data-dir",
+         "cluster-id" => format!("{:x}", caller.cluster));
     let texts = |urls: &[Url]| urls.iter().map(|url| url.as_str().to_owned()).collect();
+    let mut founders =
+        vec![Founder { id: caller.from, peer_urls: texts(&urls), name: String::new() }];
+    // If the caller does not answer, the other members still call this one.
+    if let Ok(answer) = ask_members(config, urls)
+        && answer.cluster == caller.cluster
+        && answer.members.iter().any(|one| one.id == caller.to)
+    {
+        founders = answer.members.iter().map(founder).collect();
+    }
     Some(NewMember {
-        cluster_id: hello.cluster,
-        member_id: hello.to,
-        peer_urls: texts(own),
+        cluster_id: caller.cluster,
+        member_id: caller.to,
+        peer_urls: texts(&config.group.advertise_peer),
         shards: 1,
-        founders: vec![Founder { id: hello.from, peer_urls: texts(&theirs), name: String::new() }],
+        founders,
         has_joined: true,
     })
+}
+
+/// Asks the member at these addresses who belongs to its cluster.
+fn ask_members(config: &Config, urls: Vec<Url>) -> Result<Hello, String> {
+    let hello = Hello {
+        release: env!("CARGO_PKG_VERSION").to_owned(),
+        name: config.name.clone(),
+        peer_urls: config.group.advertise_peer.iter().map(|url| url.as_str().to_owned()).collect(),
+        asks_members: true,
+        ..Hello::default()
+    };
+    let (tls, data_dir) = (config.peer_tls.clone(), config.data_dir.clone());
+    let address = PeerAddress { member: 0, urls, tls, data_dir, local: local_address(config) };
+    call(&address, &hello, |_| ()).map(|(answer, _)| answer)
+}
+
+fn founder(member: &Member) -> Founder {
+    Founder { id: member.id, peer_urls: member.peer_ur_ls.clone(), name: member.name.clone() }
 }
 
 /// Asks the members that `--initial-cluster` names.
@@ -75,19 +115,9 @@ pub fn recall(config: &Config) -> Option<NewMember> {
 pub fn join(config: &Config) -> Result<NewMember, String> {
     let own: Vec<&str> = config.group.advertise_peer.iter().map(Url::as_str).collect();
     let listed: Vec<&Url> = config.group.members.iter().map(|(_, url)| url).collect();
-    let hello = Hello {
-        release: env!("CARGO_PKG_VERSION").to_owned(),
-        name: config.name.clone(),
-        peer_urls: own.iter().map(|url| (*url).to_owned()).collect(),
-        asks_members: true,
-        ..Hello::default()
-    };
     for url in listed.iter().filter(|url| !own.contains(&url.as_str())) {
-        let (tls, data_dir) = (config.peer_tls.clone(), config.data_dir.clone());
-        let local = local_address(config);
-        let address = PeerAddress { member: 0, urls: vec![(*url).clone()], tls, data_dir, local };
-        match call(&address, &hello) {
-            Ok((answer, _)) if !answer.members.is_empty() => {
+        match ask_members(config, vec![(*url).clone()]) {
+            Ok(answer) if !answer.members.is_empty() => {
                 return found(config, answer.cluster, &answer.members);
             }
             Ok(_) => log!(Warn, "a member does not know the others yet", "url" => url.as_str()),
@@ -107,7 +137,12 @@ fn found(config: &Config, cluster_id: u64, members: &[Member]) -> Result<NewMemb
     let is_listed = |member: &Member| {
         member.peer_ur_ls.iter().any(|url| listed.iter().any(|(_, known)| known.as_str() == url))
     };
-    if let Some(missing) = members.iter().find(|member| !is_listed(member)) {
+    let is_own = |member: &&Member| {
+        own.iter().any(|url| member.peer_ur_ls.iter().any(|o| o == url.as_str()))
+    };
+    // The flags of a member that has run before name the members of that time.
+    let has_run = members.iter().find(is_own).is_some_and(|me| !me.client_ur_ls.is_empty());
+    if let Some(missing) = members.iter().find(|member| !has_run && !is_listed(member)) {
         return Err(format!(
             "error validating peerURLs: member count is unequal: --initial-cluster lacks member \
              {:x}, which is reached at {}",
@@ -115,9 +150,6 @@ fn found(config: &Config, cluster_id: u64, members: &[Member]) -> Result<NewMemb
             missing.peer_ur_ls.join(",")
         ));
     }
-    let is_own = |member: &&Member| {
-        own.iter().any(|url| member.peer_ur_ls.iter().any(|o| o == url.as_str()))
-    };
     let Some(me) = members.iter().find(is_own) else {
         return Err(format!(
             "error validating peerURLs: member count is unequal: no member is reached at {}: add \
@@ -130,11 +162,6 @@ fn found(config: &Config, cluster_id: u64, members: &[Member]) -> Result<NewMemb
             "membership: too many learner members in cluster: raise --max-learners".to_owned()
         );
     }
-    let founder = |member: &Member| Founder {
-        id: member.id,
-        peer_urls: member.peer_ur_ls.clone(),
-        name: member.name.clone(),
-    };
     Ok(NewMember {
         cluster_id,
         member_id: me.id,

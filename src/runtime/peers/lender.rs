@@ -71,7 +71,7 @@ impl Lender {
         self.newest.set(copy);
         let (sender, receiver) = new_bounded(1);
         self.waiting.borrow_mut().insert(copy, sender);
-        tell(Input::Lend(copy));
+        tell(Input::Lend { member: hello.from, copy });
         let Some(Some(held)) = receiver.recv().await else { return };
         let (to, began) = (format!("{:x}", hello.from), self.clock.now());
         log!(Info, "sending the store to a member", "remote-peer-id" => to.as_str());

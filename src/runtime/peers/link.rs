@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf, spli
 use crate::base::Tick;
 use crate::frontend::http::metrics::PeerMeters;
 use crate::log;
-use crate::node::PeerMessage;
+use crate::node::Input;
 use crate::peers::{Channel, FrameDecoder, Hello, PeerFrame, encode};
 use crate::runtime::clock::Clock;
 use crate::runtime::net::pipe::SocketPipe;
@@ -28,6 +28,8 @@ pub(super) struct Link {
     members: (u64, u64),
     /// The start of the other member that it belongs to.
     pub(super) life: u64,
+    /// The other member's history ID.
+    pub(super) history: u64,
     pub(super) channel: Channel,
     /// Whether this member has dialed it.
     pub(super) is_dialed: bool,
@@ -51,6 +53,7 @@ impl Link {
         Link {
             members: (hello.from, hello.to),
             life: hello.life,
+            history: hello.history,
             channel,
             is_dialed,
             heard: Cell::new(clock.now()),
@@ -90,7 +93,7 @@ impl Link {
     }
 
     /// Sends and receives until the connection ends.
-    pub(super) async fn run(&self, pipe: SocketPipe, take: impl Fn(PeerMessage)) {
+    pub(super) async fn run(&self, pipe: SocketPipe, take: impl Fn(Input)) {
         let (reader, writer) = split(pipe);
         // It is polled first each time, so it leaves the waker for all three.
         let ended = poll_fn(|cx| {
@@ -115,7 +118,7 @@ impl Link {
         }
     }
 
-    async fn hear(&self, mut reader: ReadHalf<SocketPipe>, take: impl Fn(PeerMessage)) {
+    async fn hear(&self, mut reader: ReadHalf<SocketPipe>, take: impl Fn(Input)) {
         let mut frames = FrameDecoder::new(self.members.0, self.members.1);
         loop {
             match reader.read_buf(frames.buffer()).await {
@@ -135,11 +138,11 @@ impl Link {
     fn take_frames(
         &self,
         frames: &mut FrameDecoder,
-        take: impl Fn(PeerMessage),
+        take: impl Fn(Input),
     ) -> Result<(), &'static str> {
         while let Some(said) = frames.take().map_err(|malformed| malformed.0)? {
             match said {
-                PeerFrame::Message(message) => take(message),
+                PeerFrame::Message(message) => take(Input::Peer(self.members.0, message)),
                 PeerFrame::Ping(number) if self.waiting() <= WAITING_BYTES_MAX => {
                     self.push(PeerFrame::Pong(number))
                 }
@@ -151,6 +154,9 @@ impl Link {
                     return Err("a part of a store");
                 }
             }
+        }
+        if frames.is_within_frame() {
+            take(Input::Receiving(self.members.0));
         }
         Ok(())
     }

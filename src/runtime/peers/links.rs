@@ -1,34 +1,38 @@
 //! All connections of this member to others.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
+use super::copier::Copier;
 use super::dialer::Dialer;
-use super::greeting::{Setup, check, is_empty, read_hello, write_hello};
+use super::greeting::{Setup, read_hello, write_hello};
 use super::lender::Lender;
 use super::link::{Link, WAITING_BYTES_MAX};
 use crate::base::limits::{PEER_FRAME_BYTES_MAX, PEER_GREETING_MS};
-use crate::base::members::Members;
+use crate::base::members::{Members, histories_differ};
 use crate::frontend::http::metrics::PeerMeters;
 use crate::log;
-use crate::node::{Greeting, Input, PeerMessage, described};
-use crate::peers::{Channel, Hello, PeerFrame};
+use crate::node::copy::CopyOp;
+use crate::node::{Input, PeerMessage, Replica};
+use crate::peers::{Channel, Handshake, Hello, PeerFrame, Verdict, greeting};
 use crate::runtime::clock::Clock;
-use crate::runtime::core::event_loop::{EventLoop, Leaving};
+use crate::runtime::core::event_loop::EventLoop;
 use crate::runtime::core::mailbox::{Arrival, Mailboxes};
 use crate::runtime::core::reactor;
 use crate::runtime::net::pipe::SocketPipe;
 use crate::runtime::net::tls::Session;
-use crate::runtime::storage::datadir::{mark_lost, note_peers};
+
 use crate::shard::pages::HeldPages;
 
 /// Time between two questions whether a member is there.
 const PING_MS: u64 = 1_000;
-/// Silence of a member after which a connection to it ends.
+/// Silence of a member that ends a connection to it: 3.5 election timeouts, and at least this.
 const SILENCE_MS: u64 = 3_500;
+/// Pings after which a member is dropped that the log does not name, while that log is current.
+const UNNAMED_PINGS_MAX: u32 = 10;
 /// Pause before a member is dialed again that has refused this one.
 const REFUSED_MS: u64 = 1_000;
 /// Time for a removed member to answer the client that has removed it.
@@ -43,6 +47,7 @@ struct Other {
     dialing: RefCell<Dialing>,
     links: RefCell<Vec<Rc<Link>>>,
     meters: Arc<PeerMeters>,
+    unnamed_pings: Cell<u32>,
 }
 
 /// The thread that dials a member. It ends when this is dropped.
@@ -81,12 +86,14 @@ pub(in crate::runtime) struct Links {
     members: RefCell<Arc<Members>>,
     others: RefCell<BTreeMap<u64, Rc<Other>>>,
     lender: Lender,
+    copier: Copier,
 }
 
 impl Links {
     /// No connections yet.
-    pub(in crate::runtime) fn new(
+    pub(super) fn new(
         setup: Setup,
+        copier: Copier,
         event_loop: &Rc<EventLoop>,
         clock: Clock,
         mailboxes: &Arc<Mailboxes>,
@@ -98,6 +105,7 @@ impl Links {
             members: RefCell::default(),
             others: RefCell::default(),
             lender: Lender::new(setup.shards.clone(), clock, Arc::clone(&event_loop.shared)),
+            copier,
             setup,
         });
         reactor::spawn(Rc::clone(&links).ping()).detach();
@@ -105,7 +113,8 @@ impl Links {
     }
 
     /// These belong to the group: begins to dial those that are new, and ends connections to those
-    /// that were removed. A member that the log does not name yet may lead already, so it stays.
+    /// that were removed. A member that the log does not name yet may lead already, so it stays
+    /// for now.
     pub(in crate::runtime) fn set_members(self: &Rc<Links>, members: &Arc<Members>) {
         let own = self.setup.hello.from;
         for (id, member) in members.iter().filter(|(id, _)| *id != own) {
@@ -113,9 +122,6 @@ impl Links {
                 log!(Error, "cannot dial a member", "error" => why,
                     "remote-peer-id" => format!("{id:x}"));
             }
-        }
-        if let Err(why) = note_peers(&self.setup.data_dir, members, own) {
-            log!(Warn, "cannot note the addresses of the other members", "error" => why);
         }
         *self.members.borrow_mut() = Arc::clone(members);
         let (links, members) = (Rc::clone(self), Arc::clone(members));
@@ -129,9 +135,18 @@ impl Links {
         .detach();
     }
 
-    /// Notes in the data directory whether this member is lost.
-    pub(in crate::runtime) fn set_lost(&self, is_lost: bool) -> Result<(), String> {
-        mark_lost(&self.setup.data_dir, is_lost)
+    /// Begins an operation of a copy.
+    pub(in crate::runtime) fn copy(&self, mut op: CopyOp) {
+        if let CopyOp::Begin(_, order) = &mut op
+            && let Some(other) = self.other(order.source)
+        {
+            // A leader of version 1 names no address, and this member's log may lack it.
+            let known = other.dialing.borrow().urls.clone();
+            let more: Vec<String> =
+                known.into_iter().filter(|url| !order.peer_urls.contains(url)).collect();
+            order.peer_urls.extend(more);
+        }
+        self.copier.begin(op, self.handshake(|handshake| handshake.hello(0)));
     }
 
     /// Dials a member at these addresses from now on. Connections that stand go on.
@@ -147,7 +162,12 @@ impl Links {
         let dialing = RefCell::new(Dialing { urls: urls.to_vec(), ask, _alive: alive });
         let other = known.inspect(|other| other.dialing.swap(&dialing)).unwrap_or_else(|| {
             let meters = self.setup.metrics.of(member);
-            Rc::new(Other { dialing, links: RefCell::default(), meters })
+            Rc::new(Other {
+                dialing,
+                links: RefCell::default(),
+                meters,
+                unnamed_pings: Cell::new(0),
+            })
         });
         Channel::ALL.into_iter().for_each(|channel| other.dial(channel));
         self.others.borrow_mut().insert(member, Rc::clone(&other));
@@ -184,20 +204,42 @@ impl Links {
         }
     }
 
-    fn leave(&self, why: Leaving) {
-        if let Some(event_loop) = self.event_loop.upgrade() {
-            event_loop.leave(why);
-        }
+    /// Looks at this member's side of a handshake.
+    fn handshake<T>(&self, look: impl FnOnce(Handshake<'_>) -> T) -> T {
+        let event_loop = self.event_loop.upgrade();
+        let own =
+            event_loop.and_then(|own| own.look(|core| core.replica().map(Replica::introduction)));
+        let members = Arc::clone(&self.members.borrow());
+        look(Handshake {
+            fixed: &self.setup.hello,
+            own: own.unwrap_or_default(),
+            members: &members,
+        })
     }
 
-    /// Asks all members every second whether they are there, and ends silent connections.
+    /// Acts on the verdict about a member. Fails if the two do not talk.
+    fn obey(&self, verdict: Verdict, member: u64) -> Result<(), String> {
+        let refusal = verdict.refusal(member);
+        if let (Verdict::Stop(why), Some(event_loop)) = (verdict, self.event_loop.upgrade()) {
+            event_loop.stop(why);
+        }
+        refusal.map_or(Ok(()), Err)
+    }
+
+    /// Asks all members every second whether they are there. Ends silent connections, and those
+    /// that a handshake would refuse by now.
     async fn ping(self: Rc<Links>) {
+        let silence_ms = SILENCE_MS.max(self.setup.election_ms.saturating_mul(7) / 2);
         loop {
             reactor::sleep(PING_MS).await;
-            let now = self.clock.now();
-            for other in self.others.borrow().values() {
+            let (now, own) = (self.clock.now(), self.handshake(|handshake| handshake.own));
+            self.others.borrow_mut().retain(|id, other| {
+                let is_named = own.takes_strangers || self.members.borrow().get(*id).is_some();
+                other.unnamed_pings.set(if is_named { 0 } else { other.unnamed_pings.get() + 1 });
+                let stays = other.unnamed_pings.get() < UNNAMED_PINGS_MAX;
                 for link in other.links.borrow().iter() {
-                    if link.heard.get().plus_ms(SILENCE_MS) < now {
+                    let is_silent = link.heard.get().plus_ms(silence_ms) < now;
+                    if !stays || is_silent || histories_differ(own.history, link.history) {
                         link.end();
                     } else if link.is_dialed || !other.has_dialed(link.channel) {
                         link.push(PeerFrame::Ping(now.0));
@@ -206,7 +248,8 @@ impl Links {
                 if other.route(Channel::Talk).is_none() {
                     other.meters.sent_failures.one();
                 }
-            }
+                stays
+            });
         }
     }
 
@@ -238,30 +281,23 @@ impl Links {
         .detach();
     }
 
-    /// Says who calls, and looks who answers.
+    /// Sends our `Hello`, and checks the reply.
     async fn greet(
         &self,
         pipe: &mut SocketPipe,
         member: u64,
         channel: Channel,
     ) -> Result<Hello, String> {
-        let own = Hello { is_talk: channel == Channel::Talk, ..self.hello_to(member) };
+        let own = self.handshake(|handshake| handshake.hello(member));
+        let own = Hello { is_talk: channel == Channel::Talk, ..own };
         write_hello(pipe, &own).await?;
         let hello = read_hello(pipe).await?;
         if hello.cluster != own.cluster {
             // Tools wait for these texts.
             log!(Warn, "request sent was ignored by remote peer due to cluster ID mismatch",
                 "remote-peer-id" => format!("{member:x}"), "error" => "cluster ID mismatch");
-        } else if hello.birth != 0 && is_empty(&own) {
-            // The log of a restored cluster does not have what the snapshot held.
-            self.leave(Leaving::Behind);
-        } else if hello.removed && hello.birth == own.birth {
-            self.leave(Leaving::Removed);
         }
-        check(&own, &hello)?;
-        if (hello.from, hello.to) != (member, own.from) {
-            return Err(format!("member {:x} answers at its address", hello.from));
-        }
+        self.obey(self.handshake(|handshake| handshake.judge(member, &hello)), member)?;
         Ok(hello)
     }
 
@@ -280,38 +316,27 @@ impl Links {
         self.carry(hello, (channel, false), pipe).await;
     }
 
-    /// Looks who calls, and says who answers.
+    /// Reads the caller's `Hello`, checks it and replies with ours.
     async fn answer(&self, pipe: &mut SocketPipe) -> Result<Hello, String> {
-        let (hello, members) = (read_hello(pipe).await?, self.members.borrow().clone());
-        let verdict = if hello.asks_members { Ok(()) } else { self.admit(&hello, &members) };
-        let mut answer = self.hello_to(hello.from);
-        answer.removed = members.is_removed(hello.from);
-        answer.refusal = verdict.clone().err().unwrap_or_default();
-        if verdict.is_ok() && (hello.asks_members || hello.copies_store) {
-            answer.members = described(&members);
+        let hello = read_hello(pipe).await?;
+        let mut verdict = self.handshake(|handshake| handshake.judge_caller(&hello));
+        if verdict == Verdict::Accept && !hello.asks_members && !hello.copies_store {
+            verdict = self.make_room_for(&hello).map_or_else(Verdict::Refuse, |()| verdict);
         }
+        let answer = self.handshake(|handshake| handshake.answer(&hello, &verdict));
+        let accepted = self.obey(verdict, hello.from);
         write_hello(pipe, &answer).await?;
-        verdict.map(|()| hello)
+        accepted.map(|()| hello)
     }
 
-    /// Why a member that calls is refused, if it is.
-    fn admit(&self, hello: &Hello, members: &Members) -> Result<(), String> {
-        let (own, from) = (self.setup.hello.from, hello.from);
-        check(&self.setup.hello, hello)?;
-        if members.is_removed(from) {
-            return Err(format!("member {from:x} was removed from the cluster"));
-        }
-        if hello.to != own || [0, own].contains(&from) {
-            return Err(format!("member {from:x} calls member {:x} and reaches {own:x}", hello.to));
-        }
-        // A member that is alone would know of every other. Each one takes a thread.
-        let takes_strangers = members.len() > 1 && self.others.borrow().len() < OTHERS_MAX;
-        let is_known = members.get(from).is_some();
+    /// Checks the limits for one more connection of a member, and dials it if it is a stranger.
+    fn make_room_for(&self, hello: &Hello) -> Result<(), String> {
+        let from = hello.from;
         let other = match self.other(from) {
-            Some(other) if is_known || !hello.copies_store => other,
-            // It was added while this member was away, and may lead.
-            None if takes_strangers && !hello.copies_store => self.dial(from, &hello.peer_urls)?,
-            _ => return Err(format!("member {own:x} knows no member {from:x}")),
+            Some(other) => other,
+            // It was added while this member was away, and may lead. Each one takes a thread.
+            None if self.others.borrow().len() < OTHERS_MAX => self.dial(from, &hello.peer_urls)?,
+            None => return Err(format!("member {from:x} is one of too many unknown members")),
         };
         let links = other.links.borrow();
         if links.iter().any(|link| link.life != hello.life && !link.is_over()) {
@@ -325,23 +350,16 @@ impl Links {
         Ok(())
     }
 
-    fn hello_to(&self, member: u64) -> Hello {
-        let has_entries = self.event_loop.upgrade().is_some_and(|event_loop| {
-            event_loop.look(|core| core.replica().is_some_and(|log| log.last_index().0 > 0))
-        });
-        Hello { to: member, has_entries, ..self.setup.hello.clone() }
-    }
-
     /// Uses a connection until it ends.
     async fn carry(&self, hello: Hello, kind: (Channel, bool), pipe: SocketPipe) {
         let Some(other) = self.other(hello.from) else { return };
         let link = Rc::new(Link::new(&hello, kind, &other.meters, self.clock));
-        let Hello { from: member, life, name, client_urls, has_entries, .. } = hello;
+        let (member, life) = (hello.from, hello.life);
         other.links.borrow().iter().filter(|old| old.life != life).for_each(|old| old.end());
         other.links.borrow_mut().push(Rc::clone(&link));
-        self.tell(Input::Greeted(Greeting { member, life, name, client_urls, has_entries }));
+        self.tell(Input::Greeted(greeting(&hello)));
         self.note_reach(member, &other);
-        link.run(pipe, |message| self.tell(Input::Peer(member, message))).await;
+        link.run(pipe, |input| self.tell(input)).await;
         other.links.borrow_mut().retain(|one| !Rc::ptr_eq(one, &link));
         if link.channel == Channel::Load {
             // Calls or their answers may have been on their way.

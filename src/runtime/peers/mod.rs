@@ -19,7 +19,6 @@ mod link;
 mod links;
 mod port;
 
-pub(in crate::runtime) use copier::{CopyEnd, copy_store};
 pub use join::{join, recall};
 pub(in crate::runtime) use links::Links;
 pub(in crate::runtime) use port::{PeerPort, give_orderer, peer_setup};

@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::Links;
+use super::copier::Copier;
 use super::dialer::local_address;
 use super::greeting::Setup;
 use crate::config::Config;
@@ -21,9 +22,10 @@ use crate::runtime::storage::datadir::DataDir;
 /// What connects a member with others, if there are others.
 pub(in crate::runtime) struct PeerPort {
     /// Lets them in.
-    pub(in crate::runtime) acceptor: Acceptor,
+    acceptor: Acceptor,
     /// How to reach and greet them.
-    pub(in crate::runtime) setup: Setup,
+    setup: Setup,
+    copier: Copier,
 }
 
 /// How to reach the other members, and how this member describes itself to them.
@@ -64,10 +66,24 @@ pub(in crate::runtime) fn peer_setup(
         local: local_address(config),
         shards: data_dir.shards(),
         metrics: metrics.clone(),
+        election_ms: config.election_ms,
     })
 }
 
 impl PeerPort {
+    /// Starts the thread that copies stores. No core starts it, since it would stay on that core's
+    /// processor.
+    pub(in crate::runtime) fn new(
+        acceptor: Acceptor,
+        setup: Setup,
+        clock: Clock,
+        mailboxes: &Arc<Mailboxes>,
+    ) -> Result<PeerPort, String> {
+        let copier = Copier::start(setup.clone(), clock, Arc::clone(mailboxes))
+            .map_err(|error| format!("cannot start the thread that copies stores: {error}"))?;
+        Ok(PeerPort { acceptor, setup, copier })
+    }
+
     /// Dials the other members and lets them in.
     pub(in crate::runtime) fn open(
         self,
@@ -75,7 +91,7 @@ impl PeerPort {
         clock: Clock,
         mailboxes: &Arc<Mailboxes>,
     ) -> (Rc<Links>, Acceptor) {
-        let links = Links::new(self.setup, event_loop, clock, mailboxes);
+        let links = Links::new(self.setup, self.copier, event_loop, clock, mailboxes);
         event_loop.set_links(Rc::clone(&links));
         self.acceptor.open();
         (links, self.acceptor)

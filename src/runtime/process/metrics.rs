@@ -262,6 +262,11 @@ impl MetricsSource for Scraper {
                 promotions: member.map_or(0, |member| member.promotions.value()),
                 refused_promotions: reasons.into_iter().zip(refused).collect(),
                 is_disk_full: member.is_some_and(|member| member.is_disk_full.value() > 0),
+                is_lagging: shared.is_lagging(),
+                stalled_leads: member.map_or(0, |member| member.stalled_leads.value()),
+                held_log_bytes: member
+                    .map_or(0, |member| member.held_log_bytes.value().unsigned_abs()),
+                entries_from_files: member.map_or(0, |member| member.entries_from_files.value()),
                 peers: self.metrics.peers.all().clone(),
                 alarms: member.map(|member| member.alarms()),
                 members: shared.members().iter().map(|(id, _)| id).collect(),

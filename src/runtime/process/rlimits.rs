@@ -26,7 +26,7 @@ const FILES_OF_ITS_OWN: usize = 100;
 /// Threads that a member has for each core: its own, two for what blocks, one for passwords.
 const THREADS_PER_CORE: u16 = 4;
 /// Threads that a member has besides.
-const THREADS_OF_ITS_OWN: u16 = 8;
+const THREADS_OF_ITS_OWN: u16 = 10;
 
 /// Starts as many threads as a member on so many cores has, and ends them: an executor that cannot
 /// start its own panics.

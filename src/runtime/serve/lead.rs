@@ -5,16 +5,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::ServerContext;
-use super::store::note_damage;
+use super::store::log_damage;
 use crate::config::{Config, Scheme};
 use crate::log;
-use crate::node::{Core, Replica, Topology};
-use crate::runtime::core::event_loop::{EventLoop, Leaving};
+use crate::node::{Core, Damage, Replica, Stop, Topology};
+use crate::runtime::core::event_loop::EventLoop;
 use crate::runtime::core::reactor::{self, sleep};
 use crate::runtime::net::acceptor::Acceptor;
 use crate::runtime::net::listener::is_secure;
 use crate::runtime::process::{notify, signals};
-use crate::runtime::storage::datadir::{mark_behind, mark_used};
+use crate::runtime::storage::datadir::{mark_damaged, mark_rejoin, mark_switch, mark_used};
 
 /// Exit code of a member that its disk or an invariant stopped.
 const EXIT_FAULT: i32 = 74;
@@ -53,8 +53,8 @@ pub(super) async fn follow(
             stopping = true;
             event_loop.stop_frontend();
         }
-        if let Some(why) = event_loop.halted() {
-            return halt(start, event_loop, why);
+        if let Some(why) = event_loop.stop_reason() {
+            return leave(start, event_loop, why).await;
         }
         if stopping {
             sleep(5).await;
@@ -82,8 +82,11 @@ pub(super) async fn lead(
     let (mut is_serving, mut has_waited) = (false, false);
     let mut tell_at = start.clock.now().plus_ms(WAITING_MS.0);
     loop {
-        if let Some(why) = event_loop.halted() {
-            return halt(start, event_loop, why);
+        if let Some(why) = event_loop.stop_reason() {
+            drop(ports);
+            let is_fault = why.fault().is_some();
+            let end = leave(start, event_loop, why).await;
+            return signal.get().filter(|_| !is_fault).map_or(end, signals::ProcessEnd::Signal);
         }
         if let Some(why) = ports.all().find_map(Acceptor::failure) {
             log!(Fatal, "the member stops", "error" => why);
@@ -99,11 +102,6 @@ pub(super) async fn lead(
             stop(start, event_loop).await;
             return signals::ProcessEnd::Signal(signal);
         }
-        if let Some(why) = event_loop.leaving() {
-            drop(ports);
-            let end = leave(start, event_loop, config, why).await;
-            return signal.get().map_or(end, signals::ProcessEnd::Signal);
-        }
         if is_serving {
             event_loop.noticed().await;
         } else if let Some(what) = event_loop.look(|core| core.replica()?.awaited()) {
@@ -116,7 +114,7 @@ pub(super) async fn lead(
             let has_others = start.shared.members().len() > 1;
             ports.metrics.iter().filter(|_| has_others).for_each(Acceptor::open);
             sleep(if has_others { 20 } else { 1 }).await;
-        } else if let Err(error) = mark_used(&config.data_dir) {
+        } else if let Err(error) = note_use(start).await {
             log!(Fatal, "cannot note that the data directory is in use",
                 "error" => error.to_string());
             start.mailboxes.end();
@@ -132,51 +130,73 @@ pub(super) async fn lead(
     }
 }
 
-/// Ends a member that cannot go on. If another member's store helps, it starts again to copy one.
-fn halt(start: &ServerContext, event_loop: &EventLoop, why: String) -> signals::ProcessEnd {
+async fn note_use(start: &ServerContext) -> std::io::Result<()> {
+    let root = start.data_dir.clone();
+    reactor::blocking(move || mark_used(&root)).await
+}
+
+/// Ends a member that has a fault. If another member's store helps, it starts again to copy one.
+fn halt(start: &ServerContext, why: &str, damage: Option<Damage>) -> signals::ProcessEnd {
     start.mailboxes.end();
-    let can_heal = event_loop.leaving() == Some(Leaving::Damaged) && start.shared.has_others();
-    let healed = if can_heal { note_damage(&start.data_dir, &why) } else { Err(why) };
-    let Err(why) = healed else { return signals::ProcessEnd::Again };
+    let Some(damage) = damage.filter(|_| start.shared.has_others()) else {
+        log!(Fatal, "the member stops", "error" => why);
+        return signals::ProcessEnd::Code(EXIT_FAULT);
+    };
+    log_damage(why);
+    restart(mark_damaged(&start.data_dir, damage))
+}
+
+/// Starts again in place, once the data directory says why.
+fn restart(marked: Result<(), String>) -> signals::ProcessEnd {
+    let Err(why) = marked else { return signals::ProcessEnd::Again };
     log!(Fatal, "the member stops", "error" => why);
     signals::ProcessEnd::Code(EXIT_FAULT)
 }
 
-/// Tools wait for these texts.
-pub(super) fn log_removal() {
-    log!(Warn, "server error",
-        "error" => "the member has been permanently removed from the cluster");
-    log!(Warn, "data-dir used by this member must be removed");
-}
-
-/// Ends the member, or its present life: the next one copies a store.
+/// Ends the member, or its present run.
 async fn leave(
     start: &ServerContext,
     event_loop: &Rc<EventLoop>,
-    config: &Config,
-    why: Leaving,
+    why: Stop,
 ) -> signals::ProcessEnd {
-    if why == Leaving::Differs {
-        stop(start, event_loop).await;
-        return signals::ProcessEnd::Code(1);
-    }
-    if why == Leaving::Removed {
-        log_removal();
-        stop(start, event_loop).await;
-        return signals::ProcessEnd::Code(0);
-    }
-    if let Err(why) = mark_behind(&config.data_dir) {
-        log!(Fatal, "the member stops", "error" => why);
-        start.mailboxes.end();
-        return signals::ProcessEnd::Code(1);
-    }
-    log!(
-        Info,
-        "the other members no longer keep the entries that this one lacks; restarting in \
-                place to copy a store"
-    );
+    let end = match why {
+        Stop::Fault(why) => return halt(start, &why, None),
+        Stop::Damaged(why, damage) => return halt(start, &why, Some(damage)),
+        Stop::Differs(revision) => {
+            let own = start.settings.member_id;
+            log!(Fatal, "checkInitialHashKV failed", "revision" => revision.0,
+                 "error" => format!("{own:x} found data inconsistency with peers: find the member \
+                     that differs (etcdctl endpoint hashkv) and start it with an empty \
+                     --data-dir"));
+            signals::ProcessEnd::Code(1)
+        }
+        Stop::Removed => {
+            // Tools wait for these texts.
+            log!(Warn, "server error",
+                 "error" => "the member has been permanently removed from the cluster");
+            log!(Warn, "data-dir used by this member must be removed");
+            signals::ProcessEnd::Code(0)
+        }
+        Stop::Switch(copy) => {
+            log!(Info, "restarting in place to take the store of another member");
+            let root = start.data_dir.clone();
+            restart(reactor::blocking(move || mark_switch(&root, &copy)).await)
+        }
+        Stop::Rejoin(rejoin) => {
+            let member = format!("{:x}", rejoin.member);
+            if rejoin.has_data {
+                log!(Error, "this member has founded a second cluster with the ID of a running \
+                     one; it sets its own data aside and rejoins", "remote-peer-id" => member);
+            } else {
+                log!(Info, "the cluster was restored from a snapshot; restarting in place to copy \
+                     its store", "remote-peer-id" => member);
+            }
+            let root = start.data_dir.clone();
+            restart(reactor::blocking(move || mark_rejoin(&root, &rejoin)).await)
+        }
+    };
     stop(start, event_loop).await;
-    signals::ProcessEnd::Again
+    end
 }
 
 fn announce(start: &ServerContext, config: &Config) {
@@ -229,7 +249,7 @@ async fn stop(start: &ServerContext, event_loop: &Rc<EventLoop>) {
     loop {
         let stopped = event_loop.look(|core| core.replica().is_none_or(Replica::is_stopped));
         let open = start.mailboxes.placement.connections();
-        let late = start.clock.now() >= deadline || event_loop.halted().is_some();
+        let late = start.clock.now() >= deadline || event_loop.is_halted();
         if late || (stopped && open == 0) {
             break;
         }

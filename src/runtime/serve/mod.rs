@@ -14,7 +14,7 @@ mod store;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use self::lead::{Ports, log_removal};
+use self::lead::Ports;
 use self::set_up::run_core;
 use self::settings::start;
 use crate::base::CoreId;
@@ -28,6 +28,7 @@ use crate::router::Router;
 use crate::runtime::auth::logins::{Logins, PasswordHasher};
 use crate::runtime::auth::tokens::TokenProvider;
 use crate::runtime::clock::Clock;
+use crate::runtime::core::event_loop::Writers;
 use crate::runtime::core::executor::{self, Executor, Processors, Starting};
 use crate::runtime::core::mailbox::{Arrival, Mailboxes, Serves};
 use crate::runtime::net::acceptor::{Acceptor, Give};
@@ -38,6 +39,7 @@ use crate::runtime::process::metrics::{PeerMetrics, ProcessMetrics};
 use crate::runtime::process::probe::Grant;
 use crate::runtime::process::{memory, rlimits, signals};
 use crate::runtime::storage::datadir::DataDir;
+use crate::runtime::storage::mark_writer::MarkWriter;
 use crate::runtime::storage::snapshot_writer::SnapshotWriter;
 
 /// Handshakes under way for each core. One more: the oldest is hung up on.
@@ -51,8 +53,8 @@ struct ServerContext {
     node: Arc<NodeConfig>,
     /// What the shards start from, by number.
     starts: Vec<ShardStart>,
-    /// The folder of their page files.
-    shards_dir: PathBuf,
+    /// The folder of their page files; `None`: the member has no store.
+    shards_dir: Option<PathBuf>,
     data_dir: PathBuf,
     settings: FrontendSettings,
     clock: Clock,
@@ -70,7 +72,7 @@ struct First {
     wal_dir: PathBuf,
     ports: Ports,
     config: Config,
-    snapshot_writer: SnapshotWriter,
+    writers: Writers,
     peers: Option<PeerPort>,
 }
 
@@ -87,12 +89,10 @@ pub fn serve(
     let processors = Processors::new(cores, config.cores.is_some());
     let connections = rlimits::connections_max(cores)?;
     // The operator meant the flag for one start. The cluster may have grown since.
-    config.membership.is_forced &= std::env::var_os(signals::RESTARTED).is_none();
-    let peer_metrics = PeerMetrics::default();
-    let Some(boot) = store::open(&config, data_dir, &peer_metrics)? else {
-        log_removal();
-        return Ok(signals::ProcessEnd::Code(0));
-    };
+    let is_restarted = std::env::var_os(signals::RESTARTED).is_some();
+    config.membership.is_forced &= !is_restarted;
+
+    let boot = store::open(&config, data_dir, is_restarted)?;
     let identity = &data_dir.identity;
     let router = Router::new(identity.key_hash_seed, identity.member.shards);
     let topology = Arc::new(Topology::new(cores, router));
@@ -105,12 +105,9 @@ pub fn serve(
     let clock = Clock::new();
     let passwords = PasswordHasher::open(Logins::new(clock, config.bcrypt_cost, tokens), cores)
         .map_err(|error| format!("cannot start the threads that hash passwords: {error}"))?;
-    let made = (clock, passwords, peer_metrics);
+    let made = (clock, passwords, PeerMetrics::default());
     let start = Arc::new(start(&config, data_dir, topology, &boot, connections, made));
-    // Started here: a thread of a core's thread would stay on its processor.
-    let snapshot_writer =
-        SnapshotWriter::start(data_dir.scratch(), Arc::clone(&start.mailboxes))
-            .map_err(|error| format!("cannot start the thread that saves snapshots: {error}"))?;
+    let writers = writers(&start, data_dir)?;
     let [clients, metrics, peers] = listeners;
     let [client_tls, metrics_tls, peer_tls] = credentials;
     let metrics = (!metrics.is_empty()).then(|| accept(&start, metrics, metrics_tls, give(&start)));
@@ -123,12 +120,12 @@ pub fn serve(
     let (peers, idle) = match peer_setup(&config, data_dir, &start.metrics.peers) {
         Ok(setup) => {
             let acceptor = accept(&start, peers, peer_tls, give_orderer(&start.mailboxes))?;
-            (Some(PeerPort { acceptor, setup }), Vec::new())
+            (Some(PeerPort::new(acceptor, setup, start.clock, &start.mailboxes)?), Vec::new())
         }
-        Err(why) if !data_dir.peers().is_empty() => return Err(why),
+        Err(why) if boot.marks.has_peers => return Err(why),
         Err(_) => (None, peers),
     };
-    let first = First { boot, wal_dir: data_dir.wal(), ports, config, snapshot_writer, peers };
+    let first = First { boot, wal_dir: data_dir.wal(), ports, config, writers, peers };
     let mut end = signals::ProcessEnd::Code(0);
     for thread in start_cores(&start, first, grant, &processors)? {
         let one = thread.join().map_err(|error| format!("an executor failed: {error}"))?;
@@ -136,6 +133,17 @@ pub fn serve(
     }
     drop(idle);
     Ok(end)
+}
+
+/// Starts the threads that work on the data directory. A thread of a core's thread would stay on
+/// that core's processor.
+fn writers(start: &ServerContext, data_dir: &DataDir) -> Result<Writers, String> {
+    let mailboxes = || Arc::clone(&start.mailboxes);
+    let snapshots = SnapshotWriter::start(data_dir.scratch(), mailboxes())
+        .map_err(|error| format!("cannot start the thread that saves snapshots: {error}"))?;
+    let marks = MarkWriter::start(data_dir.root.clone(), start.node.member, mailboxes())
+        .map_err(|error| format!("cannot start the thread that writes marks: {error}"))?;
+    Ok(Writers { snapshots, marks })
 }
 
 /// Starts the executors of all cores. The orderer's is the last, since it lets clients in: a member

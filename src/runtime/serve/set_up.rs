@@ -70,14 +70,14 @@ fn set_up(
 ) -> Result<RunningCore, String> {
     let mut out = Outbox::default();
     let (mut replica, mut log, mut leads) = (None, None, None);
-    let (mut snapshot_writer, mut peer_port) = (None, None);
+    let (mut writers, mut peer_port) = (None, None);
     if let Some(first) = first {
         let now = start.clock.now();
         let booted = Replica::boot(first.boot, &start.node, &start.topology, now, &mut out);
         let booted = booted.map_err(|error| format!("cannot start from the log: {error}"))?;
         replica = Some(booted);
         log = Some((first.wal_dir, first.config.wal_sync));
-        (snapshot_writer, peer_port) = (Some(first.snapshot_writer), first.peers);
+        (writers, peer_port) = (Some(first.writers), first.peers);
         leads = Some((first.ports, first.config));
     }
     let (topology, shared) = (Arc::clone(&start.topology), Arc::clone(&start.shared));
@@ -97,7 +97,7 @@ fn set_up(
     let port: Rc<EventLoop> = Rc::clone(&event_loop);
     let frontend = Rc::new(FrontendContext::new(port, start.settings.clone(), meters));
     event_loop.set_frontend(&frontend);
-    snapshot_writer.into_iter().for_each(|writer| event_loop.set_snapshot_writer(writer));
+    writers.into_iter().for_each(|writers| event_loop.set_writers(writers));
     publish_metrics(start, core, &event_loop);
     let opened = peer_port.map(|port| port.open(&event_loop, start.clock, &start.mailboxes));
     let (links, peers) = opened.unzip();
@@ -160,10 +160,10 @@ fn attach_disks(
         event_loop.set_disk(LogDisk::new(dir, sync, start.clock, metrics));
     }
     let shards = start.topology.shards_on(core);
-    if !shards.is_empty() {
+    if let Some(dir) = start.shards_dir.as_ref().filter(|_| !shards.is_empty()) {
         let metrics = Arc::clone(&start.metrics.cores[usize::from(core.0)].pages);
-        let (dir, clock) = (&start.shards_dir, start.clock);
-        event_loop.set_pages(PageDisk::new(dir, shards.iter(), clock, metrics)?);
+
+        event_loop.set_pages(PageDisk::new(dir, shards.iter(), start.clock, metrics)?);
     }
     event_loop.wake();
     Ok(())

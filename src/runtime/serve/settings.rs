@@ -14,7 +14,7 @@ use crate::config::{AutoCompaction, Config, TokenConfig, memtable_by_rule, page_
 use crate::frontend::http::GatewayAccess;
 use crate::frontend::settings::FrontendSettings;
 use crate::log;
-use crate::node::{Boot, HashCheckSettings, NodeConfig, Topology};
+use crate::node::{Boot, HashCheckSettings, NodeConfig, StoreState, Topology};
 use crate::runtime::auth::logins::PasswordHasher;
 use crate::runtime::clock::Clock;
 use crate::runtime::core::mailbox::Mailboxes;
@@ -45,7 +45,7 @@ pub(super) fn start(
         mailboxes: Arc::new(Mailboxes::new(cores)),
         node: Arc::new(node_config(config, data_dir)),
         starts: boot.starts.clone(),
-        shards_dir: data_dir.shards(),
+        shards_dir: (boot.store == StoreState::Whole).then(|| data_dir.shards()),
         data_dir: data_dir.root.clone(),
         settings: settings(config, data_dir),
         clock,
@@ -98,8 +98,10 @@ fn node_config(config: &Config, data_dir: &DataDir) -> NodeConfig {
     NodeConfig {
         member: member.member_id,
         founders,
+        peer_urls: config.group.advertise_peer.iter().map(|url| url.as_str().to_owned()).collect(),
         entry_sizes: crate::orderer::EntrySizes::default(),
         quota_bytes: config.quota_bytes,
+        log_retention_bytes: config.log_retention_bytes,
         membership: config.membership,
         hash_checks: HashCheckSettings {
             at_start: config.gates.is_on("InitialCorruptCheck"),

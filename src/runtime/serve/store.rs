@@ -1,70 +1,96 @@
-//! Finds the store that a member starts from: its own, or a copy of another member's.
-
-use std::path::Path;
+//! Carries out the plan of a start, until the member can boot.
 
 use crate::config::Config;
 use crate::log;
-use crate::node::{Boot, Refused};
+use crate::node::{Boot, Disks, Mark, Marks, StartupPlan, StoreCopy, StoreState, startup_plan};
 use crate::runtime::clock::Clock;
-use crate::runtime::peers::{CopyEnd, copy_store, peer_setup};
-use crate::runtime::process::metrics::PeerMetrics;
-use crate::runtime::storage::datadir::{DataDir, mark_damaged};
+use crate::runtime::storage::datadir::{DataDir, save_mark};
 use crate::runtime::storage::page_files::PageDir;
 use crate::runtime::storage::recovery::{refusal, whose};
 use crate::runtime::storage::segments::SegmentDir;
 use crate::shard::wal::{Layout, LogVerdict};
 
-/// What the member starts from. `None`: it was removed from its cluster.
+/// What the member starts from. `is_restarted`: the process has restarted in place.
 pub(super) fn open(
     config: &Config,
     data_dir: &mut DataDir,
-    metrics: &PeerMetrics,
-) -> Result<Option<Boot>, String> {
-    let has_store = !data_dir.identity.member.has_joined || data_dir.identity.copied.is_some();
-    if config.membership.is_forced && has_store {
-        let boot = recover(config, data_dir).map_err(|refused| refusal(data_dir, &refused))?;
-        return data_dir.keep_store().map(|()| Some(boot));
-    }
-    if !data_dir.is_behind() {
-        match recover(config, data_dir) {
-            Ok(boot) => return Ok(Some(boot)),
-            Err(refused) if refused.is_damage() && !data_dir.peers().is_empty() => {
-                note_damage(&data_dir.root, &refusal(data_dir, &refused))?;
+    is_restarted: bool,
+) -> Result<Boot, String> {
+    // Another release may have changed the files of a copy while this one did not run.
+    let mut copy = data_dir.take_switch()?.filter(|_| is_restarted);
+    loop {
+        let (now_s, finished) = (Clock::unix_ms() / 1_000, copy.take());
+        let marks = Marks { is_restarted, copy: finished.clone(), ..data_dir.marks(now_s) };
+        match plan(config, data_dir, marks)? {
+            StartupPlan::Boot(boot) => {
+                describe(data_dir, &boot);
+                if boot.store == StoreState::Whole {
+                    data_dir.clear_damage()?;
+                }
+                data_dir.claim_log();
+                return Ok(*boot);
             }
-            Err(refused) => return Err(refusal(data_dir, &refused)),
+            StartupPlan::Switch { superblocks, is_repair } => {
+                data_dir.adopt_copy(&superblocks)?;
+                if is_repair {
+                    let own = data_dir.identity.member.member_id;
+                    save_mark(&data_dir.root, own, &Mark::Repair, now_s)?;
+                }
+                finished.iter().for_each(log_switch);
+            }
+            StartupPlan::MakeRoom => {
+                log!(
+                    Warn,
+                    "the disk has no room for two stores; deleting this member's own pages, \
+                            since the store that it copies is newer"
+                );
+                data_dir.cut_pages()?;
+            }
         }
     }
-    let (log, files) = (SegmentDir::new(data_dir.wal()), PageDir::new(data_dir.shards()));
-    let log = match Boot::recover_log(&log, &files, &whose(data_dir)) {
-        Err(refused) if !refused.is_damage() => return Err(refusal(data_dir, &refused)),
-        log => log.ok(),
-    };
-    let setup = peer_setup(config, data_dir, metrics)?;
-    if copy_store(&setup, data_dir, log.as_ref())? == CopyEnd::Removed {
-        return Ok(None);
-    }
-    recover(config, data_dir).map(Some).map_err(|refused| refusal(data_dir, &refused))
 }
 
-/// Logs damage, and notes that the member has to copy a store.
-pub(super) fn note_damage(root: &Path, why: &str) -> Result<(), String> {
-    log!(Error, "the store is damaged; this member replaces it by a copy of another member's",
-        "error" => why);
-    mark_damaged(root, Clock::unix_ms() / 1_000)
-}
-
-/// Reads the page files' superblocks and the log, and says what it found.
-fn recover(config: &Config, data_dir: &DataDir) -> Result<Boot, Refused> {
+fn plan(config: &Config, data_dir: &DataDir, marks: Marks) -> Result<StartupPlan, String> {
     let layout = Layout {
         lanes: data_dir.identity.member.shards,
         depth: config.wal_depth,
         segment_bytes: config.wal_segment_bytes,
     };
     let (log, files) = (SegmentDir::new(data_dir.wal()), PageDir::new(data_dir.shards()));
-    let boot = Boot::recover(&log, &files, &whose(data_dir), layout)?;
-    match &boot.recovered.verdict {
-        LogVerdict::Clean => log!(Info, "the log is intact", "entries" => boot.entries.len()),
-        torn => log!(
+    let (disks, is_forced) = (Disks { log: &log, files: &files }, config.membership.is_forced);
+    let plan = startup_plan(disks, &whose(data_dir), layout, marks, is_forced);
+    plan.map_err(|refused| refusal(data_dir, &refused))
+}
+
+/// Tools wait for this text.
+fn log_switch(copy: &StoreCopy) {
+    log!(Info, "applied snapshot", "remote-peer-id" => format!("{:x}", copy.source),
+         "fetched-bytes" => copy.fetched.unwrap_or(0), "store-bytes" => copy.bytes);
+}
+
+/// Logs damage of the pages.
+pub(super) fn log_damage(why: &str) {
+    log!(Error, "the store is damaged; this member replaces it by a copy of another member's",
+         "error" => why);
+}
+
+/// Says what the start has found.
+fn describe(data_dir: &DataDir, boot: &Boot) {
+    if let Some(damage) = &boot.store_damage {
+        return log_damage(&refusal(data_dir, damage));
+    }
+    match (&boot.log_damage, &boot.recovered.verdict) {
+        (Some(damage), _) => log!(
+            Error,
+            "the log is damaged; this member goes on with its intact part, and needs the other \
+             members for the rest",
+            "error" => refusal(data_dir, damage),
+            "last-intact-entry" => boot.recovered.last().index.0
+        ),
+        (None, LogVerdict::Clean) => {
+            log!(Info, "the log is intact", "entries" => boot.entries.len())
+        }
+        (None, torn) => log!(
             Warn,
             "the end of the log was torn by a crash and is discarded: nothing of it was \
              acknowledged",
@@ -72,5 +98,4 @@ fn recover(config: &Config, data_dir: &DataDir) -> Result<Boot, Refused> {
             "entries" => boot.entries.len()
         ),
     }
-    Ok(Boot { is_lost: data_dir.is_lost(), ..boot })
 }

@@ -18,11 +18,13 @@ use crate::base::Tick;
 use crate::base::block::Blocks;
 use crate::base::metrics::{Counter, Histogram};
 use crate::config::WalSync;
+use crate::node::{Input, LogRead};
 use crate::runtime::clock::Clock;
+use crate::runtime::core::reactor;
 use crate::runtime::storage::direct::Aligned;
 use crate::runtime::storage::file;
 use crate::runtime::storage::ring::{Completions, Ring};
-use crate::runtime::storage::segments::{errno_fault, fault, sync_dir};
+use crate::runtime::storage::segments::{errno_fault, fault, read_span, sync_dir};
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::wal::{LogAction, LogOp, SegmentId};
 
@@ -130,6 +132,14 @@ impl LogDisk {
                 });
             }
         }
+    }
+
+    /// Reads spans of segments on a blocking thread, and gives the result to `done`.
+    pub(in crate::runtime) fn read(&self, read: LogRead, done: impl FnOnce(Input) + 'static) {
+        let (dir, spans) = (self.dir.clone(), read.spans.clone());
+        let work = move || spans.iter().map(|span| read_span(&dir, *span)).collect();
+        reactor::spawn(async move { done(Input::LogRead(read, reactor::blocking(work).await)) })
+            .detach();
     }
 
     /// Takes what has ended.

@@ -11,6 +11,7 @@ pub mod datadir;
 pub(in crate::runtime) mod direct;
 pub(in crate::runtime) mod disk;
 pub mod file;
+pub(in crate::runtime) mod mark_writer;
 pub(in crate::runtime) mod page_disk;
 pub(in crate::runtime) mod page_files;
 pub(in crate::runtime) mod recovery;

@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use crate::runtime::storage::direct::{self, Aligned};
 use crate::shard::disk::DiskFault;
-use crate::shard::wal::{Medium, SegmentId};
+use crate::shard::wal::{LogSpan, Medium, SegmentId};
 
 /// A read this long at the start of a segment begins a scan of it, and then of the next.
 const READ_AHEAD_BYTES: usize = 1 << 20;
@@ -38,9 +38,7 @@ impl SegmentDir {
     }
 
     fn open(&self, segment: SegmentId) -> io::Result<File> {
-        let mut options = OpenOptions::new();
-        options.read(true).custom_flags(libc::O_DIRECT);
-        options.open(self.path.join(segment.file_name()))
+        open(&self.path, segment)
     }
 
     /// Begins to read a segment, if it is there.
@@ -90,6 +88,19 @@ impl Medium for SegmentDir {
         bytes.truncate(len);
         Ok(Bytes::from_owner(bytes))
     }
+}
+
+fn open(dir: &Path, segment: SegmentId) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.read(true).custom_flags(libc::O_DIRECT);
+    options.open(dir.join(segment.file_name()))
+}
+
+/// Reads a span of a segment in the folder `dir`.
+pub(super) fn read_span(dir: &Path, span: LogSpan) -> Result<Bytes, DiskFault> {
+    let len = usize::try_from(span.len).expect("a segment fits memory");
+    let read = open(dir, span.segment).and_then(|file| direct::read(&file, span.offset, len));
+    read.map(Bytes::from_owner).map_err(fault)
 }
 
 /// Makes a directory's entries durable.

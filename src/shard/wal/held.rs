@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!    released   |  on disk, not indexed  |      indexed      |  needed by this member's next start
-//! --------------+------------------------+-------------------+------------------------------------>
+//! --------------+------------------------+-------------------+----------------------------------->
 //!          held after                 oldest            checkpoint
 //! ```
 //!
@@ -143,11 +143,27 @@ impl FrameIndex {
         self.place(index).map(|place| place.term)
     }
 
+    /// Bytes of the indexed frames after this entry.
+    #[must_use]
+    pub fn bytes_after(&self, index: RaftIndex) -> u64 {
+        let after = self.places.iter().skip(self.slot(index.next()).unwrap_or(0));
+        after.map(|place| place.span().len).sum()
+    }
+
     /// The segment to read for [`FrameIndex::extend`]. `None`: the files have no older entries.
     #[must_use]
     pub fn older_segment(&self) -> Option<LogSpan> {
         let newest = self.scan.as_ref()?.segments.last()?;
         Some(LogSpan { segment: newest.id, offset: 0, len: newest.end })
+    }
+
+    /// Whether an extended index could reach back to this entry. A frame takes a block at least.
+    #[must_use]
+    pub fn may_reach(&self, index: RaftIndex) -> bool {
+        let may_begin_before = |one: &SegmentState| {
+            one.last_index.0.saturating_sub(one.len / BLOCK_BYTES as u64 + 1) <= index.0
+        };
+        self.scan.as_ref().is_some_and(|scan| scan.segments.iter().any(may_begin_before))
     }
 
     /// Indexes the frames in the bytes of the segment that [`FrameIndex::older_segment`] names.

@@ -149,8 +149,8 @@ impl<'a> LaneScan<'a> {
         Ok(())
     }
 
-    /// Bounds what each passed segment holds by the first frame of the next one. `next` is the first
-    /// frame that is not passed.
+    /// Bounds what each passed segment holds by the first frame of the next one. `next` is the
+    /// first frame that is not passed.
     fn describe_passed(&mut self, mut next: FrameHeader) {
         for at in (0..self.at).rev() {
             let passed = &mut self.segments[at];

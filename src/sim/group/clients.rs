@@ -89,7 +89,7 @@ impl Group {
         };
         client.awaited.take_if(|_| !client.calls.last().is_some_and(waits));
         let member = self.prng.below(self.members.len() as u64) as usize;
-        if self.is_busy && client.is_idle() && self.members[member].runs() {
+        if self.is_busy && client.is_idle() && self.members[member].takes_calls() {
             let (asked, request) = self.choose(at);
             let id = self.call(member, Caller::Anonymous, request);
             let (life, seen) = (self.members[member].life, self.ledger.seen);
@@ -115,6 +115,7 @@ impl Group {
                 physical: false,
             })),
             (20..23, _) => self.change_of_members().map(Request::ChangeMembers),
+            (23, _) => self.change_of_address().map(Request::ChangeMembers),
             _ => self.ledger.alarms.first().map(|member| {
                 Request::Alarm(pb::AlarmRequest {
                     action: pb::alarm_request::AlarmAction::Deactivate.into(),
@@ -126,15 +127,25 @@ impl Group {
         other.map_or_else(|| self.write(), |request| (Intent::Other, request))
     }
 
+    /// Tells the cluster the address of a member that has moved.
+    fn change_of_address(&self) -> Option<MemberRequest> {
+        self.present().map(|at| &self.members[at]).find_map(|member| {
+            let (id, peer_urls) = (member.id(), vec![member.address.clone()]);
+            (self.ledger.members.get(id)?.peer_urls != peer_urls)
+                .then_some(MemberRequest::Update { id, peer_urls })
+        })
+    }
+
     fn change_of_members(&mut self) -> Option<MemberRequest> {
         let voters_min = self.voters_min.filter(|_| self.has_faults)?;
         let members = &self.ledger.members;
         let (id, _) = members.iter().nth(self.prng.below(members.len() as u64) as usize)?;
         let stays = |voter: &u64| *voter != id && !self.dismissed.contains(voter);
         let peer_urls = vec![format!("http://member-{}:2380", self.calls)];
-        // A founder that starts late is admitted only by a quorum of the others.
+        // A lost voter is admitted only by a quorum of the others.
+        let is_voter = |member: &&super::SimMember| members.voters().any(|id| id == member.id());
         let may_go = members.voters().filter(stays).count() >= voters_min
-            && self.members.iter().all(|member| member.has_joined || member.is_whole());
+            && self.members.iter().filter(is_voter).all(super::SimMember::is_whole);
         Some(match self.prng.below(8) {
             0..3 if members.len() < 6 => {
                 MemberRequest::Add { peer_urls, is_learner: self.prng.percent(30) }
@@ -143,7 +154,7 @@ impl Group {
                 self.dismissed.insert(id);
                 MemberRequest::Remove(id)
             }
-            6 => MemberRequest::Update { id, peer_urls },
+
             _ => MemberRequest::Promote(members.learners().next()?),
         })
     }
@@ -188,7 +199,8 @@ impl Group {
 
     fn judge(&mut self, client: usize, call: &SimCall, reply: Reply) {
         use Reject::{
-            ConnectionLost, LeaderChanged, NoLeaderInTime, NoSpace, NotForLearner, Timeout,
+            ConnectionLost, LeaderChanged, NoLeader, NoLeaderInTime, NoSpace, NotForLearner,
+            Timeout,
         };
         match (&call.asked, reply) {
             (Intent::Write(value), Ok(Answer::Txn(txn))) => {
@@ -200,10 +212,11 @@ impl Group {
                     "a write stands before one that was answered earlier"
                 );
                 self.expect_on_quorum(index);
+                self.ledger.answered.insert(index);
                 self.ledger.seen = self.ledger.seen.max(revision);
                 self.report.written += 1;
             }
-            (Intent::Write(value), Err(LeaderChanged | NoLeaderInTime | NoSpace)) => {
+            (Intent::Write(value), Err(LeaderChanged | NoLeader | NoLeaderInTime | NoSpace)) => {
                 assert!(
                     !self.ledger.committed.contains_key(value),
                     "a value is committed and refused"
@@ -226,7 +239,10 @@ impl Group {
                 }
             }
             (Intent::Other, _) | (_, Err(ConnectionLost | Timeout)) => {}
-            (Intent::Read(_), Err(LeaderChanged | NoLeaderInTime | NoSpace | NotForLearner)) => {}
+            (
+                Intent::Read(_),
+                Err(LeaderChanged | NoLeader | NoLeaderInTime | NoSpace | NotForLearner),
+            ) => {}
             (asked, other) => panic!("{asked:?} is answered with {other:?}"),
         }
     }

@@ -1,184 +1,189 @@
-//! What the runtime does for a member of a group: it starts, copies a store, joins and leaves.
+//! The passes of copies between simulated members. They take time, and anything may fail meanwhile.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
-use super::member::SimMember;
-use super::{Group, GroupEvent};
-use crate::base::members::{self, Members};
-use crate::base::{CoreId, RaftIndex};
-use crate::node::copy::{CopiedFile, CopyError, copy_pages, point_of_copy};
-use crate::node::{Input, Notice};
-use crate::shard::pages::{Extent, FileId, HEAD_BYTES, HeldPages, PageMedium, UNIT_BYTES};
-use crate::shard::wal::ChainPoint;
-use crate::sim::disk::CrashKind;
-use crate::sim::machine::DATA_DIR;
+use bytes::Bytes;
+
+use super::{CLUSTER, Group, Internal, MS};
+use crate::base::ShardId;
+use crate::node::copy::{CopyError, CopyEvent, CopyFiles, CopyOp, CopyOrder, CopyPass, DiskSpace};
+use crate::node::{Input, Mail, StoreCopy, ToOrderer, Topology};
+use crate::peers::{Channel, Hello, Store, Verdict, check_source};
+use crate::shard::pages::{Extent, FileId, HeldPages, PageMedium, UNIT_BYTES};
 use crate::sim::page_disk::SimPageDisk;
+
+/// Time between two steps of a pass that waits.
+const WAIT_MS: u64 = 50;
 
 /// A member has asked another one for its store.
 #[derive(Debug)]
-pub(super) struct Borrowing {
-    lender: usize,
+pub(super) struct SimPass {
+    number: u64,
+    order: CopyOrder,
+    source: usize,
     life: u32,
-    held: Option<Vec<HeldPages>>,
+    /// The source's number for it.
+    loan: u64,
+    /// Once the source holds a checkpoint.
+    pass: Option<CopyPass>,
+    /// The longest time of a step.
+    step_ms: u64,
 }
 
-struct SimulatedCopy<'a> {
+struct SimCopyFiles<'a> {
     source: &'a SimPageDisk,
-    file: FileId,
-    bytes: Vec<u8>,
+    files: &'a mut BTreeMap<ShardId, Vec<u8>>,
 }
 
-impl CopiedFile for SimulatedCopy<'_> {
-    fn read(&mut self, extent: Extent) -> Result<Vec<u8>, CopyError> {
-        Ok(self.bytes[extent.offset() as usize..][..extent.bytes() as usize].to_vec())
+impl SimCopyFiles<'_> {
+    fn extent(&mut self, shard: ShardId, extent: Extent) -> &mut [u8] {
+        let file = self.files.get_mut(&shard).expect("a pass resizes a file first");
+        &mut file[extent.offset() as usize..][..extent.bytes() as usize]
+    }
+}
+
+impl CopyFiles for SimCopyFiles<'_> {
+    fn resize(&mut self, shard: ShardId, units: u32) -> Result<(), CopyError> {
+        self.files.entry(shard).or_default().resize(units as usize * UNIT_BYTES as usize, 0);
+        Ok(())
     }
 
-    fn fetch(&mut self, extents: &[Extent]) -> Result<Vec<u8>, CopyError> {
+    fn read(&mut self, shard: ShardId, extent: Extent) -> Result<Vec<u8>, CopyError> {
+        Ok(self.extent(shard, extent).to_vec())
+    }
+
+    fn fetch(&mut self, shard: ShardId, extents: &[Extent]) -> Result<Vec<u8>, CopyError> {
         let mut all = Vec::new();
         for extent in extents {
-            let read = self.source.read(self.file, *extent).expect("a file of the lender");
-            self.bytes[extent.offset() as usize..][..read.len()].copy_from_slice(&read);
+            let read = self.source.read(FileId(shard), *extent).expect("a file of the source");
+            self.extent(shard, *extent)[..read.len()].copy_from_slice(&read);
             all.extend_from_slice(&read);
         }
         Ok(all)
     }
+
+    fn sync(&mut self, _: ShardId) -> Result<(), CopyError> {
+        Ok(())
+    }
+}
+
+fn gone() -> CopyError {
+    CopyError::Source("it hangs up".to_owned())
 }
 
 impl Group {
-    /// Starts a member, or goes on with the copy that it needs first.
-    pub(super) fn start(&mut self, at: usize) {
-        if self.members[at].runs() || self.members[at].has_left {
-            return;
-        }
-        if self.members[at].is_behind && !self.copy_store(at) {
-            // The lender goes on meanwhile, and has to keep the pages in their places.
-            return self.within_ms(600, GroupEvent::Start(at));
-        }
-        self.disconnect(at);
-        self.members[at].start(self.clock.now(), self.prng.next_u64());
-        self.note(|| format!("member {at} starts"));
-        (0..self.members[at].plan.cores).for_each(|core| self.wake(at, CoreId(core), 0));
-        for other in 0..self.members.len() {
-            self.connect(at, other);
-            self.connect(other, at);
-        }
-    }
-
-    /// Asks for a store, or copies the one that is held. True when the member has it.
-    fn copy_store(&mut self, at: usize) -> bool {
-        let borrowing = self.members[at].borrowing.take();
-        match borrowing.filter(|one| self.members[one.lender].is_in_life(one.life)) {
-            Some(Borrowing { lender, held: Some(held), .. }) => {
-                self.tell(lender, Input::TakeBack(at as u64));
-                return self.adopt(at, lender, &held);
-            }
-            Some(waiting) => self.members[at].borrowing = Some(waiting),
-            None => {
-                let lender = self.prng.below(self.members.len() as u64) as usize;
-                let is_known = self.members[lender].told.get(self.members[at].id()).is_some();
-                if is_known && self.reaches(at, lender) {
-                    let life = self.members[lender].life;
-                    self.members[at].borrowing = Some(Borrowing { lender, life, held: None });
-                    self.tell(lender, Input::Lend(at as u64));
-                }
-                self.leave_if_removed(at, lender);
-            }
-        }
-        false
-    }
-
-    fn adopt(&mut self, at: usize, lender: usize, held: &[HeldPages]) -> bool {
-        let ChainPoint { index, term, .. } = held[0].superblock.state.applied;
-        let log = self.members[at].stored.as_ref().filter(|log| log.last().index > RaftIndex(0));
-        let point = match log.map(|log| point_of_copy(log, index, term)) {
-            Some(Ok(point)) => point,
-            Some(Err(_)) => return false,
-            None => {
-                self.members[at].wipe();
-                self.members[at].plan.is_lost = true;
-                self.ledger.votes.remove(&at);
-                ChainPoint::made(DATA_DIR, index, term, 1)
-            }
+    pub(super) fn begin_copy(&mut self, at: usize, op: CopyOp) {
+        self.end_pass(at);
+        let (number, order) = match op {
+            CopyOp::Begin(number, order) => (number, order),
+            CopyOp::Cancel => return,
+            CopyOp::Discard => return self.members[at].dir.copy.clear(),
         };
-        let copy = |held: &HeldPages| {
-            let mut superblock = held.superblock;
-            let bytes = vec![0; superblock.file_units as usize * UNIT_BYTES as usize];
-            let (source, file) = (&self.members[lender].pages, FileId(superblock.identity.shard));
-            let mut copy = SimulatedCopy { source, file, bytes };
-            copy_pages(&superblock, &BTreeSet::new(), &mut copy).expect("held pages stay");
-            (superblock.identity.member, superblock.state.applied) = (self.members[at].id(), point);
-            copy.bytes[..HEAD_BYTES].copy_from_slice(&superblock.head());
-            copy.bytes
+        self.note(|| format!("member {at} begins pass {number}: {order:?}"));
+        let Some(source) = self.dial_source(at, &order) else {
+            return self.tell_copy(at, number, CopyEvent::Ended(Err(gone())));
         };
-        let pages = SimPageDisk::holding(held.iter().map(copy));
-        let member = &mut self.members[at];
-        (member.pages, member.is_behind) = (pages, false);
-        member.plan.reshard(held[0].superblock.identity.shards);
-        self.report.copies += 1;
-        self.note(|| format!("member {at} has copied the store of {lender} as of entry {index}"));
-        true
+        self.loans += 1;
+        let (life, loan) = (self.members[source].life, self.loans);
+        let step_ms = [2, 30, 400][self.prng.below(3) as usize];
+        self.members[at].pass =
+            Some(SimPass { number, order, source, life, loan, pass: None, step_ms });
+        self.tell(source, Input::Lend { member: self.members[at].id(), copy: loan });
+        self.after_ns(MS, at, Internal::CopyStep(number));
     }
 
-    /// The log names a new member, which starts soon.
-    pub(super) fn add_member(&mut self, id: u64) {
-        let like = self.prng.below(self.members.len() as u64) as usize;
-        let mut plan = self.members[like].plan.clone();
-        let listed = self.ledger.members.iter().map(|(id, _)| (id, members::Member::default()));
-        (plan.node.member, plan.node.founders) = (id, Members::founding(listed));
-        let mut member = SimMember::new(plan);
-        (member.has_joined, member.is_behind) = (true, true);
-        self.within_ms(500, GroupEvent::Start(self.members.len()));
-        self.members.push(member);
-        self.report.added += 1;
+    /// The place of the source, if it is reached and accepts the call.
+    fn dial_source(&self, at: usize, order: &CopyOrder) -> Option<usize> {
+        let source = self.place_of(order.source)?;
+        let is_there = order.peer_urls.contains(&self.members[source].address);
+        let hello = Hello { copies_store: true, ..self.members[at].hello(order.source) };
+        (is_there && self.reaches(at, source) && self.reaches(source, at)).then_some(())?;
+        let (verdict, answer) = self.members[source].answer(&hello);
+        (verdict == Verdict::Accept && check_source(&hello, &answer).is_ok()).then_some(source)
     }
 
-    /// A member leaves if it reaches one that says that it is removed.
-    pub(super) fn leave_if_removed(&mut self, at: usize, other: usize) {
-        let is_told = at != other && self.members[other].told.is_removed(self.members[at].id());
-        if !is_told || !self.reaches(at, other) || self.members[at].has_left {
+    /// The connection of a member's pass ends.
+    pub(super) fn end_pass(&mut self, at: usize) {
+        if let Some(SimPass { source, life, loan, pass: Some(_), .. }) =
+            self.members[at].pass.take()
+            && self.members[source].is_in_life(life)
+        {
+            self.tell(source, Input::TakeBack(loan));
+        }
+    }
+
+    /// A source holds a checkpoint, or lends none now.
+    pub(super) fn lent(&mut self, source: usize, loan: u64, held: Option<Vec<HeldPages>>) {
+        let waits =
+            |at: &usize| self.members[*at].pass.as_ref().is_some_and(|one| one.loan == loan);
+        let Some(at) = (0..self.members.len()).find(waits) else {
+            return self.tell(source, Input::TakeBack(loan));
+        };
+        let Some(held) = held else { return self.conclude_pass(at, Err(gone())) };
+        let superblocks = held.iter().map(|one| Bytes::copy_from_slice(&one.superblock.encode()));
+        let bytes = held.iter().map(|one| one.units * UNIT_BYTES).sum();
+        let store = Store { superblocks: superblocks.collect(), bytes };
+        // Giving up its own pages damages a member.
+        let is_tight = !self.members[at].has_room && self.may_lose();
+        let (free, own) = match (self.members[at].is_full, is_tight) {
+            (true, _) => (0, 0),
+            (false, true) => (0, u64::MAX),
+            (false, false) => (u64::MAX, 0),
+        };
+        let pass = self.members[at].pass.as_mut().expect("it waits");
+        match CopyPass::begin(&pass.order, CLUSTER, &store, DiskSpace { free, own, copied: 0 }) {
+            Ok(begun) => pass.pass = Some(begun),
+            Err(error) => {
+                self.tell(source, Input::TakeBack(loan));
+                self.conclude_pass(at, Err(error));
+            }
+        }
+    }
+
+    pub(super) fn step_copy(&mut self, at: usize, number: u64) {
+        let Some(pass) = self.members[at].pass.as_ref().filter(|pass| pass.number == number) else {
             return;
+        };
+        let (source, step_ms) = (pass.source, if self.has_faults { pass.step_ms } else { 2 });
+        let lender = &self.members[source];
+        if !lender.is_in_life(pass.life) || !self.reaches(source, at) {
+            return self.conclude_pass(at, Err(gone()));
         }
-        self.note(|| format!("member {at} hears from {other} that it is removed"));
-        self.members[at].has_left = true;
-        self.report.removed += 1;
-        if let Some(Borrowing { lender, .. }) = self.members[at].borrowing.take() {
-            self.tell(lender, Input::TakeBack(at as u64));
+        let is_held = self.network.held.contains(&(source, at, Channel::Load));
+        if pass.pass.is_none() || is_held || lender.is_paused || lender.are_pages_stalled {
+            return self.after_ns(WAIT_MS * MS, at, Internal::CopyStep(number));
         }
-        if self.members[at].runs() {
-            self.wake(at, CoreId(0), 0);
+        self.tell_copy(at, number, CopyEvent::Progress);
+        if self.is_copy_slow(at) {
+            return self.after_ns(WAIT_MS * MS, at, Internal::CopyStep(number));
+        }
+        let [member, lender] = self.members.get_disjoint_mut([at, source]).expect("two members");
+        let pass = member.pass.as_mut().and_then(|one| one.pass.as_mut()).expect("it has begun");
+        let mut files = SimCopyFiles { source: &lender.dir.pages, files: &mut member.dir.copy };
+        match pass.step(&mut files) {
+            Ok(false) => {
+                let delay_ns = self.prng.below(step_ms * MS);
+                self.after_ns(delay_ns, at, Internal::CopyStep(number));
+            }
+            Ok(true) => {
+                let copy = pass.copy().clone();
+                self.conclude_pass(at, Ok(copy));
+            }
+            Err(error) => {
+                assert!(lender.dir.has_latent_damage, "held pages stay: {error:?}");
+                self.conclude_pass(at, Err(error));
+            }
         }
     }
 
-    /// Does what a member's step has asked of its runtime.
-    pub(super) fn serve_runtime(&mut self, at: usize) {
-        let out = self.members[at].running().first_outbox();
-        let (lent, members) = (std::mem::take(&mut out.lent), out.members.take());
-        let lacks_entries = out.lacks_entries;
-        for notice in std::mem::take(&mut out.notices) {
-            match notice {
-                Notice::DiskFull(true) => self.report.full += 1,
-                Notice::HashesCompared(_, _, others) => self.report.compared += others,
-                Notice::HashDiffers(..) | Notice::StoreDiffers(_) => panic!("{notice:?}"),
-                _ => {}
-            }
-        }
-        for (copy, held) in lent {
-            let borrowing = &mut self.members[copy as usize].borrowing;
-            *borrowing =
-                borrowing.take().filter(|_| held.is_some()).map(|one| Borrowing { held, ..one });
-        }
-        if let Some(members) = members {
-            self.members[at].told = members;
-            for other in 0..self.members.len() {
-                if self.members[other].runs() {
-                    self.leave_if_removed(other, at);
-                }
-            }
-        }
-        if lacks_entries || self.members[at].has_left {
-            self.crash(at, CrashKind::Killed);
-            self.members[at].is_behind = true;
-            self.start(at);
-        }
+    fn conclude_pass(&mut self, at: usize, ended: Result<StoreCopy, CopyError>) {
+        let number = self.members[at].pass.as_ref().expect("a pass").number;
+        self.end_pass(at);
+        self.tell_copy(at, number, CopyEvent::Ended(ended));
+    }
+
+    fn tell_copy(&mut self, at: usize, number: u64, event: CopyEvent) {
+        let mail = Mail::Orderer(ToOrderer::Copy(number, Box::new(event)));
+        self.tell(at, Input::Mail(Topology::ORDERER, mail));
     }
 }

@@ -1,6 +1,5 @@
 //! What goes wrong in a group, and how it ends.
 
-use super::member::SimMember;
 use super::network::Route;
 use super::{Group, GroupEvent, MS};
 use crate::base::CoreId;
@@ -19,6 +18,8 @@ pub(super) enum Relief {
     /// A member and its disk go on.
     Resume(usize),
     Space(usize),
+    /// The operator empties a directory of another cluster.
+    Wipe(usize),
 }
 
 impl Group {
@@ -31,7 +32,8 @@ impl Group {
         if !self.members[at].runs() {
             return;
         }
-        let kind = self.prng.below(20);
+        let kind = self.prng.below(24);
+        self.wants_check = self.prng.percent(30);
         self.note(|| format!("fault {kind} of member {at}, perhaps towards {other}"));
         let now = self.members[at].clock.read(self.clock.now());
         let relief = match kind {
@@ -56,12 +58,20 @@ impl Group {
                 self.pause(at, kind == 13);
                 Relief::Resume(at)
             }
-            15 => {
-                self.members[at].is_stalled = true;
+            15 | 20 | 21 => {
+                // The log may be on a disk of its own.
+                self.members[at].is_log_stalled |= kind != 20;
+                self.members[at].are_pages_stalled |= kind != 21;
                 Relief::Resume(at)
             }
-            // A lone member stops when its disk stays full.
-            16 if self.voters_min != Some(1) => {
+            22 => return self.hold_load(at, longest_ms),
+            // A long absence.
+            23 => return self.crash_for(at, 10_000),
+            // A lone member stops when its disk stays full. Damaged members need their held logs.
+            16 if self.voters_min != Some(1)
+                && !self.members[at].dir.is_foreign
+                && self.members.iter().filter(|one| !one.is_whole()).count() < 2 =>
+            {
                 self.members[at].is_full = true;
                 return self.within_ms(10_000, GroupEvent::Relief(Relief::Space(at)));
             }
@@ -79,6 +89,15 @@ impl Group {
         self.within_ms(longest_ms, GroupEvent::Relief(relief));
     }
 
+    /// Only the heartbeats of a member pass.
+    fn hold_load(&mut self, at: usize, longest_ms: u64) {
+        let lasts_ns = self.prng.below(longest_ms * MS);
+        for route in self.routes_of(at).into_iter().filter(|route| route.2 == Channel::Load) {
+            self.network.held.insert(route);
+            self.clock.after_ns(lasts_ns, GroupEvent::Relief(Relief::Release(route)));
+        }
+    }
+
     pub(super) fn relieve(&mut self, relief: Relief) {
         match relief {
             Relief::Reconnect(from, to) => {
@@ -87,6 +106,7 @@ impl Group {
                     self.tell(to, Input::Disconnected(self.members[from].id()));
                     self.connect(from, to);
                     self.connect(to, from);
+                    self.redial(from);
                 }
             }
             Relief::Release(route) => {
@@ -97,13 +117,22 @@ impl Group {
             Relief::Resume(at) => {
                 let member = &mut self.members[at];
                 member.clock.read(self.clock.now());
-                (member.is_paused, member.is_stalled, member.clock.is_frozen) =
-                    (false, false, false);
+                member.resume();
                 for internal in std::mem::take(&mut member.parked) {
                     self.after_ns(0, at, internal);
                 }
             }
             Relief::Space(at) => self.members[at].is_full = false,
+            Relief::Wipe(at)
+                if self.members[at].dir.is_foreign && self.members[at].dir.marks.has_peers =>
+            {
+                if self.members[at].runs() {
+                    self.crash(at, CrashKind::Killed);
+                }
+                self.wipe(at);
+                self.start(at);
+            }
+            Relief::Wipe(_) => {}
         }
     }
 
@@ -120,6 +149,8 @@ impl Group {
         for at in 0..self.members.len() {
             self.relieve(Relief::Resume(at));
             self.relieve(Relief::Space(at));
+            self.relieve(Relief::Wipe(at));
+            (self.members[at].disk_ms, self.members[at].is_copy_held) = (0, false);
             self.start(at);
         }
     }
@@ -155,33 +186,14 @@ impl Group {
         }
     }
 
-    /// A member connects to another, if that can be reached.
-    pub(super) fn connect(&mut self, from: usize, to: usize) {
-        if from != to && self.members[from].runs() && self.reaches(from, to) {
-            self.tell(from, Input::Greeted(self.members[to].greeting()));
-            self.tell(from, Input::Connected(self.members[to].id()));
-            self.tell(to, Input::Greeted(self.members[from].greeting()));
-            self.leave_if_removed(from, to);
-        }
-    }
-
-    pub(super) fn reaches(&self, from: usize, to: usize) -> bool {
-        self.members[to].runs() && !self.network.cuts.contains(&(from, to))
-    }
-
-    /// The others notice that the connections to a member are gone.
-    pub(super) fn disconnect(&mut self, at: usize) {
-        for other in (0..self.members.len()).filter(|other| *other != at) {
-            self.tell(other, Input::Disconnected(self.members[at].id()));
-        }
-    }
-
     /// The process of a member ends. The others notice that at once unless its power is gone.
     pub(super) fn crash(&mut self, at: usize, end: CrashKind) {
         self.note(|| format!("member {at} ends: {end:?}"));
+        self.end_pass(at);
+        self.report.entries_from_files += self.members[at].entries_from_files();
         self.members[at].crash(end, &mut self.prng);
         self.see_disk(at);
-        self.network.lose(|from, to| from == at || to == at);
+        self.network.unlink(|from, to| from == at || to == at);
         match end {
             CrashKind::Killed => self.disconnect(at),
             CrashKind::PowerCut => {
@@ -191,24 +203,20 @@ impl Group {
     }
 
     pub(super) fn crash_for(&mut self, at: usize, longest_ms: u64) {
-        // With a second bad disk, or with fewer voters, a quorum might forget.
-        let may_lose = self.voters_min != Some(1) && self.members.iter().all(SimMember::is_whole);
         let end = if self.prng.percent(60) { CrashKind::PowerCut } else { CrashKind::Killed };
         self.crash(at, end);
         self.report.crashes += 1;
-        match self.prng.below(10) {
-            0 if may_lose => self.wipe(at),
-            // Its pages are damaged.
-            1 if may_lose => self.members[at].is_behind = true,
-            _ => {}
-        }
+        self.wants_check |= self.prng.percent(30);
+        self.afflict(at);
         self.within_ms(longest_ms, GroupEvent::Start(at));
     }
 
-    pub(super) fn wipe(&mut self, at: usize) {
-        self.note(|| format!("member {at} gets empty disks"));
-        self.members[at].wipe();
-        self.ledger.votes.remove(&at);
-        self.report.wiped += 1;
+    /// The leader that has just admitted a member may die before that member has caught up.
+    pub(super) fn admitted_by(&mut self, leader: u64) {
+        if let Some(at) = self.place_of(leader).filter(|_| self.has_faults && self.prng.percent(25))
+        {
+            let life = self.members[at].life;
+            self.within_ms(150, GroupEvent::Crash(at, life));
+        }
     }
 }

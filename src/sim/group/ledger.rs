@@ -4,6 +4,8 @@
 //! - All members commit the same entries, and no disk calls another one committed.
 //! - An answered write is on the disks of a quorum. No write is executed twice, or after a refusal.
 //! - No lease ends before its time.
+//! - A member serves only after it has caught up, and never with the history of another cluster.
+//! - No start deletes an acknowledged entry that its member had (`starts.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +29,8 @@ pub(super) struct Ledger {
     log: BTreeMap<RaftIndex, (Term, u32)>,
     /// Revision and entry of each committed value. Clients write each value once.
     pub(super) committed: BTreeMap<Bytes, (Revision, RaftIndex)>,
+    /// The entries of answered writes.
+    pub(super) answered: BTreeSet<RaftIndex>,
     /// The revisions of each key.
     pub(super) versions: BTreeMap<Bytes, BTreeSet<Revision>>,
     /// Values that must not be committed.
@@ -53,6 +57,11 @@ impl Ledger {
         self.log.last_key_value().map_or(RaftIndex(0), |(index, _)| *index)
     }
 
+    /// The entries of answered writes with their terms, the newest first.
+    pub(super) fn acknowledged(&self) -> impl Iterator<Item = (RaftIndex, Term)> {
+        self.answered.iter().rev().map(|index| (*index, self.log[index].0))
+    }
+
     /// A lease is promised until a time, or has ended at one.
     pub(super) fn lease(&mut self, id: LeaseId, promised: Tick, ended: Option<Tick>) {
         let known = self.leases.entry(id).or_default();
@@ -64,6 +73,12 @@ impl Ledger {
 impl Group {
     /// Looks at a member after a step.
     pub(super) fn see_member(&mut self, at: usize) {
+        let member = &self.members[at];
+        if member.dir.is_foreign {
+            let is_joined = member.log().is_some_and(|log| log.follows())
+                || member.leading().is_some() && member.told.len() > 1;
+            return assert!(!is_joined, "member {at} of another history takes part");
+        }
         while let Some(batch) = self.members[at].observe() {
             if !batch.freezes {
                 self.see_batch(at, &batch);
@@ -115,7 +130,7 @@ impl Group {
                 ledger.members.apply(change);
                 ledger.voters.insert(index, ledger.members.voters().count());
                 self.note(|| format!("{change:?}"));
-                if self.place_of(change.id).is_none() {
+                if change.member.is_some() && self.place_of(change.id).is_none() {
                     self.add_member(change.id);
                 }
             }
@@ -126,6 +141,9 @@ impl Group {
     /// Looks at a message that a member sends.
     pub(super) fn see_departure(&mut self, at: usize, message: &PeerMessage) {
         let PeerMessage::Raft(message) = message else { return };
+        if self.members[at].dir.is_foreign {
+            return;
+        }
         if matches!(
             message.kind,
             MessageKind::PreVote | MessageKind::PreVoteResponse | MessageKind::Vote
@@ -169,7 +187,9 @@ impl Group {
 
     /// Looks at the disk of a member that has crashed.
     pub(super) fn see_disk(&self, at: usize) {
-        let log = self.members[at].stored.as_ref().expect("a member that has run");
+        let member = &self.members[at];
+        let Some(boot) = member.stored.as_ref().filter(|_| !member.dir.is_foreign) else { return };
+        let log = &boot.recovered;
         let is_kept = self.ledger.votes.get(&at).is_none_or(|vote| log.hard_state.covers(vote));
         assert!(is_kept, "member {at} has forgotten its vote");
         // The last entry of an operation has the term of all its entries, unless it voids them.
@@ -186,7 +206,11 @@ impl Group {
     pub(super) fn expect_on_quorum(&self, index: RaftIndex) {
         let (term, _) = self.ledger.log[&index];
         // A wiped disk may have had it, and the newest change of members may not have counted.
-        let stored = self.members.iter().filter(|member| member.stores(index, term)).count();
+        let stored = self
+            .members
+            .iter()
+            .filter(|member| !member.dir.is_foreign && member.stores(index, term))
+            .count();
         let voters = self.ledger.voters.range(..index).rev().take(2).map(|(_, count)| *count).min();
         let is_enough = voters.is_some_and(|voters| stored + self.report.wiped > voters / 2);
         assert!(is_enough, "entry {index} was answered and is on {stored} disks");

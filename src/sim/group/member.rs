@@ -1,22 +1,26 @@
 //! A member of a simulated group: its disks and its clock, and its cores while it lives.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::Internal;
-use super::copies::Borrowing;
+use super::copies::SimPass;
+use super::directory::SimDirectory;
 use crate::base::batch::Batch;
-use crate::base::members::Members;
+use crate::base::members::{Member, Members};
 use crate::base::prng::Prng;
 use crate::base::shared::RingIndex;
-use crate::base::{CoreId, RaftIndex, ShardId, Term, Tick};
-use crate::node::{Boot, Greeting, Input, Replica};
+use crate::base::{CoreId, RaftIndex, Revision, ShardId, Term, Tick};
+use crate::node::{
+    Boot, Input, LogRead, Loss, Mail, Mark, Replica, StartupPlan, StoreState, ToOrderer,
+};
+use crate::peers::{Handshake, Hello, Verdict};
 use crate::shard::disk::{DiskFault, Token};
-use crate::shard::wal::Recovered;
-use crate::sim::disk::{CrashKind, SimLogDisk};
+use crate::shard::wal::Medium as _;
+use crate::sim::disk::CrashKind;
 use crate::sim::machine::{Again, Machine, MachinePlan};
 use crate::sim::mail::CoreMail;
-use crate::sim::page_disk::SimPageDisk;
+
 use crate::wire::call::{CallId, Reply};
 
 /// The clock of a member. It drifts, stands still and jumps.
@@ -51,23 +55,34 @@ impl DriftingClock {
 pub(super) struct SimMember {
     pub(super) plan: MachinePlan,
     pub(super) clock: DriftingClock,
-    pub(super) disk: SimLogDisk,
-    pub(super) pages: SimPageDisk,
-    /// Whether it has ever served: from then on an empty log is a lost one.
-    is_used: bool,
+    pub(super) dir: SimDirectory,
+    /// Where it listens.
+    pub(super) address: String,
     /// Whether it was added later. Then its first store is a copy.
     pub(super) has_joined: bool,
-    /// It copies a store before it starts.
-    pub(super) is_behind: bool,
-    pub(super) borrowing: Option<Borrowing>,
     /// It was told that it is removed, and never starts again.
     pub(super) has_left: bool,
-    /// What its log holds while it does not run.
-    pub(super) stored: Option<Recovered>,
+    /// What a start would find, while it does not run.
+    pub(super) stored: Option<Box<Boot>>,
+    /// What its start has found, or would find.
+    pub(super) store: StoreState,
+    /// No entry up to this one can be sent to others, as of its last step.
+    pub(super) unheld: RaftIndex,
 
     pub(super) is_paused: bool,
-    pub(super) is_stalled: bool,
+    pub(super) is_log_stalled: bool,
+    pub(super) are_pages_stalled: bool,
+    /// Time that each operation of its disks takes besides the usual.
+    pub(super) disk_ms: u64,
     pub(super) is_full: bool,
+    /// Only the disk of its log is full.
+    pub(super) is_log_full: bool,
+    /// Whether its disk has room for two stores.
+    pub(super) has_room: bool,
+    /// A frame that it holds for others may be damaged.
+    pub(super) has_spoiled_log: bool,
+    /// Its copy gets pages and never ends.
+    pub(super) is_copy_held: bool,
     /// What waits for the end of a pause or of a stall of the disk.
     pub(super) parked: Vec<Internal>,
 
@@ -78,30 +93,42 @@ pub(super) struct SimMember {
     pub(super) stepping: Vec<bool>,
     pub(super) waking: Vec<Option<Tick>>,
     observed: RingIndex,
+    /// The revision that it has to reach before it serves.
+    owed: Option<Revision>,
     pub(super) replies: BTreeMap<CallId, Reply>,
     /// The members as its connections know them.
     pub(super) told: Arc<Members>,
+    /// What its threads are at.
+    pub(super) marks: VecDeque<Mark>,
+    pub(super) log_reads: VecDeque<LogRead>,
+    pub(super) pass: Option<SimPass>,
 }
 
 impl SimMember {
     /// A member with empty disks that does not run yet.
-    pub(super) fn new(plan: MachinePlan) -> SimMember {
+    pub(super) fn new(plan: MachinePlan, has_joined: bool) -> SimMember {
         let cores = usize::from(plan.cores);
         let percent = 95 + plan.node.seed % 11;
+        let own = plan.node.founders.get(plan.node.member).expect("a member is one of its group");
         SimMember {
             clock: DriftingClock { last: (Tick(0), Tick(0)), percent, is_frozen: false },
-            disk: SimLogDisk::default(),
-            pages: SimPageDisk::new(plan.shards),
+            dir: SimDirectory::new(&plan, has_joined),
+            address: own.peer_urls[0].clone(),
+            has_room: true,
             plan,
-            is_used: false,
-            has_joined: false,
-            is_behind: false,
-            borrowing: None,
+            has_joined,
             has_left: false,
             stored: None,
+            store: StoreState::Whole,
+            unheld: RaftIndex(0),
             is_paused: false,
-            is_stalled: false,
+            is_log_stalled: false,
+            are_pages_stalled: false,
+            disk_ms: 0,
             is_full: false,
+            is_log_full: false,
+            has_spoiled_log: false,
+            is_copy_held: false,
             parked: Vec::new(),
             machine: None,
             life: 0,
@@ -109,8 +136,12 @@ impl SimMember {
             stepping: vec![false; cores],
             waking: vec![None; cores],
             observed: 0,
+            owed: None,
             replies: BTreeMap::new(),
             told: Arc::default(),
+            marks: VecDeque::new(),
+            log_reads: VecDeque::new(),
+            pass: None,
         }
     }
 
@@ -120,58 +151,133 @@ impl SimMember {
 
     /// The process ends as it stands.
     pub(super) fn crash(&mut self, end: CrashKind, prng: &mut Prng) {
-        self.is_used |= self.log().is_some_and(|log| log.awaited().is_none());
         self.machine = None;
-        self.disk.crash(end, prng);
-        self.pages.crash(end, prng);
-        let log = Boot::recover_log(&self.disk, &self.pages, &self.plan.whose(self.is_used));
-        self.stored = Some(log.unwrap_or_else(|refused| panic!("a start was refused: {refused}")));
+        self.dir.log.crash(end, prng);
+        self.dir.pages.crash(end, prng);
+        if let Some(mark) = self.marks.front().filter(|_| prng.percent(50)) {
+            self.dir.save(mark, self.plan.node.member);
+        }
+        self.look_at_disks();
+    }
+
+    /// Notes what a start would find.
+    pub(super) fn look_at_disks(&mut self) {
+        match self.dir.plan(&self.plan, self.dir.marks.clone()) {
+            Ok(StartupPlan::Boot(boot)) => (self.store, self.stored) = (boot.store, Some(boot)),
+            other => panic!("a start was refused: {:?}", other.err().map(|why| why.to_string())),
+        }
     }
 
     /// Its disks are replaced by empty ones, while it does not run.
     pub(super) fn wipe(&mut self) {
-        (self.disk, self.pages) = (SimLogDisk::default(), SimPageDisk::new(self.plan.shards));
-        (self.is_used, self.plan.is_lost, self.stored) = (false, false, None);
-        self.is_behind = self.has_joined;
+        self.dir = SimDirectory::new(&self.plan, self.has_joined);
+        (self.unheld, self.has_spoiled_log) = (RaftIndex(0), false);
+        self.look_at_disks();
     }
 
-    pub(super) fn start(&mut self, now: Tick, seed: u64) {
-        self.plan.node.seed = seed;
-        (self.is_paused, self.is_stalled, self.clock.is_frozen) = (false, false, false);
-        let now = self.clock.read(now);
-        let machine = Machine::boot(&self.plan, &self.disk, &self.pages, self.is_used, now);
-        self.machine =
-            Some(machine.unwrap_or_else(|refused| panic!("a start was refused: {refused}")));
+    /// Runs from what is `stored`. Clients have seen the revision `seen` by now.
+    pub(super) fn start(&mut self, now: Tick, seed: u64, seen: Revision) {
+        (self.plan.node.seed, self.plan.node.peer_urls) = (seed, vec![self.address.clone()]);
+        // Flags do not say where the others serve clients.
+        let (own, founders) = (self.id(), &mut self.plan.node.founders);
+        *founders = Members::founding(founders.iter().map(|(id, member)| {
+            let client_urls = if id == own { member.client_urls.clone() } else { Vec::new() };
+            (id, Member { client_urls, ..member.clone() })
+        }));
+        self.resume();
+        let (now, boot) = (self.clock.read(now), self.stored.take().expect("a plan"));
+        self.store = boot.store;
+        self.machine = Some(Machine::start(&self.plan, *boot, now));
         self.life += 1;
         self.post = CoreMail::default();
         self.stepping.fill(false);
         self.waking.fill(None);
         self.parked.clear();
-        self.observed = 0;
+        self.marks.clear();
+        self.log_reads.clear();
         self.replies.clear();
-        (self.stored, self.told) = (None, Arc::default());
+        (self.observed, self.owed, self.told) = (0, Some(seen), Arc::default());
+    }
+
+    /// It and its disks go on.
+    pub(super) fn resume(&mut self) {
+        (self.is_paused, self.clock.is_frozen) = (false, false);
+        (self.is_log_stalled, self.are_pages_stalled) = (false, false);
+    }
+
+    fn handshake<T>(&self, look: impl FnOnce(Handshake<'_>) -> T) -> T {
+        let Member { name, peer_urls, client_urls, .. } =
+            super::member_at(self.id(), &self.address);
+        let (cluster, from, life) = (super::CLUSTER, self.id(), self.life.into());
+        let fixed = Hello { cluster, from, life, name, peer_urls, client_urls, ..Hello::default() };
+        let own = self.log().map(Replica::introduction).unwrap_or_default();
+        look(Handshake { fixed: &fixed, own, members: &self.told })
     }
 
     /// What it says of itself.
-    pub(super) fn greeting(&self) -> Greeting {
-        Greeting {
-            member: self.id(),
-            life: self.life.into(),
-            name: String::new(),
-            client_urls: Vec::new(),
-            has_entries: self.last_index() > RaftIndex(0),
-        }
+    pub(super) fn hello(&self, to: u64) -> Hello {
+        self.handshake(|handshake| handshake.hello(to))
+    }
+
+    /// Its verdict on a member that calls, and its answer.
+    pub(super) fn answer(&self, theirs: &Hello) -> (Verdict, Hello) {
+        self.handshake(|handshake| {
+            let verdict = handshake.judge_caller(theirs);
+            let answer = handshake.answer(theirs, &verdict);
+            (verdict, answer)
+        })
+    }
+
+    /// Its verdict on the answer of a member that it has called.
+    pub(super) fn judge(&self, expected: u64, theirs: &Hello) -> Verdict {
+        self.handshake(|handshake| handshake.judge(expected, theirs))
     }
 
     pub(super) fn last_index(&self) -> RaftIndex {
-        let stored = self.stored.as_ref().map(|log| log.last().index);
+        let stored = self.stored.as_ref().map(|boot| boot.recovered.last().index);
         self.log().map(Replica::last_index).or(stored).unwrap_or_default()
+    }
+
+    /// The last entry that it has and knows to be committed.
+    pub(super) fn committed(&self) -> RaftIndex {
+        let stored = self.stored.as_ref().map(|boot| boot.recovered.hard_state.commit);
+        self.log().map(Replica::durable_commit).or(stored).unwrap_or_default()
+    }
+
+    /// Entries that it has read from its log's files in this life.
+    pub(super) fn entries_from_files(&self) -> u64 {
+        self.log().map_or(0, |log| log.metrics().entries_from_files.value())
+    }
+
+    /// Whether it has forgotten nothing.
+    fn has_its_log(&self) -> bool {
+        let is_intact = self.stored.as_ref().is_none_or(|boot| boot.log_damage.is_none());
+        let is_admitted = self.log().is_none_or(|log| !log.is_unadmitted());
+        self.dir.is_used
+            && !self.dir.is_foreign
+            && self.dir.marks.loss == Loss::None
+            && is_intact
+            && is_admitted
+            && !self.marks.iter().any(|mark| matches!(mark, Mark::Loss(_)) && self.runs())
+    }
+
+    /// Whether it has a log that it can vouch for, and holds all of it that others need.
+    pub(super) fn keeps_log(&self) -> bool {
+        self.has_its_log()
+            && !self.is_full
+            && !self.has_spoiled_log
+            && self.plan.node.log_retention_bytes > 1 << 30
     }
 
     /// Whether it has a store and a log that it can vouch for, or has left.
     pub(super) fn is_whole(&self) -> bool {
-        let has_served = self.is_used || self.log().is_some_and(|log| log.awaited().is_none());
-        self.has_left || has_served && !self.is_behind && !self.plan.is_lost
+        self.has_left
+            || self.has_its_log() && self.store == StoreState::Whole && !self.dir.has_latent_damage
+    }
+
+    /// Whether clients of the cluster may call it.
+    pub(super) fn takes_calls(&self) -> bool {
+        self.runs() && self.store == StoreState::Whole && !self.dir.is_foreign
     }
 
     pub(super) fn runs(&self) -> bool {
@@ -198,6 +304,7 @@ impl SimMember {
     /// Whether it serves, has applied an entry, and holds nothing for any call.
     pub(super) fn rests_at(&self, index: RaftIndex) -> bool {
         self.log().is_some_and(|log| log.awaited().is_none())
+            && !self.dir.has_latent_damage
             && self.machine.as_ref().is_some_and(|machine| {
                 machine.shared.visible_index() == index && machine.held().is_empty()
             })
@@ -212,27 +319,54 @@ impl SimMember {
 
     /// Whether its disk has an entry, or a checkpoint that covers it.
     pub(super) fn stores(&self, index: RaftIndex, term: Term) -> bool {
-        if let Some(log) = &self.stored {
-            let mut points = log.points();
-            return index <= log.base().index
-                || points.any(|at| (at.index, at.term) == (index, term));
+        if let Some(boot) = &self.stored {
+            let mut points = boot.recovered.points();
+            return index <= boot.covered || points.any(|at| (at.index, at.term) == (index, term));
         }
-        let Some((machine, log)) = self.machine.as_ref().zip(self.log()) else { return false };
-        log.stored_term(index).map_or(index <= machine.shared.visible_index(), |own| own == term)
+        let Some(log) = self.log() else { return false };
+        log.stored_term(index).map_or(index <= log.durable_commit(), |own| own == term)
     }
 
     pub(super) fn step(&mut self, core: CoreId, now: Tick) -> Again {
         self.stepping[usize::from(core.0)] = false;
         let now = self.clock.read(now);
         let again = self.running().step(core, now);
-        assert_eq!(self.running().halted, None, "a member halts without a fault of its disk");
         for (_, call, reply) in std::mem::take(&mut self.running().replies) {
             self.replies.insert(call, reply);
         }
-        if let Some(is_lost) = self.running().first_outbox().is_lost.take() {
-            self.plan.is_lost = is_lost;
+        let (machine, log) = self.machine.as_ref().zip(self.log()).expect("it runs");
+        assert!(
+            log.has_store() || machine.pages.is_empty(),
+            "a member without a store writes pages"
+        );
+        let (revision, serves) = (machine.shared.visible_revision(), log.awaited().is_none());
+        self.unheld = log.unheld();
+        if let Some(owed) = self.owed.take_if(|_| serves) {
+            assert!(
+                revision >= owed || self.dir.is_foreign,
+                "a member serves before it has caught up"
+            );
+            self.dir.is_used = true;
         }
         again
+    }
+
+    pub(super) fn mark_done(&mut self) -> CoreId {
+        let mark = self.marks.pop_front().expect("a mark under way");
+        self.dir.save(&mark, self.plan.node.member);
+        let mail = Mail::Orderer(ToOrderer::Marked(Box::new(mark), Ok(())));
+        self.running().give(CoreId(0), Input::Mail(CoreId(0), mail));
+        CoreId(0)
+    }
+
+    pub(super) fn log_read_done(&mut self) -> CoreId {
+        let read = self.log_reads.pop_front().expect("a read under way");
+        let spans = read.spans.iter();
+        let bytes = spans
+            .map(|span| self.dir.log.read(span.segment, span.offset, span.len as usize))
+            .collect();
+        self.running().give(CoreId(0), Input::LogRead(read, bytes));
+        CoreId(0)
     }
 
     /// The next batch that it has committed.
@@ -254,23 +388,23 @@ impl SimMember {
     pub(super) fn begin_disk(&mut self) -> Vec<Token> {
         let ops = std::mem::take(&mut self.running().disk);
         let tokens = ops.iter().map(|op| op.token).collect();
-        ops.into_iter().for_each(|op| self.disk.begin(op));
+        ops.into_iter().for_each(|op| self.dir.log.begin(op));
         tokens
     }
 
     pub(super) fn begin_pages(&mut self) -> Vec<(ShardId, Token)> {
         let ops = std::mem::take(&mut self.running().pages);
         let tokens = ops.iter().map(|(shard, op)| (*shard, op.token)).collect();
-        ops.into_iter().for_each(|(shard, op)| self.pages.begin(shard, op));
+        ops.into_iter().for_each(|(shard, op)| self.dir.pages.begin(shard, op));
         tokens
     }
 
     pub(super) fn disk_done(&mut self, token: Token, prng: &mut Prng) -> CoreId {
-        let result = if self.is_full && self.disk.takes_space(token) {
-            self.disk.fail(token, prng);
+        let result = if (self.is_full || self.is_log_full) && self.dir.log.takes_space(token) {
+            self.dir.log.fail(token, prng);
             Err(DiskFault::NoSpace)
         } else {
-            self.disk.finish(token);
+            self.dir.log.finish(token);
             Ok(())
         };
         self.running().give(CoreId(0), Input::Disk(token.0, result));
@@ -278,9 +412,9 @@ impl SimMember {
     }
 
     pub(super) fn page_done(&mut self, shard: ShardId, token: Token, prng: &mut Prng) -> CoreId {
-        let input = match self.is_full && self.pages.is_page_write(shard, token) {
-            true => self.pages.fail(shard, token, DiskFault::NoSpace, prng),
-            false => self.pages.finish(shard, token),
+        let input = match self.is_full && self.dir.pages.is_page_write(shard, token) {
+            true => self.dir.pages.fail(shard, token, DiskFault::NoSpace, prng),
+            false => self.dir.pages.finish(shard, token),
         };
         let core = self.running().topology.home(shard);
         self.running().give(core, input);

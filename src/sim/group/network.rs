@@ -19,6 +19,8 @@ const RELEASE_NS: u64 = 50_000;
 pub(super) struct Network {
     /// Frames under way, each with the time of its arrival.
     frames: BTreeMap<Route, VecDeque<(Tick, BytesMut)>>,
+    /// Pairs that have shaken hands in their present lives, each in both orders.
+    pub(super) linked: BTreeSet<(usize, usize)>,
     /// Directions without a connection.
     pub(super) cuts: BTreeSet<(usize, usize)>,
     /// Connections on which nothing arrives for now. Neither side notices.
@@ -28,7 +30,8 @@ pub(super) struct Network {
 impl Network {
     /// Sends a message. When it arrives; `None`: it is lost.
     pub(super) fn send(&mut self, route: Route, message: PeerMessage, due: Tick) -> Option<Tick> {
-        if self.cuts.contains(&(route.0, route.1)) {
+        let pair = (route.0, route.1);
+        if self.cuts.contains(&pair) || !self.linked.contains(&pair) {
             return None;
         }
         let (frames, mut frame) = (self.frames.entry(route).or_default(), BytesMut::new());
@@ -59,6 +62,12 @@ impl Network {
             now
         };
         self.frames.entry(route).or_default().iter_mut().map(arrive).collect()
+    }
+
+    /// Ends the connections between some senders and receivers.
+    pub(super) fn unlink(&mut self, is_ended: impl Fn(usize, usize) -> bool) {
+        self.linked.retain(|(from, to)| !is_ended(*from, *to));
+        self.lose(is_ended);
     }
 
     /// Loses what is under way between some senders and receivers.

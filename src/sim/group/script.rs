@@ -7,6 +7,7 @@ use super::faults::Relief;
 use super::{Group, GroupEvent, GroupReport, MS, founders};
 use crate::base::prng::Prng;
 use crate::base::{RaftIndex, Revision};
+use crate::node::Damage;
 use crate::peers::Channel;
 use crate::sim::disk::CrashKind;
 use crate::sim::machine::MachinePlan;
@@ -17,7 +18,7 @@ use crate::wire::call::{CallId, MemberRequest, Reply, Request};
 const PATIENCE_MS: u64 = 20_000;
 
 /// A group without faults and clients of its own. Members are named by their places, from 0 on.
-pub struct Script(Group);
+pub struct Script(pub(super) Group);
 
 impl std::fmt::Debug for Script {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -35,13 +36,19 @@ impl Script {
     /// The same with a change to the plan of each member.
     #[must_use]
     pub fn planned(count: u64, change: fn(&mut MachinePlan)) -> Script {
-        let mut prng = Prng::new(count);
-        let mut plans = founders(count, &mut prng);
-        plans.iter_mut().for_each(change);
-        let mut script = Script(Group::new(plans, prng));
+        let mut script = Script::unstarted(count, change);
         script.settle();
         script.move_leader(0);
         script
+    }
+
+    /// So many founders, of which none runs yet.
+    #[must_use]
+    pub fn unstarted(count: u64, change: fn(&mut MachinePlan)) -> Script {
+        let mut prng = Prng::new(count);
+        let mut plans = founders(count, &mut prng);
+        plans.iter_mut().for_each(change);
+        Script(Group::new(plans, prng))
     }
 
     /// Ends all faults, and waits until all members have the same store.
@@ -53,7 +60,7 @@ impl Script {
     /// Lets time pass.
     pub fn run(&mut self, ms: u64) {
         // The clock stands at the last event, so the time ends with one that does nothing.
-        self.0.clock.after_ns(ms * MS, GroupEvent::Fault);
+        self.0.clock.after_ns(ms * MS, GroupEvent::Nothing);
         self.0.turn_until(ms, |_| false);
     }
 
@@ -151,7 +158,7 @@ impl Script {
 
     /// No operation of a member's disk ends.
     pub fn stall_disk(&mut self, at: usize) {
-        self.0.members[at].is_stalled = true;
+        (self.0.members[at].is_log_stalled, self.0.members[at].are_pages_stalled) = (true, true);
     }
 
     /// A member and its disk go on.
@@ -166,7 +173,7 @@ impl Script {
 
     /// A member's process ends. Of log writes under way only the first sector is written.
     pub fn kill(&mut self, at: usize) {
-        self.0.members[at].disk.tear();
+        self.0.members[at].dir.log.tear();
         self.0.crash(at, CrashKind::Killed);
     }
 
@@ -179,7 +186,7 @@ impl Script {
     /// A member finds a damaged page, and starts again to copy a store.
     pub fn damage(&mut self, at: usize) {
         self.kill(at);
-        self.0.members[at].is_behind = true;
+        self.0.members[at].dir.marks.damage = Some(Damage::default());
         self.start(at);
     }
 

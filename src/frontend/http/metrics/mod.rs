@@ -98,6 +98,14 @@ pub struct GroupSample {
     pub refused_promotions: Vec<(&'static str, u64)>,
     /// Whether this member's disk is full.
     pub is_disk_full: bool,
+    /// Whether this member cannot apply what the cluster commits.
+    pub is_lagging: bool,
+    /// Times that it gave up its lead because it made no progress.
+    pub stalled_leads: u64,
+    /// Bytes of log that only other members need.
+    pub held_log_bytes: u64,
+    /// Entries that it has read from the log's files for other members.
+    pub entries_from_files: u64,
     /// Time from committed to visible, by kind of operation.
     pub applies: Vec<(&'static str, Buckets)>,
     /// Operations for which that took long.

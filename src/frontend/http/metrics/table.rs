@@ -63,7 +63,7 @@ const fn empty_ms<const N: usize, const FIRST_MS: u64>(
 use From::{Count, Empty, Real, Signed, Truth};
 
 #[rustfmt::skip]
-const FAMILIES: [Family; 90] = [
+const FAMILIES: [Family; 94] = [
     gauge("etcd_server_has_leader", Truth(|s| s.group.has_leader),
         "Whether a leader is known: 1 or 0."),
     gauge("etcd_server_is_leader", Truth(|s| s.group.is_leader),
@@ -185,6 +185,14 @@ const FAMILIES: [Family; 90] = [
         "Connections closed because the client flooded them."),
     gauge("ringbolt_disk_full", Truth(|s| Some(s.group.is_disk_full)),
         "1 while the log or a checkpoint finds no space."),
+    gauge("ringbolt_lagging", Truth(|s| Some(s.group.is_lagging)),
+        "1 while this member cannot apply what the cluster commits, and sends clients away."),
+    counter("ringbolt_leader_stalls_total", |s| Some(s.group.stalled_leads),
+        "Times that this member gave up its lead because its disk or links made no progress."),
+    gauge("ringbolt_log_held_bytes", Count(|s| Some(s.group.held_log_bytes)),
+        "Bytes of log on disk that only other members need."),
+    counter("ringbolt_log_entries_read_total", |s| Some(s.group.entries_from_files),
+        "Entries that this leader has read from the log's files for members that lag."),
     counter("etcd_server_heartbeat_send_failures_total", |s| Some(s.group.late_heartbeats),
         "Heartbeats that the leader sent more than two intervals late."),
     counter("etcd_server_slow_apply_total", slow,

@@ -13,30 +13,55 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::PathBuf;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use prost::Message as _;
 
 use super::identity::{Copied, Identity};
-use super::marks::BEHIND;
-use super::{DataDir, Folders, make_folder, random, sync_folder};
+use super::marks::DAMAGED;
+use super::{DataDir, Folders, make_folder, page_files, random, sync_folder};
 use crate::base::ShardId;
 use crate::base::limits::SHARDS_MAX;
-use crate::shard::pages::FileId;
+use crate::node::StoreCopy;
+use crate::node::copy::DiskSpace;
+use crate::shard::pages::{FileId, HEAD_BYTES, Superblock};
 
 const PREFIX: &str = "copy-";
 const SHARDS: &str = "ringbolt/shards";
+const SWITCH: &str = "switch";
 
-/// The store of a copy that has begun.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CopiedStore {
-    /// Its id.
-    pub id: u128,
-    /// Its shards.
-    pub shards: u16,
-    /// Seed of the hash that gives keys to shards.
-    pub key_hash_seed: u64,
-    /// Names the snapshot that its cluster was restored from; 0: none.
-    pub birth: u64,
+/// The file `switch`: a [`StoreCopy`] on its way through a restart in place.
+#[derive(Clone, PartialEq, prost::Message)]
+struct SwitchFile {
+    #[prost(fixed64, tag = "1")]
+    source: u64,
+    #[prost(bytes = "vec", repeated, tag = "2")]
+    superblocks: Vec<Vec<u8>>,
+    #[prost(uint64, tag = "3")]
+    bytes: u64,
+    #[prost(uint64, optional, tag = "4")]
+    fetched: Option<u64>,
+}
+
+/// Leaves a copy to the start that follows.
+///
+/// # Errors
+/// The file cannot be written.
+pub fn mark_switch(root: &Path, copy: &StoreCopy) -> Result<(), String> {
+    let superblocks = copy.superblocks.iter().map(|one| one.encode().to_vec()).collect();
+    let StoreCopy { source, bytes, fetched, .. } = *copy;
+    let file = SwitchFile { source, superblocks, bytes, fetched };
+    Folders::new(root).write_atomically("ringbolt", SWITCH, &file.encode_to_vec())
+}
+
+/// Removes a copy that has begun.
+///
+/// # Errors
+/// Its folder cannot be removed.
+pub fn discard_copy(root: &Path) -> Result<(), String> {
+    let folders = Folders::new(root);
+    folders.copies()?.iter().try_for_each(|name| folders.remove(&format!("ringbolt/{name}")))
 }
 
 /// A folder for page files that are on their way.
@@ -47,6 +72,39 @@ pub struct CopyFolder {
 }
 
 impl CopyFolder {
+    /// Finds the folder of a copy that has begun in a data directory, or makes one.
+    ///
+    /// # Errors
+    /// Whatever the file system says.
+    pub fn open(root: &Path) -> io::Result<CopyFolder> {
+        let folders = Folders::new(root);
+        let number_of = |name: &String| u64::from_str_radix(name.strip_prefix(PREFIX)?, 16).ok();
+        let new = random().map_err(io::Error::other)?;
+        let new = u64::from_le_bytes(new[..8].try_into().expect("eight bytes"));
+        let number =
+            folders.copies().map_err(io::Error::other)?.iter().find_map(number_of).unwrap_or(new);
+        let path = folders.at(&format!("ringbolt/{PREFIX}{number:016x}"));
+        make_folder(&path).map(|()| CopyFolder { number, path })
+    }
+
+    /// The space of its disk.
+    ///
+    /// # Errors
+    /// Whatever the file system says.
+    pub fn room(&self) -> io::Result<DiskSpace> {
+        let taken = |folder: &Path| {
+            let bytes = |entry: io::Result<fs::DirEntry>| Ok(entry?.metadata()?.blocks() * 512);
+            fs::read_dir(folder)?.map(bytes).sum::<io::Result<u64>>()
+        };
+        let disk = nix::sys::statvfs::statvfs(&self.path)?;
+        let free = disk.blocks_available().saturating_mul(disk.fragment_size());
+        Ok(DiskSpace {
+            free,
+            own: taken(&self.path.with_file_name("shards"))?,
+            copied: taken(&self.path)?,
+        })
+    }
+
     /// Opens a shard's page file past the page cache, with what an earlier attempt has left in it.
     ///
     /// # Errors
@@ -60,65 +118,75 @@ impl CopyFolder {
 }
 
 impl DataDir {
-    /// Finds the folder of a copy that has begun, or makes one.
+    /// Takes the copy that the run before has left, and removes its file.
     ///
     /// # Errors
-    /// A sentence.
-    pub fn begin_copy(&self) -> Result<CopyFolder, String> {
-        let folders = Folders::new(&self.root);
-        let number_of = |name: &String| u64::from_str_radix(name.strip_prefix(PREFIX)?, 16).ok();
-        let new = u64::from_le_bytes(random()?[..8].try_into().expect("eight bytes"));
-        let number = folders.names("ringbolt")?.iter().find_map(number_of).unwrap_or(new);
-        let tail = format!("ringbolt/{PREFIX}{number:016x}");
-        let path = folders.at(&tail);
-        make_folder(&path).map_err(|why| folders.failed("make", &tail, &why))?;
-        Ok(CopyFolder { number, path })
+    /// The file cannot be removed.
+    pub fn take_switch(&self) -> Result<Option<StoreCopy>, String> {
+        let bytes = fs::read(self.scratch().join(SWITCH)).ok();
+        Folders::new(&self.root).set_mark(SWITCH, None)?;
+        Ok(bytes.and_then(|bytes| {
+            let SwitchFile { source, superblocks, bytes, fetched } =
+                SwitchFile::decode(&bytes[..]).ok()?;
+            let superblocks = superblocks.iter().map(|unit| Superblock::decode(unit));
+            let superblocks =
+                superblocks.collect::<Option<Vec<_>>>().filter(|all| !all.is_empty())?;
+            Some(StoreCopy { source, superblocks, bytes, fetched })
+        }))
     }
 
-    /// Makes a copy, whose files are durable, the store of this member.
+    /// Gives the copied files these superblocks, and makes them the store of this member.
     ///
     /// # Errors
-    /// A sentence. Whichever store is there then, it is whole.
-    pub fn adopt_copy(&mut self, copy: &CopyFolder, store: CopiedStore) -> Result<(), String> {
+    /// The disk fails. Whichever store is there then, it is whole.
+    pub fn adopt_copy(&mut self, superblocks: &[Superblock]) -> Result<(), String> {
         let folders = Folders::new(&self.root);
-        let unnamed = |why| folders.failed("make durable", "ringbolt", &why);
-        // An earlier attempt may have copied a store with more shards.
-        let more = (store.shards..SHARDS_MAX)
-            .map(|shard| copy.path.join(FileId(ShardId(shard)).file_name()));
-        more.filter(|path| path.exists()).try_for_each(fs::remove_file).map_err(unnamed)?;
-        sync_folder(&copy.path).map_err(unnamed)?;
+        let failed = |why| folders.failed("complete the copy in", "ringbolt", &why);
+        let copy = CopyFolder::open(&self.root).map_err(failed)?;
+        let path = |shard| copy.path.join(FileId(shard).file_name());
+        for superblock in superblocks {
+            let file = File::options().write(true).open(path(superblock.identity.shard));
+            let head = superblock.head();
+            file.and_then(|file| file.write_all_at(&head, 0).and_then(|()| file.sync_all()))
+                .map_err(failed)?;
+        }
+        let store = superblocks[0].identity;
+        // An earlier pass may have copied a store with more shards.
+        let more = (store.shards..SHARDS_MAX).map(|shard| path(ShardId(shard)));
+        more.filter(|path| path.exists()).try_for_each(fs::remove_file).map_err(failed)?;
+        sync_folder(&copy.path).map_err(failed)?;
+        // The log after the copy lacks the changes of members that the copy covers.
+        folders.forget_roster_index()?;
         let mut identity = self.identity.clone();
-        identity.copied = Some(Copied { number: copy.number, store: store.id });
-        identity.key_hash_seed = store.key_hash_seed;
+        identity.copied = Some(Copied { number: copy.number, store: store.data_dir });
+        identity.key_hash_seed = store.hash_seed;
         identity.member.shards = store.shards;
-        identity.birth = store.birth;
         folders.write_atomically("ringbolt", "identity", identity.text().as_bytes())?;
         self.identity = identity;
         folders.settle_copy(&self.identity, &mut Vec::new())
     }
 
-    /// Removes a copy that has begun.
+    /// Gives up the member's own pages to make room for a copy. The superblocks stay, since they
+    /// say where the log begins.
     ///
     /// # Errors
-    /// A sentence.
-    pub fn discard_copy(&self) -> Result<(), String> {
+    /// A file cannot be cut.
+    pub fn cut_pages(&self) -> Result<(), String> {
         let folders = Folders::new(&self.root);
-        let names = folders.names("ringbolt")?;
-        let mut copies = names.iter().filter(|name| name.starts_with(PREFIX));
-        copies.try_for_each(|name| folders.remove(&format!("ringbolt/{name}")))
-    }
-
-    /// The member goes on with the store that it has, and copies none.
-    ///
-    /// # Errors
-    /// A sentence.
-    pub fn keep_store(&self) -> Result<(), String> {
-        self.discard_copy()?;
-        Folders::new(&self.root).set_mark(BEHIND, false)
+        page_files(SHARDS, self.identity.member.shards).iter().try_for_each(|tail| {
+            let file = File::options().write(true).open(folders.at(tail));
+            file.and_then(|file| file.set_len(HEAD_BYTES as u64).and_then(|()| file.sync_all()))
+                .map_err(|why| folders.failed("cut", tail, &why))
+        })
     }
 }
 
 impl Folders<'_> {
+    /// The folders of copies.
+    pub(super) fn copies(&self) -> Result<Vec<String>, String> {
+        Ok(self.names("ringbolt")?.into_iter().filter(|name| name.starts_with(PREFIX)).collect())
+    }
+
     /// Moves the copy that the identity names to its place, and notes it.
     pub(super) fn settle_copy(
         &self,
@@ -128,7 +196,7 @@ impl Folders<'_> {
         let Some(Copied { number, .. }) = identity.copied else { return Ok(()) };
         let new = format!("ringbolt/{PREFIX}{number:016x}");
         if self.at(&new).exists() {
-            self.set_mark(BEHIND, false)?;
+            self.set_mark(DAMAGED, None)?;
             self.remove(SHARDS)?;
             let moved = fs::rename(self.at(&new), self.at(SHARDS));
             let moved = moved.and_then(|()| sync_folder(&self.at("ringbolt")));
@@ -141,18 +209,18 @@ impl Folders<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
-    use super::super::mark_behind;
+    use super::super::mark_damaged;
     use super::super::tests::{Scratch, member};
     use super::*;
+    use crate::node::Damage;
+    use crate::shard::pages::FileIdentity;
 
     fn open(root: &Path) -> Result<DataDir, String> {
         DataDir::open(root, || Ok(member()))
     }
 
     fn copy(dir: &DataDir) -> CopyFolder {
-        let copy = dir.begin_copy().expect("a folder");
+        let copy = CopyFolder::open(&dir.root).expect("a folder");
         fs::write(copy.path.join("0.pages"), vec![7; 20_000]).expect("a page file");
         copy
     }
@@ -161,13 +229,28 @@ mod tests {
     fn a_copy_takes_the_place_of_the_store() {
         let scratch = Scratch::new("copied");
         let mut dir = open(&scratch.data()).expect("a new directory");
-        mark_behind(&dir.root).expect("a mark");
-        assert!(dir.is_behind());
-        let store = CopiedStore { id: 99, shards: 1, key_hash_seed: 5, birth: 3 };
+        mark_damaged(&dir.root, Damage::default()).expect("a mark");
+        assert!(dir.marks(0).damage.is_some());
+        let store = FileIdentity {
+            data_dir: 99,
+            cluster: 1,
+            member: 1,
+            shard: ShardId(0),
+            shards: 1,
+            hash_seed: 5,
+        };
+        let superblock = Superblock { sequence: 1, ..Superblock::fresh(store) };
         let copied = copy(&dir);
-        dir.adopt_copy(&copied, store).expect("a store");
-        assert!(!dir.is_behind() && !copied.path.exists());
-        assert_eq!(fs::read(dir.shards().join("0.pages")).expect("the copy"), vec![7; 20_000]);
+        let finished =
+            StoreCopy { source: 2, superblocks: vec![superblock], bytes: 9, fetched: Some(8) };
+        mark_switch(&dir.root, &finished).expect("a mark");
+        assert_eq!([dir.take_switch(), dir.take_switch()], [Ok(Some(finished)), Ok(None)]);
+        dir.adopt_copy(&[superblock]).expect("a store");
+        assert!(dir.marks(0).damage.is_none() && !copied.path.exists());
+        assert_eq!(
+            fs::read(dir.shards().join("0.pages")).expect("the copy"),
+            [superblock.head(), vec![7; 20_000 - HEAD_BYTES]].concat()
+        );
         let identity = dir.identity.clone();
         drop(dir);
         let again = open(&scratch.data()).expect("the same store");
@@ -181,7 +264,7 @@ mod tests {
         for steps in 0..=4 {
             let scratch = Scratch::new(&format!("copy-cut-{steps}"));
             let dir = open(&scratch.data()).expect("a new directory");
-            mark_behind(&dir.root).expect("a mark");
+            mark_damaged(&dir.root, Damage::default()).expect("a mark");
             let (copied, folders, mut identity) =
                 (copy(&dir), Folders::new(&dir.root), dir.identity.clone());
             identity.copied = Some(Copied { number: copied.number, store: 99 });
@@ -189,7 +272,7 @@ mod tests {
             let text = identity.text();
             let switch: [&dyn Fn() -> bool; 4] = [
                 &|| folders.write_atomically("ringbolt", "identity", text.as_bytes()).is_ok(),
-                &|| folders.set_mark(BEHIND, false).is_ok(),
+                &|| folders.set_mark(DAMAGED, None).is_ok(),
                 &|| fs::remove_file(dir.shards().join("0.pages")).is_ok(),
                 &|| folders.remove(SHARDS).is_ok(),
             ];
@@ -198,8 +281,12 @@ mod tests {
 
             let dir = open(&scratch.data()).expect("the old store or the new one");
             let is_new = fs::read(dir.shards().join("0.pages")).expect("a store")[0] == 7;
-            assert_eq!((is_new, dir.is_behind()), (steps > 0, steps == 0), "after {steps} steps");
-            let goes_on = dir.begin_copy().expect("a folder").number == copied.number;
+            assert_eq!(
+                (is_new, dir.marks(0).damage.is_some()),
+                (steps > 0, steps == 0),
+                "after {steps} steps"
+            );
+            let goes_on = CopyFolder::open(&dir.root).expect("a folder").number == copied.number;
             assert_eq!(goes_on, !is_new);
         }
     }

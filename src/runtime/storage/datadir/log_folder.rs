@@ -6,9 +6,35 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use super::{Folders, failed, filesystem, make_folder, sync_folder};
+use super::{DataDir, Folders, Identity, failed, filesystem, make_folder, sync_folder};
 
 const LOG: &str = "ringbolt/wal";
+/// The file in that folder which names the data directory of the log.
+pub(super) const LOG_ID: &str = "log-id";
+
+fn log_id(identity: &Identity) -> String {
+    format!("{:032x}\n", identity.data_dir_id)
+}
+
+impl DataDir {
+    /// Whether the log's folder says that it is this member's. Earlier releases write no such file.
+    pub(super) fn owns_log(&self) -> bool {
+        fs::read_to_string(self.wal().join(LOG_ID)).is_ok_and(|id| id == log_id(&self.identity))
+    }
+
+    /// Notes in the log's folder that it is this member's. A start can then tell a damaged log from
+    /// a disk that is not mounted.
+    pub fn claim_log(&self) {
+        if !self.owns_log() {
+            // Without the file a start only refuses more, so a full disk does not end this one.
+            let _ = Folders::new(&self.root).write_atomically(
+                LOG,
+                LOG_ID,
+                log_id(&self.identity).as_bytes(),
+            );
+        }
+    }
+}
 
 /// Where a data directory and its log lie.
 #[derive(Clone, Copy, Debug)]
@@ -39,7 +65,8 @@ impl Folders<'_> {
         let entries = fs::read_dir(&wal_dir).map_err(|why| failed("list", &wal_dir, &why))?;
         if entries.flatten().any(|entry| entry.file_name() != "lost+found") {
             return Err(format!(
-                "--wal-dir {} is not empty: name a folder that is empty or not there yet",
+                "--wal-dir {} is not empty: name a folder that is empty or not there yet; a new \
+                 data directory cannot use the log of an old one",
                 wal_dir.display()
             ));
         }
@@ -51,6 +78,20 @@ impl Folders<'_> {
     /// Refuses a filesystem that the log cannot be written to, before anything is made.
     pub(super) fn refuse_unfit_log(&self) -> Result<(), String> {
         self.wal_dir.map_or(Ok(()), filesystem::refuse_unfit)
+    }
+
+    /// Refuses the log of another data directory.
+    pub(super) fn refuse_foreign_log(&self, identity: &Identity) -> Result<(), String> {
+        let found = fs::read_to_string(self.at(LOG).join(LOG_ID)).unwrap_or_default();
+        let is_id = u128::from_str_radix(found.trim_end(), 16).is_ok();
+        if !is_id || found == log_id(identity) {
+            return Ok(());
+        }
+        Err(format!(
+            "{} holds the log of another data directory, as its file {LOG_ID} says: mount this \
+             member's disk of --wal-dir; nothing was changed",
+            self.at(LOG).display()
+        ))
     }
 
     /// Refuses a `--wal-dir` that is not where the log lies. Without the flag the link names it.

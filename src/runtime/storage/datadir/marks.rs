@@ -1,141 +1,198 @@
-//! Small files that say what a member of a cluster has to do at its next start.
+//! Small files that say what a member of a cluster knows besides its log and its pages.
+//!
+//! ```text
+//! lost     empty, or `admitted <term> <index>` with the barrier entry
+//! behind   `damaged`, and the shard and the reference of the page if one page is to blame
+//! repairs  a line for each repair: seconds since 1970
+//! peers    `<id> <peer URLs>` for each other voter; `history <id>`; `member <record>` for each
+//!          member; `as-of <index> <CRC-32C of the member lines>`
+//! ```
+//!
+//! Earlier releases look only whether `lost` and `behind` exist. They read the first kind of line
+//! in `peers`, and drop the others at their start. So those lines are never out of date.
 
-use std::collections::BTreeMap;
+use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 
 use super::{DataDir, Folders, sync_folder};
-use crate::base::members::{MemberRole, Members};
-use crate::shard::wal::SegmentId;
+use crate::base::members::{Member, MemberChange, MemberRole, Members};
+use crate::base::{RaftIndex, ShardId, Term};
+use crate::node::{Damage, Loss, Mark, Marks, Roster};
+use crate::shard::pages::PageRef;
 
-/// Exists while the member has to copy a store.
-pub(super) const BEHIND: &str = "behind";
-/// Exists while the member may have forgotten what it acknowledged.
-const LOST: &str = "lost";
-/// The other voters: a line of ID and peer URLs for each. A damaged store cannot name them.
-const PEERS: &str = "peers";
-/// When damage was found, in seconds since 1970: a line for each time.
+pub(super) const DAMAGED: &str = "behind";
+pub(super) const LOST: &str = "lost";
+pub(super) const PEERS: &str = "peers";
 const REPAIRS: &str = "repairs";
 
-/// Repairs within a day. With more damage than that, the member stops.
-const REPAIRS_MAX: usize = 3;
 const DAY_S: u64 = 86_400;
+/// Bytes of the key in a member's record.
+const MEMBER_KEY_BYTES: usize = 9;
 
-/// Notes, durably, that the member in this directory has to copy a store before it goes on.
+/// Makes a mark of the member `own` durable. `now_s` counts from 1970.
 ///
 /// # Errors
-/// A sentence.
-pub fn mark_behind(root: &Path) -> Result<(), String> {
-    Folders::new(root).set_mark(BEHIND, true)
-}
-
-/// The same because its own store is damaged.
-///
-/// # Errors
-/// A sentence, also if the store was damaged too often.
-pub fn mark_damaged(root: &Path, now_s: u64) -> Result<(), String> {
+/// The file cannot be written.
+pub fn save_mark(root: &Path, own: u64, mark: &Mark, now_s: u64) -> Result<(), String> {
     let folders = Folders::new(root);
-    let before = folders.read_mark(REPAIRS).unwrap_or_default();
-    let is_recent = |line: &&str| line.parse().is_ok_and(|at: u64| at.abs_diff(now_s) < DAY_S);
-    let recent: Vec<&str> = before.lines().filter(is_recent).collect();
-    if recent.len() >= REPAIRS_MAX {
-        return Err(format!(
-            "the store was repaired {REPAIRS_MAX} times within a day and is damaged again: replace \
-             the disk, or remove {}/ringbolt/{REPAIRS} to repair it once more",
-            root.display()
-        ));
+    match mark {
+        Mark::Loss(Loss::None) => folders.set_mark(LOST, None),
+        Mark::Loss(Loss::Unadmitted) => folders.set_mark(LOST, Some("")),
+        Mark::Loss(Loss::Admitted(term, index)) => {
+            folders.set_mark(LOST, Some(&format!("admitted {} {}\n", term.0, index.0)))
+        }
+        Mark::Roster(roster) => {
+            let saved = folders.set_mark(PEERS, Some(&roster_text(roster, own)));
+            // A file that misses a change must not say who votes. A full disk still allows this.
+            saved.inspect_err(|_| drop(folders.forget_roster_index()))
+        }
+        Mark::Repair => {
+            let times = folders.repairs(now_s).into_iter().chain([now_s]);
+            let lines: Vec<String> = times.map(|at| format!("{at}\n")).collect();
+            folders.set_mark(REPAIRS, Some(&lines.concat()))
+        }
     }
-    let text = format!("{now_s}\n{}", recent.join("\n"));
-    folders.write_atomically("ringbolt", REPAIRS, text.as_bytes())?;
-    mark_behind(root)
 }
 
-/// Notes, durably, whether the member may have forgotten what it acknowledged.
+/// Notes, durably, that the pages are damaged.
 ///
 /// # Errors
-/// A sentence.
-pub fn mark_lost(root: &Path, is_lost: bool) -> Result<(), String> {
-    Folders::new(root).set_mark(LOST, is_lost)
-}
-
-/// Notes where the other voters are reached, if the log names them and that has changed.
-///
-/// # Errors
-/// A sentence.
-pub fn note_peers(root: &Path, members: &Members, own: u64) -> Result<(), String> {
-    let others =
-        members.iter().filter(|(id, member)| *id != own && member.role == MemberRole::Voter);
-    let lines = others.map(|(id, member)| format!("{id:016x} {}\n", member.peer_urls.join(",")));
-    let (folders, text) = (Folders::new(root), lines.collect::<Vec<_>>().concat());
-    if !members.is_recorded() || folders.read_mark(PEERS).is_some_and(|known| known == text) {
-        return Ok(());
-    }
-    folders.write_atomically("ringbolt", PEERS, text.as_bytes())
+/// The file cannot be written.
+pub fn mark_damaged(root: &Path, damage: Damage) -> Result<(), String> {
+    let page =
+        damage.page.map(|(shard, page)| format!(" {shard} {}", BASE64.encode(page.encode())));
+    Folders::new(root).set_mark(DAMAGED, Some(&format!("damaged{}\n", page.unwrap_or_default())))
 }
 
 impl DataDir {
-    /// Whether the member has to copy a store before it goes on.
+    /// What the marks say. `now_s` counts from 1970.
     #[must_use]
-    pub fn is_behind(&self) -> bool {
-        let is_new = self.identity.member.has_joined && self.identity.copied.is_none();
-        is_new || Folders::new(&self.root).has_mark(BEHIND)
-    }
-
-    /// Whether the member may have forgotten what it acknowledged.
-    #[must_use]
-    pub fn is_lost(&self) -> bool {
-        Folders::new(&self.root).has_mark(LOST)
-    }
-
-    /// The other voters and their peer URLs, as the member knew them last.
-    #[must_use]
-    pub fn peers(&self) -> BTreeMap<u64, Vec<String>> {
-        let member = &self.identity.member;
-        let Some(text) = Folders::new(&self.root).read_mark(PEERS) else {
-            let others = member.founders.iter().filter(|founder| founder.id != member.member_id);
-            return others.map(|founder| (founder.id, founder.peer_urls.clone())).collect();
+    pub fn marks(&self, now_s: u64) -> Marks {
+        let (folders, member) = (Folders::new(&self.root), &self.identity.member);
+        let roster = folders.read_mark(PEERS).map(|text| read_roster(&text, member.member_id));
+        let has_peers = match &roster {
+            Some(roster) => roster.members.voters().any(|id| id != member.member_id),
+            None => member.founders.iter().any(|founder| founder.id != member.member_id),
         };
-        let peer = |line: &str| {
-            let (id, urls) = line.split_once(' ')?;
-            Some((u64::from_str_radix(id, 16).ok()?, urls.split(',').map(str::to_owned).collect()))
-        };
-        text.lines().filter_map(peer).collect()
+        Marks {
+            lacks_store: member.has_joined && self.identity.copied.is_none(),
+            has_peers,
+            owns_log: self.owns_log(),
+            loss: folders.read_mark(LOST).map_or(Loss::None, |text| read_loss(&text)),
+            roster,
+            damage: folders.read_mark(DAMAGED).and_then(|text| read_damage(&text)),
+            has_partial_copy: folders.copies().is_ok_and(|copies| !copies.is_empty()),
+            repairs: folders.repairs(now_s).len(),
+            ..Marks::default()
+        }
     }
 
-    /// Marks the member as lost, then removes its log.
+    /// The member has a whole store, whatever an earlier run has noted.
     ///
     /// # Errors
-    /// A sentence.
-    pub fn forget_log(&self) -> Result<(), String> {
-        let folders = Folders::new(&self.root);
-        folders.set_mark(LOST, true)?;
-        let failed = |why| folders.failed("empty", "ringbolt/wal", &why);
-        for name in folders.names("ringbolt/wal")? {
-            if SegmentId::from_file_name(&name).is_some() {
-                fs::remove_file(self.wal().join(name)).map_err(failed)?;
-            }
-        }
-        sync_folder(&self.wal()).map_err(failed)?;
-        folders.set_mark("used", false)
+    /// The mark cannot be removed.
+    pub fn clear_damage(&self) -> Result<(), String> {
+        Folders::new(&self.root).set_mark(DAMAGED, None)
     }
 }
 
 impl Folders<'_> {
-    fn has_mark(&self, name: &str) -> bool {
-        self.at("ringbolt").join(name).exists()
-    }
-
+    /// The text of a mark. One that exists and cannot be read is empty.
     fn read_mark(&self, name: &str) -> Option<String> {
-        fs::read_to_string(self.at("ringbolt").join(name)).ok()
+        let path = self.at("ringbolt").join(name);
+        path.exists().then(|| fs::read_to_string(path).unwrap_or_default())
     }
 
-    pub(super) fn set_mark(&self, name: &str, is_set: bool) -> Result<(), String> {
-        match (is_set, self.has_mark(name)) {
-            (true, _) => self.write_atomically("ringbolt", name, b""),
-            (false, true) => self.remove_file(&format!("ringbolt/{name}")),
-            (false, false) => Ok(()),
+    /// Writes a mark, or removes it.
+    pub(super) fn set_mark(&self, name: &str, text: Option<&str>) -> Result<(), String> {
+        match text {
+            Some(text) => self.write_atomically("ringbolt", name, text.as_bytes()),
+            None if self.read_mark(name).is_some() => self.remove_file(&format!("ringbolt/{name}")),
+            None => Ok(()),
         }
     }
+
+    /// Cuts the last line off the roster, so that it gives only addresses.
+    pub(super) fn forget_roster_index(&self) -> Result<(), String> {
+        let Some(len) = self.read_mark(PEERS).and_then(|text| text.rfind("as-of ")) else {
+            return Ok(());
+        };
+        let file = fs::File::options().write(true).open(self.at("ringbolt").join(PEERS));
+        file.and_then(|file| file.set_len(len as u64).and_then(|()| file.sync_all()))
+            .and_then(|()| sync_folder(&self.at("ringbolt")))
+            .map_err(|why| self.failed("shorten", "ringbolt/peers", &why))
+    }
+
+    /// The times of the repairs within the last day.
+    fn repairs(&self, now_s: u64) -> Vec<u64> {
+        let text = self.read_mark(REPAIRS).unwrap_or_default();
+        let times = text.lines().filter_map(|line| line.parse().ok());
+        times.filter(|at: &u64| at.abs_diff(now_s) < DAY_S).collect()
+    }
+}
+
+fn read_loss(text: &str) -> Loss {
+    let admitted = text.strip_prefix("admitted ").and_then(|rest| {
+        let (term, index) = rest.strip_suffix('\n')?.split_once(' ')?;
+        Some(Loss::Admitted(Term(term.parse().ok()?), RaftIndex(index.parse().ok()?)))
+    });
+    admitted.unwrap_or(Loss::Unadmitted)
+}
+
+/// An empty mark is of an earlier release. This start finds its cause again, if that still holds.
+fn read_damage(text: &str) -> Option<Damage> {
+    let page = text.strip_prefix("damaged")?.trim().split_once(' ').and_then(|(shard, page)| {
+        Some((ShardId(shard.parse().ok()?), PageRef::decode(&BASE64.decode(page).ok()?).ok()?))
+    });
+    Some(Damage { page })
+}
+
+fn roster_text(roster: &Roster, own: u64) -> String {
+    let mut text = String::new();
+    for (id, member) in roster.members.iter() {
+        if id != own && member.role == MemberRole::Voter {
+            let _ = writeln!(text, "{id:016x} {}", member.peer_urls.join(","));
+        }
+    }
+    let _ = writeln!(text, "history {:016x}", roster.history);
+    let Some(as_of) = roster.as_of else { return text };
+    let line = |one: MemberChange| {
+        format!("member {}\n", BASE64.encode([one.key(), one.value()].concat()))
+    };
+    let lines: String = roster.members.changes().map(line).collect();
+    format!("{text}{lines}as-of {} {:08x}\n", as_of.0, crc32c::crc32c(lines.as_bytes()))
+}
+
+fn read_roster(text: &str, own: u64) -> Roster {
+    let value = |name: &str| text.lines().find_map(|line| line.strip_prefix(name));
+    let history = value("history ").and_then(|id| u64::from_str_radix(id, 16).ok()).unwrap_or(0);
+    let recorded = value("as-of ").and_then(|rest| {
+        let (as_of, crc) = rest.split_once(' ')?;
+        let (mut members, mut sum) = (Members::default(), 0);
+        for line in text.split_inclusive('\n').filter(|line| line.starts_with("member ")) {
+            sum = crc32c::crc32c_append(sum, line.as_bytes());
+            let record = BASE64.decode(line["member ".len()..].trim_end()).ok()?;
+            let (key, value) = record.split_at_checked(MEMBER_KEY_BYTES)?;
+            members.apply(&MemberChange::decode(key, value).ok()?);
+        }
+        let as_of = RaftIndex(as_of.parse().ok()?);
+        (u32::from_str_radix(crc, 16) == Ok(sum)).then_some((members, Some(as_of)))
+    });
+    let (members, as_of) = recorded.unwrap_or_else(|| {
+        let voter = |line: &str| {
+            let (id, urls) = line.split_once(' ')?;
+            let peer_urls = urls.split(',').map(str::to_owned).collect();
+            Some((u64::from_str_radix(id, 16).ok()?, Member { peer_urls, ..Member::default() }))
+        };
+        let voters = text.lines().filter_map(voter);
+        (Members::founding(voters.chain([(own, Member::default())])), None)
+    });
+    Roster { members: Arc::new(members), as_of, history }
 }
 
 #[cfg(test)]
@@ -143,13 +200,59 @@ mod tests {
     use super::super::tests::{Scratch, member};
     use super::*;
 
+    fn roster(own: u64) -> Roster {
+        let mut members = Members::default();
+        let peer_urls = vec!["http://a:1".to_owned(), "http://b:1".to_owned()];
+        for (id, role) in
+            [(own, MemberRole::Voter), (22, MemberRole::Voter), (33, MemberRole::Learner)]
+        {
+            let member = Member { role, peer_urls: peer_urls.clone(), ..Member::default() };
+            members.apply(&MemberChange { id, member: Some(member) });
+        }
+        members.apply(&MemberChange::history(7));
+        Roster { history: members.history(), members: Arc::new(members), as_of: Some(RaftIndex(9)) }
+    }
+
     #[test]
-    fn a_store_is_repaired_three_times_a_day() {
-        let scratch = Scratch::new("repairs");
+    fn marks_read_back() {
+        let scratch = Scratch::new("marks");
         let dir = DataDir::open(&scratch.data(), || Ok(member())).expect("a new directory");
-        (0..3).for_each(|at| mark_damaged(&dir.root, 1_000 + at).expect("a repair"));
-        assert!(dir.is_behind());
-        assert!(mark_damaged(&dir.root, 2_000).expect_err("too many").contains("replace the disk"));
-        mark_damaged(&dir.root, 1_000 + DAY_S).expect("the first one is a day ago");
+        let own = dir.identity.member.member_id;
+        let save = |mark| save_mark(&dir.root, own, &mark, 1_000).expect("a mark");
+        for loss in [Loss::Unadmitted, Loss::Admitted(Term(3), RaftIndex(8)), Loss::None] {
+            save(Mark::Loss(loss));
+            assert_eq!(dir.marks(0).loss, loss);
+        }
+        let page = PageRef { unit: 9, units: 1, stored: 100, logical: 100, checksum: 5 };
+        for damage in [Damage::default(), Damage { page: Some((ShardId(1), page)) }] {
+            mark_damaged(&dir.root, damage).expect("a mark");
+            assert_eq!(dir.marks(0).damage, Some(damage));
+        }
+        assert!(!dir.marks(0).has_peers);
+        save(Mark::Roster(roster(own)));
+        assert_eq!((dir.marks(0).roster, dir.marks(0).has_peers), (Some(roster(own)), true));
+        (0..3).for_each(|_| save(Mark::Repair));
+        assert_eq!((dir.marks(2_000).repairs, dir.marks(1_000 + DAY_S).repairs), (3, 0));
+    }
+
+    #[test]
+    fn a_roster_that_is_cut_or_changed_does_not_say_who_votes() {
+        let text = roster_text(&roster(1), 1);
+        let first = text.find("member ").expect("a line");
+        let second = first + text[first..].find('\n').expect("its end") + 1;
+        let cut = &text[..text.rfind("as-of ").expect("a line")];
+        for text in [cut, &[&text[..first], &text[second..]].concat()] {
+            let found = read_roster(text, 1);
+            assert_eq!((found.as_of, found.history), (None, roster(1).history));
+            assert_eq!(found.members.voters().collect::<Vec<_>>(), [1, 22]);
+        }
+    }
+
+    #[test]
+    fn marks_of_an_earlier_release_are_understood() {
+        assert_eq!((read_loss(""), read_damage("")), (Loss::Unadmitted, None));
+        let found = read_roster("0000000000000002 http://a:1,http://b:1\n", 1);
+        assert_eq!((found.as_of, found.history), (None, 0));
+        assert_eq!(found.members.get(2).map(|member| member.peer_urls.len()), Some(2));
     }
 }

@@ -20,10 +20,13 @@
 //! <data-dir>/ringbolt/wal/      segments of the log; a link to the folder of --wal-dir, if given
 //! <data-dir>/ringbolt/shards/   one page file per shard, created with space for its superblocks
 //! <data-dir>/ringbolt/reshard-* page files of a change of the number of shards
-//! <data-dir>/ringbolt/behind    exists while the member has to copy another one's store
+//! <data-dir>/ringbolt/behind    exists while the member's pages are known to be damaged
 //! <data-dir>/ringbolt/lost      exists while the member may have forgotten what it acknowledged
-//! <data-dir>/ringbolt/peers     the other voters; `repairs`: when the store was found damaged
+//! <data-dir>/ringbolt/peers     the members; `repairs`: when the member was repaired
 //! <data-dir>/ringbolt/copy-*    page files on their way from another member
+//! <data-dir>/ringbolt/switch    names a finished copy, while the member restarts to take it
+//! <data-dir>/ringbolt/rejoin*   the next identity, while the member restarts to rejoin a cluster
+//! <data-dir>/ringbolt/set-aside-*  what the member had before it rejoined
 //! ```
 
 mod copied;
@@ -31,6 +34,7 @@ mod filesystem;
 mod identity;
 mod log_folder;
 mod marks;
+mod rejoin;
 mod staging;
 #[cfg(test)]
 mod tests;
@@ -40,10 +44,11 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
-pub use copied::{CopiedStore, CopyFolder};
+pub use copied::{CopyFolder, discard_copy, mark_switch};
 pub use identity::{Identity, NewMember};
 pub use log_folder::DataLocation;
-pub use marks::{mark_behind, mark_damaged, mark_lost, note_peers};
+pub use marks::{mark_damaged, save_mark};
+pub use rejoin::mark_rejoin;
 pub use staging::Staged;
 
 use crate::base::ShardId;
@@ -111,11 +116,13 @@ impl DataDir {
                 identity
             }
             _ => {
+                places.settle_rejoin(&mut warnings)?;
                 let identity = places.read_identity()?;
                 places.settle_copy(&identity, &mut warnings)?;
                 places.settle_reshard(identity.member.shards, &mut warnings)?;
                 places.refuse_lost_log()?;
                 places.refuse_other_log()?;
+                places.refuse_foreign_log(&identity)?;
                 places.refuse_lost_pages(identity.member.shards)?;
                 places.make_inner()?;
                 identity

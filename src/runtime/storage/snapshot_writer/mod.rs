@@ -21,11 +21,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
-use std::time::Duration;
 
 use crate::base::reject::Reject;
 use crate::log;
-use crate::node::{Mail, SaveAction, SaveOp, Saved, ToOrderer, Topology};
+use crate::node::{SaveAction, SaveOp, ToOrderer};
 use crate::runtime::core::mailbox::Mailboxes;
 use crate::runtime::process::signals::lower_priority;
 use crate::runtime::storage::file;
@@ -71,7 +70,7 @@ fn keep(folder: &Path, work: &Receiver<SaveOp>, mailboxes: &Mailboxes) {
         }
         let done = carry_out(folder, &mut spools, number, action);
         let saved = done.map_err(|error| refusal(folder, &error));
-        post(mailboxes, number, saved);
+        mailboxes.report(ToOrderer::Saved(number, saved));
     }
 }
 
@@ -138,16 +137,4 @@ fn refusal(folder: &Path, error: &io::Error) -> Reject {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Reject::SnapshotNoSpace,
         _ => Reject::SnapshotFailed,
     }
-}
-
-fn post(mailboxes: &Mailboxes, number: u64, saved: Saved) {
-    let mut mail = Mail::Orderer(ToOrderer::Saved(number, saved));
-    while let Err(back) = mailboxes.post(Topology::ORDERER, Topology::ORDERER, mail) {
-        if mailboxes.is_ended() {
-            return;
-        }
-        mail = back;
-        thread::park_timeout(Duration::from_millis(1));
-    }
-    mailboxes.wake(Topology::ORDERER);
 }

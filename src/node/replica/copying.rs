@@ -1,0 +1,155 @@
+//! When this member copies a store, and from whom. It votes and answers probes meanwhile.
+//!
+//! ```text
+//! the leader names a source --> a pass fetches its pages --> the member restarts and switches
+//!          ^                            | the source fails, or its store is too old by now
+//!          '----------------------------'
+//! ```
+//!
+//! The pages of another source would be others. So a pass that gets pages goes on when the leader
+//! changes. `node/copy.rs` has the pass, and `node/startup.rs` the switch.
+
+use crate::base::{RaftIndex, Tick};
+use crate::node::copy::{CopyError, CopyEvent, CopyOp, CopyOrder};
+use crate::node::{Boot, Notice, Outbox, Stop, StoreState};
+
+/// Pause after a pass that has failed, and after one that found no room.
+const RETRY_MS: u64 = 300;
+const ROOM_RETRY_MS: u64 = 10_000;
+/// Time for the named source to make a checkpoint, and then to send the next pages.
+const CHECKPOINT_MS: u64 = 120_000;
+const SILENCE_MS: u64 = 10_000;
+
+#[derive(Debug)]
+struct Pass {
+    number: u64,
+    source: u64,
+    /// When it began or last got pages.
+    moved: Tick,
+    has_pages: bool,
+}
+
+/// This member at a tick.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct CopyingState {
+    /// The member that leads; 0: none is known.
+    pub(super) leader: u64,
+    /// The last entry of the log.
+    pub(super) last: RaftIndex,
+    /// The last entry that the own store has applied.
+    pub(super) applied: RaftIndex,
+    pub(super) is_disk_full: bool,
+    /// The member has caught up with a leader in this run.
+    pub(super) has_caught_up: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Copying {
+    has_store: bool,
+    /// The last entry that the own page files cover, even if they are damaged.
+    covered: RaftIndex,
+    /// The newest order, and the leader that gave it.
+    order: Option<(u64, CopyOrder)>,
+    pass: Option<Pass>,
+    passes: u64,
+    retry_at: Tick,
+    /// Where the log ended when the copy began.
+    began_at: Option<RaftIndex>,
+    has_files: bool,
+}
+
+impl Copying {
+    pub(super) fn new(boot: &Boot) -> Copying {
+        Copying {
+            has_store: boot.store == StoreState::Whole,
+            covered: boot.covered,
+            order: None,
+            pass: None,
+            passes: 0,
+            retry_at: Tick(0),
+            began_at: None,
+            has_files: boot.marks.has_partial_copy,
+        }
+    }
+
+    /// Whether a copy has begun and is still needed.
+    pub(super) fn is_active(&self) -> bool {
+        self.began_at.is_some()
+    }
+
+    /// Whether the leader has named a source.
+    pub(super) fn has_order(&self) -> bool {
+        self.order.is_some()
+    }
+
+    /// The leader names a source, or none.
+    pub(super) fn ordered(&mut self, leader: u64, order: Option<CopyOrder>) {
+        self.order = order.map(|order| (leader, order));
+    }
+
+    /// Begins a pass, or gives one up.
+    pub(super) fn tick(
+        &mut self,
+        now: Tick,
+        election_ms: u64,
+        own: CopyingState,
+        out: &mut Outbox,
+    ) {
+        self.order.take_if(|(leader, _)| *leader != own.leader);
+        if self.has_store && self.began_at.take_if(|began_at| own.last > *began_at).is_some() {
+            (self.order, self.pass) = (None, None);
+            out.copy.push(CopyOp::Cancel);
+            out.notices.push(Notice::CopyUnneeded);
+        }
+        if self.has_files && self.has_store && own.has_caught_up && !self.is_active() {
+            self.has_files = false;
+            out.copy.push(CopyOp::Discard);
+        }
+        let named = self.order.as_ref().map(|(_, order)| order.source);
+        let is_quiet = |pass: &mut Pass| {
+            let patience_ms = match (named == Some(pass.source), pass.has_pages) {
+                (false, _) => election_ms,
+                (true, false) => CHECKPOINT_MS,
+                (true, true) => SILENCE_MS.max(election_ms),
+            };
+            pass.moved.plus_ms(patience_ms) < now
+        };
+        if self.pass.take_if(is_quiet).is_some() {
+            out.copy.push(CopyOp::Cancel);
+        }
+        // A full disk has no room for a copy either. The member may catch up once it has space.
+        let is_due = self.retry_at <= now && !(self.has_store && own.is_disk_full);
+        let Some((_, order)) = self.order.as_ref().filter(|_| is_due && self.pass.is_none()) else {
+            return;
+        };
+        if self.began_at.replace(own.last).is_none() {
+            out.notices.push(Notice::CopyBegins(order.source));
+        }
+        (self.passes, self.has_files) = (self.passes + 1, true);
+        let (number, source) = (self.passes, order.source);
+        self.pass = Some(Pass { number, source, moved: now, has_pages: false });
+        let least = order.least.max(self.covered).max(own.applied);
+        out.copy.push(CopyOp::Begin(number, CopyOrder { least, ..order.clone() }));
+    }
+
+    /// The runtime reports on a pass.
+    pub(super) fn on_event(&mut self, number: u64, event: CopyEvent, now: Tick, out: &mut Outbox) {
+        let Some(pass) = self.pass.as_mut().filter(|pass| pass.number == number) else { return };
+        let CopyEvent::Ended(ended) = event else {
+            return (pass.moved, pass.has_pages) = (now, true);
+        };
+        self.pass = None;
+        let least = self.order.as_ref().map_or(RaftIndex(0), |(_, order)| order.least);
+        self.retry_at = match ended {
+            // The leader has released the log after the copy. The next pass fetches what is new.
+            Ok(copy) if copy.index() < least => now,
+            Ok(copy) => {
+                out.stop(Stop::Switch(Box::new(copy)));
+                Tick(u64::MAX)
+            }
+            Err(CopyError::Source(_)) => now.plus_ms(RETRY_MS),
+            Err(CopyError::NoRoom(_)) => now.plus_ms(ROOM_RETRY_MS),
+            Err(CopyError::Disk(why)) => return out.stop(Stop::Fault(why)),
+        };
+    }
+}

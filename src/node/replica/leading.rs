@@ -1,0 +1,198 @@
+//! What a leader does for the health of the cluster: it reports to each follower, says who copies a
+//! store from whom, and gives up a lead in which it makes no progress.
+
+use std::collections::BTreeSet;
+
+use super::Replica;
+use super::health::VoterCounts;
+use super::role::TermRole;
+use crate::base::RaftIndex;
+use crate::base::canary::{Canary, is_planted};
+use crate::base::members::{Member, MemberRole};
+use crate::node::copy::CopyOrder;
+use crate::node::{LeaderReport, Notice, Obstacle, Outbox, PeerMessage, StepContext};
+
+/// Election timeouts for which a member asks for no votes after its entries reached no follower.
+const ABDICATED_TIMEOUTS: u64 = 3;
+
+impl Replica {
+    /// With each tick of a leader.
+    pub(super) fn lead(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        // A member that was added and has never started will copy a newer store anyway.
+        let needs_log = |(id, member): &(u64, &Member)| {
+            *id == self.state.own || self.state.reaches(*id) || !member.name.is_empty()
+        };
+        let members = self.state.members.iter().filter(needs_log);
+        let matched = members.filter_map(|(id, _)| self.log.orderer.matched(id)).min();
+        self.unneeded = self.unneeded.max(matched.unwrap_or_default());
+        self.note_copies(ctx);
+        self.report_to_followers(ctx, out);
+        let (durable, last) = (self.log.wal.durable(), self.log.last());
+        let obstacle = self.health.obstacle(self.voters(ctx), durable, last);
+        let is_transferring = matches!(self.role, TermRole::Transferring { proposals: None, .. });
+        match obstacle.filter(|_| !is_transferring && !is_planted(Canary::StalledLeaderStays)) {
+            Some(obstacle) => self.give_up_lead(obstacle, ctx, out),
+            // It leads only to pass its entries on. The reports tell who could take over.
+            None if !self.has_store() && self.has_all_reports(ctx) => {
+                self.log.orderer.hand_over(&self.successors(), &mut self.log.group);
+            }
+            None => {}
+        }
+    }
+
+    /// Finds the members for whose copies the log is held.
+    fn note_copies(&mut self, ctx: &StepContext) {
+        let recent = self.backfills.tick(self.log.committed());
+        for (id, _) in self.state.members.iter().filter(|(id, _)| *id != self.state.own) {
+            let (peer, borrows) = (self.peers.get(id), self.lending.borrower() == Some(id));
+            let copies = borrows || peer.report().lacks_store || self.backfills.needs_store(id);
+            let is_heard = peer.is_heard(ctx.now, ctx.config.election_ms());
+            if !copies && self.log.orderer.matched(id) >= Some(recent) {
+                self.backfills.has_caught_up(id);
+            } else if borrows
+                || is_heard && !peer.report().is_stalled && !self.full_disks.contains(id)
+            {
+                self.backfills.note_progress(id, copies, ctx.now);
+            }
+        }
+    }
+
+    fn report_to_followers(&self, ctx: &StepContext, out: &mut Outbox) {
+        let (last, commit, unneeded) = (self.log.last(), self.log.committed(), self.unneeded);
+        for (id, member) in self.state.members.iter().filter(|(id, _)| *id != self.state.own) {
+            let peer = self.peers.get(id);
+            let is_out_of_reach = self.backfills.needs_store(id);
+            if !peer.has_reports {
+                let message = PeerMessage::OutOfReach(self.log.unheld());
+                out.peers.extend(is_out_of_reach.then_some((id, message)));
+                continue;
+            }
+            // A vote that costs nothing comes first, so that it counts during the copy.
+            let awaits_vote =
+                member.role == MemberRole::Joining && self.state.members.has_free_vote();
+            let needs_store = (is_out_of_reach || peer.report().lacks_store) && !awaits_vote;
+            let copy = needs_store.then(|| self.copy_order(id, ctx)).flatten();
+            let is_ahead = self.log.orderer.matched(id).is_some_and(|matched| matched < last);
+            let report = LeaderReport { is_ahead, commit, unneeded, copy };
+            out.peers.push((id, PeerMessage::Leader(Box::new(report))));
+        }
+    }
+
+    /// Names the source of a copy: this member, or a fit follower while this one cannot lend.
+    fn copy_order(&self, member: u64, ctx: &StepContext) -> Option<CopyOrder> {
+        let own = Some(self.state.own).filter(|_| self.has_store());
+        let is_free = self.lending.borrower().is_none_or(|borrower| borrower == member);
+        let is_fit = |id: &u64| {
+            let peer = self.peers.get(*id);
+            *id != member
+                && peer.is_heard(ctx.now, ctx.config.election_ms() / 2)
+                && !peer.report().is_stalled
+                && self.could_lead(*id)
+                && self.log.orderer.is_in_sync(*id)
+        };
+        let source = own.filter(|_| is_free).or_else(|| self.state.members.voters().find(is_fit));
+        let source = source.or(own)?;
+        let mut peer_urls = self.state.members.get(source)?.peer_urls.clone();
+        if source == self.state.own {
+            // This member may have moved, and the operator has not updated its record yet.
+            let moved = ctx.config.peer_urls.iter().filter(|url| !peer_urls.contains(url));
+            peer_urls.extend(moved.cloned().collect::<Vec<_>>());
+        }
+        Some(CopyOrder { source, peer_urls, least: self.log.unheld() })
+    }
+
+    fn voters(&self, ctx: &StepContext) -> VoterCounts {
+        let (quorum, others) = (
+            self.state.members.quorum(),
+            self.state.members.voters().filter(|id| *id != self.state.own).count(),
+        );
+        let mut voters =
+            VoterCounts { quorum, writing: others, steady: others, ..VoterCounts::default() };
+        let heard = self.heard_voters(ctx).count();
+        for id in self.heard_voters(ctx) {
+            let report = self.peers.get(id).report();
+            voters.hidden = voters.hidden.max((report.reached as usize).saturating_sub(heard));
+            let is_unfed = report.refuses_entries || self.backfills.withholds(id);
+            let is_starved =
+                report.is_starved && !report.is_stalled && !is_unfed || !self.state.reaches(id);
+            let is_stuck = is_unfed || report.is_stalled || self.full_disks.contains(id);
+            voters.writing -= usize::from(report.is_stalled);
+            voters.steady -= usize::from(report.was_stalled);
+            voters.starved += usize::from(is_starved);
+            voters.storing += usize::from(!is_starved && !is_stuck);
+            voters.matched =
+                voters.matched.max(self.log.orderer.matched(id).unwrap_or(RaftIndex(0)));
+        }
+        voters
+    }
+
+    fn has_all_reports(&self, ctx: &StepContext) -> bool {
+        let has_reported = |id: u64| {
+            let peer = self.peers.get(id);
+            peer.report.is_some() || !peer.has_reports
+        };
+        self.heard_voters(ctx).filter(|id| self.could_lead(*id)).all(has_reported)
+    }
+
+    /// The other voters that answer heartbeats.
+    fn heard_voters(&self, ctx: &StepContext) -> impl Iterator<Item = u64> {
+        let (now, ms) = (ctx.now, (ctx.config.election_ms() / 2).max(2 * ctx.config.tick_ms));
+        self.state.members.voters().filter(move |id| self.peers.get(*id).is_heard(now, ms))
+    }
+
+    fn give_up_lead(&mut self, obstacle: Obstacle, ctx: &mut StepContext, out: &mut Outbox) {
+        if obstacle == Obstacle::Links {
+            // No entry reaches a successor, so raft would wait for it in vain.
+            let candidates = self.fittest(self.heard_voters(ctx));
+            self.log.orderer.abdicate(&candidates, &mut self.log.group);
+            self.campaigns_at = ctx.now.plus_ms(ABDICATED_TIMEOUTS * ctx.config.election_ms());
+            self.follow_term(ctx, out);
+        } else if self.successors().is_empty() {
+            // A member without a store may still lead, and pass its entries on.
+            if self.heard_voters(ctx).all(|id| self.full_disks.contains(id)) {
+                return;
+            }
+            self.step_down(ctx, out);
+        } else if obstacle == Obstacle::Log {
+            self.stop_evaluating(ctx, out);
+            self.transfer(ctx);
+        } else if matches!(self.role, TermRole::Transferring { .. }) {
+            return;
+        } else {
+            self.hand_over();
+        }
+        self.state.metrics.stalled_leads.one();
+        out.notices.push(Notice::NoProgress(obstacle));
+    }
+
+    /// Hands over or raises the alarm, if this member leads and full disks call for it.
+    pub(super) fn act_on_full_disks(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        if ctx.is_alone() {
+            return;
+        }
+        let blocking = self.full_disks.blocking(&self.state.members);
+        if let Some((full, leadership)) = blocking.zip(self.role.leadership_mut()) {
+            leadership.raise_for_space(ctx, full, out);
+        } else if blocking.is_none()
+            && self.full_disks.contains(self.state.own)
+            && self.can_hand_over()
+        {
+            self.hand_over();
+        }
+    }
+
+    /// Notes which members without a vote could get one.
+    pub(super) fn look_at_learners(&mut self) {
+        let learners = || self.state.members.learners().filter(|id| self.state.reaches(*id));
+        let has_caught_up = |id: &u64| {
+            self.log.orderer.is_in_sync(*id) && !self.peers.get(*id).report().lacks_store
+        };
+        let in_sync: BTreeSet<u64> = learners().filter(has_caught_up).collect();
+        // A member reports only after its admission is durable.
+        let present = learners().filter(|id| self.peers.get(*id).report.is_some()).collect();
+        if (&self.state.in_sync, &self.state.present) != (&in_sync, &present) {
+            (self.state.in_sync, self.state.present) = (in_sync, present);
+            self.role.leadership_mut().into_iter().for_each(|term| term.look_at_members());
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Mail of the cores to the replica, and the questions that it answers by itself.
+
+use super::Replica;
+use crate::base::reject::Reject;
+use crate::node::mail::{Origin, Submission, ToCore, ToOrderer};
+use crate::node::{Mark, Outbox, PeerMessage, StepContext, Stop, Topology};
+use crate::orderer::Proposal;
+use crate::wire::call::{Answer, Request, StatusAnswer};
+
+impl Replica {
+    /// Takes mail.
+    pub(in crate::node) fn mail(
+        &mut self,
+        ctx: &mut StepContext,
+        mail: ToOrderer,
+        out: &mut Outbox,
+    ) {
+        match mail {
+            ToOrderer::Submit(submission) => self.submit(ctx, submission, out),
+            ToOrderer::Confirm(core, number) => self.rounds.wait(core, number, self.is_open()),
+            ToOrderer::AnswerMembers(replies) => {
+                let index = ctx.shared.visible_index();
+                for (call, reply) in replies {
+                    self.callers.send(call, PeerMessage::Answer(call.call, reply, index), out);
+                }
+            }
+            ToOrderer::ReturnToMember(call) => {
+                self.callers.send(call, PeerMessage::Unevaluated(call.call), out);
+            }
+            ToOrderer::AnswerItself(replies) => {
+                for (call, reply) in replies {
+                    self.hash_checks.answered(self.state.own, call, reply, out);
+                }
+            }
+            ToOrderer::ShareToken(origin, token) => self.logins.share(origin, token, ctx.now, out),
+            ToOrderer::Ask(origin, request) => self.ask(ctx, origin, &request, out),
+            ToOrderer::Propose(proposal) => self.offer(proposal),
+            ToOrderer::Latched(id, given, rests) => {
+                if let Some(leadership) = self.role.leadership_mut() {
+                    leadership.latched(&mut self.state, ctx, (id, given, rests), out);
+                }
+            }
+            ToOrderer::NoSpace(origin) => match self.role.leadership_mut() {
+                Some(leadership) => leadership.refuse_for_space(&self.state, ctx, origin, out),
+                None => self.log.group.refuse([origin.prepared(Err(Reject::LeaderChanged))]),
+            },
+            ToOrderer::Closed(core) => self.terms.closed_on(core),
+            ToOrderer::ReadersReleased(core, below) => {
+                self.pruning.readers_released(ctx, core, below, &mut self.log.checkpoints, out);
+            }
+            ToOrderer::Pruned(shard, below) => {
+                self.pruning.pruned(ctx, (shard, below), &self.state.metrics, out);
+            }
+            ToOrderer::DiskFull => {
+                self.log_space.checkpoint_failed();
+                self.lacks_space(ctx, out);
+            }
+            ToOrderer::WantsCheckpoint => self.log.checkpoints.want(),
+            ToOrderer::Holds(pages) => self.lending.holds(ctx, *pages, out),
+            ToOrderer::Checkpointed(shard, index, written) => {
+                if self.log.checkpoints.ended(shard, written) {
+                    self.log.wal.release(index, &mut out.disk);
+                    self.state.metrics.checkpoints.one();
+                }
+            }
+            ToOrderer::Copy(number, event) => self.copying.on_event(number, *event, ctx.now, out),
+            ToOrderer::Marked(mark, result) => self.marked(&mark, result, out),
+            other => unreachable!("{other:?} is for the snapshots of this core"),
+        }
+    }
+
+    /// The member can go on without its roster or its count of repairs, but not without its loss.
+    fn marked(&mut self, mark: &Mark, result: Result<(), String>, out: &mut Outbox) {
+        match (mark, result) {
+            (Mark::Loss(loss), Ok(())) => self.admission.marked(*loss),
+            (Mark::Loss(_), Err(why)) => out.stop(Stop::Fault(why)),
+            (Mark::Roster(_), _) => self.unsaved_rosters -= 1,
+            (Mark::Repair, _) => {}
+        }
+    }
+
+    pub(super) fn submit(
+        &mut self,
+        ctx: &mut StepContext,
+        submission: Submission,
+        out: &mut Outbox,
+    ) {
+        let core = submission.origin().core;
+        // A core may send a write here before it hears that this member leads.
+        let is_write = matches!(submission, Submission::Write(..));
+        if let Some(leadership) = self.role.leadership_mut().filter(|_| !is_write) {
+            return leadership.submit(&mut self.state, ctx, submission, out);
+        }
+        if let Some(leader) = self.role.followed().filter(|_| core != Topology::MEMBERS) {
+            return self.forwarded.forward(ctx, leader, submission, out);
+        }
+        ctx.send_core(core, ToCore::Returned(Some(self.terms.closed), submission), out);
+    }
+
+    /// Takes an evaluated operation. One of a term that has ended never takes effect.
+    fn offer(&mut self, proposal: Proposal) {
+        if let Some(proposals) = self.role.proposals() {
+            return proposals.offer(proposal);
+        }
+        self.log.group.credit += proposal.credit;
+        self.log.group.refuse(proposal.answer);
+    }
+
+    /// Answers what any member can say by itself.
+    fn ask(&mut self, ctx: &mut StepContext, origin: Origin, request: &Request, out: &mut Outbox) {
+        let answer = match request {
+            Request::LeaseLeases => {
+                let revision = ctx.shared.committed().0;
+                Answer::LeaseLeases { revision, ids: self.state.leases.by_expiry() }
+            }
+            Request::Status => Answer::Status(self.status(ctx)),
+            Request::MoveLeader(target) => return self.move_leader(ctx, origin, *target, out),
+            other => unreachable!("{other:?} is a matter of the leader"),
+        };
+        ctx.answer(origin, Ok(answer), out);
+    }
+
+    fn status(&self, ctx: &StepContext) -> StatusAnswer {
+        let quota = ctx.config.quota_bytes.unwrap_or(0);
+        StatusAnswer {
+            revision: ctx.shared.visible_revision(),
+            db_bytes: ctx.shared.file_bytes(),
+            db_bytes_in_use: ctx.shared.store_bytes(),
+            quota_bytes: i64::try_from(quota).unwrap_or(i64::MAX),
+            leader: self.log.orderer.leader(),
+            index: self.log.committed(),
+            applied: ctx.shared.visible_index(),
+            term: self.log.orderer.term(),
+            alarms: self.state.alarms.iter().copied().collect(),
+            is_learner: ctx.shared.is_learner(),
+            is_disk_full: !ctx.is_alone() && self.full_disks.contains(self.state.own),
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! What this member knows of the others from their greetings and messages.
+
+use std::collections::BTreeMap;
+
+use crate::base::{RaftIndex, Tick};
+use crate::node::{FollowerReport, Greeting};
+use crate::orderer::{Message, MessageKind};
+
+/// Another member, in its present run.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Peer {
+    life: u64,
+    /// Whether it sends and takes reports.
+    pub(super) has_reports: bool,
+    /// Its cluster's history ID; 0: not known.
+    pub(super) history: u64,
+    /// When its last message of raft came.
+    heard: Option<Tick>,
+    /// The last entry that it knows to be committed.
+    pub(super) commit: RaftIndex,
+    /// Its newest report in this member's present term.
+    pub(super) report: Option<FollowerReport>,
+}
+
+impl Peer {
+    pub(super) fn report(&self) -> FollowerReport {
+        self.report.unwrap_or_default()
+    }
+
+    /// Whether it has taken part in raft within so many milliseconds.
+    pub(super) fn is_heard(&self, now: Tick, ms: u64) -> bool {
+        self.heard.is_some_and(|heard| heard.plus_ms(ms) >= now)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct PeerTable(BTreeMap<u64, Peer>);
+
+impl PeerTable {
+    pub(super) fn get(&self, member: u64) -> Peer {
+        self.0.get(&member).copied().unwrap_or_default()
+    }
+
+    pub(super) fn greeted(&mut self, greeting: &Greeting) {
+        let Greeting { member, life, has_reports, history, .. } = *greeting;
+        let known = Some(self.get(member)).filter(|known| known.life == life).unwrap_or_default();
+        self.0.insert(member, Peer { life, has_reports, history, ..known });
+    }
+
+    pub(super) fn heard(&mut self, message: &Message, now: Tick) {
+        let Some(peer) = self.0.get_mut(&message.from) else { return };
+        // A member that asks for votes hears no leader.
+        if !matches!(message.kind, MessageKind::Vote | MessageKind::PreVote) {
+            peer.heard = Some(now);
+        }
+        if matches!(message.kind, MessageKind::AppendResponse | MessageKind::HeartbeatResponse) {
+            peer.commit = peer.commit.max(message.commit);
+        }
+    }
+
+    pub(super) fn reported(&mut self, member: u64, report: FollowerReport) {
+        self.0.entry(member).and_modify(|peer| peer.report = Some(report));
+    }
+
+    /// The member is lost, and silent until it is admitted.
+    pub(super) fn forget(&mut self, member: u64) {
+        if let Some(peer) = self.0.get_mut(&member) {
+            (peer.heard, peer.commit, peer.report) = (None, RaftIndex(0), None);
+        }
+    }
+
+    /// This member's term has ended.
+    pub(super) fn forget_reports(&mut self) {
+        self.0.values_mut().for_each(|peer| peer.report = None);
+    }
+}

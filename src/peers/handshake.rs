@@ -1,0 +1,276 @@
+//! Decides whether two members talk. The server and the simulator both call it.
+//!
+//! | the other member | verdict |
+//! |---|---|
+//! | is of another cluster, or is another member than expected | refused |
+//! | has a leader and counts this lone founder as a member | this member rejoins |
+//! | was restored from a snapshot, and this one is empty | this member rejoins |
+//! | was restored from another snapshot, or has another history ID | refused |
+//! | says that this member was removed | this member stops |
+//! | was removed | refused, and told so |
+//! | is not in this member's log | accepted only while that log may be out of date |
+
+use super::Hello;
+use super::hello::VERSIONS;
+use crate::base::members::{Members, histories_differ};
+use crate::config::Url;
+use crate::node::{Greeting, Introduction, Rejoin, Stop, described};
+
+/// What follows from a handshake.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The members talk.
+    Accept,
+    /// They do not. The sentence is for the logs of both.
+    Refuse(String),
+    /// The other member was removed from the cluster, and is told so.
+    Dismiss,
+    /// This member cannot stay as it is.
+    Stop(Stop),
+}
+
+/// This member's side of a handshake.
+#[derive(Clone, Copy, Debug)]
+pub struct Handshake<'a> {
+    /// What stays the same while the member runs.
+    pub fixed: &'a Hello,
+    /// What its replica says now.
+    pub own: Introduction,
+    /// The members as it knows them.
+    pub members: &'a Members,
+}
+
+impl Handshake<'_> {
+    /// How this member describes itself to another one.
+    #[must_use]
+    pub fn hello(&self, to: u64) -> Hello {
+        let Introduction { has_entries, has_leader, history, .. } = self.own;
+        let recorded = self.members.get(self.fixed.from).map(|own| &own.peer_urls);
+        let recorded = recorded.filter(|urls| !urls.is_empty());
+        Hello {
+            to,
+            version: VERSIONS.1.into(),
+            has_entries,
+            has_leader,
+            history,
+            peer_urls: recorded.unwrap_or(&self.fixed.peer_urls).clone(),
+            knows_receiver: self.members.get(to).is_some_and(|one| !one.client_urls.is_empty()),
+            ..self.fixed.clone()
+        }
+    }
+
+    /// Judges a member that calls.
+    #[must_use]
+    pub fn judge_caller(&self, theirs: &Hello) -> Verdict {
+        if theirs.asks_members {
+            return Verdict::Accept;
+        }
+        let (own, from) = (self.fixed.from, theirs.from);
+        let is_welcome =
+            self.members.get(from).is_some() || self.own.takes_strangers && !theirs.copies_store;
+        match self.judge(from, theirs) {
+            Verdict::Accept if !is_welcome => {
+                Verdict::Refuse(format!("member {own:x} knows no member {from:x}"))
+            }
+            verdict => verdict,
+        }
+    }
+
+    /// The answer to a member that calls.
+    #[must_use]
+    pub fn answer(&self, theirs: &Hello, verdict: &Verdict) -> Hello {
+        let refusal = verdict.refusal(theirs.from).unwrap_or_default();
+        let is_listed = refusal.is_empty() && (theirs.asks_members || theirs.copies_store);
+        let members = if is_listed { described(self.members) } else { Vec::new() };
+        Hello { removed: *verdict == Verdict::Dismiss, refusal, members, ..self.hello(theirs.from) }
+    }
+
+    /// Judges the hello of the member `expected`.
+    #[must_use]
+    pub fn judge(&self, expected: u64, theirs: &Hello) -> Verdict {
+        let (own, from) = (self.hello(expected), theirs.from);
+        if let Err(why) = check_ids(&own, theirs) {
+            return Verdict::Refuse(why);
+        }
+        let has_data = self.own.is_lone_founder && theirs.has_leader;
+        // The log of a restored cluster does not have what the snapshot held.
+        if (has_data || is_empty(&own) && theirs.birth != 0) && has_urls(theirs) {
+            let (peer_urls, birth) = (theirs.peer_urls.clone(), theirs.birth);
+            return Verdict::Stop(Stop::Rejoin(Rejoin {
+                member: from,
+                peer_urls,
+                birth,
+                has_data,
+            }));
+        }
+        match check_histories(&own, theirs) {
+            Err(why) => Verdict::Refuse(why),
+            Ok(()) if theirs.removed => Verdict::Stop(Stop::Removed),
+            Ok(()) if !theirs.refusal.is_empty() => Verdict::Refuse(theirs.refusal.clone()),
+            Ok(()) if self.members.is_removed(from) => Verdict::Dismiss,
+            Ok(()) => Verdict::Accept,
+        }
+    }
+}
+
+impl Verdict {
+    /// Why this member does not talk to `other`, if it does not.
+    #[must_use]
+    pub fn refusal(&self, other: u64) -> Option<String> {
+        match self {
+            Verdict::Accept => None,
+            Verdict::Refuse(why) => Some(why.clone()),
+            Verdict::Dismiss => Some(format!("member {other:x} was removed from the cluster")),
+            Verdict::Stop(Stop::Removed) => Some("this member was removed".to_owned()),
+            Verdict::Stop(_) => Some(format!("the peer of {other:x} restarts to join its cluster")),
+        }
+    }
+}
+
+/// Checks the answer of a member that is asked for its store.
+///
+/// # Errors
+/// It is another member, or of another cluster, or it refuses.
+pub fn check_source(own: &Hello, theirs: &Hello) -> Result<(), String> {
+    check_ids(own, theirs)?;
+    check_histories(own, theirs)?;
+    if theirs.refusal.is_empty() { Ok(()) } else { Err(theirs.refusal.clone()) }
+}
+
+/// What the replica hears of an accepted member.
+#[must_use]
+pub fn greeting(hello: &Hello) -> Greeting {
+    Greeting {
+        member: hello.from,
+        life: hello.life,
+        name: hello.name.clone(),
+        client_urls: hello.client_urls.clone(),
+        has_entries: hello.has_entries,
+        has_reports: hello.version >= 2,
+        history: hello.history,
+        knows_receiver: hello.knows_receiver,
+    }
+}
+
+fn check_ids(own: &Hello, theirs: &Hello) -> Result<(), String> {
+    if theirs.cluster != own.cluster {
+        return Err(format!(
+            "request cluster ID mismatch: member {:x} is of cluster {:x}, this one of {:x}: give \
+             all members the same --initial-cluster and --initial-cluster-token, and each an \
+             empty --data-dir",
+            theirs.from, theirs.cluster, own.cluster
+        ));
+    }
+    let unexpected = |expected: u64, found: u64| {
+        Err(format!(
+            "expected member {expected:x} at this peer URL, found {found:x}: check `etcdctl member \
+             list`"
+        ))
+    };
+    match (theirs.from, theirs.to) {
+        (from, _) if from != own.to => unexpected(own.to, from),
+        (_, to) if to != own.from => unexpected(to, own.from),
+        (from, to) if from == 0 || from == to => {
+            Err(format!("member {to:x} is called by {from:x}"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_histories(own: &Hello, theirs: &Hello) -> Result<(), String> {
+    // An empty member of version 1 takes the birth with the store that it copies.
+    if theirs.birth != own.birth && !(theirs.copies_store && is_empty(theirs)) {
+        return Err(format!(
+            "members {:x} and {:x} were not restored from the same snapshot: restore all members \
+             from one file with the same flags, or start one with an empty --data-dir",
+            own.from, theirs.from
+        ));
+    }
+    if histories_differ(own.history, theirs.history) {
+        return Err(format!(
+            "members {:x} and {:x} have different histories: the cluster was founded twice with \
+             the same flags; start the member of the earlier one with an empty --data-dir",
+            own.from, theirs.from
+        ));
+    }
+    Ok(())
+}
+
+/// Whether a member can be dialed where it says.
+fn has_urls(hello: &Hello) -> bool {
+    let is_plain = |url: &String| !url.contains([' ', ',', '\n']) && Url::parse(url).is_ok();
+    !hello.peer_urls.is_empty() && hello.peer_urls.iter().all(is_plain)
+}
+
+/// Whether a member has neither entries nor a restored store.
+fn is_empty(hello: &Hello) -> bool {
+    hello.birth == 0 && !hello.has_entries
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::members::{Member, MemberChange};
+
+    const RUNNING: Introduction = Introduction {
+        has_entries: true,
+        has_leader: true,
+        history: 5,
+        is_lone_founder: false,
+        takes_strangers: false,
+    };
+
+    fn caller(from: u64) -> Hello {
+        let peer_urls = vec!["http://a:1".to_owned()];
+        Hello {
+            cluster: 9,
+            from,
+            to: 1,
+            peer_urls,
+            has_entries: true,
+            history: 5,
+            ..Hello::default()
+        }
+    }
+
+    /// The verdict of member 1, which knows member 2 and has removed member 3.
+    fn judged(own: Introduction, theirs: &Hello) -> Verdict {
+        let mut members = Members::founding([1, 2].map(|id| (id, Member::default())));
+        members.apply(&MemberChange { id: 3, member: None });
+        let fixed = Hello { cluster: 9, from: 1, ..Hello::default() };
+        Handshake { fixed: &fixed, own, members: &members }.judge_caller(theirs)
+    }
+
+    fn is_refused(verdict: &Verdict, words: &str) -> bool {
+        matches!(verdict, Verdict::Refuse(why) if why.contains(words))
+    }
+
+    #[test]
+    fn only_two_known_and_different_histories_refuse_each_other() {
+        assert_eq!(judged(RUNNING, &caller(2)), Verdict::Accept);
+        assert_eq!(judged(RUNNING, &Hello { history: 0, ..caller(2) }), Verdict::Accept);
+        let other = |from| Hello { history: 6, has_leader: true, removed: true, ..caller(from) };
+        assert!(is_refused(&judged(RUNNING, &other(2)), "founded twice"));
+        assert!(is_refused(&judged(RUNNING, &other(3)), "founded twice"), "it is not dismissed");
+        assert_eq!(judged(RUNNING, &caller(3)), Verdict::Dismiss);
+    }
+
+    #[test]
+    fn a_lone_founder_yields_only_to_its_own_cluster_with_a_leader() {
+        let lone = Introduction { history: 0, is_lone_founder: true, ..RUNNING };
+        let led = Hello { has_leader: true, ..caller(4) };
+        assert!(matches!(judged(lone, &led), Verdict::Stop(Stop::Rejoin(it)) if it.has_data));
+        assert!(is_refused(&judged(lone, &caller(4)), "knows no member"));
+        assert!(is_refused(&judged(lone, &Hello { cluster: 8, ..led.clone() }), "ID mismatch"));
+        assert!(is_refused(&judged(lone, &Hello { to: 7, ..led }), "expected member 7"));
+    }
+
+    #[test]
+    fn a_stranger_is_taken_only_by_a_member_that_lags_and_never_gets_the_store() {
+        let lagging = Introduction { takes_strangers: true, ..RUNNING };
+        assert!(is_refused(&judged(RUNNING, &caller(4)), "knows no member"));
+        assert_eq!(judged(lagging, &caller(4)), Verdict::Accept);
+        let copier = Hello { copies_store: true, ..caller(4) };
+        assert!(is_refused(&judged(lagging, &copier), "knows no member"));
+    }
+}

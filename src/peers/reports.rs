@@ -1,0 +1,57 @@
+//! The reports of leaders and followers.
+
+use crate::base::RaftIndex;
+use crate::node::copy::CopyOrder;
+use crate::node::{FollowerReport, LeaderReport};
+use crate::wire::peer as pb;
+
+pub(super) fn encode_leader(report: LeaderReport) -> pb::LeaderReport {
+    let order = |CopyOrder { source, peer_urls, least }| pb::CopyOrder {
+        source,
+        peer_urls,
+        least: least.0,
+    };
+    let LeaderReport { is_ahead, commit, unneeded, copy } = report;
+    pb::LeaderReport { is_ahead, commit: commit.0, unneeded: unneeded.0, copy: copy.map(order) }
+}
+
+pub(super) fn decode_leader(report: pb::LeaderReport) -> LeaderReport {
+    let order = |pb::CopyOrder { source, peer_urls, least }| CopyOrder {
+        source,
+        peer_urls,
+        least: RaftIndex(least),
+    };
+    let [commit, unneeded] = [report.commit, report.unneeded].map(RaftIndex);
+    LeaderReport { is_ahead: report.is_ahead, commit, unneeded, copy: report.copy.map(order) }
+}
+
+pub(super) fn encode_follower(report: FollowerReport) -> pb::FollowerReport {
+    let FollowerReport {
+        lacks_store,
+        refuses_entries,
+        is_stalled,
+        was_stalled,
+        is_starved,
+        reached,
+    } = report;
+    pb::FollowerReport {
+        lacks_store,
+        refuses_entries,
+        is_stalled,
+        was_stalled,
+        is_starved,
+        reached,
+    }
+}
+
+pub(super) fn decode_follower(report: pb::FollowerReport) -> FollowerReport {
+    let pb::FollowerReport {
+        lacks_store,
+        refuses_entries,
+        is_stalled,
+        was_stalled,
+        is_starved,
+        reached,
+    } = report;
+    FollowerReport { lacks_store, refuses_entries, is_stalled, was_stalled, is_starved, reached }
+}

@@ -1,0 +1,131 @@
+//! Makes a member an empty one of another member's cluster.
+//!
+//! The running member writes its next identity to the file `rejoin`. Each start that finds this
+//! file moves the old data away, makes empty page files, and then renames the file to `identity`.
+//! So a crash at any step leaves the rest to the next start.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use super::identity::{Identity, NewMember};
+use super::log_folder::LOG_ID;
+use super::marks::{DAMAGED, LOST, PEERS};
+use super::{Folders, make_folder, random, sync_folder};
+use crate::config::Founder;
+use crate::node::Rejoin;
+use crate::shard::wal::SegmentId;
+
+/// The next identity of a member that has data of its own, and of one that has none.
+const REJOIN: &str = "rejoin";
+const REJOIN_EMPTY: &str = "rejoin-empty";
+
+/// Notes, durably, that the next start rejoins.
+///
+/// # Errors
+/// The identity cannot be read, or the next one cannot be written.
+pub fn mark_rejoin(root: &Path, rejoin: &Rejoin) -> Result<(), String> {
+    let folders = Folders::new(root);
+    let mut member = NewMember { shards: 1, has_joined: true, ..folders.read_identity()?.member };
+    if member.founders.is_empty() {
+        let peer_urls = rejoin.peer_urls.clone();
+        member.founders.push(Founder { id: rejoin.member, peer_urls, name: String::new() });
+    }
+    let identity = Identity { birth: rejoin.birth, ..Identity::new(member, random()?) };
+    folders.set_mark(if rejoin.has_data { REJOIN } else { REJOIN_EMPTY }, Some(&identity.text()))
+}
+
+impl Folders<'_> {
+    /// Completes a rejoin, if one has begun.
+    pub(super) fn settle_rejoin(&self, notes: &mut Vec<String>) -> Result<(), String> {
+        let marks = [REJOIN, REJOIN_EMPTY];
+        let Some(mark) = marks.into_iter().find(|name| self.at("ringbolt").join(name).exists())
+        else {
+            return Ok(());
+        };
+        // The upper half of the directory's ID names the folder. Clients must not learn all of it.
+        let aside = format!("set-aside-{:08x}", self.read_identity()?.data_dir_id >> 96);
+        let failed = |why| self.failed("set aside the data in", "ringbolt", &why);
+        self.set_aside(&aside).map_err(failed)?;
+        self.make("ringbolt/shards")?;
+        self.make_page_files("ringbolt/shards", 1)?;
+        if mark == REJOIN_EMPTY {
+            self.remove(&format!("ringbolt/wal/{aside}"))?;
+        }
+        let own = self.at("ringbolt");
+        fs::rename(own.join(mark), own.join("identity"))
+            .and_then(|()| sync_folder(&own))
+            .map_err(failed)?;
+        if mark == REJOIN_EMPTY {
+            return self.remove(&format!("ringbolt/{aside}"));
+        }
+        notes.push(format!(
+            "this member's own data was set aside in ringbolt/{aside} and ringbolt/wal/{aside}; \
+             remove these folders if it is not needed"
+        ));
+        Ok(())
+    }
+
+    /// Moves the store, the marks and the log into folders of this name. The log may be on another
+    /// disk, so it gets a folder of its own.
+    fn set_aside(&self, name: &str) -> io::Result<()> {
+        let (own, wal) = (self.at("ringbolt"), self.at("ringbolt/wal"));
+        let is_log = |name: &String| name == LOG_ID || SegmentId::from_file_name(name).is_some();
+        let log = self.names("ringbolt/wal").map_err(io::Error::other)?.into_iter().filter(is_log);
+        let store = ["shards", "used", LOST, DAMAGED, PEERS].map(str::to_owned);
+        for (folder, names) in [(&own, store.to_vec()), (&wal, log.collect())] {
+            let aside = folder.join(name);
+            make_folder(&aside)?;
+            for name in names {
+                // An interrupted start may have made new page files already.
+                if folder.join(&name).exists() && !aside.join(&name).exists() {
+                    fs::rename(folder.join(&name), aside.join(&name))?;
+                }
+            }
+            sync_folder(&aside).and_then(|()| sync_folder(folder))?;
+        }
+        let identity = own.join(name).join("identity");
+        fs::copy(own.join("identity"), &identity)?;
+        fs::File::open(identity)?.sync_all()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::DataDir;
+    use super::super::tests::{Scratch, member};
+    use super::*;
+
+    #[test]
+    fn a_rejoin_keeps_the_old_data_whichever_step_a_crash_ends() {
+        for steps in 0..=2 {
+            let scratch = Scratch::new(&format!("rejoin-{steps}"));
+            let open = || DataDir::open(&scratch.data(), || Ok(member())).expect("a directory");
+            let dir = open();
+            fs::write(dir.shards().join("0.pages"), "pages").expect("a store");
+            fs::write(dir.wal().join("0-1.seg"), "log").expect("a log");
+            let peer_urls = vec!["http://a:1".to_owned()];
+            let rejoin = Rejoin { member: 2, peer_urls, birth: 3, has_data: true };
+            mark_rejoin(&dir.root, &rejoin).expect("a mark");
+            let (folders, before) = (Folders::new(&dir.root), dir.identity.clone());
+            let aside = format!("set-aside-{:08x}", before.data_dir_id >> 96);
+            let done: [&dyn Fn() -> bool; 2] = [&|| folders.set_aside(&aside).is_ok(), &|| {
+                folders.make("ringbolt/shards").is_ok()
+                    && folders.make_page_files("ringbolt/shards", 1).is_ok()
+            }];
+            assert!(done[..steps].iter().all(|step| step()));
+            drop(dir);
+
+            let dir = open();
+            let read = |path: &str| fs::read_to_string(dir.scratch().join(path)).expect("a file");
+            assert_eq!(read(&format!("{aside}/shards/0.pages")), "pages");
+            assert_eq!(read(&format!("wal/{aside}/0-1.seg")), "log");
+            assert!(dir.marks(0).lacks_store && !dir.wal().join("0-1.seg").exists());
+            assert_eq!(
+                (dir.identity.member.member_id, dir.identity.birth),
+                (before.member.member_id, 3)
+            );
+            assert_ne!(dir.identity.data_dir_id, before.data_dir_id);
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Faults of disks and directories that a [`Script`] can cause, and what it can see of them.
+
+use bytes::Bytes;
+
+use super::Script;
+use super::ledger::Ledger;
+use crate::base::{RaftIndex, Term};
+use crate::node::{Input, PeerMessage, StoreState};
+use crate::orderer::{Message, MessageKind};
+use crate::sim::machine::MachinePlan;
+
+impl Script {
+    /// No write of a member's log ends. Its page files are on another disk.
+    pub fn stall_log(&mut self, at: usize) {
+        self.0.members[at].is_log_stalled = true;
+    }
+
+    /// No operation of a member's page files ends. Its log is on another disk.
+    pub fn stall_pages(&mut self, at: usize) {
+        self.0.members[at].are_pages_stalled = true;
+    }
+
+    /// Each operation of a member's disks takes so long.
+    pub fn slow_disk(&mut self, at: usize, ms: u64) {
+        self.0.members[at].disk_ms = ms;
+    }
+
+    /// A member's copy gets pages and does not end, or it goes on.
+    pub fn hold_copy(&mut self, at: usize, is_held: bool) {
+        self.0.members[at].is_copy_held = is_held;
+    }
+
+    /// The disk of a member has no room for two stores.
+    pub fn narrow_disk(&mut self, at: usize) {
+        self.0.members[at].has_room = false;
+    }
+
+    /// Inverts a byte in the root of the meta tree of a member that does not run.
+    pub fn spoil_meta(&mut self, at: usize) {
+        self.0.spoil_root(at, |roots| roots.meta);
+        assert!(self.0.members[at].store == StoreState::Damaged, "no checkpoint has a meta tree");
+    }
+
+    /// Inverts a byte of a log frame of a member that does not run. So many frames follow it.
+    pub fn spoil_log(&mut self, at: usize, later: usize) {
+        let member = &mut self.0.members[at];
+        let frames = member.dir.log.frames();
+        member.dir.log.spoil(frames[frames.len() - 1 - later]);
+        member.look_at_disks();
+        self.0.report.wiped += 1;
+    }
+
+    /// A member that does not run gets empty disks, and flags that name only itself.
+    pub fn found_alone(&mut self, at: usize) {
+        self.0.found_alone(at);
+    }
+
+    /// A member that does not run gets its directory of an earlier cluster with the same flags.
+    pub fn restore_earlier_cluster(&mut self, at: usize) {
+        self.0.restore_earlier_cluster(at);
+    }
+
+    /// A member that does not run gets another address.
+    pub fn move_away(&mut self, at: usize) -> String {
+        self.0.move_away(at);
+        self.0.members[at].address.clone()
+    }
+
+    /// Changes the flags of a member for its next start.
+    pub fn change_plan(&mut self, at: usize, change: fn(&mut MachinePlan)) {
+        change(&mut self.0.members[at].plan);
+    }
+
+    /// What a member waits for before it serves.
+    #[must_use]
+    pub fn awaited(&self, at: usize) -> Option<&'static str> {
+        self.0.members[at].log().expect("a member that runs").awaited()
+    }
+
+    /// Whether a member sends its clients away.
+    pub fn lags(&mut self, at: usize) -> bool {
+        self.0.members[at].running().shared.is_lagging()
+    }
+
+    /// The last entry that the page files of a member cover, while it does not run.
+    #[must_use]
+    pub fn covered(&self, at: usize) -> RaftIndex {
+        self.0.members[at].stored.as_ref().expect("a member that does not run").covered
+    }
+
+    /// Bytes of log that a member holds only for others.
+    #[must_use]
+    pub fn held_log_bytes(&self, at: usize) -> i64 {
+        self.0.members[at].log().expect("a member that runs").metrics().held_log_bytes.value()
+    }
+
+    /// Whether a member would vote for a candidate of the next term whose log ends at `last`.
+    pub fn grants_vote(&mut self, at: usize, candidate: usize, last: RaftIndex) -> bool {
+        let (_, term) = self.0.members[at].log().expect("a member that runs").leader();
+        let (from, to) = (self.id(candidate), self.id(at));
+        let vote = Message {
+            kind: MessageKind::Vote,
+            from,
+            to,
+            term: Term(term.0 + 1),
+            log_term: term,
+            index: last,
+            commit: RaftIndex(0),
+            commit_term: Term(0),
+            reject: false,
+            reject_hint: RaftIndex(0),
+            context: Bytes::from_static(b"CampaignTransfer"),
+            entries: Vec::new(),
+        };
+        self.0.tell(at, Input::Peer(from, PeerMessage::Raft(vote)));
+        self.run(50);
+        self.0
+            .ledger
+            .votes
+            .get(&at)
+            .is_some_and(|given| (given.term.0, given.vote) == (term.0 + 1, from))
+    }
+
+    /// The disk of a member's log has no space for another segment. Its page files are on another.
+    pub fn fill_log_disk(&mut self, at: usize) {
+        self.0.members[at].is_log_full = true;
+    }
+
+    /// The checks forget the entries that are committed: the operator gives some of them up.
+    pub fn forget_history(&mut self) {
+        self.0.ledger = Ledger::new(self.0.ledger.members.clone());
+    }
+
+    /// Counts all committed entries as answered, for the check that no start deletes one.
+    pub fn acknowledge_all(&mut self) {
+        let newest = self.0.ledger.newest();
+        self.0.ledger.answered.insert(newest);
+    }
+
+    /// Keeps all faults as they are. A write has to succeed within five election timeouts.
+    pub fn expect_writes(&mut self) {
+        // Members that have just started shake hands.
+        self.run(10);
+        let before = self.0.report.resumed;
+        self.0.expect_writes();
+        assert!(self.0.report.resumed > before, "no quorum can write: {self:#?}");
+    }
+}

@@ -1,0 +1,154 @@
+//! What the runtime does for a member of a group: it carries out the plan of a start, and what a
+//! step leaves to it.
+
+use super::member::SimMember;
+use super::{Group, GroupEvent, Internal, MS, US};
+use crate::base::members::{Member, Members};
+use crate::base::{CoreId, RaftIndex};
+use crate::node::{Boot, Marks, Notice, StartupPlan, Stop, StoreCopy, StoreState};
+use crate::sim::disk::CrashKind;
+
+impl Group {
+    /// Starts a member, unless it runs or has left.
+    pub(super) fn start(&mut self, at: usize) {
+        if !self.members[at].runs() && !self.members[at].has_left {
+            self.boot(at, false, None);
+        }
+    }
+
+    fn boot(&mut self, at: usize, is_restarted: bool, copy: Option<StoreCopy>) {
+        let before = self.acknowledged_on(at);
+        let boot = self.carry_out_plans(at, is_restarted, copy);
+        let member = &mut self.members[at];
+        if boot.store == StoreState::Whole {
+            member.dir.marks.damage = None;
+        }
+        member.stored = Some(boot);
+        let after = self.acknowledged_on(at);
+        assert!(after >= before, "the start of member {at} deletes acknowledged entry {before}");
+        self.disconnect(at);
+        let (now, seed, seen) = (self.clock.now(), self.prng.next_u64(), self.ledger.seen);
+        self.members[at].start(now, seed, seen);
+        self.note(|| format!("member {at} starts"));
+        (0..self.members[at].plan.cores).for_each(|core| self.wake(at, CoreId(core), 0));
+    }
+
+    fn carry_out_plans(
+        &mut self,
+        at: usize,
+        is_restarted: bool,
+        mut copy: Option<StoreCopy>,
+    ) -> Box<Boot> {
+        loop {
+            let SimMember { dir, plan, .. } = &mut self.members[at];
+            let marks = Marks { is_restarted, copy: copy.take(), ..dir.marks.clone() };
+            match dir.plan(plan, marks) {
+                Ok(StartupPlan::Boot(boot)) => return boot,
+                Ok(StartupPlan::Switch { superblocks, .. }) => {
+                    dir.adopt(&superblocks);
+                    plan.reshard(superblocks[0].identity.shards);
+                    self.report.copies += 1;
+                    let index = superblocks[0].state.applied.index;
+                    self.note(|| format!("member {at} takes a store as of entry {index}"));
+                }
+                Ok(StartupPlan::MakeRoom) => {
+                    dir.cut_pages(plan.shards);
+                    self.members[at].has_room = true;
+                    self.report.cut += 1;
+                }
+                Err(refused) => panic!("a start was refused: {refused}"),
+            }
+        }
+    }
+
+    /// The newest acknowledged entry that the disks of a member hold, while it does not run.
+    fn acknowledged_on(&self, at: usize) -> RaftIndex {
+        let member = &self.members[at];
+        let mut newest_first = self.ledger.acknowledged().filter(|_| !member.dir.is_foreign);
+        newest_first.find(|(index, term)| member.stores(*index, *term)).unwrap_or_default().0
+    }
+
+    /// The log names a new member, which starts soon.
+    pub(super) fn add_member(&mut self, id: u64) {
+        let like = self.prng.below(self.members.len() as u64) as usize;
+        let mut plan = self.members[like].plan.clone();
+        let voter = |(id, member): (u64, &Member)| (id, super::member_at(id, &member.peer_urls[0]));
+        plan.node.member = id;
+        plan.node.founders = Members::founding(self.ledger.members.iter().map(voter));
+        self.within_ms(500, GroupEvent::Start(self.members.len()));
+        self.members.push(SimMember::new(plan, true));
+        self.report.added += 1;
+    }
+
+    /// Does what a member's step has asked of its runtime.
+    pub(super) fn serve_runtime(&mut self, at: usize) {
+        let out = std::mem::take(self.members[at].running().first_outbox());
+        out.notices.into_iter().for_each(|notice| self.see_notice(at, notice));
+        self.report.tokens_shared += out.token_receivers.len();
+        for mark in out.marks {
+            self.members[at].marks.push_back(mark);
+            let delay_ns = 100 * US + self.delay_ns(20, 300 * MS);
+            self.after_ns(delay_ns, at, Internal::Mark);
+        }
+        for read in out.log_reads {
+            self.members[at].log_reads.push_back(read);
+            let delay_ns = 100 * US + self.delay_ns(10, 100 * MS);
+            self.after_ns(delay_ns, at, Internal::LogRead);
+        }
+        out.lent.into_iter().for_each(|(copy, held)| self.lent(at, copy, held));
+        out.copy.into_iter().for_each(|op| self.begin_copy(at, op));
+        if let Some(members) = out.members {
+            self.members[at].told = members;
+            self.redial(at);
+        }
+        if let Some(stop) = self.members[at].running().stop.take() {
+            self.stop(at, stop);
+        }
+    }
+
+    fn see_notice(&mut self, at: usize, notice: Notice) {
+        if !matches!(notice, Notice::Compacted(_)) {
+            self.note(|| format!("member {at}: {notice:?}"));
+        }
+        match notice {
+            Notice::DiskFull(true) => self.report.full += 1,
+            Notice::HashesCompared(_, _, others) => self.report.compared += others,
+            Notice::NoProgress(_) => self.report.stalled_leaders += 1,
+            Notice::Admitted(leader) => self.admitted_by(leader),
+            Notice::HashDiffers(..) => panic!("{notice:?}"),
+            _ => {}
+        }
+    }
+
+    /// Ends a member's run, and begins the next one if the server would.
+    fn stop(&mut self, at: usize, stop: Stop) {
+        self.note(|| format!("member {at} stops: {:.80}", format!("{stop:?}")));
+        self.crash(at, CrashKind::Killed);
+        let member = &mut self.members[at];
+        let copy = match stop {
+            Stop::Removed => {
+                assert!(self.ledger.members.is_removed(member.id()), "a member leaves unremoved");
+                member.has_left = true;
+                return self.report.removed += 1;
+            }
+            Stop::Damaged(why, damage) => {
+                assert!(std::mem::take(&mut member.dir.has_latent_damage), "undamaged: {why}");
+                member.dir.marks.damage = Some(damage);
+                None
+            }
+            Stop::Switch(copy) => Some(*copy),
+            Stop::Rejoin(rejoin) => {
+                assert!(member.dir.is_foreign, "a member of the cluster sets its store aside");
+                let own = (member.id(), super::member_at(member.id(), &member.address));
+                let caller = (rejoin.member, super::member_at(rejoin.member, &rejoin.peer_urls[0]));
+                member.plan.node.founders = Members::founding([own, caller]);
+                member.has_joined = true;
+                member.wipe();
+                self.report.rejoined += 1;
+                None
+            }
+            Stop::Fault(_) | Stop::Differs(_) => panic!("a member stops without a fault: {stop:?}"),
+        };
+        self.boot(at, true, copy);
+    }
+}
