@@ -14,7 +14,9 @@ use raft::prelude::{
     ConfChange, ConfChangeType, ConfState, Entry as RaftEntry, HardState as RaftHardState,
     Message as RaftMessage, MessageType, Snapshot,
 };
-use raft::{GetEntriesContext, RaftState, RawNode, StateRole, Storage, StorageError};
+use raft::{
+    GetEntriesContext, ProgressState, RaftState, RawNode, StateRole, Storage, StorageError,
+};
 
 use super::GroupConfig;
 use super::election::{ElectionTimer, ElectionWait};
@@ -348,9 +350,31 @@ impl Driver {
     pub(super) fn forget(&mut self, member: u64) {
         self.sync_floor = self.last_index().0 + 1;
         if let Some(progress) = self.raft.raft.mut_prs().get_mut(member) {
-            progress.matched = 0;
+            (progress.matched, progress.pending_snapshot) = (0, 0);
             progress.become_probe();
         }
+    }
+
+    /// Raft sends a member no entries, and still counts its acknowledgements.
+    pub(super) fn pause_appends(&mut self, member: u64) {
+        if let Some(progress) = self.raft.raft.mut_prs().get_mut(member) {
+            progress.become_snapshot(NEVER as u64);
+        }
+    }
+
+    /// Ends that pause. Entries up to `sent` are on their way; `None`: raft has to probe.
+    pub(super) fn resume_appends(&mut self, member: u64, sent: Option<RaftIndex>) {
+        let progress = self.raft.raft.mut_prs().get_mut(member);
+        let Some(progress) = progress.filter(|one| one.state == ProgressState::Snapshot) else {
+            return;
+        };
+        progress.pending_snapshot = 0;
+        progress.become_probe();
+        if let Some(sent) = sent {
+            progress.become_replicate();
+            progress.optimistic_update(sent.0.max(progress.matched));
+        }
+        self.raft.raft.send_append(member);
     }
 
     /// Sets voters and learners, as of the newest committed change.

@@ -308,6 +308,23 @@ impl Orderer {
         self.driver.append(to, after, entries)
     }
 
+    /// Raft sends a member no entries while it gets such appends. Raft would send all that it has at
+    /// once, which is more than a link queues.
+    pub fn pause_appends(&mut self, member: u64) {
+        self.driver.pause_appends(member);
+    }
+
+    /// Ends that pause. Entries up to `sent` are on their way; `None`: that is not known.
+    pub fn resume_appends(
+        &mut self,
+        member: u64,
+        sent: Option<RaftIndex>,
+        out: &mut OrdererOutput,
+    ) {
+        self.driver.resume_appends(member, sent);
+        self.fetch(None, out);
+    }
+
     /// Tells the one of these members that has most of the log to ask for votes, and gives up the
     /// lead. Entries that the member lacks may be lost.
     pub fn abdicate(&mut self, candidates: &[u64], out: &mut OrdererOutput) {

@@ -1,7 +1,7 @@
 //! The leader sends a member entries from the log's files, if raft no longer has them in memory.
 //!
 //! ```text
-//!       extends the index of the files       the member has that entry      raft has the rest
+//!       extends the index of the files       the member has that entry      it has nearly all
 //! Seeks -----------------------------> Probes ------------------------> Sends ---------------> end
 //!   |                                    | it lacks the oldest entry of the files
 //!   '--- it has missed too much ---------+--------------------------------------> NeedsStore
@@ -10,7 +10,7 @@
 //! These appends are made here and not by raft. Each holds committed entries of this leader's log,
 //! so a follower of any release takes them like all others.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
@@ -49,12 +49,16 @@ struct Window {
     /// Last entry and bytes of each append that is not acknowledged.
     in_flight: VecDeque<(RaftIndex, u64)>,
     reading: Option<WantedEntries>,
+    /// The last committed entry when the newest read began.
+    goal: Option<RaftIndex>,
 }
 
 /// The members that raft does not reach, while this member leads.
 #[derive(Debug, Default)]
 pub(super) struct Backfills {
     members: BTreeMap<u64, Stage>,
+    /// Members to which raft sends nothing meanwhile.
+    paused: BTreeSet<u64>,
     /// A segment is being read for the index.
     is_indexing: bool,
     /// Members that copy a store or get the entries after it, and until when they are waited for.
@@ -72,7 +76,7 @@ impl Backfills {
     /// Whether a member gets no entries for a reason other than its link.
     pub(super) fn withholds(&self, member: u64) -> bool {
         self.members.get(&member).is_some_and(|stage| match stage {
-            Stage::Sends(stream) => stream.in_flight.is_empty(),
+            Stage::Sends(window) => window.in_flight.is_empty(),
             Stage::Probes(_) => false,
             Stage::Seeks | Stage::NeedsStore => true,
         })
@@ -87,6 +91,7 @@ impl Backfills {
     pub(super) fn abandon(&mut self) {
         self.members.clear();
         self.copying.clear();
+        self.paused.clear();
     }
 
     /// Returns the commit index of the tick before. A member that has this entry has caught up.
@@ -119,7 +124,7 @@ impl Backfills {
             (Stage::Probes(at), true) if answer.index == *at => Stage::NeedsStore,
             (Stage::Probes(at), false) if answer.index >= *at => Stage::Sends(Window::default()),
             // An append was dropped. The next tick begins again where the member is.
-            (Stage::Sends(stream), true) if answer.index <= stream.sent => Stage::Seeks,
+            (Stage::Sends(window), true) if answer.index <= window.sent => Stage::Seeks,
             _ => return,
         };
     }
@@ -139,10 +144,16 @@ impl Backfills {
         }
         let mut wants_index = false;
         self.members.retain(|member, stage| {
-            let matched = log.orderer.matched(*member);
-            let Some(matched) = matched.filter(|matched| *matched < log.orderer.base()) else {
-                return false;
-            };
+            let Some(matched) = log.orderer.matched(*member) else { return false };
+            match stage {
+                Stage::Sends(window) if window.is_done(matched, log) => {
+                    log.orderer.resume_appends(*member, Some(window.sent), &mut log.group);
+                    return false;
+                }
+                Stage::Sends(_) => {}
+                _ if matched >= log.orderer.base() => return false,
+                _ => {}
+            }
             let peer = peers.get(*member);
             if matches!(stage, Stage::Seeks) && !peer.report().refuses_entries {
                 let known = matched.max(peer.commit).min(log.last());
@@ -166,7 +177,7 @@ impl Backfills {
             }
             let asked = match stage {
                 Stage::Probes(at) => Some(*at),
-                Stage::Sends(stream) => stream.go_on(*member, matched, log, out),
+                Stage::Sends(window) => window.go_on(*member, matched, log, out),
                 Stage::Seeks | Stage::NeedsStore => return true,
             };
             match asked.and_then(|at| point(log, at)) {
@@ -177,10 +188,23 @@ impl Backfills {
             }
             true
         });
+        self.pause_raft(log);
         if let Some(span) = log.wal.frames().older_segment().filter(|_| wants_index)
             && !std::mem::replace(&mut self.is_indexing, true)
         {
             out.log_reads.push(LogRead { spans: vec![span], entries: None });
+        }
+    }
+
+    /// Keeps raft from sending to the members that get entries from here, and to no others.
+    fn pause_raft(&mut self, log: &mut MemberLog) {
+        let is_fed = |member: &u64| matches!(self.members.get(member), Some(Stage::Sends(_)));
+        for member in self.paused.extract_if(.., |member| !is_fed(member)) {
+            log.orderer.resume_appends(member, None, &mut log.group);
+        }
+        for member in self.members.keys().filter(|member| is_fed(member)) {
+            self.paused.insert(*member);
+            log.orderer.pause_appends(*member);
         }
     }
 
@@ -200,8 +224,8 @@ impl Backfills {
                 .frames_mut()
                 .extend(read.spans[0], bytes.first().map_or(&[], |all| all));
         };
-        let Some(Stage::Sends(stream)) = self.members.get_mut(&wanted.member) else { return };
-        let is_awaited = stream.reading.take_if(|reading| *reading == wanted).is_some();
+        let Some(Stage::Sends(window)) = self.members.get_mut(&wanted.member) else { return };
+        let is_awaited = window.reading.take_if(|reading| *reading == wanted).is_some();
         let Some(after) = point(log, wanted.after).filter(|_| is_awaited) else { return };
         let frames = log.wal.frames();
         let entry = |index| frames.entry(RaftIndex(index), &read.spans, bytes);
@@ -217,13 +241,19 @@ impl Backfills {
             return;
         };
         metrics.entries_from_files.add(entries.len() as u64);
-        stream.sent = last;
-        stream.in_flight.push_back((last, read.spans.iter().map(|span| span.len).sum()));
+        window.sent = last;
+        window.in_flight.push_back((last, read.spans.iter().map(|span| span.len).sum()));
         send(wanted.member, after, entries, log, out);
     }
 }
 
 impl Window {
+    /// Whether raft has all entries that are not sent, and they are few.
+    fn is_done(&self, matched: RaftIndex, log: &MemberLog) -> bool {
+        let goal = self.goal.unwrap_or(log.orderer.handed_out());
+        self.sent.max(matched) >= goal.max(log.orderer.base())
+    }
+
     /// Reads the next entries, if the window has room. Returns the last entry that was sent, or
     /// `None` if the files no longer have the next one.
     fn go_on(
@@ -240,6 +270,7 @@ impl Window {
         if self.reading.is_none() && self.sent < upto && bytes < WINDOW_BYTES {
             let (spans, upto) = log.wal.frames().spans(self.sent, upto)?;
             self.reading = Some(WantedEntries { member, after: self.sent, upto });
+            self.goal = Some(log.orderer.handed_out());
             out.log_reads.push(LogRead { spans, entries: self.reading });
         }
         Some(self.sent)

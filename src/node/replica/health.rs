@@ -211,11 +211,10 @@ impl Progress {
         if can_write && 2 * self.page_ticks() / self.timeout >= half_timeouts {
             return Some(Obstacle::Pages);
         }
-        let heard = voters.storing + voters.starved;
-        let may_help = voters.starved > 0 || heard + voters.hidden >= voters.quorum;
+        let may_help = voters.starved > 0 || voters.hidden > 0 && can_write;
         let is_cut_off = may_help && voters.storing + 1 < voters.quorum;
         // Unless the others are a quorum that only lacks entries, an election may help nothing.
-        let timeouts = if heard >= voters.quorum { 1 } else { 2 };
+        let timeouts = if voters.storing + voters.starved >= voters.quorum { 1 } else { 2 };
         (is_cut_off && self.commit.ticks >= timeouts * self.timeout).then_some(Obstacle::Links)
     }
 }
