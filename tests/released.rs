@@ -1,9 +1,9 @@
 //! Data directories that earlier releases wrote: this server opens them, finds all that was
 //! stored, writes to them, and opens them again after a crash.
 //!
-//! `released/COMMIT/KIND.tar.zst` holds a directory each: `killed` by SIGKILL, `stopped` by SIGTERM,
-//! and `shards`, killed with two shards of the keyspace. Each has pages, and later changes that are
-//! in the log alone. `cluster` has the three directories of a cluster that was killed.
+//! `released/COMMIT/KIND.tar.zst` holds a directory each: `killed` by SIGKILL, `stopped` by
+//! SIGTERM, and `shards`, killed with two shards of the keyspace. Each has pages, and later changes
+//! that are in the log alone. `cluster` has the three directories of a cluster that was killed.
 //! They are never replaced: a change of a format on disk comes with a migration that
 //! reads them.
 

@@ -183,6 +183,65 @@ fn a_wiped_founder_that_has_served_alone_sets_its_data_aside_and_rejoins() {
 }
 
 #[test]
+fn a_founder_that_was_restored_alone_keeps_its_data_and_grows_again() {
+    let (mut cluster, (_folder, file)) = (grown("lone-restore"), snapshot("one"));
+    ALL.into_iter().for_each(|at| cluster.kill(at));
+    cluster.wipe(0);
+    let alone = format!("--initial-cluster=a={}", cluster.peer_url(0));
+    let founders = std::mem::replace(&mut cluster.flags[0], alone);
+    restore(&cluster, 0, &file);
+    cluster.flags[0] = founders;
+    cluster.start_alone();
+    cluster.start(&[1, 2]);
+    cluster.member(0).wait_logged("were not restored from the same snapshot");
+    [1, 2].into_iter().for_each(|at| cluster.kill(at));
+    for (at, others) in [(1, &[0][..]), (2, &[0, 1])] {
+        cluster.wipe(at);
+        run(async { cluster.client(0).await.add_member(&cluster.peer_url(at), false).await })
+            .expect("a member");
+        cluster.join(at, others);
+        cluster.member(at).wait_logged(READY);
+    }
+    expect_saved(&cluster);
+}
+
+#[test]
+fn a_third_member_that_starts_after_a_death_votes_with_the_flag() {
+    let mut cluster = Cluster::alone("late-third", &["--strict-reconfig-check=false"]);
+    let add = |cluster: &Cluster, at| {
+        run(async { cluster.client(0).await.add_member(&cluster.peer_url(at), false).await })
+            .expect("a member")
+    };
+    add(&cluster, 1);
+    cluster.join(1, &[0]);
+    cluster.member(1).wait_logged(READY);
+    run(cluster.write_and_read(&[0, 1], "before"));
+    add(&cluster, 2);
+    cluster.kill(1);
+    cluster.launch_more(2, &["--initial-cluster-state=existing", "--first-start"]);
+    cluster.member(2).wait_logged(READY);
+    run(cluster.write_and_read(&[0, 2], "after"));
+}
+
+#[test]
+fn a_damaged_page_at_the_source_leads_to_another_source() {
+    let mut cluster =
+        Cluster::new("damaged-source", "http", &["--shards=1", "--memtable-bytes=16777216"]);
+    cluster.start(&ALL);
+    let leader = run(cluster.leader());
+    run(async { fill(&cluster.client(leader).await, 24, MIB).await });
+    // No client reads this value at the leader, so the leader finds nothing wrong.
+    spoil(&cluster, leader, "shards", (MIB / 2, 100));
+    let wiped = (leader + 1) % 3;
+    cluster.kill(wiped);
+    cluster.wipe(wiped);
+    cluster.start(&[wiped]);
+    assert!(cluster.member(wiped).has_logged("is damaged"));
+    let found = run(async { cluster.client(wiped).await.range(get("k0")).await });
+    assert_eq!(found.expect("a range").kvs[0].value.len(), MIB);
+}
+
+#[test]
 fn a_wiped_member_returns_with_flags_that_lack_a_later_member() {
     let mut cluster = grown("second-member");
     cluster.kill(1);

@@ -32,6 +32,8 @@ pub struct CopyOrder {
     pub peer_urls: Vec<String>,
     /// The store has to cover this entry.
     pub least: RaftIndex,
+    /// A member other than the source has a current store too.
+    pub has_spare: bool,
 }
 
 /// What the runtime does for a copy. Each operation ends the pass before it.
@@ -74,6 +76,19 @@ pub struct DiskSpace {
     pub own: u64,
     /// Taken by earlier passes.
     pub copied: u64,
+}
+
+impl DiskSpace {
+    /// Whether a store fits beside the own pages. If not, those have to go first. They may hold the
+    /// last copy of what is damaged at the source, so that needs a spare store.
+    fn fits_beside_own(self, store_bytes: u64, has_spare: bool) -> Result<bool, CopyError> {
+        let DiskSpace { free, own, copied } = self;
+        let needed = store_bytes.saturating_sub(copied).saturating_add(ROOM_LEFT_BYTES);
+        if needed > free.saturating_add(if has_spare { own } else { 0 }) {
+            return Err(CopyError::NoRoom(format!("it needs {needed} B, and {free} B are free")));
+        }
+        Ok(needed <= free)
+    }
 }
 
 /// The files of the copy, and the source. Each call fails with a [`CopyError`].
@@ -132,12 +147,9 @@ impl CopyPass {
             let why = format!("its store ends at entry {index}, and entry {least} is needed");
             return Err(CopyError::Source(why));
         }
-        let needed = store.bytes.saturating_sub(room.copied).saturating_add(ROOM_LEFT_BYTES);
-        if needed > room.free.saturating_add(room.own) {
-            let free = room.free;
-            return Err(CopyError::NoRoom(format!("it needs {needed} B, and {free} B are free")));
+        if !room.fits_beside_own(store.bytes, order.has_spare)? {
+            copy.fetched = None;
         }
-        copy.fetched.take_if(|_| needed > room.free);
         Ok(CopyPass { copy, done: 0, walk: None })
     }
 
@@ -286,4 +298,19 @@ fn fetch_checked(
         at += page.extent().bytes() as usize;
     }
     Ok(at as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn own_pages_make_room_only_if_a_spare_store_exists() {
+        let (store, tight) = (1 << 30, DiskSpace { free: 100 << 20, own: 1 << 30, copied: 0 });
+        assert!(matches!(tight.fits_beside_own(store, true), Ok(false)));
+        assert!(matches!(tight.fits_beside_own(store, false), Err(CopyError::NoRoom(_))));
+        assert!(matches!(tight.fits_beside_own(2 * store, true), Err(CopyError::NoRoom(_))));
+        let resumed = DiskSpace { copied: store, ..tight };
+        assert!(matches!(resumed.fits_beside_own(store, false), Ok(true)));
+    }
 }

@@ -69,6 +69,8 @@ pub struct FollowerReport {
     pub is_starved: bool,
     /// The voters that it is connected to, with itself and without the leader.
     pub reached: u32,
+    /// The member from which its copy fails again and again; 0: none.
+    pub failed_source: u64,
 }
 
 /// What a running member says of itself in a handshake.

@@ -308,8 +308,8 @@ impl Orderer {
         self.driver.append(to, after, entries)
     }
 
-    /// Raft sends a member no entries while it gets such appends. Raft would send all that it has at
-    /// once, which is more than a link queues.
+    /// Raft sends a member no entries while it gets such appends. Raft would send all that it has
+    /// at once, which is more than a link queues.
     pub fn pause_appends(&mut self, member: u64) {
         self.driver.pause_appends(member);
     }

@@ -92,7 +92,8 @@ impl Handshake<'_> {
         if let Err(why) = check_ids(&own, theirs) {
             return Verdict::Refuse(why);
         }
-        let has_data = self.own.is_lone_founder && theirs.has_leader;
+        // A member that was restored alone has not lost its disk: the operator wants its data.
+        let has_data = self.own.is_lone_founder && own.birth == 0 && theirs.has_leader;
         // The log of a restored cluster does not have what the snapshot held.
         if (has_data || is_empty(&own) && theirs.birth != 0) && has_urls(theirs) {
             let (peer_urls, birth) = (theirs.peer_urls.clone(), theirs.birth);

@@ -6,20 +6,22 @@ use crate::node::{FollowerReport, LeaderReport};
 use crate::wire::peer as pb;
 
 pub(super) fn encode_leader(report: LeaderReport) -> pb::LeaderReport {
-    let order = |CopyOrder { source, peer_urls, least }| pb::CopyOrder {
+    let order = |CopyOrder { source, peer_urls, least, has_spare }| pb::CopyOrder {
         source,
         peer_urls,
         least: least.0,
+        has_spare,
     };
     let LeaderReport { is_ahead, commit, unneeded, copy } = report;
     pb::LeaderReport { is_ahead, commit: commit.0, unneeded: unneeded.0, copy: copy.map(order) }
 }
 
 pub(super) fn decode_leader(report: pb::LeaderReport) -> LeaderReport {
-    let order = |pb::CopyOrder { source, peer_urls, least }| CopyOrder {
+    let order = |pb::CopyOrder { source, peer_urls, least, has_spare }| CopyOrder {
         source,
         peer_urls,
         least: RaftIndex(least),
+        has_spare,
     };
     let [commit, unneeded] = [report.commit, report.unneeded].map(RaftIndex);
     LeaderReport { is_ahead: report.is_ahead, commit, unneeded, copy: report.copy.map(order) }
@@ -33,6 +35,7 @@ pub(super) fn encode_follower(report: FollowerReport) -> pb::FollowerReport {
         was_stalled,
         is_starved,
         reached,
+        failed_source,
     } = report;
     pb::FollowerReport {
         lacks_store,
@@ -41,6 +44,7 @@ pub(super) fn encode_follower(report: FollowerReport) -> pb::FollowerReport {
         was_stalled,
         is_starved,
         reached,
+        failed_source,
     }
 }
 
@@ -52,6 +56,15 @@ pub(super) fn decode_follower(report: pb::FollowerReport) -> FollowerReport {
         was_stalled,
         is_starved,
         reached,
+        failed_source,
     } = report;
-    FollowerReport { lacks_store, refuses_entries, is_stalled, was_stalled, is_starved, reached }
+    FollowerReport {
+        lacks_store,
+        refuses_entries,
+        is_stalled,
+        was_stalled,
+        is_starved,
+        reached,
+        failed_source,
+    }
 }

@@ -196,11 +196,13 @@ fn all() -> Vec<PeerFrame> {
                 source: 2,
                 peer_urls: vec!["http://a:1".to_owned()],
                 least: RaftIndex(6),
+                has_spare: true,
             }),
         })),
         PeerMessage::Follower(FollowerReport {
             lacks_store: true,
             is_stalled: true,
+            failed_source: 2,
             ..Default::default()
         }),
         PeerMessage::Follower(FollowerReport {

@@ -253,7 +253,11 @@ fn decide(
             if members.get(id).is_some() || members.is_removed(id) {
                 return Err(Reject::MemberExists);
             }
-            let role = if is_learner { MemberRole::Learner } else { MemberRole::Joining };
+            let role = match (is_learner, members.has_free_vote()) {
+                (true, _) => MemberRole::Learner,
+                (false, true) => MemberRole::Voter,
+                (false, false) => MemberRole::Joining,
+            };
             let member = Member { role, peer_urls, ..Member::default() };
             Ok(MemberChange { id, member: Some(member) })
         }

@@ -40,7 +40,7 @@ impl Replica {
         if let Some(due) = due {
             self.tick(ctx, due, out);
         } else if ctx.shared.is_lagging() {
-            // A member that has caught up opens its ports at once, and must not refuse the first calls.
+            // A member that has caught up opens its ports before the next tick.
             self.note_lag(ctx, out);
         }
         if self.role.term().is_none() && !self.is_stopping && self.may_lead(ctx) {

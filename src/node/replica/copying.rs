@@ -19,6 +19,8 @@ const ROOM_RETRY_MS: u64 = 10_000;
 /// Time for the named source to make a checkpoint, and then to send the next pages.
 const CHECKPOINT_MS: u64 = 120_000;
 const SILENCE_MS: u64 = 10_000;
+/// Passes that may fail before the leader is asked for another source, whose pages are others.
+const FAILURES_MAX: u32 = 3;
 
 #[derive(Debug)]
 struct Pass {
@@ -52,6 +54,8 @@ pub(super) struct Copying {
     order: Option<(u64, CopyOrder)>,
     pass: Option<Pass>,
     passes: u64,
+    /// The source of the passes that have failed last, and their number.
+    failures: (u64, u32),
     retry_at: Tick,
     /// Where the log ended when the copy began.
     began_at: Option<RaftIndex>,
@@ -66,6 +70,7 @@ impl Copying {
             order: None,
             pass: None,
             passes: 0,
+            failures: (0, 0),
             retry_at: Tick(0),
             began_at: None,
             has_files: boot.marks.has_partial_copy,
@@ -75,6 +80,11 @@ impl Copying {
     /// Whether a copy has begun and is still needed.
     pub(super) fn is_active(&self) -> bool {
         self.began_at.is_some()
+    }
+
+    /// The source whose store does not arrive, perhaps since it has a damaged page; 0: none.
+    pub(super) fn failed_source(&self) -> u64 {
+        if self.failures.1 >= FAILURES_MAX { self.failures.0 } else { 0 }
     }
 
     /// Whether the leader has named a source.
@@ -138,6 +148,7 @@ impl Copying {
         let CopyEvent::Ended(ended) = event else {
             return (pass.moved, pass.has_pages) = (now, true);
         };
+        let source = pass.source;
         self.pass = None;
         let least = self.order.as_ref().map_or(RaftIndex(0), |(_, order)| order.least);
         self.retry_at = match ended {
@@ -147,7 +158,11 @@ impl Copying {
                 out.stop(Stop::Switch(Box::new(copy)));
                 Tick(u64::MAX)
             }
-            Err(CopyError::Source(_)) => now.plus_ms(RETRY_MS),
+            Err(CopyError::Source(_)) => {
+                let before = if self.failures.0 == source { self.failures.1 } else { 0 };
+                self.failures = (source, before.saturating_add(1));
+                now.plus_ms(RETRY_MS)
+            }
             Err(CopyError::NoRoom(_)) => now.plus_ms(ROOM_RETRY_MS),
             Err(CopyError::Disk(why)) => return out.stop(Stop::Fault(why)),
         };

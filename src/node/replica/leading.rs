@@ -78,7 +78,7 @@ impl Replica {
         }
     }
 
-    /// Names the source of a copy: this member, or a fit follower while this one cannot lend.
+    /// Names the source of a copy: this member, or a fit follower if this one cannot lend.
     fn copy_order(&self, member: u64, ctx: &StepContext) -> Option<CopyOrder> {
         let own = Some(self.state.own).filter(|_| self.has_store());
         let is_free = self.lending.borrower().is_none_or(|borrower| borrower == member);
@@ -90,15 +90,18 @@ impl Replica {
                 && self.could_lead(*id)
                 && self.log.orderer.is_in_sync(*id)
         };
-        let source = own.filter(|_| is_free).or_else(|| self.state.members.voters().find(is_fit));
-        let source = source.or(own)?;
+        let fit: Vec<u64> = self.state.members.voters().filter(is_fit).collect();
+        let failed = self.peers.get(member).report().failed_source;
+        let mut sources = own.filter(|_| is_free).into_iter().chain(fit.iter().copied());
+        let source = sources.find(|id| *id != failed).or(own).or(fit.first().copied())?;
+        let has_spare = fit.len() + usize::from(own.is_some()) > 1;
         let mut peer_urls = self.state.members.get(source)?.peer_urls.clone();
         if source == self.state.own {
             // This member may have moved, and the operator has not updated its record yet.
             let moved = ctx.config.peer_urls.iter().filter(|url| !peer_urls.contains(url));
             peer_urls.extend(moved.cloned().collect::<Vec<_>>());
         }
-        Some(CopyOrder { source, peer_urls, least: self.log.unheld() })
+        Some(CopyOrder { source, peer_urls, least: self.log.unheld(), has_spare })
     }
 
     fn voters(&self, ctx: &StepContext) -> VoterCounts {

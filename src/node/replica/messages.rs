@@ -201,6 +201,7 @@ impl Replica {
         let reached = members.voters().filter(|id| *id != leader && self.state.reaches(*id));
         let report = FollowerReport {
             reached: u32::try_from(reached.count()).unwrap_or(u32::MAX),
+            failed_source: self.copying.failed_source(),
             lacks_store: !self.has_store(),
             refuses_entries: !self.takes_entries(ctx.config.memtable_bytes),
             ..self.health.report()
@@ -224,7 +225,8 @@ impl Replica {
     /// A leader of version 1 names no source.
     pub(super) fn copy_from_leader(&mut self, source: u64, least: RaftIndex) {
         let peer_urls = self.state.members.get(source).map(|member| member.peer_urls.clone());
-        let order = CopyOrder { source, peer_urls: peer_urls.unwrap_or_default(), least };
+        let order =
+            CopyOrder { source, peer_urls: peer_urls.unwrap_or_default(), least, has_spare: false };
         self.copying.ordered(source, Some(order));
     }
 

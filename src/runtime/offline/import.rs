@@ -105,6 +105,7 @@ pub fn import(
     told: &mut dyn FnMut(OfflineEvent<'_>),
 ) -> Result<ImportReport, String> {
     let mut pace = ProgressReporter::new(interval_ms, told);
+    let is_restore = matches!(origin, ImportSource::Snapshot { .. });
     let (path, file) = match origin {
         ImportSource::Snapshot { path, skips_hash } => {
             let hash = if skips_hash { Hash::Ignored } else { Hash::Needed };
@@ -120,7 +121,7 @@ pub fn import(
         }
         ImportSource::DataDir(dir) => open_data_dir(dir)?,
     };
-    let birth = if member.founders.is_empty() { 0 } else { birth(&path, bump, &mut pace)? };
+    let birth = if is_restore { birth(&path, bump, &mut pace)? } else { 0 };
     let grant = probe::probe(probe::Cores::Exactly(1))?;
     let shards = member.shards;
     let mut data_dir = DataDir::make_unsealed(location, member)?;

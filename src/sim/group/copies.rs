@@ -124,7 +124,8 @@ impl Group {
         let bytes = held.iter().map(|one| one.units * UNIT_BYTES).sum();
         let store = Store { superblocks: superblocks.collect(), bytes };
         // Giving up its own pages damages a member.
-        let is_tight = !self.members[at].has_room && self.may_lose();
+        let has_spare = self.members[at].pass.as_ref().is_some_and(|pass| pass.order.has_spare);
+        let is_tight = !self.members[at].has_room && self.may_lose() && has_spare;
         let (free, own) = match (self.members[at].is_full, is_tight) {
             (true, _) => (0, 0),
             (false, true) => (0, u64::MAX),

@@ -93,7 +93,7 @@ impl Identity {
     pub(super) fn text(&self) -> String {
         let NewMember { cluster_id, member_id, peer_urls, shards, founders, has_joined } =
             &self.member;
-        let is_alone = founders.is_empty() && self.copied.is_none();
+        let is_alone = founders.is_empty() && self.copied.is_none() && self.birth == 0;
         let format = if is_alone { ALONE } else { FOUNDERS };
         let mut body = format!(
             "{TITLE}\nformat {format}\ndata-dir-id {:032x}\ncluster-id {cluster_id:016x}\n\
@@ -206,6 +206,8 @@ mod tests {
     fn what_was_written_reads_back() {
         assert_eq!(Identity::read(&identity().text()), Ok(identity()));
         assert!(identity().text().contains("format 1"));
+        let restored = Identity { birth: 9, ..identity() };
+        assert_eq!(Identity::read(&restored.text()), Ok(restored));
         let mut founder = identity();
         let name = "of two words".to_owned();
         let one = Founder { id: 7, peer_urls: vec!["http://a:1".to_owned()], name };
