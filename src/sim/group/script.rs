@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::clients::failing_compare;
 use super::faults::Relief;
+use super::member::SimMember;
 use super::{Group, GroupEvent, GroupReport, MS, founders};
 use crate::base::prng::Prng;
 use crate::base::{RaftIndex, Revision};
@@ -106,13 +107,16 @@ impl Script {
         self.run(300);
     }
 
-    /// Adds a member and waits until it votes. Its place.
+    /// Adds a member and waits until it votes and serves. Its place.
     pub fn add_voter(&mut self) -> usize {
         let (at, leader) = (self.0.members.len(), self.0.leader().expect("a leader"));
         let add =
             MemberRequest::Add { peer_urls: vec![format!("http://m{at}:1")], is_learner: false };
         self.ask(leader, Request::ChangeMembers(add)).expect("a new member");
-        let votes = |group: &Group| group.ledger.members.learners().next().is_none();
+        let votes = |group: &Group| {
+            let serves = group.members.get(at).is_some_and(SimMember::takes_calls);
+            serves && group.ledger.members.learners().next().is_none()
+        };
         assert!(self.0.turn_until(PATIENCE_MS, votes), "the new member does not vote");
         self.run(300);
         at
