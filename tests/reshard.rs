@@ -224,7 +224,7 @@ fn everything_is_what_it_was() {
 fn lanes_are_given_up(folder: &Folder, member: &Member, shards: u16) {
     let is_kept = |name: &String| {
         let lane = name.split_once('-').and_then(|(lane, _)| lane.parse::<u16>().ok());
-        lane.is_some_and(|lane| lane < shards)
+        name == "log-id" || lane.is_some_and(|lane| lane < shards)
     };
     run(async {
         let client = member.client().await;
