@@ -11,7 +11,7 @@ use glommio::{CpuSet, ExecutorJoinHandle, LocalExecutorBuilder, Placement, PoolP
 use crate::base::CoreId;
 use crate::runtime::clock::Clock;
 use crate::runtime::core::bell::Bell;
-use crate::runtime::core::reactor::Reactor;
+use crate::runtime::core::reactor::{Reactor, outlasting_threads};
 use crate::runtime::process::locked::{EXECUTOR_RING_DEPTH, IO_MEMORY_BYTES, REMEDY};
 use crate::runtime::process::probe::Grant;
 use crate::runtime::process::signals::{self, ProcessEnd};
@@ -78,7 +78,7 @@ pub(in crate::runtime) fn start<F: Future<Output = ProcessEnd> + 'static>(
         .spawn(move || async move {
             match Reactor::new(clock, grant.ring_depth, &bell) {
                 // The work is begun there, where it finds the reactor.
-                Ok(reactor) => reactor.run(async { work(told).await }).await,
+                Ok(reactor) => reactor.run(outlasting_threads(async { work(told).await })).await,
                 Err(error) => {
                     let _ = told.send(Err(not_started(core, error)));
                     ProcessEnd::Code(1)
@@ -122,7 +122,7 @@ pub(in crate::runtime) fn run_alone<T>(
         .make()
         .map_err(|error| failed(error.into()))?;
     let reactor = Reactor::new(clock, ring_depth, &Arc::default()).map_err(failed)?;
-    Ok(executor.run(reactor.run(work)))
+    Ok(executor.run(reactor.run(outlasting_threads(work))))
 }
 
 /// Why a core does not start, and what to do.

@@ -47,11 +47,15 @@ const OF_DISK: u64 = 4;
 /// So long after its sleep, a core keeps what it begins: most likely it falls asleep again, and one
 /// system call does both.
 const SUBMIT_DELAY_NS: u64 = 100_000;
+/// How long an executor that ends waits for its threads. It may hear of their reports only later.
+const BLOCKING_END_MS: u64 = 200;
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<Reactor>>> = const { RefCell::new(None) };
     /// A task has run since the reactor's last turn.
     static HAS_RUN: Cell<bool> = const { Cell::new(false) };
+    /// Calls of `blocking` whose end the executor has not heard of.
+    static BLOCKING: Cell<usize> = const { Cell::new(0) };
 }
 
 /// What has ended for one disk: numbers and the kernel's results.
@@ -469,8 +473,26 @@ pub(in crate::runtime) async fn blocking<T: Send + 'static>(
     let answer = Arc::clone(&done);
     let work = move || answer.give(work());
     // The executor hears of the end much later.
-    spawn(async { glommio::executor().spawn_blocking(work).await }).detach();
+    BLOCKING.set(BLOCKING.get() + 1);
+    spawn(async {
+        glommio::executor().spawn_blocking(work).await;
+        BLOCKING.set(BLOCKING.get() - 1);
+    })
+    .detach();
     done.given().await
+}
+
+/// Does an executor's work, and then waits for its threads: one that reports to an executor that
+/// has ended aborts the process. A thread that hangs in a stalled disk is left alone.
+pub(super) async fn outlasting_threads<T>(work: impl Future<Output = T>) -> T {
+    let done = work.await;
+    within(BLOCKING_END_MS, async {
+        while BLOCKING.get() > 0 {
+            sleep(1).await;
+        }
+    })
+    .await;
+    done
 }
 
 /// What comes of the work, if it does not take longer.
