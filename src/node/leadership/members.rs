@@ -1,8 +1,8 @@
 //! Changes of members: one at a time, since each counts for the next.
 //!
-//! A member that is to vote first follows without a vote, whatever its request says. If its
-//! vote raises the quorum, this leader promotes it when it has caught up, so that the cluster never
-//! waits for a copy. Otherwise its vote can only help, and it gets it at its first contact.
+//! If the vote of a new member raises the quorum, it first follows without one, whatever its request
+//! says. This leader promotes it when it has caught up, so that the cluster never waits for a copy.
+//! Otherwise its vote can only help, and it has it at once.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -95,6 +95,11 @@ impl Leadership {
             let decided = decide(state, ctx, request.clone());
             if matches!(request, MemberRequest::Promote(_)) {
                 state.metrics.count_promotion(decided.as_ref().err().copied());
+            }
+            if let (Ok(_), MemberRequest::Remove(id)) = (&decided, &request)
+                && let Some(change) = demotion(&state.members, *id)
+            {
+                return self.propose_members(ctx, vec![change], None);
             }
             if decided.is_ok() && removes_own(&(origin, request)) {
                 self.members.removes_leader = true;
@@ -204,6 +209,18 @@ fn promotion(state: &MemberState) -> Option<MemberChange> {
         let member = Member { role: MemberRole::Voter, ..member.clone() };
         Some(MemberChange { id: *id, member: Some(member) })
     })
+}
+
+/// Takes the vote from a member that has never started, if no quorum could admit it after the
+/// removal of another one.
+fn demotion(members: &Members, removed: u64) -> Option<MemberChange> {
+    let rest = || members.voters().filter(|id| *id != removed);
+    let has_started = |id: &u64| members.get(*id).is_some_and(|member| !member.name.is_empty());
+    let started = rest().filter(has_started).count();
+    let is_short = members.is_recorded() && started > 0 && started <= rest().count() / 2;
+    let id = rest().find(|id| is_short && !has_started(id))?;
+    let member = Member { role: MemberRole::Joining, ..members.get(id)?.clone() };
+    Some(MemberChange { id, member: Some(member) })
 }
 
 /// All members as entries, if the log does not name them yet.

@@ -131,6 +131,7 @@ impl Replica {
             applied: ctx.shared.visible_index(),
             is_disk_full: self.full_disks.contains(self.state.own),
             has_caught_up: self.rounds.has_caught_up(),
+            is_cluster_still: self.health.is_cluster_still(),
         };
         self.copying.tick(ctx.now, election_ms, own, out);
     }

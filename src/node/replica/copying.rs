@@ -13,9 +13,12 @@ use crate::base::{RaftIndex, Tick};
 use crate::node::copy::{CopyError, CopyEvent, CopyOp, CopyOrder};
 use crate::node::{Boot, Notice, Outbox, Stop, StoreState};
 
-/// Pause after a pass that has failed, and after one that found no room.
+/// Pause after a pass that has failed.
 const RETRY_MS: u64 = 300;
+/// Pause after a pass that found no room: each pass costs the source a checkpoint. A cluster that
+/// commits nothing has no use for that pause, and may be waiting for this member.
 const ROOM_RETRY_MS: u64 = 10_000;
+const STILL_ROOM_RETRY_MS: u64 = 1_000;
 /// Time for the named source to make a checkpoint, and then to send the next pages.
 const CHECKPOINT_MS: u64 = 120_000;
 const SILENCE_MS: u64 = 10_000;
@@ -43,6 +46,8 @@ pub(super) struct CopyingState {
     pub(super) is_disk_full: bool,
     /// The member has caught up with a leader in this run.
     pub(super) has_caught_up: bool,
+    /// The leader has committed nothing lately.
+    pub(super) is_cluster_still: bool,
 }
 
 #[derive(Debug)]
@@ -57,6 +62,8 @@ pub(super) struct Copying {
     /// The source of the passes that have failed last, and their number.
     failures: (u64, u32),
     retry_at: Tick,
+    /// The same, if writes go on in the cluster.
+    busy_retry_at: Tick,
     /// Where the log ended when the copy began.
     began_at: Option<RaftIndex>,
     has_files: bool,
@@ -72,6 +79,7 @@ impl Copying {
             passes: 0,
             failures: (0, 0),
             retry_at: Tick(0),
+            busy_retry_at: Tick(0),
             began_at: None,
             has_files: boot.marks.has_partial_copy,
         }
@@ -128,7 +136,9 @@ impl Copying {
             out.copy.push(CopyOp::Cancel);
         }
         // A full disk has no room for a copy either. The member may catch up once it has space.
-        let is_due = self.retry_at <= now && !(self.has_store && own.is_disk_full);
+        let is_due = self.retry_at <= now
+            && (own.is_cluster_still || self.busy_retry_at <= now)
+            && !(self.has_store && own.is_disk_full);
         let Some((_, order)) = self.order.as_ref().filter(|_| is_due && self.pass.is_none()) else {
             return;
         };
@@ -163,7 +173,10 @@ impl Copying {
                 self.failures = (source, before.saturating_add(1));
                 now.plus_ms(RETRY_MS)
             }
-            Err(CopyError::NoRoom(_)) => now.plus_ms(ROOM_RETRY_MS),
+            Err(CopyError::NoRoom(_)) => {
+                self.busy_retry_at = now.plus_ms(ROOM_RETRY_MS);
+                now.plus_ms(STILL_ROOM_RETRY_MS)
+            }
             Err(CopyError::Disk(why)) => return out.stop(Stop::Fault(why)),
         };
     }

@@ -73,6 +73,8 @@ pub(super) struct Progress {
     follower_ticks: usize,
     /// What the leader has said last.
     leader: LeaderReport,
+    /// The leader's commit index.
+    leader_commit: Standstill<RaftIndex>,
     /// Ticks for which the leader has been ahead, and no append has come.
     starved_ticks: usize,
     /// The commit index at the latest ticks, as far as it is not applied.
@@ -114,6 +116,7 @@ impl Progress {
             remember(self.log_memory, self.log.ticks),
             remember(self.pages_memory, self.page_ticks()),
         );
+        self.leader_commit.tick(Some(self.leader.commit));
         self.starved_ticks = if self.leader.is_ahead { self.starved_ticks + 1 } else { 0 };
         if self.unapplied.len() >= LAG_TIMEOUTS * self.timeout {
             self.unapplied.pop_front();
@@ -154,6 +157,11 @@ impl Progress {
     /// An append has come from the leader, or a part of one.
     pub(super) fn fed(&mut self) {
         self.starved_ticks = 0;
+    }
+
+    /// Whether the leader has committed nothing for half an election timeout.
+    pub(super) fn is_cluster_still(&self) -> bool {
+        self.is_stall(self.leader_commit.ticks)
     }
 
     /// Whether an entry that was committed two election timeouts ago is still not applied.

@@ -148,7 +148,10 @@ impl Replica {
             // No entry reaches a successor, so raft would wait for it in vain.
             let candidates = self.fittest(self.heard_voters(ctx));
             self.log.orderer.abdicate(&candidates, &mut self.log.group);
-            self.campaigns_at = ctx.now.plus_ms(ABDICATED_TIMEOUTS * ctx.config.election_ms());
+            // One of two voters may be the only one that can win.
+            let timeouts =
+                if self.state.members.voters().count() > 2 { ABDICATED_TIMEOUTS } else { 1 };
+            self.campaigns_at = ctx.now.plus_ms(timeouts * ctx.config.election_ms());
             self.follow_term(ctx, out);
         } else if self.successors().is_empty() {
             // A member without a store may still lead, and pass its entries on.

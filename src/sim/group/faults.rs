@@ -77,9 +77,10 @@ impl Group {
             }
             // A shorter jump is an error of the clock that leases are not safe against.
             17 => return self.members[at].clock.jump(1_100 + longest_ms),
-            18 => {
+            18 if !self.members[at].is_paused => {
+                // The step sends what this leaves in the outbox, before anything else reads it.
                 self.members[at].running().step_down(now);
-                return self.wake(at, CoreId(0), 0);
+                return self.step(at, CoreId(0));
             }
             _ => {
                 self.members[at].running().hand_over(now);
