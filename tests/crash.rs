@@ -539,8 +539,8 @@ fn sigterm_ends_cleanly_and_a_restart_follows_at_once() {
 const SYS_IO_URING_SETUP: u32 = 425;
 const CAP_IPC_LOCK: libc::c_ulong = 14;
 
-/// Makes `io_uring_setup` fail with EPERM, as a container's seccomp profile does.
-fn deny_io_uring() -> std::io::Result<()> {
+/// Answers `io_uring_setup` with this action, as a container's seccomp profile does.
+fn deny_io_uring(action: u32) -> std::io::Result<()> {
     let op = |code: u32, k: u32, jt: u8, jf: u8| libc::sock_filter {
         code: u16::try_from(code).unwrap_or(0),
         jt,
@@ -551,7 +551,7 @@ fn deny_io_uring() -> std::io::Result<()> {
         // The number of the system call is the first word.
         op(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, 0),
         op(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, SYS_IO_URING_SETUP, 0, 1),
-        op(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_ERRNO | libc::EPERM as u32, 0, 0),
+        op(libc::BPF_RET | libc::BPF_K, action, 0, 0),
         op(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_ALLOW, 0, 0),
     ];
     let program = libc::sock_fprog { len: 4, filter: filter.as_mut_ptr() };
@@ -578,27 +578,33 @@ fn deny_memory() -> std::io::Result<()> {
 }
 
 #[test]
-fn a_kernel_that_denies_gives_one_sentence() {
+fn without_io_uring_a_member_serves_on_epoll_unless_the_flag_forbids_it() {
     type Deny = fn() -> std::io::Result<()>;
-    let cases: [(Deny, &[&str]); 2] = [
-        (deny_io_uring, &["io_uring is denied to this process", "seccomp"]),
-        (deny_memory, &["LimitMEMLOCK="]),
+    let cases: [(Deny, &str, &str); 4] = [
+        (|| deny_io_uring(libc::SECCOMP_RET_ERRNO | libc::EPERM as u32), "seccomp", "Localhost"),
+        (|| deny_io_uring(libc::SECCOMP_RET_ERRNO | libc::ENOSYS as u32), "seccomp", "Localhost"),
+        (|| deny_io_uring(libc::SECCOMP_RET_KILL_PROCESS), "seccomp", "Localhost"),
+        (deny_memory, "memlock", "LimitMEMLOCK="),
     ];
-    for (deny, expect) in cases {
+    for (deny, reason, remedy) in cases {
         let folder = Folder::new("denied");
-        let ports = Ports::free();
-        let (mut command, log) = member::command(&folder.path, &ports, &[SEGMENTS]);
-        // SAFETY: the closure makes system calls alone; it allocates nothing and takes no lock.
-        #[expect(unsafe_code, reason = "the child limits itself before it becomes the server")]
-        let child = unsafe { command.pre_exec(deny) }.spawn().expect("the binary runs");
-        let mut member = Member { child, ports, log };
-        let status = member.wait(STOP_LIMIT);
-        assert_eq!(status.code(), Some(1), "{}", member.log_text());
-        let line = member.fatal_line();
-        for part in expect {
-            assert!(line.contains(part), "{line}");
-        }
+        let launch = |io| {
+            let ports = Ports::free();
+            let (mut command, log) = member::command(&folder.path, &ports, &[SEGMENTS, io]);
+            // SAFETY: the closure makes system calls alone; it allocates nothing and takes no lock.
+            #[expect(unsafe_code, reason = "the child limits itself before it becomes the server")]
+            let child = unsafe { command.pre_exec(deny) }.spawn().expect("the binary runs");
+            Member { child, ports, log }
+        };
+        let mut member = launch("--io=uring");
+        assert_eq!(member.wait(STOP_LIMIT).code(), Some(1), "{}", member.log_text());
+        assert!(member.fatal_line().contains(remedy), "{}", member.log_text());
         assert!(!folder.path.join("data").exists(), "nothing was created before the refusal");
+
+        let member = launch("--io=auto").serving();
+        assert!(member.has_logged(remedy) && member.has_logged(r#""io":"epoll""#));
+        let metric = format!(r#"ringbolt_io_backend{{backend="epoll",reason="{reason}"}} 1"#);
+        assert!(member.metrics().contains(&metric), "{reason}");
     }
 }
 

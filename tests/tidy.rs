@@ -17,7 +17,7 @@ const LINE_COLUMNS_MAX: usize = 100;
 /// its sources are four; JSON by descriptors is two on top of what the build needs anyway; SHA-256
 /// of snapshots is one; TLS with making certificates is 47, of which half are named by features
 /// and never built; hashes of passwords are five.
-const PACKAGES_MAX: usize = 282;
+const PACKAGES_MAX: usize = 283;
 
 /// Functions above the bar, each with its reason.
 const LONG_FUNCTIONS: [(&str, &str, &str); 0] = [];
@@ -113,7 +113,7 @@ const BANNED: [Banned; 17] = [
     (
         "glommio::spawn_local",
         "reactor::spawn",
-        &[("src/runtime/core/reactor.rs", "tells the reactor that a task has run")],
+        &[("src/runtime/core/tasks.rs", "runs the tasks for the reactor")],
     ),
     ("println!", "the log", &[]),
     ("eprintln!", "the log", &[]),

@@ -107,14 +107,7 @@ fn prepare(
     }
     let cores = config.cores.unwrap_or_else(available_cores);
     log_config(&config, cores);
-    let grant = probe::probe(config.cores.map_or(Cores::UpTo(cores), Cores::Exactly));
-    let grant = grant.map_err(refuse)?;
-    if grant != Grant::full(cores) {
-        log!(Warn, "there is too little locked memory for all io_urings: the member runs on fewer \
-                    cores, or with shorter rings; raise the limit (ulimit -l, LimitMEMLOCK=) or \
-                    grant CAP_IPC_LOCK",
-             "cores" => grant.cores, "ring-entries" => grant.ring_depth);
-    }
+    let grant = choose_io(&config, cores).map_err(refuse)?;
     connections_max(grant.cores).map_err(refuse)?;
     check_threads(grant.cores).map_err(refuse)?;
     let location = DataLocation { root: &config.data_dir, wal_dir: config.wal_dir.as_deref() };
@@ -138,6 +131,17 @@ fn prepare(
     );
     log_defragmentation(&config);
     Ok(Start { config, data_dir, grant })
+}
+
+fn choose_io(config: &Config, cores: u16) -> Result<Grant, String> {
+    let grant = probe::probe(config.io, config.cores.map_or(Cores::UpTo(cores), Cores::Exactly))?;
+    log!(Info, "chose the I/O backend", "io" => grant.io.name(), "reason" => grant.why.as_str());
+    if grant.cores < cores {
+        log!(Warn, "there is too little locked memory for all io_urings: the member runs on fewer \
+                    cores; raise the limit (ulimit -l, LimitMEMLOCK=) or grant CAP_IPC_LOCK",
+             "cores" => grant.cores);
+    }
+    Ok(grant)
 }
 
 fn read_config(path: &str) -> io::Result<Vec<u8>> {

@@ -58,6 +58,17 @@ pub enum WalSync {
     Fdatasync,
 }
 
+/// How the cores talk to the kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IoChoice {
+    /// With io_uring where that can be had, and else with epoll.
+    Auto,
+    /// With io_uring, or not at all.
+    Uring,
+    /// With epoll and disk threads.
+    Epoll,
+}
+
 /// How much history the server keeps by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCompaction {
@@ -230,6 +241,8 @@ pub struct Config {
     pub gates: Gates,
     /// Cores to run on; `None`: all that there are.
     pub cores: Option<u16>,
+    /// How they talk to the kernel.
+    pub io: IoChoice,
     /// Shards of a new data directory; `None`: by rule.
     pub shards: Option<u16>,
     /// How the log becomes durable.

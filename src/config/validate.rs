@@ -12,7 +12,7 @@ use super::tls::{self, ClientUrls, Tls};
 use super::token;
 use super::url::{Url, join};
 use super::{
-    AutoCompaction, Config, LogConfig, LogFormat, LogLevel, LogOutput, Membership,
+    AutoCompaction, Config, IoChoice, LogConfig, LogFormat, LogLevel, LogOutput, Membership,
     QUOTA_BYTES_DEFAULT, WalSync, Warning,
 };
 use crate::base::limits::{self, BCRYPT_COST_MAX};
@@ -141,6 +141,7 @@ pub(super) fn config(
         compact_hash_check_ms,
         gates,
         cores: u16_of(settings, "cores")?,
+        io: io(settings),
         shards,
         wal_sync: wal_sync(settings),
         wal_depth,
@@ -184,6 +185,14 @@ fn wal_dir(settings: &GivenSettings) -> Option<PathBuf> {
 fn check_advertised(urls: &[Url]) -> Result<(), String> {
     let text = "--advertise-client-urls is required when --listen-client-urls is set explicitly";
     if urls.is_empty() { Err(text.to_owned()) } else { Ok(()) }
+}
+
+fn io(settings: &GivenSettings) -> IoChoice {
+    match text_of(settings, "io").as_str() {
+        "uring" => IoChoice::Uring,
+        "epoll" => IoChoice::Epoll,
+        _ => IoChoice::Auto,
+    }
 }
 
 fn wal_sync(settings: &GivenSettings) -> WalSync {

@@ -100,7 +100,7 @@ pub const STOP_LIMIT: Duration = Duration::from_secs(20);
 pub fn command(folder: &Path, ports: &Ports, flags: &[&str]) -> (Command, PathBuf) {
     static RUNS: AtomicU32 = AtomicU32::new(0);
     let run = RUNS.fetch_add(1, Ordering::Relaxed);
-    let log = folder.join(format!("log-{run}"));
+    let (io, log) = (backend(folder), folder.join(format!("log-{run}")));
     let (client, peer) = (format!("http://{}", ports.client), format!("http://{}", ports.peer));
     let mut command = Command::new(binary());
     command
@@ -110,11 +110,25 @@ pub fn command(folder: &Path, ports: &Ports, flags: &[&str]) -> (Command, PathBu
         .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
         .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
         .args(["--initial-cluster", &format!("default={peer}")])
+        .args(io.map(|io| format!("--io={io}")))
         .args(flags)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(File::create(&log).expect("a log file"));
     (command, log)
+}
+
+/// The backend of the next start in a folder; `None`: the default. `TEST_IO` sets it for all tests.
+/// Without it, tests of faults change the backend with each start.
+fn backend(folder: &Path) -> Option<String> {
+    let takes_turns = ["cluster", "crash", "full_disk", "power_cut", "repair"];
+    let name = folder.file_name().and_then(|name| name.as_encoded_bytes().first().copied());
+    let files = fs::read_dir(folder).into_iter().flatten().flatten();
+    let starts =
+        files.filter(|file| file.file_name().to_string_lossy().starts_with("log-")).count();
+    let is_epoll = takes_turns.contains(&env!("CARGO_CRATE_NAME"))
+        && (starts + usize::from(name.unwrap_or(0))) % 2 == 1;
+    std::env::var("TEST_IO").ok().or_else(|| is_epoll.then(|| "epoll".to_owned()))
 }
 
 impl Member {
@@ -128,7 +142,13 @@ impl Member {
     /// Starts a process and waits until it serves.
     #[track_caller]
     pub fn start(folder: &Path, ports: &Ports, flags: &[&str]) -> Member {
-        let mut member = Member::launch(folder, ports, flags);
+        Member::launch(folder, ports, flags).serving()
+    }
+
+    /// Waits until it serves.
+    #[track_caller]
+    pub fn serving(self) -> Member {
+        let mut member = self;
         let deadline = Instant::now() + START_LIMIT;
         while !member.has_logged(READY) {
             let ended = member.child.try_wait().expect("a child");
@@ -141,6 +161,15 @@ impl Member {
 
     pub fn log_text(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
+    }
+
+    pub fn metrics(&self) -> String {
+        use std::io::{Read as _, Write as _};
+        let mut socket = std::net::TcpStream::connect(&self.ports.client).expect("the client port");
+        socket.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").expect("a request");
+        let mut text = String::new();
+        socket.read_to_string(&mut text).expect("an answer");
+        text
     }
 
     pub fn has_logged(&self, text: &str) -> bool {

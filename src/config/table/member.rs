@@ -79,9 +79,12 @@ pub(super) const MEMBER: [Flag; 31] = [
 ];
 
 #[rustfmt::skip]
-pub(super) const OWN: [Flag; 12] = [
+pub(super) const OWN: [Flag; 13] = [
     Flag::new("cores", Uint32, "0", Own,
         "Cores to run on. 0: all that the process may use."),
+    Flag::new("io", Choice(&["auto", "uring", "epoll"]), "auto", Own,
+        "How the cores talk to the kernel: with io_uring, or with epoll and disk threads.\n\
+         auto: io_uring where the kernel grants it for all cores, and else epoll."),
     Flag::new("shards", Uint32, "0", Own,
         "Shards of the keyspace of a new data directory, at most 16.\n\
          0: a quarter of the cores, one on up to four cores.\n\

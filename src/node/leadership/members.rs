@@ -1,8 +1,8 @@
 //! Changes of members: one at a time, since each counts for the next.
 //!
-//! If the vote of a new member raises the quorum, it first follows without one, whatever its request
-//! says. This leader promotes it when it has caught up, so that the cluster never waits for a copy.
-//! Otherwise its vote can only help, and it has it at once.
+//! If the vote of a new member raises the quorum, it first follows without one, whatever its
+//! request says. This leader promotes it when it has caught up, so that the cluster never waits for
+//! a copy. Otherwise its vote can only help, and it has it at once.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -226,7 +226,7 @@ mod tests {
     use crate::runtime::core::bell::Promise;
     use crate::runtime::core::executor::{self, Processors, ReadySender};
     use crate::runtime::core::reactor::Reactor;
-    use crate::runtime::process::probe::Grant;
+    use crate::runtime::process::probe::IoBackend;
     use crate::runtime::process::signals::ProcessEnd;
 
     const CORES: u16 = 6;
@@ -246,7 +246,9 @@ mod tests {
                 done.send(()).expect("the test waits");
                 ProcessEnd::Code(0)
             };
-            let starting = executor::start(core, Grant::full(CORES), &processors, parts, work);
+            // Pairs of cores take turns with the backends.
+            let io = IoBackend::BOTH[usize::from(core.0 / 2 % 2)];
+            let starting = executor::start(core, io, &processors, parts, work);
             starting.and_then(executor::Starting::wait).expect("an executor");
         }
         for _ in 0..CORES {

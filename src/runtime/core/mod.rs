@@ -6,6 +6,7 @@
 //!
 //! Tests: in its files.
 
+pub(in crate::runtime) mod backend;
 pub(in crate::runtime) mod bell;
 pub(in crate::runtime) mod event_loop;
 pub(in crate::runtime) mod executor;
@@ -14,5 +15,7 @@ pub(in crate::runtime) mod mailbox;
 mod notices;
 pub(in crate::runtime) mod placement;
 pub(in crate::runtime) mod reactor;
+pub(in crate::runtime) mod tasks;
 pub(in crate::runtime) mod timerfd;
 pub(in crate::runtime) mod timers;
+mod workers;

@@ -9,6 +9,7 @@ use std::task::{Context, Poll, ready};
 use socket2::SockRef;
 use tokio::io::ReadBuf;
 
+use crate::runtime::core::backend::SocketSide;
 use crate::runtime::core::reactor::Readiness;
 
 /// A stream socket, of either family.
@@ -26,8 +27,8 @@ impl Socket {
     pub(in crate::runtime) fn new(stream: TcpStream) -> Socket {
         Socket {
             stream,
-            readable: Readiness::new(libc::POLLIN as u32),
-            writable: Readiness::new(libc::POLLOUT as u32),
+            readable: Readiness::new(SocketSide::Read),
+            writable: Readiness::new(SocketSide::Write),
             is_drained: false,
         }
     }
@@ -139,6 +140,7 @@ mod tests {
     use super::*;
     use crate::base::prng::Prng;
     use crate::runtime::clock::Clock;
+    use crate::runtime::core::backend::IoBackend;
     use crate::runtime::core::executor;
 
     async fn read(socket: &mut Socket, room: usize) -> Vec<u8> {
@@ -199,13 +201,46 @@ mod tests {
 
     #[test]
     fn what_is_sent_arrives_in_order_however_it_is_read() {
+        IoBackend::BOTH.into_iter().for_each(echoes);
+    }
+
+    /// A wait that ended at once would make the core spin.
+    #[test]
+    fn a_writer_sleeps_while_a_half_closed_client_does_not_read() {
+        for io in IoBackend::BOTH {
+            let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+            let client = TcpStream::connect(listener.local_addr().expect("an address"));
+            let mut client = client.expect("a listener");
+            client.shutdown(Shutdown::Write).expect("a connection that stands");
+            let (stream, _) = listener.accept().expect("a client");
+            stream.set_nonblocking(true).expect("a socket");
+            let reader = std::thread::spawn(move || {
+                std::thread::sleep(std::time::Duration::from_millis(300));
+                io::copy(&mut client, &mut io::sink()).expect("the whole answer")
+            });
+            let (all, mut socket, mut turns) = (vec![0; 32 << 20], Socket::new(stream), 0);
+            let written = executor::run_alone(Clock::new(), io, async {
+                let mut writing = std::pin::pin!(write(&mut socket, &all));
+                poll_fn(|cx| {
+                    turns += 1;
+                    writing.as_mut().poll(cx)
+                })
+                .await;
+            });
+            drop(socket);
+            assert_eq!((written, reader.join().expect("a client")), (Ok(()), 32 << 20));
+            assert!(turns < 2_000, "{turns} turns on {io:?}");
+        }
+    }
+
+    fn echoes(io: IoBackend) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("an address");
         let mut prng = Prng::new(2);
         let sent: Vec<u8> = (0..4_000_000).map(|_| prng.next_u64() as u8).collect();
         let all = sent.clone();
         let client = std::thread::spawn(move || call(address, &all));
-        let got = executor::run_alone(Clock::new(), 8, async move {
+        let got = executor::run_alone(Clock::new(), io, async move {
             let (stream, _) = listener.accept().expect("a client");
             stream.set_nonblocking(true).expect("a socket");
             echo(stream).await

@@ -13,7 +13,7 @@ use crate::node::import::{self, EtcdFile, FileHash, FileStatus, Import, ImportEr
 use crate::node::offline::{Memory, OfflineProgress};
 use crate::runtime::offline::{self, OfflineEvent, ProgressReporter};
 use crate::runtime::process::memory;
-use crate::runtime::process::probe;
+
 use crate::runtime::storage::datadir::{DataDir, DataLocation, NewMember};
 use crate::runtime::storage::recovery;
 use crate::shard::wal::Layout;
@@ -122,12 +122,12 @@ pub fn import(
         ImportSource::DataDir(dir) => open_data_dir(dir)?,
     };
     let birth = if is_restore { birth(&path, bump, &mut pace)? } else { 0 };
-    let grant = probe::probe(probe::Cores::Exactly(1))?;
+
     let shards = member.shards;
     let mut data_dir = DataDir::make_unsealed(location, member)?;
     data_dir.identity.birth = birth;
     data_dir.warnings.iter().for_each(|note| pace.note(note));
-    let filled = fill(&data_dir, file, bump, grant, &mut pace);
+    let filled = fill(&data_dir, file, bump, &mut pace);
     match filled.and_then(|imported| data_dir.seal().map(|()| imported)) {
         Ok(imported) => Ok(ImportReport { imported, shards, ns: pace.ns() }),
         Err(why) => Err(data_dir.discard(format!("{}: {why}", path.display()))),
@@ -139,7 +139,7 @@ fn fill(
     data_dir: &DataDir,
     file: EtcdFile<Bytes>,
     bump: Option<u64>,
-    grant: probe::Grant,
+
     pace: &mut ProgressReporter<'_>,
 ) -> Result<Imported, String> {
     let whose = recovery::whose(data_dir);
@@ -148,7 +148,7 @@ fn fill(
     let memory = Memory { cache_bytes: IMPORT_CACHE_BYTES, memtable_bytes };
     let work = Import::new(file, &whose, memory, bump).map_err(|unfit| unfit.to_string())?;
     let shards = data_dir.shards();
-    let work = offline::run(work, (None, (&shards, whose.shards)), grant, pace)?;
+    let work = offline::run(work, (None, (&shards, whose.shards)), pace)?;
     let imported = work.imported();
     let boot = recovery::recover(data_dir, shards, &whose, Layout::new(whose.shards, 1))?;
     let found = boot.oldest().state.revision;

@@ -22,7 +22,7 @@ use crate::node::offline::{OfflineProgress, OfflineWork};
 use crate::runtime::clock::Clock;
 use crate::runtime::core::executor;
 use crate::runtime::core::reactor::Reactor;
-use crate::runtime::process::probe::Grant;
+use crate::runtime::process::probe;
 use crate::runtime::storage::page_disk::{PageDisk, PageMetrics};
 use crate::shard::reshard::{ReshardOp, Side};
 
@@ -45,10 +45,10 @@ pub(in crate::runtime) type Folder<'f> = (&'f Path, u16);
 pub(in crate::runtime) fn run<W: OfflineWork>(
     work: W,
     (old, new): (Option<Folder<'_>>, Folder<'_>),
-    grant: Grant,
+
     pace: &mut ProgressReporter<'_>,
 ) -> Result<W, String> {
-    executor::run_alone(pace.clock, grant.ring_depth, drive(work, (old, new), pace))?
+    executor::run_alone(pace.clock, probe::for_tool(), drive(work, (old, new), pace))?
 }
 
 async fn drive<W: OfflineWork>(

@@ -10,7 +10,7 @@ use crate::node::offline::Memory;
 use crate::node::reshard::{Reshard, ReshardTotals};
 use crate::runtime::offline::{self, OfflineEvent, ProgressReporter};
 use crate::runtime::process::memory;
-use crate::runtime::process::probe::{self, Grant};
+
 use crate::runtime::storage::datadir::{DataDir, Staged};
 use crate::runtime::storage::recovery;
 use crate::shard::wal::Layout;
@@ -52,9 +52,9 @@ pub fn reshard(
     if whose.shards == shards {
         return Ok(None);
     }
-    let grant = probe::probe(probe::Cores::Exactly(1))?;
+
     let staged = data_dir.stage(shards)?;
-    let written = match write(&data_dir, &whose, &staged, grant, &mut pace) {
+    let written = match write(&data_dir, &whose, &staged, &mut pace) {
         Ok(written) => written,
         Err(why) => return Err(data_dir.unstage(staged, why)),
     };
@@ -70,7 +70,7 @@ fn write(
     data_dir: &DataDir,
     whose: &Ownership,
     staged: &Staged,
-    grant: Grant,
+
     pace: &mut ProgressReporter<'_>,
 ) -> Result<ReshardTotals, String> {
     let boot = recovery::recover(data_dir, data_dir.shards(), whose, layout(whose.shards))?;
@@ -81,7 +81,7 @@ fn write(
     let work = work.map_err(|failed| failed.to_string())?;
     let old = data_dir.shards();
     let folders = (Some((&*old, whose.shards)), (&*staged.path, staged.shards));
-    let work = offline::run(work, folders, grant, pace)?;
+    let work = offline::run(work, folders, pace)?;
     let new = Ownership { shards: staged.shards, ..*whose };
     let boot = recovery::recover(data_dir, staged.path.clone(), &new, layout(new.shards))?;
     let applied = boot.oldest().state.applied.index;

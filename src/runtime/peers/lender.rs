@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use glommio::channels::local_channel::{LocalSender, new_bounded};
+
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::base::ShardId;
@@ -17,7 +17,8 @@ use crate::log;
 use crate::node::Input;
 use crate::peers::{FrameDecoder, Hello, PeerFrame, Store, encode};
 use crate::runtime::clock::Clock;
-use crate::runtime::core::reactor;
+use crate::runtime::core::bell::Promise;
+use crate::runtime::core::reactor::{self, Reactor};
 use crate::runtime::net::pipe::SocketPipe;
 use crate::runtime::storage::direct;
 use crate::runtime::storage::page_files::PageDir;
@@ -44,7 +45,7 @@ pub(super) struct Lender {
     shared: Arc<Shared>,
     newest: Cell<u64>,
     /// Those that wait for a checkpoint.
-    waiting: RefCell<BTreeMap<u64, LocalSender<HeldCheckpoint>>>,
+    waiting: RefCell<BTreeMap<u64, Arc<Promise<HeldCheckpoint>>>>,
 }
 
 impl Lender {
@@ -55,7 +56,7 @@ impl Lender {
     /// The member holds a checkpoint, or does not lend any now.
     pub(super) fn lent(&self, copy: u64, held: HeldCheckpoint) {
         if let Some(waiting) = self.waiting.borrow_mut().remove(&copy) {
-            let _ = waiting.try_send(held);
+            waiting.give(held);
         }
     }
 
@@ -69,10 +70,10 @@ impl Lender {
     ) {
         let copy = self.newest.get() + 1;
         self.newest.set(copy);
-        let (sender, receiver) = new_bounded(1);
-        self.waiting.borrow_mut().insert(copy, sender);
+        let answer = Promise::new(Reactor::current().bell());
+        self.waiting.borrow_mut().insert(copy, Arc::clone(&answer));
         tell(Input::Lend { member: hello.from, copy });
-        let Some(Some(held)) = receiver.recv().await else { return };
+        let Some(held) = answer.given().await else { return };
         let (to, began) = (format!("{:x}", hello.from), self.clock.now());
         log!(Info, "sending the store to a member", "remote-peer-id" => to.as_str());
         meters.copies_sent.under_way.add(1);

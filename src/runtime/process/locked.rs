@@ -50,27 +50,26 @@ pub enum Cores {
     Exactly(u16),
 }
 
-/// What a member runs on.
+/// The rings that fit the locked memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Grant {
+pub(super) struct Rings {
     /// Cores.
-    pub cores: u16,
+    pub(super) cores: u16,
     /// Entries of the ring of each.
-    pub ring_depth: usize,
+    pub(super) ring_depth: usize,
 }
 
 impl Cores {
-    fn most(self) -> u16 {
+    pub(super) fn most(self) -> u16 {
         let (Cores::UpTo(cores) | Cores::Exactly(cores)) = self;
         cores.max(1)
     }
 }
 
-impl Grant {
+impl Rings {
     /// What a member runs on if there is memory enough.
-    #[must_use]
-    pub fn full(cores: u16) -> Grant {
-        Grant { cores, ring_depth: RING_DEPTH }
+    fn full(cores: u16) -> Rings {
+        Rings { cores, ring_depth: RING_DEPTH }
     }
 
     /// Memory that all rings take, on a machine with pages of `page` bytes.
@@ -93,8 +92,8 @@ fn ring_bytes(entries: u64, page: u64) -> u64 {
 ///
 /// # Errors
 /// One sentence that says how much is missing and what to do.
-pub(in crate::runtime) fn grant(cores: Cores) -> Result<Grant, String> {
-    let full = Grant::full(cores.most());
+pub(super) fn grant(cores: Cores) -> Result<Rings, String> {
+    let full = Rings::full(cores.most());
     let Some(limit) = rlimits::raise_locked_memory(LIMIT_BYTES_MIN) else { return Ok(full) };
     if limit < LIMIT_BYTES_MIN {
         return Err(refusal(cores, limit));
@@ -152,15 +151,15 @@ fn lockable(asked: u64) -> io::Result<u64> {
 }
 
 /// As many cores as may be, with the longest rings that leave none of them out.
-fn fitting(cores: Cores, left: u64, page: u64) -> Option<Grant> {
-    let fits = |grant: &Grant| grant.bytes(page) <= left;
-    let all = RING_DEPTHS.map(|ring_depth| Grant { cores: cores.most(), ring_depth });
+fn fitting(cores: Cores, left: u64, page: u64) -> Option<Rings> {
+    let fits = |grant: &Rings| grant.bytes(page) <= left;
+    let all = RING_DEPTHS.map(|ring_depth| Rings { cores: cores.most(), ring_depth });
     let fewer = match cores {
         Cores::UpTo(cores) => 1..cores,
         Cores::Exactly(_) => 0..0,
     };
     let [.., ring_depth] = RING_DEPTHS;
-    let fewer = fewer.rev().map(|cores| Grant { cores, ring_depth });
+    let fewer = fewer.rev().map(|cores| Rings { cores, ring_depth });
     all.into_iter().chain(fewer).find(fits)
 }
 
@@ -170,7 +169,7 @@ fn refusal(cores: Cores, left: u64) -> String {
         Cores::Exactly(cores) => (cores, format!("{cores} cores"), ", or run on fewer --cores"),
     };
     let [.., ring_depth] = RING_DEPTHS;
-    let needed = Grant { cores, ring_depth }.bytes(page_bytes());
+    let needed = Rings { cores, ring_depth }.bytes(page_bytes());
     format!(
         "io_uring needs {needed} bytes of locked memory for {named}, and {left} are left of what \
          all processes of this user may lock together: {REMEDY}{fewer}"

@@ -116,6 +116,8 @@ pub(in crate::runtime) struct ProcessMetrics {
     pub(in crate::runtime) health: Arc<HealthMeters>,
     pub(in crate::runtime) peers: PeerMetrics,
     pub(in crate::runtime) member: u64,
+    /// The backend, and why it is that one.
+    pub(in crate::runtime) io: (&'static str, &'static str),
     pub(in crate::runtime) quota_bytes: u64,
     pub(in crate::runtime) gates: Gates,
     /// Whether the histogram of calls is shown.
@@ -243,6 +245,7 @@ impl MetricsSource for Scraper {
             member.iter().flat_map(|member| &member.refused_promotions).map(Counter::value);
         Sample {
             member_id: self.metrics.member,
+            io: Some(self.metrics.io),
             command_line: std::env::args().collect(),
             gates: self.metrics.gates.all().collect(),
             is_extensive: self.metrics.is_extensive,

@@ -5,6 +5,7 @@
 //!
 //! Tests: in its files; tests/machine.rs.
 
+pub(in crate::runtime) mod affinity;
 pub(in crate::runtime) mod cgroup;
 pub(in crate::runtime) mod locked;
 pub mod memory;

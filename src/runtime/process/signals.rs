@@ -219,24 +219,6 @@ pub fn available_cores() -> u16 {
     u16::try_from(there.min(most)).unwrap_or(u16::MAX)
 }
 
-/// The processors that this process may run on, from the kernel's list ("0-3,8").
-pub(in crate::runtime) fn allowed_cpus() -> Vec<usize> {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let list = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
-    list.map(parse_cpus).unwrap_or_default()
-}
-
-fn parse_cpus(list: &str) -> Vec<usize> {
-    let mut cpus = Vec::new();
-    for part in list.trim().split(',') {
-        let (from, to) = part.split_once('-').unwrap_or((part, part));
-        if let (Ok(from), Ok(to)) = (from.parse::<usize>(), to.parse::<usize>()) {
-            cpus.extend(from..=to);
-        }
-    }
-    cpus
-}
-
 /// The calling thread comes after those that serve, from now on.
 pub(in crate::runtime) fn lower_priority() {
     /// In the kernel's steps.
@@ -261,12 +243,6 @@ pub fn random_seed() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn reads_the_kernels_list_of_processors() {
-        assert_eq!(parse_cpus("\t0-3,8,10-11\n"), [0, 1, 2, 3, 8, 10, 11]);
-        assert!(parse_cpus("").is_empty());
-    }
 
     #[test]
     fn a_fault_tells_more_than_a_signal() {

@@ -35,7 +35,7 @@ use crate::runtime::net::acceptor::{Acceptor, Give};
 use crate::runtime::net::listener::{self, Listener};
 use crate::runtime::net::tls::PortTls;
 use crate::runtime::peers::{PeerPort, give_orderer, peer_setup};
-use crate::runtime::process::metrics::{PeerMetrics, ProcessMetrics};
+use crate::runtime::process::metrics::ProcessMetrics;
 use crate::runtime::process::probe::Grant;
 use crate::runtime::process::{memory, rlimits, signals};
 use crate::runtime::storage::datadir::DataDir;
@@ -83,7 +83,7 @@ struct First {
 pub fn serve(
     mut config: Config,
     data_dir: &mut DataDir,
-    grant: Grant,
+    grant: &Grant,
 ) -> Result<signals::ProcessEnd, String> {
     let cores = grant.cores;
     let processors = Processors::new(cores, config.cores.is_some());
@@ -105,7 +105,7 @@ pub fn serve(
     let clock = Clock::new();
     let passwords = PasswordHasher::open(Logins::new(clock, config.bcrypt_cost, tokens), cores)
         .map_err(|error| format!("cannot start the threads that hash passwords: {error}"))?;
-    let made = (clock, passwords, PeerMetrics::default());
+    let made = (clock, passwords, grant);
     let start = Arc::new(start(&config, data_dir, topology, &boot, connections, made));
     let writers = writers(&start, data_dir)?;
     let [clients, metrics, peers] = listeners;
@@ -128,7 +128,7 @@ pub fn serve(
     let first = First { boot, wal_dir: data_dir.wal(), ports, config, writers, peers };
     let mut end = signals::ProcessEnd::Code(0);
     for thread in start_cores(&start, first, grant, &processors)? {
-        let one = thread.join().map_err(|error| format!("an executor failed: {error}"))?;
+        let one = thread.join().map_err(|_| "an executor has failed")?;
         end = end.worse(one);
     }
     drop(idle);
@@ -151,13 +151,13 @@ fn writers(start: &ServerContext, data_dir: &DataDir) -> Result<Writers, String>
 fn start_cores(
     start: &Arc<ServerContext>,
     first: First,
-    grant: Grant,
+    grant: &Grant,
     processors: &Processors,
 ) -> Result<Vec<Executor>, String> {
     let begin = |core: CoreId, first: Option<First>| {
         let start = Arc::clone(start);
         let own = (start.clock, Arc::clone(start.mailboxes.bell(core)));
-        executor::start(core, grant, processors, own, move |told| {
+        executor::start(core, grant.io, processors, own, move |told| {
             run_core(core, start, first, told)
         })
     };

@@ -16,6 +16,7 @@ use crate::runtime::auth::logins::{Passwords, Peers};
 use crate::runtime::core::event_loop::EventLoop;
 use crate::runtime::core::executor::{ReadySender, not_started};
 use crate::runtime::core::reactor;
+use crate::runtime::core::tasks::Task;
 use crate::runtime::log::time_before;
 use crate::runtime::net::acceptor::Acceptor;
 use crate::runtime::net::connection::{ConnectionServer, Sites};
@@ -55,7 +56,7 @@ pub(super) async fn run_core(
 struct RunningCore {
     event_loop: Rc<EventLoop>,
     frontend: Rc<FrontendContext>,
-    drive: glommio::Task<()>,
+    drive: Task,
     /// On the orderer's core: the acceptors of clients, and the configuration.
     leads: Option<(Ports, Config)>,
     /// On the orderer's core: the acceptor of other members.
@@ -157,7 +158,7 @@ fn attach_disks(
 ) -> io::Result<()> {
     if let Some((dir, sync)) = log {
         let metrics = Arc::clone(&start.metrics.disk);
-        event_loop.set_disk(LogDisk::new(dir, sync, start.clock, metrics));
+        event_loop.set_disk(LogDisk::new(dir, sync, start.clock, metrics)?);
     }
     let shards = start.topology.shards_on(core);
     if let Some(dir) = start.shards_dir.as_ref().filter(|_| !shards.is_empty()) {

@@ -19,6 +19,7 @@ use crate::runtime::auth::logins::PasswordHasher;
 use crate::runtime::clock::Clock;
 use crate::runtime::core::mailbox::Mailboxes;
 use crate::runtime::process::metrics::{ApplyMetrics, CoreMetrics, PeerMetrics, ProcessMetrics};
+use crate::runtime::process::probe::Grant;
 use crate::runtime::process::{memory, signals};
 use crate::runtime::storage::datadir::DataDir;
 use crate::runtime::storage::disk::DiskMetrics;
@@ -36,7 +37,7 @@ pub(super) fn start(
     topology: Arc<Topology>,
     boot: &Boot,
     connections_max: usize,
-    (clock, passwords, peers): (Clock, Arc<PasswordHasher>, PeerMetrics),
+    (clock, passwords, grant): (Clock, Arc<PasswordHasher>, &Grant),
 ) -> ServerContext {
     let identity = &data_dir.identity;
     let cores = u16::try_from(topology.all_cores().count()).expect("cores are few");
@@ -56,7 +57,8 @@ pub(super) fn start(
             leader: OnceLock::new(),
             applies: Arc::new(ApplyMetrics::new(config.warn_apply_ns)),
             health: Arc::default(),
-            peers,
+            peers: PeerMetrics::default(),
+            io: (grant.io.name(), grant.reason),
             member: identity.member.member_id,
             quota_bytes: config.quota_bytes.unwrap_or(0),
             gates: config.gates.clone(),

@@ -1,14 +1,36 @@
 //! Reads past the page cache, and the memory that they want.
 
-use std::fs::File;
+use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use crate::base::block::BLOCK_BYTES;
 
 /// Bytes that one thread reads at a time.
 const PIECE_BYTES: usize = 1 << 20;
+
+/// A filesystem of this process has opened a file with O_DIRECT, and refused to write a block to it.
+static IS_BUFFERED: AtomicBool = AtomicBool::new(false);
+
+/// From now on all files go through the page cache.
+pub(super) fn give_up() {
+    IS_BUFFERED.store(true, Ordering::Relaxed);
+}
+
+/// Opens a file past the page cache, or through it where the filesystem has no other way. Writes
+/// become durable in the same way on both. `flags` are further ones of open(2).
+pub(super) fn open(options: &mut OpenOptions, flags: i32, path: &Path) -> io::Result<File> {
+    if !IS_BUFFERED.load(Ordering::Relaxed) {
+        match options.custom_flags(flags | libc::O_DIRECT).open(path) {
+            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {}
+            opened => return opened,
+        }
+    }
+    options.custom_flags(flags).open(path)
+}
 
 /// Bytes at an address that O_DIRECT accepts. They stay where they are when this moves.
 pub(in crate::runtime) struct Aligned {
@@ -85,8 +107,6 @@ fn read_piece(file: &File, offset: u64, piece: &mut [u8]) -> io::Result<usize> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::OpenOptionsExt;
-
     use super::*;
     use crate::base::prng::Prng;
 
@@ -98,7 +118,7 @@ mod tests {
         let bytes: Vec<u8> =
             (0..blocks).flat_map(|_| [prng.next_u64() as u8; BLOCK_BYTES]).collect();
         std::fs::write(&path, &bytes).expect("a file");
-        let file = File::options().read(true).custom_flags(libc::O_DIRECT).open(&path);
+        let file = open(File::options().read(true), 0, &path);
         let file = file.expect("the file");
         for _ in 0..60 {
             let from = prng.below(blocks as u64 + 2) as usize * BLOCK_BYTES;

@@ -1,5 +1,5 @@
-//! Carries out the log's disk operations: writes on the ring of its core; everything that is rare
-//! on the executor's blocking threads.
+//! Carries out the log's disk operations: writes in the reactor of its core, and everything that
+//! is rare on blocking threads.
 
 use std::collections::HashMap;
 use std::fs::{File, OpenOptions};
@@ -10,20 +10,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use io_uring::opcode;
-use io_uring::squeue::Flags;
-use io_uring::types::{Fd, FsyncFlags};
-
 use crate::base::Tick;
 use crate::base::block::Blocks;
 use crate::base::metrics::{Counter, Histogram};
 use crate::config::WalSync;
 use crate::node::{Input, LogRead};
 use crate::runtime::clock::Clock;
+use crate::runtime::core::backend::{FileCall, FileOp};
 use crate::runtime::core::reactor;
-use crate::runtime::storage::direct::Aligned;
+use crate::runtime::storage::direct::{self, Aligned};
 use crate::runtime::storage::file;
-use crate::runtime::storage::ring::{Completions, Ring};
+use crate::runtime::storage::queue::{Completions, DiskQueue};
 use crate::runtime::storage::segments::{errno_fault, fault, read_span, sync_dir};
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::wal::{LogAction, LogOp, SegmentId};
@@ -64,9 +61,9 @@ struct KernelWrite {
 pub(in crate::runtime) struct LogDisk {
     dir: PathBuf,
     sync: WalSync,
-    ring: Ring,
+    queue: DiskQueue,
     /// Segments open for durable writes.
-    open: HashMap<SegmentId, File>,
+    open: HashMap<SegmentId, Arc<File>>,
     in_flight: HashMap<u64, KernelWrite>,
     ended: Completions<u64>,
     clock: Clock,
@@ -80,10 +77,10 @@ impl LogDisk {
         sync: WalSync,
         clock: Clock,
         metrics: Arc<DiskMetrics>,
-    ) -> LogDisk {
-        let (ring, ended) = (Ring::new(), Completions::new());
+    ) -> io::Result<LogDisk> {
+        let (queue, ended) = (DiskQueue::new()?, Completions::new());
         let (open, in_flight) = (HashMap::new(), HashMap::new());
-        LogDisk { dir, sync, ring, open, in_flight, ended, clock, metrics }
+        Ok(LogDisk { dir, sync, queue, open, in_flight, ended, clock, metrics })
     }
 
     /// Begins an operation.
@@ -147,7 +144,7 @@ impl LogDisk {
         &mut self,
         mut each: impl FnMut(u64, Result<(), DiskFault>),
     ) {
-        for (number, result) in self.ring.take_ended() {
+        for (number, result) in self.queue.take_ended() {
             if let Some((token, result)) = self.completed(number, result) {
                 each(token, result);
             }
@@ -185,50 +182,37 @@ impl LogDisk {
     }
 
     fn write(&mut self, token: u64, segment: SegmentId, offset: u64, blocks: Blocks) {
-        let fd = match self.file(segment) {
-            Ok(fd) => fd,
+        let file = match self.file(segment) {
+            Ok(file) => file,
             Err(error) => return self.ended.put(token, Err(fault(error))),
         };
         let len = u32::try_from(blocks.padded_len()).expect("a write is bounded by a segment");
         let awaits_sync = self.sync == WalSync::Fdatasync;
-        let mut entry =
-            opcode::Write::new(fd, blocks.as_ptr(), len).offset(offset).build().user_data(token);
-        let mut entries = Vec::with_capacity(2);
-        if awaits_sync {
-            entry = entry.flags(Flags::IO_LINK);
-            let flags = FsyncFlags::DATASYNC;
-            let sync = opcode::Fsync::new(fd).flags(flags).build().user_data(token | SYNC_BIT);
-            entries.extend([entry, sync]);
-        } else {
-            // By the kernel's own threads: where a disk takes the bytes at once, the flush after
-            // them would hold up this thread, and with it every read of its core.
-            entries.push(entry.flags(Flags::ASYNC));
-        }
+        let call = FileCall::Write { from: blocks.as_ptr(), len, offset, is_durable: !awaits_sync };
+        let sync = FileOp { number: token | SYNC_BIT, call: FileCall::Sync };
+        let ops = [FileOp { number: token, call }, sync];
         let write = KernelWrite { blocks, result: None, awaits_sync, begun: self.clock.now() };
         self.in_flight.insert(token, write);
         // SAFETY: the blocks' memory is on the heap and stays where it is while `in_flight`
-        // holds it, which is until the completion; the file stays in `open` as long as the
-        // log writes to the segment, and the kernel holds a reference of its own.
+        // holds it, which is until the completion.
         #[expect(unsafe_code, reason = "the kernel reads the blocks until the completion")]
         unsafe {
-            self.ring.begin(&mut entries);
+            self.queue.begin(&file, &ops[..1 + usize::from(awaits_sync)]);
         }
     }
 
-    fn file(&mut self, segment: SegmentId) -> io::Result<Fd> {
+    fn file(&mut self, segment: SegmentId) -> io::Result<Arc<File>> {
         if let Some(file) = self.open.get(&segment) {
-            return Ok(Fd(file.as_raw_fd()));
+            return Ok(Arc::clone(file));
         }
         let sync = match self.sync {
             WalSync::Dsync => libc::O_DSYNC,
             WalSync::Fdatasync => 0,
         };
-        let mut options = OpenOptions::new();
-        options.write(true).custom_flags(libc::O_DIRECT | sync);
-        let file = options.open(self.dir.join(segment.file_name()))?;
-        let fd = Fd(file.as_raw_fd());
-        self.open.insert(segment, file);
-        Ok(fd)
+        let path = self.dir.join(segment.file_name());
+        let file = Arc::new(direct::open(OpenOptions::new().write(true), sync, &path)?);
+        self.open.insert(segment, Arc::clone(&file));
+        Ok(file)
     }
 
     /// Runs a rare operation on a blocking thread.
@@ -291,7 +275,7 @@ fn promise(path: &std::path::Path, offset: u64, len: u64) -> io::Result<()> {
 /// Writes zeros past the page cache: the sync of a whole segment of dirty pages would hold up the
 /// log's own writes on the same disk.
 fn zero(path: &std::path::Path, offset: u64, len: u64) -> io::Result<()> {
-    let file = OpenOptions::new().write(true).custom_flags(libc::O_DIRECT).open(path)?;
+    let file = direct::open(OpenOptions::new().write(true), 0, path)?;
     let zeros = Aligned::new(ZERO_BYTES);
     let mut at = offset;
     while at < offset + len {

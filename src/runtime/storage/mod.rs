@@ -14,7 +14,7 @@ pub mod file;
 pub(in crate::runtime) mod mark_writer;
 pub(in crate::runtime) mod page_disk;
 pub(in crate::runtime) mod page_files;
+pub(in crate::runtime) mod queue;
 pub(in crate::runtime) mod recovery;
-pub(in crate::runtime) mod ring;
 pub(in crate::runtime) mod segments;
 pub(in crate::runtime) mod snapshot_writer;

@@ -1,17 +1,14 @@
-//! Carries out the page files' operations for the shards of one core: on the core's ring, past the
-//! page cache; cuts, which no ring of every kernel does, on the executor's blocking threads.
+//! Carries out the page files' operations for the shards of one core: in the core's reactor, past
+//! the page cache. Cuts run on blocking threads, since not every kernel's ring does them.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
+
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use io_uring::types::{Fd, FsyncFlags};
-use io_uring::{opcode, squeue};
-use smallvec::SmallVec;
 
 use crate::base::block::Blocks;
 use crate::base::limits::{PAGE_READS_IN_FLIGHT_MAX, PAGE_WRITES_IN_FLIGHT_MAX};
@@ -19,9 +16,10 @@ use crate::base::metrics::{Counter, Histogram};
 use crate::base::{ShardId, Tick};
 use crate::node::Input;
 use crate::runtime::clock::Clock;
+use crate::runtime::core::backend::{FileCall, FileOp};
 use crate::runtime::storage::direct::{Aligned, may_go_on};
 use crate::runtime::storage::page_files::PageDir;
-use crate::runtime::storage::ring::{Completions, Ring};
+use crate::runtime::storage::queue::{Completions, DiskQueue};
 use crate::runtime::storage::segments::errno_fault;
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::pages::{FileId, PageAction, PageOp, UNIT_BYTES};
@@ -83,8 +81,8 @@ const UNHEARD: u64 = 0;
 /// The disk of the page files of one core.
 pub(in crate::runtime) struct PageDisk {
     files: BTreeMap<ShardId, Growing>,
-    ring: Ring,
-    /// Operations that the ring has at most.
+    queue: DiskQueue,
+    /// Operations that the queue has at most.
     depth: usize,
     /// By their number on the ring: tokens are a page file's own.
     in_flight: HashMap<u64, RingOp>,
@@ -116,7 +114,7 @@ impl PageDisk {
         let depth = OPS_PER_FILE * files.len().max(1);
         Ok(PageDisk {
             files,
-            ring: Ring::new(),
+            queue: DiskQueue::new()?,
             depth,
             in_flight: HashMap::new(),
             begun: 0,
@@ -157,7 +155,7 @@ impl PageDisk {
 
     /// Takes what has ended.
     pub(in crate::runtime) fn take_done(&mut self, mut each: impl FnMut(Input)) {
-        for (number, result) in self.ring.take_ended() {
+        for (number, result) in self.queue.take_ended() {
             if number == UNHEARD {
                 continue;
             }
@@ -185,17 +183,18 @@ impl PageDisk {
     fn start(&mut self, mut op: RingOp) {
         self.begun += 1;
         let file = self.file(op.shard);
-        let fd = Fd(file.file.as_raw_fd());
-        let step = file.step(&op).map(|step| step.user_data(UNHEARD));
-        let entry = entry(fd, &mut op).user_data(self.begun);
+        let step = file.step(&op).map(|call| FileOp { number: UNHEARD, call });
+        let file = Arc::clone(&file.file);
+        let own = FileOp { number: self.begun, call: next_call(&mut op) };
         self.in_flight.insert(self.begun, op);
-        let mut entries: SmallVec<[squeue::Entry; 2]> = step.into_iter().chain([entry]).collect();
         // SAFETY: the memory that the entry points to is on the heap and stays where it is while
-        // `in_flight` holds it, which is until the completion, or for ever if none is taken; the
-        // file stays in `files`, and the kernel holds a reference of its own.
+        // `in_flight` holds it, which is until the completion, or for ever if none is taken.
         #[expect(unsafe_code, reason = "the kernel has the memory until the completion")]
         unsafe {
-            self.ring.begin(&mut entries);
+            match step {
+                Some(step) => self.queue.begin(&file, &[step, own]),
+                None => self.queue.begin(&file, &[own]),
+            }
         }
     }
 
@@ -232,7 +231,7 @@ impl Growing {
     ///
     /// The step is an eighth of the file, so that little of a small disk waits unused. The write
     /// follows whatever comes of it: of a full disk, it is the write that tells.
-    fn step(&mut self, op: &RingOp) -> Option<squeue::Entry> {
+    fn step(&mut self, op: &RingOp) -> Option<FileCall> {
         let RingWork::Write(blocks, _) = &op.work else { return None };
         let end = op.offset + blocks.padded_len() as u64;
         if end <= self.len {
@@ -240,8 +239,7 @@ impl Growing {
         }
         let step = (end / 8).min(PAGE_FILE_STEP_BYTES);
         let from = std::mem::replace(&mut self.len, end + step.next_multiple_of(UNIT_BYTES));
-        let step = opcode::Fallocate::new(Fd(self.file.as_raw_fd()), self.len - from);
-        Some(step.offset(from).build().flags(squeue::Flags::IO_HARDLINK))
+        Some(FileCall::Allocate { mode: 0, offset: from, len: self.len - from })
     }
 }
 
@@ -253,24 +251,24 @@ impl Drop for PageDisk {
 }
 
 /// What the kernel is to do next of an operation.
-fn entry(fd: Fd, op: &mut RingOp) -> squeue::Entry {
+fn next_call(op: &mut RingOp) -> FileCall {
     let length = |bytes: usize| u32::try_from(bytes).expect("a page is bounded");
     match &mut op.work {
         RingWork::Read(memory, through) => {
             let offset = op.offset + *through as u64;
             let rest = memory.rest(*through);
-            opcode::Read::new(fd, rest.as_mut_ptr(), length(rest.len())).offset(offset).build()
+            FileCall::Read { into: rest.as_mut_ptr(), len: length(rest.len()), offset }
         }
         RingWork::Write(blocks, through) => {
             let offset = op.offset + *through as u64;
             let rest = blocks.as_ptr().wrapping_add(*through);
             let len = length(blocks.padded_len() - *through);
-            opcode::Write::new(fd, rest, len).offset(offset).build()
+            FileCall::Write { from: rest, len, offset, is_durable: false }
         }
-        RingWork::Sync => opcode::Fsync::new(fd).flags(FsyncFlags::DATASYNC).build(),
+        RingWork::Sync => FileCall::Sync,
         RingWork::Punch(bytes) => {
             let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
-            opcode::Fallocate::new(fd, *bytes).offset(op.offset).mode(mode).build()
+            FileCall::Allocate { mode, offset: op.offset, len: *bytes }
         }
     }
 }
@@ -305,6 +303,7 @@ impl RingOp {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::runtime::core::backend::IoBackend;
     use crate::runtime::core::{executor, reactor};
     use crate::shard::pages::Extent;
 
@@ -395,13 +394,17 @@ mod tests {
 
     #[test]
     fn what_is_written_is_read_and_space_is_given_back() {
+        IoBackend::BOTH.into_iter().for_each(lives_on);
+    }
+
+    fn lives_on(io: IoBackend) {
         let dir = std::env::temp_dir().join(format!("ringbolt-pages-{}", std::process::id()));
         std::fs::create_dir(&dir).expect("a folder");
         for shard in [0, 3] {
             std::fs::write(dir.join(FileId(ShardId(shard)).file_name()), b"").expect("a file");
         }
         let folder = dir.clone();
-        executor::run_alone(Clock::new(), 8, async move { live(&folder).await })
+        executor::run_alone(Clock::new(), io, async move { live(&folder).await })
             .expect("an executor");
         std::fs::remove_dir_all(dir).expect("the folder");
     }

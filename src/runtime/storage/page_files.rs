@@ -2,7 +2,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
+
 use std::path::PathBuf;
 
 use crate::runtime::storage::direct;
@@ -24,8 +24,8 @@ impl PageDir {
     /// Opens a file past the page cache; to write to it as well if `is_written`.
     pub(in crate::runtime) fn open(&self, file: FileId, is_written: bool) -> io::Result<File> {
         let mut options = OpenOptions::new();
-        options.read(true).write(is_written).custom_flags(libc::O_DIRECT);
-        options.open(self.path.join(file.file_name()))
+        options.read(true).write(is_written);
+        direct::open(&mut options, 0, &self.path.join(file.file_name()))
     }
 }
 

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
+
 use std::path::{Path, PathBuf};
 use std::thread::{self, JoinHandle};
 
@@ -91,9 +91,7 @@ impl Medium for SegmentDir {
 }
 
 fn open(dir: &Path, segment: SegmentId) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    options.read(true).custom_flags(libc::O_DIRECT);
-    options.open(dir.join(segment.file_name()))
+    direct::open(OpenOptions::new().read(true), 0, &dir.join(segment.file_name()))
 }
 
 /// Reads a span of a segment in the folder `dir`.

@@ -37,6 +37,8 @@ pub trait MetricsSource {
 pub struct Sample {
     /// The member's ID.
     pub member_id: u64,
+    /// The backend of its cores, and why it is that one.
+    pub io: Option<(&'static str, &'static str)>,
     /// The process's arguments.
     pub command_line: Vec<String>,
     /// Feature gates: name, stage, whether on.

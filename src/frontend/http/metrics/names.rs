@@ -19,6 +19,11 @@ pub(super) fn write(sample: &Sample, text: &mut Exposition) {
         text.head(name, MetricKind::Gauge, help);
         text.row(name, &[(label, value)], 1);
     }
+    if let Some((backend, reason)) = sample.io {
+        let name = "ringbolt_io_backend";
+        text.head(name, MetricKind::Gauge, "How the cores talk to the kernel, and why that way.");
+        text.row(name, &[("backend", backend), ("reason", reason)], 1);
+    }
     applies(sample, text);
     if !sample.gates.is_empty() {
         let name = "etcd_server_feature_enabled";

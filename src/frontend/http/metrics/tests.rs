@@ -22,6 +22,7 @@ fn full() -> Sample {
     let buckets = Buckets::in_s(&sync);
     Sample {
         member_id: 0x8e9e_05c5_2164_694d,
+        io: Some(("epoll", "seccomp")),
         command_line: Vec::new(),
         is_extensive: true,
         gates: vec![("LeaseCheckpoint", "ALPHA", false), ("FastLeaseKeepAlive", "BETA", true)],

@@ -25,6 +25,7 @@ use crate::base::ShardId;
 use crate::base::limits::SHARDS_MAX;
 use crate::node::StoreCopy;
 use crate::node::copy::DiskSpace;
+use crate::runtime::storage::direct;
 use crate::shard::pages::{FileId, HEAD_BYTES, Superblock};
 
 const PREFIX: &str = "copy-";
@@ -112,8 +113,7 @@ impl CopyFolder {
     pub fn page_file(&self, shard: ShardId) -> io::Result<File> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false).mode(0o600);
-        options.custom_flags(libc::O_DIRECT);
-        options.open(self.path.join(FileId(shard).file_name()))
+        direct::open(&mut options, 0, &self.path.join(FileId(shard).file_name()))
     }
 }
 

@@ -9,23 +9,21 @@ use std::path::Path;
 use nix::sys::statfs::{BTRFS_SUPER_MAGIC, statfs};
 
 use crate::base::block::BLOCK_BYTES;
-use crate::runtime::storage::direct::Aligned;
+use crate::runtime::storage::direct::{self, Aligned};
 
-/// Refuses a filesystem that cannot be written to past the page cache, before anything is made on
-/// it. `root` need not be there yet.
-pub(super) fn refuse_unfit(root: &Path) -> Result<(), String> {
+/// Finds out whether a filesystem can be written to past the page cache. A warning if it cannot.
+/// `root` need not be there yet.
+pub(super) fn try_direct(root: &Path) -> Option<String> {
     let root = std::path::absolute(root).unwrap_or_else(|_| root.to_owned());
-    let Some(folder) = root.ancestors().find(|folder| folder.is_dir()) else { return Ok(()) };
-    match write_directly(folder) {
-        Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Err(format!(
-            "the filesystem of {} has no O_DIRECT, which the log and the page files are written \
-             with: name a --data-dir on another one, such as ext4, xfs or btrfs",
-            folder.display()
-        )),
-        // A folder that is full or closed to this process is refused by those that need it, with
-        // the path that they need.
-        _ => Ok(()),
-    }
+    let folder = root.ancestors().find(|folder| folder.is_dir())?;
+    // A folder that is full or closed to this process is refused by those that need it.
+    write_directly(folder).err().filter(|error| error.raw_os_error() == Some(libc::EINVAL))?;
+    direct::give_up();
+    Some(format!(
+        "the filesystem of {} has no O_DIRECT, so the log and the page files go through the page \
+         cache: that is as durable, and slower than ext4, xfs or btrfs",
+        folder.display()
+    ))
 }
 
 /// Writes a block to a file that is gone afterwards.

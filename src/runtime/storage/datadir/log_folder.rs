@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use super::{DataDir, Folders, Identity, failed, filesystem, make_folder, sync_folder};
+use super::{DataDir, Folders, Identity, failed, make_folder, sync_folder};
 
 const LOG: &str = "ringbolt/wal";
 /// The file in that folder which names the data directory of the log.
@@ -73,11 +73,6 @@ impl Folders<'_> {
         let link =
             || symlink(&wal_dir, self.at(LOG)).and_then(|()| sync_folder(&self.at("ringbolt")));
         link().map_err(|why| self.failed("make", LOG, &why))
-    }
-
-    /// Refuses a filesystem that the log cannot be written to, before anything is made.
-    pub(super) fn refuse_unfit_log(&self) -> Result<(), String> {
-        self.wal_dir.map_or(Ok(()), filesystem::refuse_unfit)
     }
 
     /// Refuses the log of another data directory.

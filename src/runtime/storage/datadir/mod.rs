@@ -101,8 +101,6 @@ impl DataDir {
             places.refuse_half_lost()?;
             Some(new_member()?)
         };
-        filesystem::refuse_unfit(root)?;
-        places.refuse_unfit_log()?;
         places.make_outer(&mut warnings)?;
         let lock = places.lock()?;
         // Under the lock: another process may have made the directory in the meantime.
@@ -156,8 +154,6 @@ impl DataDir {
             ))
         };
         refuse_filled("", "lost+found")?;
-        filesystem::refuse_unfit(root)?;
-        places.refuse_unfit_log()?;
         let mut warnings = Vec::new();
         places.make_outer(&mut warnings)?;
         let lock = places.lock()?;
@@ -430,6 +426,8 @@ impl<'a> Folders<'a> {
 
     /// Makes the directory and our own folder in it, as far as the lock needs them.
     fn make_outer(&self, warnings: &mut Vec<String>) -> Result<(), String> {
+        warnings
+            .extend(self.wal_dir.into_iter().chain([self.root]).find_map(filesystem::try_direct));
         // Each missing folder of the path, the outermost first, so that each name is synced.
         let mut missing = Vec::new();
         let mut folder = Some(self.root);

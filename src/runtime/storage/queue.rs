@@ -1,41 +1,41 @@
-//! What the disks have in common: their operations on the ring of their core, and blocking threads
-//! for what no ring does.
+//! What the disks have in common: their operations in the reactor of their core, and blocking
+//! threads for the rare ones.
 
 use std::cell::RefCell;
+use std::fs::File;
 use std::io;
 use std::rc::Rc;
+use std::sync::Arc;
 
-use io_uring::squeue;
-
+use crate::runtime::core::backend::FileOp;
 use crate::runtime::core::reactor::{self, Ends, Reactor};
 use crate::runtime::storage::segments::fault;
 use crate::shard::disk::DiskFault;
 
-/// One disk's part of the ring of its core.
-pub(in crate::runtime) struct Ring {
+/// One disk's part of the reactor of its core.
+pub(in crate::runtime) struct DiskQueue {
     reactor: Rc<Reactor>,
-    disk: u64,
+    disk: usize,
     ends: Ends,
 }
 
-impl Ring {
+impl DiskQueue {
     /// For a disk of the core that calls.
-    pub(in crate::runtime) fn new() -> Ring {
+    pub(in crate::runtime) fn new() -> io::Result<DiskQueue> {
         let reactor = Reactor::current();
-        let (disk, ends) = reactor.add_disk();
-        Ring { reactor, disk, ends }
+        let (disk, ends) = reactor.add_disk()?;
+        Ok(DiskQueue { reactor, disk, ends })
     }
 
-    /// Begins operations, which the kernel gets together at the end of the core's turn. Their
-    /// numbers have 56 bits.
+    /// Begins operations on a file. Each of them starts after the one before it has ended.
     ///
     /// # Safety
     /// The memory that they name has to be there until they have ended.
     // SAFETY: what is asked of the caller stands above.
     #[expect(unsafe_code, reason = "the caller knows the memory")]
-    pub(in crate::runtime) unsafe fn begin(&self, entries: &mut [squeue::Entry]) {
+    pub(in crate::runtime) unsafe fn begin(&self, file: &Arc<File>, ops: &[FileOp]) {
         // SAFETY: as the caller says.
-        unsafe { self.reactor.begin(self.disk, entries) };
+        unsafe { self.reactor.begin(self.disk, file, ops) };
     }
 
     /// What has ended: its number and the kernel's result.
