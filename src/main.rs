@@ -1,5 +1,6 @@
 //! The `ringbolt` binary.
 
+use std::ffi::OsString;
 use std::io::IsTerminal;
 use std::path::Path;
 
@@ -29,8 +30,16 @@ fn main() {
         }
     };
     let mut args = std::env::args_os().peekable();
-    let called = args.next().unwrap_or_default();
-    let is_called = |wanted| Path::new(&called).file_name().is_some_and(|name| name == wanted);
+    let names =
+        |path: &OsString, wanted| Path::new(path).file_name().is_some_and(|name| name == wanted);
+    let mut called = args.next().unwrap_or_default();
+    // The image has this program as its entry point, and commands for etcd's image name another.
+    if names(&called, "ringbolt") {
+        let is_program =
+            |first: &OsString| ["etcd", "etcdctl", "etcdutl"].iter().any(|name| names(first, name));
+        called = args.next_if(is_program).unwrap_or(called);
+    }
+    let is_called = |wanted| names(&called, wanted);
     let is_terminal = std::io::stderr().is_terminal();
     let code = if is_called("etcdctl") || args.next_if(|first| first == "ctl").is_some() {
         runtime::process::memory::allow_huge_pages();

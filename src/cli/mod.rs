@@ -117,9 +117,7 @@ fn prepare(
         Ok(recalled.flatten().unwrap_or(member))
     });
     let data_dir = data_dir.map_err(refuse)?;
-    for warning in &data_dir.warnings {
-        log!(Warn, warning, "data-dir" => data_dir.root.display());
-    }
+    settle(&config, &data_dir).map_err(refuse)?;
     let member = &data_dir.identity.member;
     log!(
         Info,
@@ -131,6 +129,22 @@ fn prepare(
     );
     log_defragmentation(&config);
     Ok(Start { config, data_dir, grant })
+}
+
+/// Checks an open directory against the flags, and brings it to the present layout.
+fn settle(config: &Config, data_dir: &DataDir) -> Result<(), String> {
+    if data_dir.is_fresh_import() && config.group.founders().len() > 1 {
+        return Err(format!(
+            "{} is an import of one etcd and so a cluster of one, but --initial-cluster names \
+             several members, whose stores would diverge: name only this member and add the \
+             others, or restore one snapshot on all",
+            data_dir.root.display()
+        ));
+    }
+    for warning in data_dir.warnings.iter().chain(&data_dir.move_below_member()) {
+        log!(Warn, warning, "data-dir" => data_dir.root.display());
+    }
+    Ok(())
 }
 
 fn choose_io(config: &Config, cores: u16) -> Result<Grant, String> {
@@ -166,12 +180,13 @@ fn log_defragmentation(config: &Config) {
 }
 
 fn new_member(config: &Config, cores: u16) -> Result<NewMember, String> {
+    config.unread_members.clone().map_or(Ok(()), Err)?;
     let mut config = config.clone();
     config.group = discovery::group(&config)?;
     if config.group.existing {
         return join(&config);
     }
-    let (member_id, cluster_id) = config.group.ids(&names::resolve)?;
+    let (member_id, cluster_id) = names::patiently(|resolve| config.group.ids(resolve))?;
     let peer_urls = config.group.own_urls().into_iter().map(|url| url.as_str().to_owned());
     let shards = config.shards.unwrap_or_else(|| shards_by_rule(cores));
     let founders = Some(config.group.founders()).filter(|founders| founders.len() > 1);

@@ -261,10 +261,7 @@ fn unrecognized(variable: &str) -> Warning {
 
 /// One warning for each flag that was given and changes nothing; an exit for the first that is
 /// not built and was given something else than its default.
-pub(super) fn check_support(
-    settings: &GivenSettings,
-    warnings: &mut Vec<Warning>,
-) -> Result<(), Exit> {
+pub(super) fn check_support(settings: &GivenSettings, warnings: &mut Vec<Warning>) {
     for (name, text) in table::DEPRECATED {
         if settings.is_given(name) {
             warnings.push(Warning::new(text));
@@ -278,10 +275,6 @@ pub(super) fn check_support(
                     .field("flag", &format!("--{}", flag.name))
                     .field("reason", why),
             ),
-            Support::NotBuilt(why) => {
-                return Err(Exit::refuse(format!("--{}: {why}", flag.name)));
-            }
         }
     }
-    Ok(())
 }

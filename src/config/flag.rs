@@ -68,8 +68,6 @@ pub(super) enum Support {
     Built,
     /// It is accepted and changes nothing; the sentence says why and becomes a warning.
     Ignored(&'static str),
-    /// Anything but the default is refused with this sentence.
-    NotBuilt(&'static str),
     /// Ringbolt's own.
     Own,
     /// Ringbolt's own, for tests: not in the help.

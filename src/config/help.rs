@@ -33,7 +33,7 @@ pub(super) fn full() -> String {
         for flag in flags.iter().filter(|flag| flag.support != Support::Hidden) {
             let note = match flag.support {
                 Support::Ignored(_) => " (accepted, changes nothing)",
-                Support::NotBuilt(_) => " (not built yet)",
+
                 Support::Built | Support::Own | Support::Hidden => "",
             };
             let value = match flag.kind {

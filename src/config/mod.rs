@@ -3,7 +3,8 @@
 //!
 //! Invariants:
 //! - Invalid settings are refused before any file is touched.
-//! - A flag that affects security or durability and is not implemented is refused, never ignored.
+//! - A flag that affects security or durability and is not implemented is refused, unless to
+//!   ignore it is safer.
 //!
 //! Must not: read files, the environment or a clock by itself; the caller passes them in.
 //!
@@ -116,6 +117,30 @@ pub enum LogOutput {
     Stdout,
     /// The end of a file.
     File(PathBuf),
+    /// The end of a file that is replaced when it is full.
+    Rotating(PathBuf, LogRotation),
+}
+
+/// What `--log-rotation-config-json` says. The names are its keys.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
+#[serde(default)]
+pub struct LogRotation {
+    /// MiB of a file; 0: 100.
+    pub maxsize: u32,
+    /// Days for which an old file is kept; 0: no limit.
+    pub maxage: u32,
+    /// Old files that are kept; 0: all.
+    pub maxbackups: u32,
+    /// Whether old files are compressed with gzip.
+    pub compress: bool,
+}
+
+impl LogRotation {
+    /// Bytes of a file.
+    #[must_use]
+    pub fn bytes_max(self) -> u64 {
+        u64::from(if self.maxsize == 0 { 100 } else { self.maxsize }) << 20
+    }
 }
 
 /// The log's configuration.
@@ -171,6 +196,8 @@ pub struct Config {
     pub wal_dir: Option<PathBuf>,
     /// What goes into the IDs when the data directory is made.
     pub group: InitialCluster,
+    /// Why `--initial-cluster` cannot be read. That counts only for a new data directory.
+    pub unread_members: Option<String>,
     /// Time between heartbeats.
     pub heartbeat_ms: u64,
     /// Time without a heartbeat until an election.
@@ -394,7 +421,7 @@ pub fn load(
         }
         args::read_env(&env, &mut settings, &mut warnings)?;
     }
-    args::check_support(&settings, &mut warnings)?;
+    args::check_support(&settings, &mut warnings);
     let config = validate::config(&settings, from_file, &mut warnings).map_err(Exit::refuse)?;
     Ok((config, warnings))
 }

@@ -181,7 +181,7 @@ fn help_and_version_go_to_standard_output() {
     let (code, stream, text) = printed(&["--help"]);
     assert_eq!((code, stream), (0, StdStream::Out));
     assert!(text.contains("--listen-client-urls 'http://localhost:2379'"));
-    assert!(text.contains("(not built yet)"));
+    assert!(text.contains("(accepted, changes nothing)"));
     assert!(!text.contains("wal-segment-bytes"));
     let (code, stream, text) = printed(&["--version"]);
     assert_eq!((code, stream), (0, StdStream::Out));
@@ -232,7 +232,10 @@ fn what_does_not_fit_is_refused_in_etcds_words() {
             &["--discovery-fallback=proxy"],
             "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"",
         ),
-        (&["--initial-cluster=foo"], "empty URL given for \"foo\""),
+        (
+            &["--enable-log-rotation"],
+            "--enable-log-rotation needs exactly one file in --log-outputs",
+        ),
         (&["--wal-depth=0"], "--wal-depth must be 1 to 16"),
         (&["--shards=17"], "--shards must be 0 to 16"),
         (
@@ -251,12 +254,11 @@ fn what_does_not_fit_is_refused_in_etcds_words() {
 }
 
 #[test]
-fn what_would_change_security_or_durability_is_never_accepted_in_silence() {
-    let cases: [&[&str]; 2] = [&["--unsafe-no-fsync"], &["--log-outputs=systemd/journal"]];
-    for args in cases {
-        let why = refusal(args);
-        assert!(why.contains("not built") || why.contains("not acknowledge"), "{args:?}: {why}");
-    }
+fn what_etcd_starts_with_is_accepted() {
+    let unread = config(&["--initial-cluster=foo", "--unsafe-no-fsync"]).unread_members;
+    assert_eq!(unread.as_deref(), Some("empty URL given for \"foo\""));
+    let outputs = config(&["--log-outputs=systemd/journal,stderr"]).log.outputs;
+    assert_eq!(outputs, [LogOutput::Stderr]);
     // A default that is spelled out asks for nothing.
     config(&["--auto-tls=false", "--client-cert-auth=false", "--auto-compaction-retention=0"]);
 }
@@ -560,19 +562,12 @@ fn flags_page() -> String {
             .filter_map(|flag| Some(format!("| `--{}` | {} |\n", flag.name, text(reason(flag)?))));
         format!("| flag | why |\n|---|---|\n{}", rows.collect::<String>())
     };
-    let refused = rows(|flag| match flag.support {
-        flag::Support::NotBuilt(why) => Some(why),
-        _ => None,
-    });
     let ignored = rows(|flag| match flag.support {
         flag::Support::Ignored(why) => Some(why),
         _ => None,
     });
     let own = rows(|flag| (flag.support == flag::Support::Own).then_some(flag.help));
-    include_str!("flags_page.md")
-        .replace("{refused}\n", &refused)
-        .replace("{ignored}\n", &ignored)
-        .replace("{own}\n", &own)
+    include_str!("flags_page.md").replace("{ignored}\n", &ignored).replace("{own}\n", &own)
 }
 
 #[test]

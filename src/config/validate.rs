@@ -90,7 +90,7 @@ pub(super) fn config(
     let log = log(settings)?;
     let listen = Listen::read(settings)?;
     let advertise_client = advertise_client(settings, from_file)?;
-    let group = group(settings, &listen, from_file)?;
+    let (group, unread_members) = group(settings, &listen, from_file)?;
     let (heartbeat_ms, election_ms) = timing(settings)?;
     check_advertised(&advertise_client)?;
     let auto_compaction = auto_compaction(settings)?;
@@ -106,6 +106,7 @@ pub(super) fn config(
         data_dir,
         wal_dir: wal_dir(settings),
         group,
+        unread_members,
         heartbeat_ms,
         election_ms,
         pre_vote: flag_is_on(settings, "pre-vote"),
@@ -249,16 +250,16 @@ fn log(settings: &GivenSettings) -> Result<LogConfig, String> {
     let mut outputs = Vec::new();
     for name in names {
         outputs.push(match name.as_str() {
-            "default" | "stderr" => LogOutput::Stderr,
+            // Under systemd standard error reaches the journal.
+            "default" | "stderr" | "systemd/journal" => LogOutput::Stderr,
             "stdout" => LogOutput::Stdout,
-            "systemd/journal" => {
-                return Err("--log-outputs=systemd/journal is not built: under systemd standard \
-                            error reaches the journal anyway"
-                    .to_owned());
-            }
             path => LogOutput::File(PathBuf::from(path)),
         });
     }
+    if flag_is_on(settings, "enable-log-rotation") {
+        rotate(settings, &mut outputs)?;
+    }
+    outputs.dedup();
     let level = match text_of(settings, "log-level").as_str() {
         "debug" => LogLevel::Debug,
         "info" | "" => LogLevel::Info,
@@ -276,6 +277,20 @@ fn log(settings: &GivenSettings) -> Result<LogConfig, String> {
         }
     };
     Ok(LogConfig { level, format, outputs })
+}
+
+/// Makes the one file among the outputs a rotating one.
+fn rotate(settings: &GivenSettings, outputs: &mut [LogOutput]) -> Result<(), String> {
+    let rules = serde_json::from_str(&text_of(settings, "log-rotation-config-json").to_lowercase());
+    let rules = rules.map_err(|why| format!("invalid --log-rotation-config-json: {why}"))?;
+    let mut files = outputs.iter_mut().filter(|output| matches!(output, LogOutput::File(_)));
+    let (Some(output), None) = (files.next(), files.next()) else {
+        return Err("--enable-log-rotation needs exactly one file in --log-outputs".to_owned());
+    };
+    if let LogOutput::File(path) = output {
+        *output = LogOutput::Rotating(std::mem::take(path), rules);
+    }
+    Ok(())
 }
 
 /// The kinds of listeners.
@@ -352,7 +367,7 @@ fn group(
     settings: &GivenSettings,
     listen: &Listen,
     from_file: bool,
-) -> Result<InitialCluster, String> {
+) -> Result<(InitialCluster, Option<String>), String> {
     let advertise_peer = urls_of(settings, "initial-advertise-peer-urls");
     if let Some(why) = advertise_peer.iter().find_map(|url| url.check_host().err()) {
         return Err(format!(
@@ -363,24 +378,26 @@ fn group(
     discovery::check(settings, from_file)?;
     let name = text_of(settings, "name");
     let members = if settings.is_given("initial-cluster") {
-        InitialCluster::parse_members(&text_of(settings, "initial-cluster"))?
+        InitialCluster::parse_members(&text_of(settings, "initial-cluster"))
     } else {
         // Nothing said: this member under its own name at its own URLs.
         let own = if name.is_empty() { DEFAULT_NAME } else { &name };
-        advertise_peer.iter().map(|url| (own.to_owned(), url.clone())).collect()
+        Ok(advertise_peer.iter().map(|url| (own.to_owned(), url.clone())).collect())
     };
     if advertise_peer.is_empty() || listen.peer.is_empty() {
         return Err(
             "--initial-advertise-peer-urls and --listen-peer-urls name no address".to_owned()
         );
     }
-    Ok(InitialCluster {
+    let unread = members.clone().err();
+    let group = InitialCluster {
         name,
-        members,
+        members: members.unwrap_or_default(),
         token: text_of(settings, "initial-cluster-token"),
         advertise_peer,
         existing: text_of(settings, "initial-cluster-state") == "existing",
-    })
+    };
+    Ok((group, unread))
 }
 
 fn timing(settings: &GivenSettings) -> Result<(u64, u64), String> {

@@ -243,6 +243,8 @@ pub enum ToShard {
     CatchUp(CatchUp),
     /// Forget what only reads below this revision could see.
     Prune(Revision),
+    /// Make the page file as short as it can be, after one more checkpoint.
+    Defragment,
     /// What was frozen at this position is the state as of this entry: write it to pages.
     Checkpoint(RingIndex, ChainPoint),
     /// The same, and its pages stay where they are until the next message.
@@ -286,8 +288,12 @@ pub enum ToOrderer {
     /// That checkpoint is held, with these pages.
     Holds(Box<HeldPages>),
     /// A checkpoint is due, however little was written. A shard's memory is full, or its file much
-    /// longer than it need be, or a client asks for the space.
+    /// longer than it need be.
     WantsCheckpoint,
+    /// A client wants the page files to be as short as they can be.
+    Defragment(Origin),
+    /// That of this shard is.
+    Defragmented(ShardId),
     /// A page found no space, so the alarm is due.
     DiskFull,
     /// A client wants the next part of a snapshot.

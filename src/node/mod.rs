@@ -31,6 +31,7 @@ mod members;
 mod node_metrics;
 mod notice;
 pub mod offline;
+pub mod offline_snapshot;
 mod page_waits;
 mod peer_message;
 mod reader;
@@ -362,10 +363,7 @@ impl Core {
             }
             Request::Hash => self.reader.hash(&mut self.ctx, origin, out),
             Request::Defragment => {
-                // The next checkpoint leaves out what a compaction has cut.
-                self.ctx.send_orderer(ToOrderer::WantsCheckpoint, out);
-                let revision = self.ctx.shared.visible_revision();
-                out.replies.push((call, Ok(Answer::Header(revision))));
+                self.ctx.send_orderer(ToOrderer::Defragment(origin), out);
             }
             Request::Downgrade(request) => {
                 let revision = self.ctx.shared.visible_revision();

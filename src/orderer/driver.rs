@@ -395,6 +395,10 @@ impl Driver {
             change.set_change_type(kind);
             self.raft.apply_conf_change(&change).expect("one member changes at a time");
         }
+        // Its votes were counted for other voters. The crate does this only for its own changes.
+        if self.raft.raft.state == StateRole::Candidate && self.raft.store().voters != voters {
+            self.step_down();
+        }
         let log = self.raft.mut_store();
         (log.voters, log.learners) = (voters, learners);
         self.set_election();

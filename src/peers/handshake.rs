@@ -178,19 +178,22 @@ fn check_ids(own: &Hello, theirs: &Hello) -> Result<(), String> {
     }
 }
 
+/// Start scripts wait for the words "ID mismatch".
 fn check_histories(own: &Hello, theirs: &Hello) -> Result<(), String> {
     // An empty member of version 1 takes the birth with the store that it copies.
     if theirs.birth != own.birth && !(theirs.copies_store && is_empty(theirs)) {
         return Err(format!(
-            "members {:x} and {:x} were not restored from the same snapshot: restore all members \
-             from one file with the same flags, or start one with an empty --data-dir",
+            "history ID mismatch: members {:x} and {:x} were not restored from the same snapshot: \
+             restore all members from one file with the same flags, or start one with an empty \
+             --data-dir",
             own.from, theirs.from
         ));
     }
     if histories_differ(own.history, theirs.history) {
         return Err(format!(
-            "members {:x} and {:x} have different histories: the cluster was founded twice with \
-             the same flags; start the member of the earlier one with an empty --data-dir",
+            "history ID mismatch: members {:x} and {:x} have different histories: the cluster was \
+             founded twice with the same flags; start the member of the earlier one with an empty \
+             --data-dir",
             own.from, theirs.from
         ));
     }

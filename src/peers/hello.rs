@@ -53,7 +53,7 @@ impl Preamble {
             return Err(Malformed(
                 "what answers there speaks HTTP and is no member of Ringbolt: etcd and Ringbolt \
                  cannot form a cluster; name only peer URLs of Ringbolt in --initial-cluster, and \
-                 move etcd's data with a snapshot",
+                 move etcd's data with a snapshot; if it is a proxy, let it pass plain TCP",
             ));
         }
         if magic != MEMBER {

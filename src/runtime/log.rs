@@ -1,22 +1,26 @@
 //! The log: one JSON object per line, from the first byte on, and nothing else on that stream.
 //!
 //! A line is put together in a buffer of its core and leaves in one write(2): cores need no lock
-//! to keep their lines whole. A line that is not wanted costs one load of an atomic.
+//! to keep their lines whole, unless the file is rotated.
+//! A line that is not wanted costs one load of an atomic.
 //!
 //! ```text
 //! log!(Info, "ready to serve client requests", "address" => url);
 //! {"level":"info","ts":"2026-01-02T03:04:05.000006Z","caller":"runtime/serve.rs:7","msg":...}
 //! ```
 
+mod rotation;
+
 use std::cell::RefCell;
 use std::fmt::{self, Display, Write as _};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::fd::AsFd;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use self::rotation::RotatingFile;
 use crate::config::{DescribedValue, LogConfig, LogFormat, LogLevel, LogOutput, go};
 
 /// Bytes of one value in a line of the log. A longer one is cut.
@@ -100,7 +104,13 @@ field_from! {
 #[derive(Debug)]
 struct LogSink {
     format: LogFormat,
-    outputs: Vec<File>,
+    outputs: Vec<OpenOutput>,
+}
+
+#[derive(Debug)]
+enum OpenOutput {
+    Plain(File),
+    Rotating(Mutex<RotatingFile>),
 }
 
 static LEVEL: AtomicU8 = AtomicU8::new(LogLevel::Info as u8);
@@ -118,15 +128,24 @@ pub fn init(config: &LogConfig) -> Result<(), String> {
     Ok(())
 }
 
-fn open(output: &LogOutput) -> Result<File, String> {
+fn open(output: &LogOutput) -> Result<OpenOutput, String> {
     let (name, file) = match output {
         LogOutput::Stderr => ("stderr".into(), duplicate(io::stderr().as_fd())),
         LogOutput::Stdout => ("stdout".into(), duplicate(io::stdout().as_fd())),
         LogOutput::File(path) => {
             (path.to_string_lossy(), OpenOptions::new().append(true).create(true).open(path))
         }
+        LogOutput::Rotating(path, rules) => {
+            let file = RotatingFile::open(path, *rules)
+                .map_err(|why| unopened(&path.to_string_lossy(), &why));
+            return file.map(|file| OpenOutput::Rotating(Mutex::new(file)));
+        }
     };
-    file.map_err(|why| format!("couldn't open sink \"{name}\": {why}"))
+    file.map(OpenOutput::Plain).map_err(|why| unopened(&name, &why))
+}
+
+fn unopened(name: &str, why: &io::Error) -> String {
+    format!("couldn't open sink \"{name}\": {why}")
 }
 
 fn duplicate(fd: std::os::fd::BorrowedFd<'_>) -> io::Result<File> {
@@ -168,8 +187,13 @@ fn write_out(bytes: &[u8]) {
             let _ = io::stderr().write_all(bytes);
         }
         Some(sink) => {
-            for mut output in &sink.outputs {
-                let _ = output.write_all(bytes);
+            for output in &sink.outputs {
+                let _ = match output {
+                    OpenOutput::Plain(file) => (&mut &*file).write_all(bytes),
+                    OpenOutput::Rotating(file) => {
+                        file.lock().unwrap_or_else(PoisonError::into_inner).write(bytes, now())
+                    }
+                };
             }
         }
     }

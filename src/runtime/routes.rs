@@ -5,6 +5,8 @@ use std::net::IpAddr;
 
 use nix::ifaddrs::getifaddrs;
 
+use crate::log;
+
 /// The first address of the interface that the default route leaves by, as URLs have it.
 #[must_use]
 pub fn default_host() -> Option<String> {
@@ -19,7 +21,11 @@ fn default_address() -> Option<IpAddr> {
     let read = |file| fs::read_to_string(file).unwrap_or_default();
     let (fourth, sixth) = (read("/proc/net/route"), read("/proc/net/ipv6_route"));
     let addresses = || {
-        let there = getifaddrs().into_iter().flatten();
+        let there = getifaddrs().inspect_err(|why| {
+            log!(Warn, "cannot list this machine's addresses: allow AF_NETLINK",
+      "error" => why.to_string());
+        });
+        let there = there.into_iter().flatten();
         there.filter_map(|one| {
             let address = one.address?;
             let fourth = address.as_sockaddr_in().map(|address| IpAddr::V4(address.ip()));

@@ -216,11 +216,31 @@ func (f *fleet) flagsOf(m *machine) []string {
 	return flags
 }
 
-// start launches members without waiting for them.
+// start launches members without waiting for them. A member that has to ask for its cluster exits
+// if no other one answers, as an etcd does. So it starts last, when another one listens.
 func (f *fleet) start(machines ...*machine) {
+	var others, joiners []*machine
+	for _, m := range machines {
+		f.locked(func() { m.listens, m.copying = false, false })
+		_, err := os.Stat(m.file("identity"))
+		if err != nil && slices.Contains(m.baseFlags, "--initial-cluster-state=existing") {
+			joiners = append(joiners, m)
+		} else {
+			others = append(others, m)
+		}
+	}
+	f.launch(others)
+	listens := func(m *machine) bool { return f.state(m).listens }
+	for tries := 0; len(joiners) > 0 && len(others) > 0 && tries < 100 && !slices.ContainsFunc(others, listens); tries++ {
+		time.Sleep(100 * time.Millisecond)
+	}
+	f.launch(joiners)
+}
+
+func (f *fleet) launch(machines []*machine) {
 	for _, m := range machines {
 		m.flags = f.flagsOf(m)
-		f.locked(func() { m.listens, m.copying = false, false })
+
 		f.wires.launch(m.server)
 		f.locked(func() { m.running = m.process })
 		go f.supervise(m, m.process, m.exited)

@@ -208,7 +208,7 @@ func under(t *testing.T, path string) string {
 }
 
 // TestSeccomp: the profile for containers lets everything through that a server
-// does, and without io_uring the server says what is missing.
+// does, and a server that insists on io_uring says what is missing.
 func TestSeccomp(t *testing.T) {
 	t.Parallel()
 	script := under(t, executable)
@@ -226,7 +226,7 @@ func TestSeccomp(t *testing.T) {
 		t.Error("it does not stop under the profile")
 	}
 
-	command := exec.Command(script, "--data-dir="+t.TempDir())
+	command := exec.Command(script, "--io=uring", "--data-dir="+t.TempDir())
 	command.Env = []string{"SECCOMP_DENY=io_uring_setup"}
 	out, err := command.CombinedOutput()
 	if err == nil || command.ProcessState.ExitCode() != 1 || !strings.Contains(string(out), "securityContext.seccompProfile") {

@@ -121,6 +121,19 @@ fn a_full_follower_refuses_calls_before_it_forwards_them() {
 }
 
 #[test]
+fn a_removal_just_after_a_disk_has_space_again_raises_no_alarm() {
+    let mut group = group_with_real_segments();
+    group.fill_disk(2);
+    assert_eq!(write_many(&mut group, 0, "a"), None);
+    group.run(6_000);
+    group.free_disk(2);
+    let removal = Request::ChangeMembers(MemberRequest::Remove(group.id(1)));
+    group.ask(0, removal).expect("a removal");
+    group.run(6_000);
+    write(&mut group, 0, "k");
+}
+
+#[test]
 fn one_full_follower_and_a_restart_of_the_other_raise_no_alarm() {
     let mut group = group_with_real_segments();
     group.fill_disk(2);

@@ -121,7 +121,7 @@ pub fn command(folder: &Path, ports: &Ports, flags: &[&str]) -> (Command, PathBu
 /// The backend of the next start in a folder; `None`: the default. `TEST_IO` sets it for all tests.
 /// Without it, tests of faults change the backend with each start.
 fn backend(folder: &Path) -> Option<String> {
-    let takes_turns = ["cluster", "crash", "full_disk", "power_cut", "repair"];
+    let takes_turns = ["cluster", "crash", "full_disk", "operator", "power_cut", "repair"];
     let name = folder.file_name().and_then(|name| name.as_encoded_bytes().first().copied());
     let files = fs::read_dir(folder).into_iter().flatten().flatten();
     let starts =

@@ -189,7 +189,7 @@ fn what_a_checkpoint_covers_too_late_counts_as_log_ahead_of_it() {
 }
 
 #[test]
-fn a_defragmentation_begins_a_checkpoint_and_is_answered_at_once() {
+fn a_defragmentation_is_answered_after_its_checkpoint_or_after_four_seconds() {
     let mut plan = MachinePlan::new(1, 2, 1);
     plan.node.checkpoint_behind = (100, u64::MAX);
     let mut rig = Rig::new(plan);
@@ -198,9 +198,15 @@ fn a_defragmentation_begins_a_checkpoint_and_is_answered_at_once() {
         assert!(rig.ask(0, put(&key, &number.to_string())).is_ok());
     }
     assert_eq!(rig.machine.shared.log_ahead(), 100, "ten records that no checkpoint covers");
-    assert!(ask_beside_a_stuck_shard(&mut rig, Request::Defragment).is_ok());
-    rig.run();
+    assert!(rig.ask(0, Request::Defragment).is_ok());
     assert_eq!(rig.machine.shared.log_ahead(), 0);
+    rig.pages_wait = true;
+    let call = rig.call(0, Request::Defragment);
+    rig.run();
+    rig.pass(3_000);
+    assert!(rig.reply(call).is_none());
+    rig.pass(1_600);
+    assert!(rig.reply(call).is_some_and(|reply| reply.is_ok()));
 }
 
 #[test]

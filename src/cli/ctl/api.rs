@@ -1,5 +1,5 @@
-//! The server as a command sees it: calls by path, with their limits in time and size, on the first
-//! endpoint that can be reached.
+//! The server as a command sees it: calls by path, with their limits in time and size, on an
+//! endpoint that serves.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -8,7 +8,9 @@ use prost::Message;
 use rustls::ClientConfig;
 
 use super::args::CtlArgs;
+use super::dial::{Dialed, EndpointDialer};
 use super::kv::pause;
+use super::member::MEMBER_LIST;
 use super::{BAD_ARGS, BAD_CONNECTION, CtlError, ERROR};
 use crate::cli::login::UserCredentials;
 use crate::config::Scheme;
@@ -16,22 +18,26 @@ use crate::config::discovery::Domain;
 use crate::frontend::status::CODE_NAMES;
 use crate::runtime::client::scrape;
 use crate::runtime::client::{CallSender, Client, ClientCall, Patience, SILENCE_MIN};
-use crate::runtime::clock::Clock;
+
 use crate::runtime::endpoint::Endpoint;
 use crate::runtime::names;
 use crate::runtime::net::tls::client::Files;
 use crate::wire::client::CallStatus;
+use crate::wire::client::message::path;
 
 const REQUEST_BYTES_MAX: usize = 2 << 20;
-/// Between two rounds of endpoints that cannot be reached.
-const RETRY: Duration = Duration::from_millis(100);
+/// What a member says to a call that needs a leader.
+pub(super) const NO_LEADER: &str = "etcdserver: no leader";
+/// Refusals after which a call has not been executed, so another member may take it.
+const UNEXECUTED: [&str; 2] = [NO_LEADER, "etcdserver: rpc not supported for learner"];
 /// After a connection was lost.
 const RECONNECT: Duration = Duration::from_millis(200);
 
 /// A connection to a server of the API.
 #[derive(Clone)]
 pub(super) struct Api {
-    client: Client,
+    dialer: Arc<EndpointDialer>,
+    connection: Arc<Mutex<Dialed>>,
     login: UserCredentials,
     /// What makes calls those of the user. A long command needs several, one after the other.
     token: Arc<Mutex<Option<String>>>,
@@ -69,7 +75,10 @@ pub(super) fn endpoints(args: &CtlArgs) -> Result<Vec<String>, CtlError> {
         [] => args.text("endpoints").to_owned(),
         given => given.join(","),
     };
-    Ok(given.split(',').map(|endpoint| endpoint.trim().to_owned()).collect())
+    // Scripts that build the list leave a comma at its end.
+    let all = given.split(',').map(str::trim).filter(|endpoint| !endpoint.is_empty());
+    let all: Vec<String> = all.map(str::to_owned).collect();
+    Ok(if all.is_empty() { vec![given] } else { all })
 }
 
 fn discovered(domain: &Domain, allows_clear: bool) -> Result<Vec<String>, CtlError> {
@@ -95,8 +104,7 @@ pub(super) fn metrics(args: &CtlArgs) -> Result<String, CtlError> {
 }
 
 impl Api {
-    /// Connects to the first endpoint that can be reached, and tries until the time for a command
-    /// is over: a server may be about to start.
+    /// Connects to an endpoint that serves.
     pub(super) fn connect(args: &CtlArgs) -> Result<Api, CtlError> {
         Api::connect_to(args, &endpoints(args)?)
     }
@@ -111,34 +119,13 @@ impl Api {
         let endpoints: Vec<Endpoint> =
             endpoints.iter().map(|text| parse(text)).collect::<Result<_, _>>()?;
         let tls = CtlTls::read(args, &endpoints)?;
-        let clock = Clock::new();
-        let left = || limits.time.saturating_sub(Duration::from_nanos(clock.now().0));
-        loop {
-            let mut failed = Vec::new();
-            for endpoint in &endpoints {
-                // A time of nothing is none, for a socket.
-                let dial = patience.dial.min(left()).max(Duration::from_millis(1));
-                let patience = Patience { dial, ..patience };
-                match Client::connect(endpoint, tls.of(endpoint), patience) {
-                    Ok(client) => {
-                        let login = UserCredentials::read(&args.flags);
-                        let api = Api { client, login, token: Arc::default(), limits };
-                        api.log_in()?;
-                        return Ok(api);
-                    }
-                    Err(unreached) => failed.push(unreached),
-                }
-            }
-            if let Some(refused) = failed.iter().find(|unreached| unreached.is_refused) {
-                return Err(CtlError::new(ERROR, &refused.why));
-            }
-            if left().is_zero() {
-                let all: Vec<String> = failed.into_iter().map(|unreached| unreached.why).collect();
-                let text = format!("context deadline exceeded: {}", all.join("; "));
-                return Err(CtlError { is_lost: true, ..CtlError::new(ERROR, text) });
-            }
-            std::thread::park_timeout(RETRY.min(left()));
-        }
+        let endpoints = endpoints.iter().map(|one| (one.clone(), tls.of(one).cloned())).collect();
+        let dialer = Arc::new(EndpointDialer { endpoints, patience, time: limits.time });
+        let (connection, login) =
+            (Arc::new(Mutex::new(dialer.dial(0)?)), UserCredentials::read(&args.flags));
+        let api = Api { dialer, connection, login, token: Arc::default(), limits };
+        api.log_in()?;
+        Ok(api)
     }
 
     /// Connects again, for a command that outlives its connections: a server that is gone may come
@@ -155,7 +142,7 @@ impl Api {
 
     /// Gets a token for the calls that follow, if a user is named.
     fn log_in(&self) -> Result<(), CtlError> {
-        let token = self.login.token(&self.client, self.limits.time);
+        let token = self.login.token(&self.client()?, self.limits.time);
         let token = token.map_err(|status| failure(status).with_code(BAD_CONNECTION))?;
         *self.token.lock().unwrap_or_else(PoisonError::into_inner) = token;
         Ok(())
@@ -172,19 +159,48 @@ impl Api {
         request: &impl Message,
     ) -> Result<A, CtlError> {
         let request = self.encode(request)?;
-        let mut answer = self.unary(path, &request);
-        if answer.as_ref().is_err_and(|status| self.login.is_stale(status)) {
-            self.log_in()?;
-            answer = self.unary(path, &request);
+        let is_read = [path::RANGE, MEMBER_LIST].contains(&path);
+        let (mut others, mut may_log_in) = (self.dialer.endpoints.len() - 1, true);
+        loop {
+            match self.unary(&self.client()?, path, &request) {
+                Ok(answer) => return self.decode(&answer),
+                Err(status) if self.login.is_stale(&status) && std::mem::take(&mut may_log_in) => {
+                    self.log_in()?
+                }
+                Err(CallStatus { code: CallStatus::UNAVAILABLE, message })
+                    if others > 0 && (is_read || UNEXECUTED.contains(&&message[..])) =>
+                {
+                    others -= 1;
+                    self.redial()?;
+                }
+                Err(status) => return Err(failure(status)),
+            }
         }
-        self.decode(&answer.map_err(failure)?)
     }
 
-    fn unary(&self, path: &'static str, request: &[u8]) -> Result<Vec<u8>, CallStatus> {
+    /// The connection, or a new one if it is gone.
+    fn client(&self) -> Result<Client, CtlError> {
+        let client = self.connection.lock().unwrap_or_else(PoisonError::into_inner).1.clone();
+        if client.has_ended() { self.redial() } else { Ok(client) }
+    }
+
+    /// Connects again, and prefers the next endpoint.
+    fn redial(&self) -> Result<Client, CtlError> {
+        let mut connection = self.connection.lock().unwrap_or_else(PoisonError::into_inner);
+        *connection = self.dialer.dial(connection.0 + 1)?;
+        Ok(connection.1.clone())
+    }
+
+    fn unary(
+        &self,
+        client: &Client,
+        path: &'static str,
+        request: &[u8],
+    ) -> Result<Vec<u8>, CallStatus> {
         let token = self.current_token();
         let metadata: Vec<(&str, &str)> =
             token.iter().map(|token| ("token", token.as_str())).collect();
-        self.client.unary(path, &metadata, request, Some(self.limits.time))
+        client.unary(path, &metadata, request, Some(self.limits.time))
     }
 
     /// A call that stays. Its first message is sent, and `is_last` if no other will follow.
@@ -203,9 +219,9 @@ impl Api {
     pub(super) fn open<A>(&self, path: &'static str) -> Result<CtlStream<A>, CtlError> {
         let token = self.current_token();
         // A member that lost its leader ends the call instead of leaving it without news.
-        let mut metadata = vec![("hasleader", "true")];
+        let mut metadata = Vec::from_iter((path == path::WATCH).then_some(("hasleader", "true")));
         metadata.extend(token.iter().map(|token| ("token", token.as_str())));
-        let call = self.client.open(path, &metadata).map_err(failure)?;
+        let call = self.client()?.open(path, &metadata).map_err(failure)?;
         Ok(CtlStream { api: self.clone(), call, answers: std::marker::PhantomData })
     }
 
@@ -275,11 +291,9 @@ fn failure(status: CallStatus) -> CtlError {
     let CallStatus { code, message } = status;
     let is_plain = ["etcdserver: ", "context deadline exceeded"];
     let is_plain = is_plain.iter().any(|head| message.starts_with(head));
-    if is_plain {
-        return CtlError::new(ERROR, message);
-    }
     let name = CODE_NAMES.get(code as usize).copied().unwrap_or("Unknown");
-    let text = format!("rpc error: code = {name} desc = {message}");
+    let text =
+        if is_plain { message } else { format!("rpc error: code = {name} desc = {message}") };
     CtlError { is_lost: code == CallStatus::UNAVAILABLE, ..CtlError::new(ERROR, text) }
 }
 

@@ -15,6 +15,7 @@ mod api;
 mod args;
 mod auth;
 mod check;
+mod dial;
 mod endpoint;
 mod kv;
 mod lease;

@@ -4,7 +4,7 @@ use std::io::BufRead as _;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 
-use super::api::{Api, CtlStream, Sender};
+use super::api::{Api, CtlStream, NO_LEADER, Sender, endpoints};
 use super::args::{CtlArgs, CtlInvocation};
 use super::kv::prefix_end;
 use super::print::OutputFormat;
@@ -128,7 +128,8 @@ impl WatchCommand {
 
     /// A watch outlives its connection, and goes on where it was.
     fn reconnect(&mut self, ctl: &mut Ctl<'_>, why: &CtlError) -> Result<(), CtlError> {
-        if !why.is_lost {
+        // As in etcd, a watch does not wait in silence at a member without a leader.
+        if !why.is_lost || why.text == NO_LEADER && endpoints(&ctl.args)?.len() == 1 {
             return Err(why.clone());
         }
         self.connect(Api::reconnect(&ctl.args)?)

@@ -71,7 +71,7 @@ const GROUPS: [(&str, &[UtlCommand]); 2] = [
             small::COMPLETION,
         ],
     ),
-    ("Commands of Ringbolt", &[snapshot::IMPORT, reshard::COMMAND]),
+    ("Commands of Ringbolt", &[snapshot::SAVE, snapshot::IMPORT, reshard::COMMAND]),
 ];
 
 /// Flags of all commands.
@@ -187,7 +187,7 @@ mod tests {
         }
         let completed = |words: &[&str]| called(&[&["__complete"], words].concat()).1;
         assert_eq!(completed(&["sn"]), "snapshot\n");
-        assert_eq!(completed(&["snapshot", ""]), "restore\nstatus\n");
+        assert_eq!(completed(&["snapshot", ""]), "restore\nsave\nstatus\n");
         assert_eq!(completed(&["defrag", "--d"]), "--data-dir\n");
         assert_eq!(completed(&["defrag", "d"]), "");
         for words in [&["nosuch"][..], &["nosuch", "status"]] {

@@ -1,4 +1,4 @@
-//! `snapshot status`, `snapshot restore` and `import`: what an etcd has kept.
+//! `snapshot status`, `snapshot restore`, `snapshot save` and `import`.
 
 use std::path::Path;
 
@@ -13,6 +13,7 @@ use crate::node::import::FileStatus;
 use crate::node::offline::OfflineProgress;
 use crate::runtime::offline::OfflineEvent;
 use crate::runtime::offline::import::{ImportReport, ImportSource, import, status};
+use crate::runtime::offline::save::save;
 use crate::runtime::storage::datadir::{DataLocation, NewMember};
 
 const WAL_DIR: ToolFlag =
@@ -74,6 +75,15 @@ pub(super) const RESTORE: UtlCommand = UtlCommand {
     run: run_restore,
 };
 
+pub(super) const SAVE: UtlCommand = UtlCommand {
+    name: "snapshot save",
+    words: "FILE",
+    about: "Writes a snapshot of a stopped member, with all that its log holds. The data directory \
+            does not change. The last entries may be writes that no client saw acknowledged.",
+    flags: &[flag("data-dir", "", "the member's directory")],
+    run: run_save,
+};
+
 pub(super) const IMPORT: UtlCommand = UtlCommand {
     name: "import",
     words: "",
@@ -115,6 +125,32 @@ fn run_restore(args: &Args, streams: &mut UtlOutput<'_>) -> Result<String, UtlEr
     make(ImportSource::Snapshot { path, skips_hash }, &dir, bump, args, streams)
 }
 
+fn run_save(args: &Args, streams: &mut UtlOutput<'_>) -> Result<String, UtlError> {
+    let one = || UtlError::of_words("snapshot save requires exactly one argument");
+    let file = file(args).ok_or_else(one)?;
+    let dir = needed(args, "data-dir").map_err(UtlError::of_words)?;
+    let revision = with_progress(streams, "reading the store", |interval_ms, told| {
+        save(Path::new(dir), &file, interval_ms, told)
+    })?;
+    Ok(format!("Snapshot saved at {file}; revision {revision}\n"))
+}
+
+/// Shows the progress of some work. `first` names the part of it whose size is not known.
+fn with_progress<T>(
+    streams: &mut UtlOutput<'_>,
+    first: &str,
+    work: impl FnOnce(u64, &mut dyn FnMut(OfflineEvent<'_>)) -> T,
+) -> T {
+    let is_terminal = streams.is_terminal;
+    let mut progress = ProgressLine { out: &mut *streams.err, is_terminal, is_quiet: false };
+    let done = work(INTERVALS_MS[usize::from(!is_terminal)], &mut |told| match told {
+        OfflineEvent::Note(text) => progress.note(text),
+        OfflineEvent::Progress(done, ns) => progress.line(&line(first, done, ns)),
+    });
+    progress.end();
+    done
+}
+
 fn run_import(args: &Args, streams: &mut UtlOutput<'_>) -> Result<String, UtlError> {
     no_words(args)?;
     let from = needed(args, "from-data-dir").map_err(UtlError::of_words)?;
@@ -130,16 +166,11 @@ fn make(
     streams: &mut UtlOutput<'_>,
 ) -> Result<String, UtlError> {
     let member = member(args)?;
-    let is_terminal = streams.is_terminal;
-    let mut progress = ProgressLine { out: &mut *streams.err, is_terminal, is_quiet: false };
-    let interval_ms = INTERVALS_MS[usize::from(!is_terminal)];
     let wal_dir = Some(args.flags.text("wal-dir")).filter(|dir| !dir.is_empty()).map(Path::new);
     let location = DataLocation { root: Path::new(dir), wal_dir };
-    let done = import(origin, (location, member), bump, interval_ms, &mut |told| match told {
-        OfflineEvent::Note(text) => progress.note(text),
-        OfflineEvent::Progress(done, ns) => progress.line(&line(done, ns)),
+    let done = with_progress(streams, "comparing the checksum", |interval_ms, told| {
+        import(origin, (location, member), bump, interval_ms, told)
     });
-    progress.end();
     Ok(said(dir, &done?))
 }
 
@@ -175,10 +206,10 @@ fn member(args: &Args) -> Result<NewMember, String> {
     new_member(&config, crate::cli::available_cores())
 }
 
-fn line(done: OfflineProgress, ns: u64) -> String {
+fn line(first: &str, done: OfflineProgress, ns: u64) -> String {
     let (bytes, time) = (units::bytes(done.bytes as f64), units::time(ns as f64));
     let Some(total) = done.bytes_total else {
-        return format!("comparing the checksum, {bytes}, {time}");
+        return format!("{first}, {bytes}, {time}");
     };
     let total = units::bytes(total as f64);
     format!("{bytes} of up to {total}, {time}")

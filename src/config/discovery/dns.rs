@@ -1,7 +1,9 @@
-//! SRV records in an answer of DNS (RFC 1035 and RFC 2782).
+//! SRV and PTR records in an answer of DNS (RFC 1035 and RFC 2782).
 
 /// The number of the record type.
 pub const TYPE_SRV: u16 = 33;
+/// The type of an address's names.
+pub const TYPE_PTR: u16 = 12;
 /// The number of the Internet's class.
 pub const CLASS_IN: u16 = 1;
 /// Longest name as a text. An answer with a longer one is refused.
@@ -25,7 +27,32 @@ pub struct SrvRecord {
 /// The SRV records of an answer, sorted. `None` if it is malformed or incomplete.
 #[must_use]
 pub fn records(message: &[u8]) -> Option<Vec<SrvRecord>> {
-    let number = |at: usize| Some(u16::from_be_bytes(*message.get(at..)?.first_chunk()?));
+    let record = |(data, host)| {
+        Some(SrvRecord {
+            priority: number_at(message, data)?,
+            host,
+            port: number_at(message, data + 4)?,
+        })
+    };
+    let records = targets(message, TYPE_SRV, 6)?.into_iter().map(record);
+    let mut records = records.collect::<Option<Vec<_>>>()?;
+    records.sort_unstable();
+    Some(records)
+}
+
+/// The names of the PTR records of an answer. `None` if it is malformed or incomplete.
+#[must_use]
+pub fn pointers(message: &[u8]) -> Option<Vec<String>> {
+    Some(targets(message, TYPE_PTR, 0)?.into_iter().map(|(_, host)| host).collect())
+}
+
+fn number_at(message: &[u8], at: usize) -> Option<u16> {
+    Some(u16::from_be_bytes(*message.get(at..)?.first_chunk()?))
+}
+
+/// Of each record of a type: the offset of its data, and the name that stands `skip` bytes into it.
+fn targets(message: &[u8], kind: u16, skip: usize) -> Option<Vec<(usize, String)>> {
+    let number = |at: usize| number_at(message, at);
     if number(2)? & TRUNCATED != 0 {
         return None;
     }
@@ -40,21 +67,19 @@ pub fn records(message: &[u8]) -> Option<Vec<SrvRecord>> {
         let head = name(message, at)?.1;
         let data = head + 10;
         at = data + usize::from(number(head + 8)?);
-        if (number(head)?, number(head + 2)?) != (TYPE_SRV, CLASS_IN) {
+        if (number(head)?, number(head + 2)?) != (kind, CLASS_IN) {
             continue;
         }
-        let (host, end) = name(message, data + 6)?;
+        let (host, end) = name(message, data + skip)?;
         let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.".contains(byte);
         if end != at || !host.iter().all(is_plain) {
             return None;
         }
         // The root as a target says that there is no such service.
         if !host.is_empty() {
-            let host = String::from_utf8(host).ok()?;
-            records.push(SrvRecord { priority: number(data)?, host, port: number(data + 4)? });
+            records.push((data, String::from_utf8(host).ok()?));
         }
     }
-    records.sort_unstable();
     Some(records)
 }
 
@@ -100,6 +125,16 @@ mod tests {
             bytes.extend(*target);
         }
         bytes
+    }
+
+    #[test]
+    fn all_names_of_an_address_are_read() {
+        let mut bytes = answer(&[]);
+        bytes[7] = 3;
+        for label in *b"ab" {
+            bytes.extend([0xc0, 15, 0, 12, 0, 1, 0, 0, 0, 0, 0, 4, 1, label, 0xc0, 15]);
+        }
+        assert_eq!(pointers(&bytes), Some(vec!["a.test".to_owned(), "b.test".to_owned()]));
     }
 
     #[test]

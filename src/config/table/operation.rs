@@ -2,7 +2,7 @@
 
 use super::super::flag::Flag;
 use super::super::flag::FlagKind::{Bool, Dropped, Duration, Gates, Int, List, Text, Uint};
-use super::super::flag::Support::{Built, Ignored, NotBuilt};
+use super::super::flag::Support::{Built, Ignored};
 
 const NO_TRACING: &str = "distributed tracing is not built yet";
 const NO_PASSES: &str = "a compaction does not scan the store";
@@ -17,14 +17,13 @@ pub(super) const LOGGING: [Flag; 7] = [
         "Least severe level that is logged: debug, info, warn, error, panic or fatal."),
     Flag::new("log-format", Text, "json", Built,
         "json, or console for a format that is easier to read."),
-    Flag::new("enable-log-rotation", Bool, "false", NotBuilt("rotation of log files is not built; \
-            let logrotate do it with copytruncate"),
-        "Rotate a log file."),
+    Flag::new("enable-log-rotation", Bool, "false", Built,
+        "Replace the one file of --log-outputs by a new one when it is full."),
     Flag::new("log-rotation-config-json", Text,
         "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \
           \"compress\": false}",
-        Ignored("rotation of log files is not built"),
-        "How to rotate."),
+        Built,
+        "MiB of a file, days and number of old files, and whether gzip compresses them."),
     Flag::new("warning-unary-request-duration", Duration, "300ms", Built,
         "A unary call that takes longer is logged, without its values."),
 ];
@@ -83,8 +82,8 @@ pub(super) const FEATURES: [Flag; 10] = [
 pub(super) const UNSAFE: [Flag; 2] = [
     Flag::new("force-new-cluster", Bool, "false", Built,
         "Forget the other members, which are lost, and go on alone."),
-    Flag::new("unsafe-no-fsync", Bool, "false", NotBuilt("the server does not \
-            acknowledge a write before it is durable"),
+    Flag::new("unsafe-no-fsync", Bool, "false", Ignored("the server syncs all the same: it \
+            acknowledges no write before that is durable"),
         "Do not wait for the disk."),
 ];
 

@@ -26,6 +26,8 @@ use super::upgrade::Upgrade;
 use super::write::{head_text, send};
 use crate::base::limits::{HTTP1_READ_BYTES, SEND_BUFFER_BYTES};
 
+/// A pause in an answer after which a client that sends no more counts as gone.
+const HALF_CLOSED_MS: u64 = 1_000;
 /// Headers that are about one connection.
 const HOP_BY_HOP: [HeaderName; 7] = [
     header::CONNECTION,
@@ -109,7 +111,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Http2Bridge<'_, P> {
         if has_length {
             // It is there already: one write takes less than two, and a client that reads no
             // further than the head has all of it.
-            match self.unless_gone(body.data()).await {
+            match self.next_data(&mut body).await {
                 Some(Some(Ok(data))) => {
                     head.extend_from_slice(&data);
                     let _ = body.flow_control().release_capacity(data.len());
@@ -124,7 +126,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Http2Bridge<'_, P> {
     /// Passes the answer's bytes on as they come. False when the client has not got all of them.
     async fn pass(&mut self, mut body: RecvStream, in_chunks: bool) -> bool {
         loop {
-            match self.unless_gone(body.data()).await {
+            match self.next_data(&mut body).await {
                 Some(Some(Ok(data))) => {
                     let bytes = data.len();
                     if !data.is_empty() && !self.pass_data(data, in_chunks).await {
@@ -150,6 +152,23 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Http2Bridge<'_, P> {
         chunk.extend_from_slice(&data);
         chunk.extend_from_slice(b"\r\n");
         send(self.pipe, self.ctx, chunk).await
+    }
+
+    /// The next bytes of an answer that has begun. A client that has closed only its sending side
+    /// gets them as long as they keep coming.
+    async fn next_data(
+        &mut self,
+        body: &mut RecvStream,
+    ) -> Option<Option<Result<Bytes, h2::Error>>> {
+        if let Some(data) = self.unless_gone(body.data()).await {
+            return Some(data);
+        }
+        let mut late = self.ctx.port.sleep_until(self.ctx.port.now().plus_ms(HALF_CLOSED_MS));
+        poll_fn(|cx| match body.poll_data(cx) {
+            Poll::Ready(data) => Poll::Ready(Some(data)),
+            Poll::Pending => late.as_mut().poll(cx).map(|()| None),
+        })
+        .await
     }
 
     /// Waits for something; `None` if the client hangs up meanwhile.

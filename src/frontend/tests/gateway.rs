@@ -184,6 +184,9 @@ fn a_stream_comes_line_by_line_until_the_client_goes() {
         say(WatchBody::Progress);
         read_until(&mut pipe, "}}}\n\r\n").await;
         drop(pipe);
+        // It may have closed only its sending side.
+        settle().await;
+        rig.advance(1_000);
         task.await.expect("no panic");
         assert_eq!(*rig.port.gone.borrow(), [call]);
         rig.assert_settled();

@@ -35,6 +35,17 @@ pub(super) struct PageWork {
     pruned: Option<Revision>,
     /// Its pages are held when it has ended.
     pub(super) holds: bool,
+    defragmentation: Option<DefragmentStage>,
+}
+
+/// How far a client's defragmentation has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum DefragmentStage {
+    /// The next checkpoint leaves out what a compaction has cut.
+    Asked,
+    Prunes,
+    /// Further checkpoints move pages from the file's end.
+    Moves,
 }
 
 fn halt(fault: &PageFault, out: &mut Outbox) {
@@ -121,6 +132,10 @@ impl Applier {
                     self.work.pruning = self.work.pruning.filter(|pruning| *pruning > below);
                     ctx.send_orderer(ToOrderer::Pruned(id, below), out);
                 }
+                if self.work.defragmentation == Some(DefragmentStage::Prunes) {
+                    self.work.defragmentation = Some(DefragmentStage::Moves);
+                    self.shard.store.set_defragmenting(true);
+                }
                 ctx.metrics.forgotten.add(forgotten);
                 self.wake_for(ctx, None, out);
             }
@@ -160,6 +175,9 @@ impl Applier {
             ctx.advance_visible(out);
         }
         self.work.pruned = self.work.pruning;
+        if self.work.defragmentation == Some(DefragmentStage::Asked) {
+            self.work.defragmentation = Some(DefragmentStage::Prunes);
+        }
         self.shard.store.begin_checkpoint(point);
     }
 
@@ -174,6 +192,11 @@ impl Applier {
     pub(super) fn prune(&mut self, below: Revision) {
         self.shard.store.cut(below);
         self.work.pruning = self.work.pruning.max(Some(below));
+    }
+
+    pub(super) fn defragment(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        self.work.defragmentation = Some(DefragmentStage::Asked);
+        ctx.send_orderer(ToOrderer::WantsCheckpoint, out);
     }
 
     /// When there is something to do though nothing arrives.
@@ -204,6 +227,13 @@ impl Applier {
         let more = self.work(ctx, out);
         if self.shard.store.wants_shortening() {
             self.ask_for_checkpoint(ctx, out);
+        }
+        if self.work.defragmentation == Some(DefragmentStage::Moves) && self.shard.store.is_short()
+        {
+            self.work.defragmentation = None;
+            self.shard.store.set_defragmenting(false);
+            self.tell_size(ctx);
+            ctx.send_orderer(ToOrderer::Defragmented(self.shard.id), out);
         }
         // Each slice makes room for a little more.
         if let Some(evaluator) = self.evaluator.as_mut().filter(|one| one.has_queued()) {

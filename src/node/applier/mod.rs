@@ -127,6 +127,7 @@ impl Applier {
             ToShard::Release(operation, release) => self.release(ctx, operation, release, out),
             ToShard::CatchUp(ask) => self.catch_up(ctx, ask, out),
             ToShard::Prune(below) => self.prune(below),
+            ToShard::Defragment => self.defragment(ctx, out),
             ToShard::Checkpoint(position, point) => self.checkpoint(ctx, position, point, out),
             ToShard::HoldCheckpoint(position, point) => {
                 self.checkpoint(ctx, position, point, out);

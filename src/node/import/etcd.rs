@@ -47,6 +47,8 @@ pub struct Facts {
     pub consistent_index: u64,
     /// Version of the storage; empty for an etcd below 3.6.
     pub version: String,
+    /// Whether it names more than one member.
+    pub has_peers: bool,
 }
 
 /// A change of the keyspace.
@@ -198,7 +200,14 @@ fn access_entries<S: BoltSource>(
 }
 
 fn facts<S: BoltSource>(reader: &BoltReader<S>) -> Result<Facts, ImportError> {
-    let mut facts = Facts { compact: Revision(-1), consistent_index: 0, version: String::new() };
+    let has_peers = match reader.bucket(b"members")? {
+        Some(mut members) => {
+            reader.next(&mut members)?.is_some() && reader.next(&mut members)?.is_some()
+        }
+        None => false,
+    };
+    let mut facts =
+        Facts { compact: Revision(-1), consistent_index: 0, version: String::new(), has_peers };
     if let Some(mut meta) = reader.bucket(b"meta")? {
         while let Some(BoltEntry { key, value, .. }) = reader.next(&mut meta)? {
             match &key[..] {

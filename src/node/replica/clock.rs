@@ -89,6 +89,7 @@ impl Replica {
         self.state.tick(leader != 0);
         self.full_disks.tick(ctx.now, &self.state, &self.log.wal, out);
         self.act_on_full_disks(ctx, out);
+        self.defragmenting.answer(ctx, out);
         self.rounds.ask(&mut self.log);
         self.forwarded.tick(ctx, leader, out);
         self.forwarded.send_again(ctx, out);

@@ -30,6 +30,9 @@ pub(super) struct FullDisks {
     until: BTreeMap<u64, Tick>,
     releases_until: Tick,
     unheld_until: Tick,
+    /// How many voters there were last, and when the alarm may follow the removal of one.
+    voters: usize,
+    alarms_at: Tick,
 }
 
 impl FullDisks {
@@ -84,9 +87,22 @@ impl FullDisks {
     }
 
     /// A full voter, if the voters with space are no quorum.
-    pub(super) fn blocking(&self, members: &Members) -> Option<u64> {
+    pub(super) fn blocking(
+        &mut self,
+        members: &Members,
+        now: Tick,
+        election_ms: u64,
+    ) -> Option<u64> {
+        let voters = members.voters().count();
+        if std::mem::replace(&mut self.voters, voters) > voters {
+            // A disk with space again counts as full for a while, and the alarm would last.
+            self.alarms_at = now.plus_ms(FULL_MS + 2 * election_ms);
+        }
         let with_space = members.voters().filter(|id| !self.contains(*id)).count();
-        members.voters().find(|id| self.contains(*id)).filter(|_| with_space < members.quorum())
+        members
+            .voters()
+            .find(|id| self.contains(*id))
+            .filter(|_| with_space < members.quorum() && self.alarms_at <= now)
     }
 }
 

@@ -176,7 +176,8 @@ impl Replica {
         if ctx.is_alone() {
             return;
         }
-        let blocking = self.full_disks.blocking(&self.state.members);
+        let blocking =
+            self.full_disks.blocking(&self.state.members, ctx.now, ctx.config.election_ms());
         if let Some((full, leadership)) = blocking.zip(self.role.leadership_mut()) {
             leadership.raise_for_space(ctx, full, out);
         } else if blocking.is_none()

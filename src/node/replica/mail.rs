@@ -56,6 +56,8 @@ impl Replica {
                 self.lacks_space(ctx, out);
             }
             ToOrderer::WantsCheckpoint => self.log.checkpoints.want(),
+            ToOrderer::Defragment(origin) => self.defragmenting.begin(ctx, origin, out),
+            ToOrderer::Defragmented(shard) => self.defragmenting.ended(ctx, shard, out),
             ToOrderer::Holds(pages) => self.lending.holds(ctx, *pages, out),
             ToOrderer::Checkpointed(shard, index, written) => {
                 if self.log.checkpoints.ended(shard, written) {

@@ -6,7 +6,7 @@
 //! |---|---|
 //! | `log`, `checkpoints`, `log_space` | entries on their way to disk and to the shards |
 //! | `role`, `terms`, `hand_over`, `leading` | who leads |
-//! | `rounds`, `pruning`, `logins`, `hash_checks` | what calls wait for |
+//! | `rounds`, `pruning`, `defragmenting`, `logins`, `hash_checks` | what calls wait for |
 //! | `admission`, `backfill`, `copying`, `lending` | members that are new, lost or far behind |
 //! | `health`, `full_disks`, `peers` | whether members make progress |
 //! | `messages`, `mail`, `clock` | input from members, from cores, and from time |
@@ -27,6 +27,7 @@ mod backfill;
 mod checkpoints;
 mod clock;
 mod copying;
+mod defragmenting;
 mod full_disks;
 mod hand_over;
 mod hash_checks;
@@ -65,6 +66,7 @@ use crate::shard::wal::{Retention, Wal};
 use admission::Admission;
 use backfill::Backfills;
 use copying::Copying;
+use defragmenting::Defragmenting;
 use full_disks::FullDisks;
 use hand_over::HandOver;
 use hash_checks::HashChecks;
@@ -106,6 +108,7 @@ pub struct Replica {
 
     rounds: Rounds,
     pruning: Pruning,
+    defragmenting: Defragmenting,
     logins: SharedLogins,
     hash_checks: HashChecks,
     /// Calls of this member that another one evaluates.
@@ -167,6 +170,7 @@ impl Replica {
             hand_over: HandOver::default(),
             rounds: Rounds::default(),
             pruning: Pruning::default(),
+            defragmenting: Defragmenting::default(),
             logins: SharedLogins::default(),
             hash_checks: HashChecks::new(config.hash_checks),
             forwarded: ForwardedCalls::default(),

@@ -24,6 +24,7 @@ use crate::shard::reshard::Rewrite;
 
 pub use crate::shard::reshard::{ReshardError, ReshardOp, ReshardTotals, Side};
 
+pub(super) use settle::ReplayedShard;
 use settle::Settle;
 pub use settle::log_end;
 

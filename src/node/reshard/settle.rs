@@ -20,15 +20,15 @@ use crate::shard::wal::ChainPoint;
 
 /// One shard of the old store.
 #[derive(Debug)]
-struct Shard {
-    stopped: OfflineShard,
+pub(in crate::node) struct ReplayedShard {
+    pub(in crate::node) stopped: OfflineShard,
     covered: Covered,
 }
 
 /// All of them, and what they have yet to apply.
 #[derive(Debug)]
 pub(super) struct Settle {
-    shards: Vec<Shard>,
+    shards: Vec<ReplayedShard>,
     batches: VecDeque<Arc<Batch>>,
     /// Where each entry of the log's end stands in it.
     points: BTreeMap<RaftIndex, ChainPoint>,
@@ -47,14 +47,7 @@ impl Settle {
         router: Router,
         settings: StoreSettings,
     ) -> Result<Settle, ReshardError> {
-        let mut shards = Vec::new();
-        for (id, start) in (0..).map(ShardId).zip(&boot.starts) {
-            let leases = start.leases().collect();
-            let store = Store::open(start.superblock, start.file_bytes, leases, settings);
-            let store = store.map_err(|what| ReshardError::Root { file: FileId(id), what })?;
-            let stopped = OfflineShard::new(id, Side::Old, store);
-            shards.push(Shard { stopped, covered: start.covered() });
-        }
+        let shards = ReplayedShard::open_all(&boot, settings)?;
         let points = boot.recovered.points().map(|point| (point.index, point)).collect();
         let oldest = boot.oldest().state;
         let batches = log_end(boot, member, router)?;
@@ -85,7 +78,7 @@ impl Settle {
             return Ok(more);
         }
         self.apply();
-        let is_behind = |shard: &Shard| shard.stopped.store.checkpointed() < self.at.index;
+        let is_behind = |shard: &ReplayedShard| shard.stopped.store.checkpointed() < self.at.index;
         if !self.shards.iter().any(is_behind) {
             self.is_settled = self.batches.is_empty();
             return Ok(!self.is_settled);
@@ -156,8 +149,25 @@ impl Settle {
     }
 }
 
-impl Shard {
-    fn apply(&mut self, batch: &Batch) {
+impl ReplayedShard {
+    /// All shards as of their checkpoints.
+    pub(in crate::node) fn open_all(
+        boot: &Boot,
+        settings: StoreSettings,
+    ) -> Result<Vec<ReplayedShard>, ReshardError> {
+        let mut shards = Vec::new();
+        for (id, start) in (0..).map(ShardId).zip(&boot.starts) {
+            let leases = start.leases().collect();
+            let store = Store::open(start.superblock, start.file_bytes, leases, settings);
+            let store = store.map_err(|what| ReshardError::Root { file: FileId(id), what })?;
+            let stopped = OfflineShard::new(id, Side::Old, store);
+            shards.push(ReplayedShard { stopped, covered: start.covered() });
+        }
+        Ok(shards)
+    }
+
+    /// Applies what its checkpoint does not cover of a batch.
+    pub(in crate::node) fn apply(&mut self, batch: &Batch) {
         for placed in &batch.effects {
             let is_mine = placed.shard.is_none_or(|shard| shard == self.stopped.id);
             if is_mine && !self.covered.has(batch.index, &placed.effect) {

@@ -129,6 +129,13 @@ impl Client {
         Ok(client)
     }
 
+    /// Whether the server has spoken gRPC on this connection, and the connection is gone since.
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        let state = self.0.lock();
+        state.lost.is_some() && state.connection.is_ready()
+    }
+
     /// Ends the connection and waits for the end of its thread. All calls must have been dropped.
     pub fn close(self) {
         // It may be gone already.

@@ -14,7 +14,7 @@ use crate::node::offline::{Memory, OfflineProgress};
 use crate::runtime::offline::{self, OfflineEvent, ProgressReporter};
 use crate::runtime::process::memory;
 
-use crate::runtime::storage::datadir::{DataDir, DataLocation, NewMember};
+use crate::runtime::storage::datadir::{DataDir, DataLocation, NewMember, is_decoy};
 use crate::runtime::storage::recovery;
 use crate::shard::wal::Layout;
 
@@ -127,7 +127,15 @@ pub fn import(
     let mut data_dir = DataDir::make_unsealed(location, member)?;
     data_dir.identity.birth = birth;
     data_dir.warnings.iter().for_each(|note| pace.note(note));
-    let filled = fill(&data_dir, file, bump, &mut pace);
+    let forgets_peers = !is_restore && file.facts().has_peers;
+    let mut filled = fill(&data_dir, file, bump, &mut pace);
+    if forgets_peers {
+        pace.note(
+            "the etcd was one of several members, and the new store is a cluster of one: start \
+               it alone, and add the others with empty directories",
+        );
+        filled = filled.and_then(|imported| data_dir.mark_imported().map(|()| imported));
+    }
     match filled.and_then(|imported| data_dir.seal().map(|()| imported)) {
         Ok(imported) => Ok(ImportReport { imported, shards, ns: pace.ns() }),
         Err(why) => Err(data_dir.discard(format!("{}: {why}", path.display()))),
@@ -163,6 +171,13 @@ fn fill(
 }
 
 fn open(path: &Path) -> Result<(File, u64), String> {
+    if is_decoy(path) {
+        return Err(format!(
+            "{} is Ringbolt's placeholder for etcd's store and holds no data: make a snapshot of \
+             the stopped member with `etcdutl snapshot save --data-dir DIR FILE`",
+            path.display()
+        ));
+    }
     let failed = |why| format!("cannot open {}: {why}", path.display());
     let file = File::open(path).map_err(failed)?;
     let len = file.metadata().map_err(failed)?.len();

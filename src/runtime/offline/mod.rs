@@ -1,4 +1,4 @@
-//! Work on the page files of a store that no member runs: import, reshard, and what drives both.
+//! Work on the page files of a store that no member runs: import, reshard and save.
 //!
 //! Invariants:
 //! - The old store stays whole until the new one is durable.
@@ -7,6 +7,7 @@
 
 pub mod import;
 pub mod reshard;
+pub mod save;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

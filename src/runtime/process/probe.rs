@@ -152,7 +152,8 @@ fn check_ring(trial: &RingTrial, limits: Confinement<'_>) -> Result<(), Denial> 
         (RingTrial::Refused(libc::ENOMEM), _) => return Ok(()),
         (RingTrial::Refused(libc::EPERM), "2") => (
             "sysctl",
-            "io_uring is switched off on this machine: set the sysctl kernel.io_uring_disabled to 0",
+            "io_uring is switched off on this machine: set the sysctl kernel.io_uring_disabled \
+             to 0",
         ),
         (RingTrial::Refused(libc::EPERM), "1") => (
             "sysctl",

@@ -74,6 +74,14 @@ impl ProcessEnd {
     }
 }
 
+/// After a restart in place the kernel calls the process "exe". Tools go by its name.
+pub(in crate::runtime) fn restore_name() {
+    let called = std::env::args_os().next().unwrap_or_default();
+    if let Some(name) = std::path::Path::new(&called).file_name() {
+        let _ = fs::write("/proc/self/comm", name.as_encoded_bytes());
+    }
+}
+
 const STOP_SIGNALS: [i32; 2] = [libc::SIGTERM, libc::SIGINT];
 
 /// Signals that end a process unless it handles them, and that a program in Go passes over: log

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::ServerContext;
 use super::store::log_damage;
-use crate::config::{Config, Scheme};
+use crate::config::{Config, Scheme, Url};
 use crate::log;
 use crate::node::{Core, Damage, Replica, Stop, Topology};
 use crate::runtime::core::event_loop::EventLoop;
@@ -200,6 +200,16 @@ async fn leave(
 }
 
 fn announce(start: &ServerContext, config: &Config) {
+    let texts = |urls: &[Url]| urls.iter().map(|url| url.as_str().to_owned()).collect::<Vec<_>>();
+    // Test harnesses wait for these two lines.
+    log!(Info, "now serving peer/client/metrics",
+      "local-member-id" => format!("{:x}", start.settings.member_id),
+      "initial-advertise-peer-urls" => texts(&config.group.advertise_peer),
+      "listen-peer-urls" => texts(&config.listen_peer),
+      "advertise-client-urls" => texts(&config.advertise_client),
+      "listen-client-urls" => texts(&config.listen_client),
+      "listen-metrics-urls" => texts(&config.listen_metrics));
+    log!(Info, "grpc service status changed", "service" => "", "status" => "SERVING");
     for url in &config.listen_metrics {
         log!(Info, "serving metrics", "address" => url.as_str());
     }

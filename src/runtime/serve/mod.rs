@@ -91,6 +91,9 @@ pub fn serve(
     // The operator meant the flag for one start. The cluster may have grown since.
     let is_restarted = std::env::var_os(signals::RESTARTED).is_some();
     config.membership.is_forced &= !is_restarted;
+    if is_restarted {
+        signals::restore_name();
+    }
 
     let boot = store::open(&config, data_dir, is_restarted)?;
     let identity = &data_dir.identity;

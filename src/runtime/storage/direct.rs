@@ -12,7 +12,7 @@ use crate::base::block::BLOCK_BYTES;
 /// Bytes that one thread reads at a time.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// A filesystem of this process has opened a file with O_DIRECT, and refused to write a block to it.
+/// A filesystem of this process has refused to write a block with O_DIRECT.
 static IS_BUFFERED: AtomicBool = AtomicBool::new(false);
 
 /// From now on all files go through the page cache.

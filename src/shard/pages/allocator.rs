@@ -297,10 +297,10 @@ impl Allocator {
     }
 
     /// Where the file could end if at most `units` of what is in use were moved to lower places,
-    /// which have room for it: half as much again as is in use.
+    /// which have room for it: what is in use, and the part 1 / `slack` of that again.
     #[must_use]
-    pub fn end_without(&self, units: u32) -> u32 {
-        let room = self.used.saturating_mul(3) / 2 + u64::from(SUPERBLOCK_UNITS);
+    pub fn end_without(&self, units: u32, slack: u64) -> u32 {
+        let room = self.used + self.used / slack + u64::from(SUPERBLOCK_UNITS);
         let room = u32::try_from(room).unwrap_or(u32::MAX);
         let (mut end, mut left) = (self.end, units);
         for (unit, free) in self.runs.by_unit.iter().rev() {

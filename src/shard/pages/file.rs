@@ -81,6 +81,8 @@ pub struct PageFile {
     moves_from: u32,
     /// Where the file ended when pages were moved last.
     moved_at: u32,
+    /// A client wants the file to be short.
+    is_defragmenting: bool,
     fault: Option<PageFault>,
 }
 
@@ -152,6 +154,7 @@ impl PageFile {
             has_grown: false,
             moves_from: u32::MAX,
             moved_at: u32::MAX,
+            is_defragmenting: false,
             fault: None,
         }
     }
@@ -255,8 +258,21 @@ impl PageFile {
         assert!(self.is_idle(), "a checkpoint began on a file that is not idle");
         self.checkpoint.begin();
         let loose = self.allocator.as_ref().filter(|_| may_move && self.is_loose());
-        self.moves_from = loose.map_or(u32::MAX, |all| all.end_without(self.sizes.move_units));
+        let slack = if self.is_defragmenting { 16 } else { 2 };
+        self.moves_from =
+            loose.map_or(u32::MAX, |all| all.end_without(self.sizes.move_units, slack));
         self.moved_at = loose.map_or(u32::MAX, Allocator::file_units);
+    }
+
+    /// While this is on, a file counts as loose if an eighth of it is free.
+    pub fn set_defragmenting(&mut self, is_on: bool) {
+        (self.is_defragmenting, self.moved_at) = (is_on, u32::MAX);
+    }
+
+    /// Whether that is on.
+    #[must_use]
+    pub fn is_defragmenting(&self) -> bool {
+        self.is_defragmenting
     }
 
     /// Whether more of the file is free than the next checkpoint takes.
@@ -264,7 +280,8 @@ impl PageFile {
     pub fn is_loose(&self) -> bool {
         self.allocator.as_ref().is_some_and(|all| {
             let end = all.file_units();
-            end >= self.sizes.punch_units_min && all.used_units() < u64::from(end) / 3
+            let used_max = if self.is_defragmenting { end - end / 8 } else { end / 3 };
+            end >= self.sizes.punch_units_min && all.used_units() < u64::from(used_max)
         })
     }
 

@@ -180,6 +180,17 @@ impl Store {
         is_free && self.length == Length::Shortening && self.file.wants_moving()
     }
 
+    /// While a client asks for it, checkpoints shorten the file at once, and for less free space.
+    pub fn set_defragmenting(&mut self, is_on: bool) {
+        self.file.set_defragmenting(is_on);
+    }
+
+    /// Whether no checkpoint is under way, and none would make the file shorter.
+    #[must_use]
+    pub fn is_short(&self) -> bool {
+        self.frozen.is_none() && self.file.is_idle() && !self.file.wants_moving()
+    }
+
     fn look_at_space(&mut self, now: Tick) {
         if !self.file.is_idle() {
             return;
@@ -187,6 +198,7 @@ impl Store {
         let loose_ms = self.settings.sizes.loose_ms;
         self.length = match self.length {
             _ if !self.file.is_loose() => Length::Right,
+            _ if self.file.is_defragmenting() => Length::Shortening,
             Length::Right => Length::LooseSince(now),
             Length::LooseSince(since) if since.plus_ms(loose_ms) <= now => Length::Shortening,
             same => same,
@@ -275,7 +287,10 @@ impl Store {
             TreeKind::Meta => Box::new(changes_of(frozen.meta.clone())),
         };
         let kind_of = (kind, self.settings.sizes);
-        let merge = TreeMerge::new(kind_of, self.root(kind), checkpoint.cut, changes);
+        let mut merge = TreeMerge::new(kind_of, self.root(kind), checkpoint.cut, changes);
+        if kind == TreeKind::Undo && checkpoint.cut > self.tree_cut {
+            merge.forget_replaced();
+        }
         checkpoint.stage = CheckpointStage::Merging(kind, Box::new(merge));
     }
 
@@ -314,6 +329,7 @@ impl Store {
                 let checkpoint = self.checkpoint.take().expect("a checkpoint that ends is there");
                 let frozen = self.frozen.take().expect("a checkpoint merges a layer");
                 self.trees = checkpoint.trees;
+                self.tree_cut = checkpoint.cut;
                 self.trim_at = Some(Tick(0));
                 self.restart_scrub();
                 self.tree_revision = frozen.revision;

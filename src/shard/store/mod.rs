@@ -121,6 +121,8 @@ pub struct Store {
     floor: Revision,
     /// What no read at or above this revision needs may be gone already.
     cut: Revision,
+    /// The cut of the last checkpoint of this run.
+    tree_cut: Revision,
     allocator_scan: Option<AllocatorScan>,
     checkpoint: Option<StoreCheckpoint>,
     /// How far the log is ahead of the checkpoint, in thousandths of what makes one due.
@@ -181,6 +183,7 @@ impl Store {
             leases,
             floor: state.compact_revision,
             cut: state.compact_revision,
+            tree_cut: Revision(-1),
             checkpoint: None,
             log_ahead: 0,
             scrubbing: Scrubbing::Resting(None),

@@ -173,6 +173,8 @@ impl UndoBuilder {
             };
             // What a compaction has cut already never reaches the disk.
             if version.revision >= self.cut {
+                let replaced =
+                    if version.revision == self.cut { ReplacedVersion::Nothing } else { replaced };
                 let place = (version.revision.0 - self.first.0).unsigned_abs() / self.width;
                 let place = usize::try_from(place).expect("few buckets");
                 self.buckets[place].push(PendingUndo { record: Arc::clone(version), replaced });

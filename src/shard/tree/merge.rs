@@ -20,6 +20,7 @@ use super::leaf::{self, LeafSpan};
 use super::level::Level;
 use super::page::{Item, LeafValue, Page, build};
 use super::read::{Damaged, ReadStop, damaged, open};
+use super::undo::{Form, UndoRecord};
 use crate::base::Revision;
 use crate::base::limits::{PAGE_PACK_BYTES, PAGES_AHEAD, TREE_HEIGHT_MAX};
 use crate::base::range::Direction;
@@ -54,6 +55,8 @@ pub struct TreeMerge<I> {
     kind: TreeKind,
     sizes: PageSizes,
     drop_below: Revision,
+    /// Entries of `undo` at that revision lose what they replaced.
+    forgets_replaced: bool,
     changes: TreeChanges<I>,
     /// The old branches above the place that is reached, the root's first.
     path: Vec<Branch>,
@@ -133,12 +136,19 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
             kind,
             sizes,
             drop_below,
+            forgets_replaced: false,
             changes: TreeChanges::new(changes),
             path,
             leaf: None,
             levels: vec![Level::new(kind, 0, &sizes)],
             made: None,
         }
+    }
+
+    /// Entries of `undo` at the compact revision stay for watchers, but no read sees what they
+    /// replaced. This merge leaves that out: it may be the values of a large deletion.
+    pub fn forget_replaced(&mut self) {
+        self.forgets_replaced = true;
     }
 
     /// Goes on until about `budget` bytes were moved or written; at least a little.
@@ -242,7 +252,9 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
         // Any branch may have such a page below it.
         let is_moved =
             moves_from < u32::MAX && (level > 0 || child.pages().any(|at| at.unit >= moves_from));
-        if is_touched != is_patched || child.has_waste(self.drop_below) || is_moved {
+        let has_replaced = self.forgets_replaced && child.total.oldest == self.drop_below;
+        if is_touched != is_patched || child.has_waste(self.drop_below) || has_replaced || is_moved
+        {
             return Fate::Open { is_pull: false };
         }
         let below = self.levels.iter().take(usize::from(level) + 1);
@@ -456,7 +468,11 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
         if self.levels[0].last_key().is_some_and(|last| last >= item.key()) {
             return Err(Malformed("keys are out of order"));
         }
-        if measured.oldest >= self.drop_below {
+        if self.forgets_replaced && measured.oldest == self.drop_below {
+            let undo = UndoRecord::decode(&Bytes::copy_from_slice(item.value()))?;
+            let value = Form::Nothing.encode(undo.turn, &undo.key);
+            self.levels[0].push(Item::sharing(Bytes::copy_from_slice(item.key()), value));
+        } else if measured.oldest >= self.drop_below {
             self.levels[0].push(item);
         }
         Ok(cost)

@@ -121,6 +121,11 @@ impl Script {
             .is_some_and(|given| (given.term.0, given.vote) == (term.0 + 1, from))
     }
 
+    /// A member's disk has space again.
+    pub fn free_disk(&mut self, at: usize) {
+        self.0.members[at].is_full = false;
+    }
+
     /// The disk of a member's log has no space for another segment. Its page files are on another.
     pub fn fill_log_disk(&mut self, at: usize) {
         self.0.members[at].is_log_full = true;

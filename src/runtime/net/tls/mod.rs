@@ -190,6 +190,8 @@ fn versions(tls: &Tls) -> Vec<&'static SupportedProtocolVersion> {
 /// The ciphers: of TLS 1.2 those that are wanted, of TLS 1.3 all, as in Go.
 fn provider(wanted: &[String]) -> Result<CryptoProvider, String> {
     let mut provider = aws_lc_rs::default_provider();
+    // The library gathers entropy at its first use. No peer should wait for that in a handshake.
+    let _ = provider.secure_random.fill(&mut [0]);
     if wanted.is_empty() {
         return Ok(provider);
     }

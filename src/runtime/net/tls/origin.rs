@@ -3,19 +3,19 @@
 //! Host names are looked up on threads of their own, and only those of verified certificates.
 
 use std::collections::BTreeMap;
-use std::ffi::CStr;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+
+use std::net::{IpAddr, ToSocketAddrs as _};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use mio::Waker;
 use rustls::ServerConnection;
-use socket2::SockAddr;
 
 use super::reason::wrong_name;
 use super::trust::{Certificate, Name, matches_host};
 use crate::base::Tick;
 use crate::runtime::clock::Clock;
+use crate::runtime::names;
 
 /// Claims that are looked up at a time. Each one takes a thread.
 const LOOK_UPS_MAX: usize = 16;
@@ -66,7 +66,7 @@ impl AddressClaim {
             found.any(|address| address.ip().to_canonical() == self.from)
         };
         let exact = self.hosts.iter().filter(|host| !host.starts_with("*."));
-        name_of(self.from).is_some_and(|name| self.covers(&name))
+        names::of_address(self.from).any(|name| self.covers(&name))
             || exact.take_while(|_| clock.now() < until).any(leads_here)
     }
 
@@ -82,27 +82,6 @@ impl AddressClaim {
         let AddressClaim { from, hosts } = self;
         format!("tls: \"{from}\" does not match any of DNSNames {hosts:?}{note}; {REMEDY}")
     }
-}
-
-/// The name of an address by reverse DNS, in lower case.
-fn name_of(address: IpAddr) -> Option<String> {
-    let address = SockAddr::from(SocketAddr::new(address, 0));
-    let mut name = [0_u8; libc::NI_MAXHOST as usize];
-    // SAFETY: the address and the buffer have the lengths that are given. No service is asked for.
-    #[expect(unsafe_code, reason = "std looks up addresses only")]
-    let code = unsafe {
-        libc::getnameinfo(
-            address.as_ptr().cast(),
-            address.len(),
-            name.as_mut_ptr().cast(),
-            libc::NI_MAXHOST,
-            std::ptr::null_mut(),
-            0,
-            libc::NI_NAMEREQD,
-        )
-    };
-    let name = CStr::from_bytes_until_nul(&name).ok().filter(|_| code == 0)?;
-    Some(name.to_str().ok()?.trim_end_matches('.').to_ascii_lowercase())
 }
 
 /// The claims that DNS is asked about. Equal ones share a thread, so that a member that calls again

@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use super::{DataDir, Folders, Identity, failed, make_folder, sync_folder};
+use super::{DataDir, Folders, Identity, failed, make_folder, sync_folder, used_mark};
 
 const LOG: &str = "ringbolt/wal";
 /// The file in that folder which names the data directory of the log.
@@ -62,17 +62,34 @@ impl Folders<'_> {
         let wal_dir = std::path::absolute(wal_dir).map_err(|why| failed("find", wal_dir, &why))?;
         let made = make_missing(&wal_dir).map_err(|why| failed("make", &wal_dir, &why));
         made.map_err(|why| format!("--wal-dir: {why}"))?;
-        let entries = fs::read_dir(&wal_dir).map_err(|why| failed("list", &wal_dir, &why))?;
-        if entries.flatten().any(|entry| entry.file_name() != "lost+found") {
-            return Err(format!(
-                "--wal-dir {} is not empty: name a folder that is empty or not there yet; a new \
-                 data directory cannot use the log of an old one",
-                wal_dir.display()
-            ));
-        }
+        self.refuse_filled_log()?;
         let link =
             || symlink(&wal_dir, self.at(LOG)).and_then(|()| sync_folder(&self.at("ringbolt")));
         link().map_err(|why| self.failed("make", LOG, &why))
+    }
+
+    /// Refuses a `--wal-dir` that holds anything, for a store that has no log yet.
+    pub(super) fn refuse_filled_log(&self) -> Result<(), String> {
+        let Some(wal_dir) = self.wal_dir.filter(|wal_dir| !is_empty(wal_dir)) else {
+            return Ok(());
+        };
+        Err(format!(
+            "--wal-dir {} is not empty: name a folder that is empty or not there yet; a new or \
+             restored store cannot use the log of an old one, and does not delete it",
+            wal_dir.display()
+        ))
+    }
+
+    /// A restored store that has never served takes the folder that `--wal-dir` names.
+    pub(super) fn adopt_log_folder(&self) -> Result<(), String> {
+        let log = self.at(LOG);
+        let has_log = log.is_symlink() || !is_empty(&log) || used_mark(self.root).exists();
+        if self.wal_dir.is_none() || has_log || self.refuse_other_log().is_ok() {
+            return Ok(());
+        }
+        self.refuse_filled_log()?;
+        self.remove(LOG)?;
+        self.make_log()
     }
 
     /// Refuses the log of another data directory.
@@ -108,6 +125,10 @@ impl Folders<'_> {
     }
 }
 
+fn is_empty(folder: &Path) -> bool {
+    fs::read_dir(folder).into_iter().flatten().flatten().all(|one| one.file_name() == "lost+found")
+}
+
 /// Makes a folder and those above it that are missing, each name durably.
 fn make_missing(path: &Path) -> io::Result<()> {
     if let Some(parent) = path.parent().filter(|parent| !parent.exists()) {
@@ -127,6 +148,20 @@ mod tests {
     fn open(root: &Path, wal_dir: &Path) -> Result<DataDir, String> {
         let location = DataLocation { root, wal_dir: Some(wal_dir) };
         DataDir::open(location, || Ok::<NewMember, String>(member()))
+    }
+
+    #[test]
+    fn a_swapped_store_takes_an_empty_log_folder_and_refuses_the_old_log() {
+        let scratch = Scratch::new("log-swap");
+        let (root, log) = (scratch.data(), scratch.data().with_extension("log"));
+        fs::write(open(&root, &log).expect("a directory").wal().join("old"), "x").expect("a log");
+        fs::remove_dir_all(root.join("member")).expect("removed");
+        assert!(open(&root, &log).expect_err("the old log").contains("does not delete it"));
+        assert!(!root.join("member").exists(), "a refusal changes nothing");
+        DataDir::make_unsealed(&root, member()).and_then(|made| made.seal()).expect("a restore");
+        assert!(open(&root, &log).expect_err("the old log").contains("does not delete it"));
+        fs::remove_file(log.join("old")).expect("the old log is still there");
+        assert_eq!(fs::read_link(open(&root, &log).expect("adopted").wal()).expect("a link"), log);
     }
 
     #[test]

@@ -13,9 +13,11 @@
 //! ```text
 //! <data-dir>/member/wal/        empty; process supervisors look for it
 //! <data-dir>/member/snap/db     not a bolt file, so that a real etcd refuses to start here
+//! <data-dir>/member/ringbolt/   the store; `ringbolt` is a link to it, see layout.rs
 //! <data-dir>/ringbolt/identity  IDs of cluster and member, number of shards
 //! <data-dir>/ringbolt/lock      locked while a process runs; holds its process ID for operators
 //! <data-dir>/ringbolt/unsealed  exists during a restore: no server starts
+//! <data-dir>/ringbolt/imported  the store is that of one member of a larger etcd cluster
 //! <data-dir>/ringbolt/used      exists once the member has served
 //! <data-dir>/ringbolt/wal/      segments of the log; a link to the folder of --wal-dir, if given
 //! <data-dir>/ringbolt/shards/   one page file per shard, created with space for its superblocks
@@ -32,8 +34,10 @@
 mod copied;
 mod filesystem;
 mod identity;
+mod layout;
 mod log_folder;
 mod marks;
+mod refusals;
 mod rejoin;
 mod staging;
 #[cfg(test)]
@@ -54,15 +58,13 @@ pub use staging::Staged;
 use crate::base::ShardId;
 use crate::shard::pages::{FileId, HEAD_BYTES};
 
-/// How a bolt file's first meta page says what it is, after the page's 16-byte head.
-const BOLT_MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
-const BOLT_MAGIC_AT: u64 = 16;
-/// A bolt file whose first page is torn still has the second.
-const BOLT_PAGE_BYTES: [u64; 3] = [0, 4096, 16384];
-
 /// Stands in our folder while a store from elsewhere is written to its page files.
 const UNSEALED: &str = "unsealed";
 
+/// Stands in our folder if the store was imported from one member of a larger cluster.
+const IMPORTED: &str = "imported";
+
+/// Earlier releases compare this text byte for byte, so it must not change.
 const DECOY: &str = "This directory belongs to Ringbolt, not to etcd. The data is in the folder\n\
     \"ringbolt\" beside \"member\". This file is here so that an etcd that is started on this\n\
     directory stops instead of beginning an empty store. Do not remove it.\n";
@@ -99,6 +101,7 @@ impl DataDir {
             None
         } else {
             places.refuse_half_lost()?;
+            places.refuse_filled_log()?;
             Some(new_member()?)
         };
         places.make_outer(&mut warnings)?;
@@ -118,6 +121,7 @@ impl DataDir {
                 let identity = places.read_identity()?;
                 places.settle_copy(&identity, &mut warnings)?;
                 places.settle_reshard(identity.member.shards, &mut warnings)?;
+                places.adopt_log_folder()?;
                 places.refuse_lost_log()?;
                 places.refuse_other_log()?;
                 places.refuse_foreign_log(&identity)?;
@@ -128,6 +132,39 @@ impl DataDir {
         };
         places.note_strangers(&mut warnings);
         Ok(DataDir { root: root.to_owned(), identity, is_new, warnings, _lock: lock })
+    }
+
+    /// Opens a directory and changes nothing in it. No server starts on it meanwhile.
+    ///
+    /// # Errors
+    /// A sentence: it holds no store, or a server runs on it.
+    pub fn open_to_read(root: &Path) -> Result<DataDir, String> {
+        let places = Folders::new(root);
+        places.refuse_foreign()?;
+        if !places.identity_exists()? {
+            return Err(format!(
+                "{} holds no store: --data-dir names the server's",
+                root.display()
+            ));
+        }
+        let tail = "ringbolt/lock";
+        let lock = File::open(places.at(tail)).map_err(|why| places.failed("open", tail, &why))?;
+        if lock.try_lock_shared().is_err() {
+            return Err(format!(
+                "a server runs on {}: use `etcdctl snapshot save`",
+                root.display()
+            ));
+        }
+        let identity = places.read_identity()?;
+        places.refuse_lost_log()?;
+        places.refuse_foreign_log(&identity)?;
+        Ok(DataDir {
+            root: root.to_owned(),
+            identity,
+            is_new: false,
+            warnings: Vec::new(),
+            _lock: lock,
+        })
     }
 
     /// Makes a directory for a store that comes from elsewhere. No member starts from it before
@@ -144,7 +181,7 @@ impl DataDir {
         places.refuse_foreign()?;
         places.refuse_unsealed()?;
         let refuse_filled = |folder: &str, known: &str| {
-            if places.names(folder)?.iter().all(|name| name == known) {
+            if places.names(folder)?.iter().all(|name| name == known || places.is_link(name)) {
                 return Ok(());
             }
             Err(format!(
@@ -154,6 +191,7 @@ impl DataDir {
             ))
         };
         refuse_filled("", "lost+found")?;
+        places.refuse_filled_log()?;
         let mut warnings = Vec::new();
         places.make_outer(&mut warnings)?;
         let lock = places.lock()?;
@@ -183,6 +221,20 @@ impl DataDir {
         places.remove_file(&format!("ringbolt/{UNSEALED}"))
     }
 
+    /// Notes that the store is that of one member of a larger cluster.
+    ///
+    /// # Errors
+    /// A sentence.
+    pub fn mark_imported(&self) -> Result<(), String> {
+        Folders::new(&self.root).write_atomically("ringbolt", IMPORTED, b"")
+    }
+
+    /// Whether it is such a store, and has never served.
+    #[must_use]
+    pub fn is_fresh_import(&self) -> bool {
+        self.scratch().join(IMPORTED).exists() && !self.is_used()
+    }
+
     /// Empties a directory that was not sealed, and gives why, and what could not be removed.
     #[must_use]
     pub fn discard(self, why: String) -> String {
@@ -192,19 +244,19 @@ impl DataDir {
     /// The folder of the log's segments.
     #[must_use]
     pub fn wal(&self) -> PathBuf {
-        self.root.join("ringbolt/wal")
+        Folders::new(&self.root).at("ringbolt/wal")
     }
 
     /// The folder of the shards' page files.
     #[must_use]
     pub fn shards(&self) -> PathBuf {
-        self.root.join("ringbolt/shards")
+        Folders::new(&self.root).at("ringbolt/shards")
     }
 
     /// Where scratch files may lie.
     #[must_use]
     pub fn scratch(&self) -> PathBuf {
-        self.root.join("ringbolt")
+        Folders::new(&self.root).store()
     }
 
     /// Whether the member has ever served from it: from then on an empty log is a lost one.
@@ -215,7 +267,7 @@ impl DataDir {
 }
 
 fn used_mark(root: &Path) -> PathBuf {
-    root.join("ringbolt/used")
+    Folders::new(root).at("ringbolt/used")
 }
 
 /// Notes, durably, that the log holds something and the member serves from now on.
@@ -230,7 +282,7 @@ pub fn mark_used(root: &Path) -> io::Result<()> {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(0o600);
     options.open(&mark)?.sync_all()?;
-    File::open(root.join("ringbolt"))?.sync_all()
+    sync_folder(&Folders::new(root).store())
 }
 
 /// The directory and what lies where in it.
@@ -258,8 +310,13 @@ impl<'a> Folders<'a> {
         Folders { root, wal_dir }
     }
 
+    /// A path in the directory. A tail that begins with `ringbolt` is in the store.
     fn at(&self, tail: &str) -> PathBuf {
-        self.root.join(tail)
+        match Path::new(tail).strip_prefix("ringbolt") {
+            Ok(rest) if rest.as_os_str().is_empty() => self.store(),
+            Ok(rest) => self.store().join(rest),
+            Err(_) => self.root.join(tail),
+        }
     }
 
     /// A sentence about something in the directory that could not be done.
@@ -281,147 +338,6 @@ impl<'a> Folders<'a> {
         }
         names.sort_unstable();
         Ok(names)
-    }
-
-    /// Refuses a directory in which an etcd has its data. Reads only.
-    fn refuse_foreign(&self) -> Result<(), String> {
-        let root = self.root.display();
-        let theirs = |what: &str| {
-            Err(format!(
-                "{root} is the data directory of an etcd ({what}); nothing in it was touched: \
-                 give Ringbolt a directory of its own, and take the data over with `ringbolt utl \
-                 import` if it is wanted"
-            ))
-        };
-        if self.is_bolt("member/snap/db")? {
-            return theirs("member/snap/db is a bolt file");
-        }
-        if let Some(name) = self.names("member/wal")?.iter().find(|name| name.ends_with(".wal")) {
-            return theirs(&format!("member/wal/{name} is a log of etcd"));
-        }
-        if let Some(name) = self.names("member/snap")?.iter().find(|name| name.ends_with(".snap")) {
-            return theirs(&format!("member/snap/{name} is a snapshot of etcd"));
-        }
-        if self.names("")?.iter().any(|name| name == "proxy") {
-            return theirs("it holds a folder \"proxy\"");
-        }
-        let decoy = match fs::read(self.at("member/snap/db")) {
-            Ok(bytes) => bytes,
-            Err(why) if why.kind() == io::ErrorKind::NotFound => return Ok(()),
-            Err(why) => return Err(self.failed("read", "member/snap/db", &why)),
-        };
-        if decoy != DECOY.as_bytes() {
-            return Err(format!(
-                "{root}/member/snap/db is neither a bolt file nor Ringbolt's; nothing was touched: \
-                 find out whose directory this is"
-            ));
-        }
-        Ok(())
-    }
-
-    fn is_bolt(&self, tail: &str) -> Result<bool, String> {
-        use std::os::unix::fs::FileExt;
-        let file = match File::open(self.at(tail)) {
-            Ok(file) => file,
-            Err(why) if why.kind() == io::ErrorKind::NotFound => return Ok(false),
-            Err(why) => return Err(self.failed("read", tail, &why)),
-        };
-        let mut magic = [0; 4];
-        Ok(BOLT_PAGE_BYTES.iter().any(|page| {
-            let read = file.read_exact_at(&mut magic, page + BOLT_MAGIC_AT);
-            read.is_ok() && magic == BOLT_MAGIC
-        }))
-    }
-
-    fn identity_exists(&self) -> Result<bool, String> {
-        let tail = "ringbolt/identity";
-        self.at(tail).try_exists().map_err(|why| self.failed("look for", tail, &why))
-    }
-
-    /// Refuses a directory that lost its identity after it had one: to begin again in it would
-    /// make a member forget what it has voted for and acknowledged.
-    fn refuse_half_lost(&self) -> Result<(), String> {
-        self.refuse_unsealed()?;
-        let root = self.root.display();
-        let decoy_is_there = self.names("member/snap")?.iter().any(|name| name == "db");
-        let ours = self.names("ringbolt")?;
-        if decoy_is_there && ours.is_empty() {
-            return Err(format!(
-                "{root} was a data directory of Ringbolt and its folder \"ringbolt\" is gone: put \
-                 it back, or remove the whole directory to begin an empty store"
-            ));
-        }
-        let holds = if !self.names("ringbolt/wal")?.is_empty() {
-            "a log"
-        } else if self.is_page_written()? {
-            "page files"
-        } else {
-            return Ok(());
-        };
-        Err(format!(
-            "{root}/ringbolt holds {holds} and no identity: put the file \"identity\" back, or \
-             remove the whole directory to begin an empty store"
-        ))
-    }
-
-    /// Refuses what a restore has begun and not ended. An identity is written last.
-    fn refuse_unsealed(&self) -> Result<(), String> {
-        if self.identity_exists()? || !self.at("ringbolt").join(UNSEALED).exists() {
-            return Ok(());
-        }
-        Err(format!(
-            "{} holds part of a store that was being restored when that was interrupted: remove \
-             the directory and restore again",
-            self.root.display()
-        ))
-    }
-
-    /// Whether any page file is written to.
-    fn is_page_written(&self) -> Result<bool, String> {
-        for name in self.names("ringbolt/shards")? {
-            if self.is_written(&format!("ringbolt/shards/{name}"))? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// Whether a page file holds more than the zeros that it is made with.
-    fn is_written(&self, tail: &str) -> Result<bool, String> {
-        let failed = |why| self.failed("read", tail, &why);
-        let mut head = Vec::new();
-        let file = File::open(self.at(tail)).map_err(failed)?;
-        file.take(HEAD_BYTES as u64 + 1).read_to_end(&mut head).map_err(failed)?;
-        Ok(head.len() > HEAD_BYTES || head.iter().any(|byte| *byte != 0))
-    }
-
-    fn refuse_lost_log(&self) -> Result<(), String> {
-        let there = self.at("ringbolt/wal").is_dir();
-        if there {
-            return Ok(());
-        }
-        Err(format!(
-            "{}/ringbolt/wal{} is gone, and with it what this member acknowledged: put it back, or \
-             remove the whole directory to begin an empty store",
-            self.root.display(),
-            fs::read_link(self.at("ringbolt/wal"))
-                .map_or_else(|_| String::new(), |target| format!(" -> {}", target.display()))
-        ))
-    }
-
-    /// A page file stands from the beginning, so one that is not there was lost.
-    fn refuse_lost_pages(&self, shards: u16) -> Result<(), String> {
-        let folder = "ringbolt/shards";
-        let files = page_files(folder, shards);
-        let Some(lost) = files.into_iter().find(|tail| !self.at(tail).is_file()) else {
-            return Ok(());
-        };
-        let tail = if self.at(folder).is_dir() { lost } else { folder.to_owned() };
-        Err(format!(
-            "{}/{tail} is gone, and with it what this member acknowledged and no longer keeps in \
-             its log: put it back, or remove the whole directory to begin an empty store",
-            self.root.display()
-        ))
     }
 
     /// Makes the directory and our own folder in it, as far as the lock needs them.
@@ -449,19 +365,20 @@ impl<'a> Folders<'a> {
                 self.root.display()
             ));
         }
+        self.make("member")?;
         self.make("ringbolt")
     }
 
     /// Makes what a complete directory holds besides the identity; does nothing where it stands.
     fn make_inner(&self) -> Result<(), String> {
         self.make_log()?;
-        for tail in ["ringbolt/shards", "member", "member/wal", "member/snap"] {
+        for tail in ["ringbolt/shards", "member/wal", "member/snap"] {
             self.make(tail)?;
         }
         if !self.at("member/snap/db").exists() {
             self.write_atomically("member/snap", "db", DECOY.as_bytes())?;
         }
-        Ok(())
+        self.make_link().map_err(|why| failed("make a link in", self.root, &why))
     }
 
     /// Makes the page files. The zeros are written, so that no first superblock wants for space.
@@ -480,15 +397,12 @@ impl<'a> Folders<'a> {
 
     /// Removes what was made in vain, and gives why, and what could not be removed.
     fn empty(&self, why: String) -> String {
-        for folder in ["member", "ringbolt"] {
-            match fs::remove_dir_all(self.at(folder)) {
-                Err(left) if left.kind() != io::ErrorKind::NotFound => {
-                    return format!("{why}; {} is left behind: {left}", self.at(folder).display());
-                }
-                _ => {}
+        match self.remove_link().and_then(|()| fs::remove_dir_all(self.at("member"))) {
+            Err(left) if left.kind() != io::ErrorKind::NotFound => {
+                format!("{why}; {} is left behind: {left}", self.at("member").display())
             }
+            _ => why,
         }
-        why
     }
 
     fn remove_file(&self, tail: &str) -> Result<(), String> {
@@ -619,6 +533,13 @@ fn keep_owner(path: &Path, of: &Metadata) -> io::Result<()> {
 /// Makes the names in a folder durable.
 fn sync_folder(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
+}
+
+/// Whether a file is the one that we put in the place of etcd's store.
+#[must_use]
+pub fn is_decoy(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|found| found.len() == DECOY.len() as u64)
+        && fs::read(path).is_ok_and(|bytes| bytes == DECOY.as_bytes())
 }
 
 /// Bytes that no other directory has.

@@ -6,6 +6,7 @@ use std::os::unix::fs::symlink;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use super::refusals::BOLT_MAGIC;
 use super::*;
 
 /// A folder that is gone at the end of the test.
@@ -60,8 +61,8 @@ pub(super) fn picture(root: &Path) -> BTreeMap<PathBuf, (u32, Vec<u8>)> {
         for entry in fs::read_dir(&folder).expect("a folder") {
             let path = entry.expect("an entry").path();
             let mode = fs::symlink_metadata(&path).expect("metadata").mode();
-            let bytes = if path.is_dir() { Vec::new() } else { fs::read(&path).expect("a file") };
-            if path.is_dir() {
+            let bytes = if path.is_file() { fs::read(&path).expect("a file") } else { Vec::new() };
+            if path.is_dir() && !path.is_symlink() {
                 folders.push(path.clone());
             }
             all.insert(path, (mode, bytes));
@@ -83,7 +84,8 @@ fn a_new_directory_is_made_closed_and_opens_again_as_the_same() {
         assert_eq!(file, [0; HEAD_BYTES]);
     }
     assert_eq!(fs::read_dir(first.shards()).expect("a folder").count(), 3);
-    for (path, (mode, _)) in picture(&scratch.0) {
+    for (path, (mode, _)) in picture(&scratch.0).into_iter().filter(|(path, _)| !path.is_symlink())
+    {
         let expect = if path.is_dir() { 0o700 } else { 0o600 };
         assert_eq!(mode & 0o777, expect, "{}", path.display());
     }
@@ -169,17 +171,17 @@ fn a_half_made_directory_is_finished() {
     drop(open(&whole.data()).expect("a directory"));
     // What a crash may leave, in the order in which it is made.
     let steps = [
-        "ringbolt/",
-        "ringbolt/lock",
-        "ringbolt/wal/",
-        "ringbolt/shards/",
         "member/",
+        "member/ringbolt/",
+        "member/ringbolt/lock",
+        "member/ringbolt/wal/",
+        "member/ringbolt/shards/",
         "member/wal/",
         "member/snap/",
         "member/snap/db.tmp",
         "member/snap/db",
-        "ringbolt/shards/0.pages",
-        "ringbolt/identity.tmp",
+        "member/ringbolt/shards/0.pages",
+        "member/ringbolt/identity.tmp",
     ];
     for count in 0..=steps.len() {
         let scratch = Scratch::new(&format!("half-{count}"));
@@ -206,7 +208,7 @@ fn a_half_made_directory_is_finished() {
 fn what_was_lost_is_not_begun_again() {
     let scratch = Scratch::new("lost");
     let lose: [(&str, &str); 5] = [
-        ("ringbolt", "its folder \"ringbolt\" is gone"),
+        ("member/ringbolt", "its folder \"ringbolt\" is gone"),
         ("ringbolt/wal", "ringbolt/wal is gone"),
         ("ringbolt/shards", "ringbolt/shards is gone"),
         ("ringbolt/shards/2.pages", "ringbolt/shards/2.pages is gone"),
@@ -251,8 +253,10 @@ fn a_damaged_or_newer_identity_is_refused_and_kept() {
 fn what_a_person_removed_by_mistake_is_put_back() {
     let scratch = Scratch::new("decoy");
     drop(open(&scratch.data()).expect("a directory"));
-    fs::remove_dir_all(scratch.data().join("member")).expect("removed");
-    drop(open(&scratch.data()).expect("opens"));
+    fs::remove_dir_all(scratch.data().join("member/snap")).expect("removed");
+    fs::remove_file(scratch.data().join("ringbolt")).expect("removed");
+    assert!(!open(&scratch.data()).expect("opens").is_new);
+    assert!(scratch.data().join("ringbolt/identity").exists());
     let decoy = fs::read_to_string(scratch.data().join("member/snap/db")).expect("the decoy");
     assert_eq!(decoy, DECOY);
 }

@@ -45,7 +45,7 @@ const BLOCK_HEAD_BYTES: usize = 12;
 type BucketKey = ([u8; 18], usize);
 
 /// A snapshot's scratch file.
-pub(super) struct ExternalSort {
+pub(in crate::runtime) struct ExternalSort {
     file: File,
     end: u64,
     /// Records that are not in the file yet: where each begins in `text`, and how long it is.
@@ -99,7 +99,7 @@ impl ExternalSort {
     }
 
     /// Takes a record. True if that wrote to the file.
-    pub(super) fn add(&mut self, record: &Record) -> io::Result<bool> {
+    pub(in crate::runtime) fn add(&mut self, record: &Record) -> io::Result<bool> {
         let value = record.hashed_value();
         let start = self.text.len();
         let (revision, sub) = record.at();
@@ -157,7 +157,7 @@ impl ExternalSort {
     }
 
     /// All records are there: finds out the file's shape, and begins it.
-    pub(super) fn seal(&mut self, buckets: Vec<Bucket>) -> io::Result<()> {
+    pub(in crate::runtime) fn seal(&mut self, buckets: Vec<Bucket>) -> io::Result<()> {
         self.close_run()?;
         // What a run took in memory is for the merge now.
         (self.open, self.text) = (Vec::new(), Vec::new());
@@ -190,7 +190,7 @@ impl ExternalSort {
     }
 
     /// The next part of the file, and its digest after the last.
-    pub(super) fn part(&mut self) -> io::Result<SnapshotPart> {
+    pub(in crate::runtime) fn part(&mut self) -> io::Result<SnapshotPart> {
         let output = self.output.as_mut().ok_or(damaged("a part was asked for too early"))?;
         while output.pages.len() < SNAPSHOT_PART_BYTES && output.writer.is_some() {
             output.go_on(&self.file, &self.runs)?;
@@ -404,7 +404,7 @@ mod tests {
     fn spool(name: &str, run_bytes: usize) -> ExternalSort {
         let folder = std::env::temp_dir().join(format!("ringbolt-{}-{name}", std::process::id()));
         std::fs::create_dir_all(&folder).expect("a folder");
-        let file = super::super::nameless(&folder).expect("a file");
+        let file = super::super::nameless(&folder.join("scratch")).expect("a file");
         std::fs::remove_dir(&folder).expect("an empty folder: the file has no name");
         ExternalSort::new(file, run_bytes)
     }

@@ -83,7 +83,7 @@ fn carry_out(
     let spool = match spools.entry(number) {
         Entry::Occupied(known) => known.into_mut(),
         Entry::Vacant(free) => {
-            let file = nameless(folder)?;
+            let file = nameless(&folder.join("snapshot.scratch"))?;
             // The first run is written before space is looked at below.
             if free_bytes(&file)? < DISK_LEFT_BYTES_MIN {
                 return Err(io::ErrorKind::StorageFull.into());
@@ -106,13 +106,17 @@ fn carry_out(
     }
 }
 
+/// Sorts the records of a snapshot in a scratch file beside the file that it is to become.
+pub(in crate::runtime) fn sort_beside(path: &Path) -> io::Result<ExternalSort> {
+    let scratch = path.with_added_extension(format!("{}.scratch", std::process::id()));
+    Ok(ExternalSort::new(nameless(&scratch)?, SNAPSHOT_RUN_BYTES))
+}
+
 /// A file that has no name any more: it goes when it is closed, by whom or what ever.
-fn nameless(folder: &Path) -> io::Result<File> {
-    let path = folder.join("snapshot.scratch");
+fn nameless(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
-    let file =
-        options.read(true).write(true).create(true).truncate(true).mode(0o600).open(&path)?;
-    fs::remove_file(&path)?;
+    let file = options.read(true).write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    fs::remove_file(path)?;
     Ok(file)
 }
 

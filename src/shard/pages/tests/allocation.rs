@@ -91,7 +91,7 @@ fn one_life(seed: u64) {
         let used: u64 = live.iter().map(|extent| u64::from(extent.units)).sum();
         assert_eq!(allocator.used_units(), used);
         let moved = prng.below(200) as u32;
-        assert_eq!(allocator.end_without(moved), naive.end_without(moved as usize));
+        assert_eq!(allocator.end_without(moved, 2), naive.end_without(moved as usize));
         if prng.percent(20) {
             let rebuilt = Allocator::rebuild(live.iter().copied(), naive.end());
             allocator = rebuilt.unwrap_or_else(|overlap| panic!("{overlap}"));

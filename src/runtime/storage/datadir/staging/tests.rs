@@ -53,7 +53,7 @@ fn staged_files_become_the_stores() {
     drop(dir);
     let dir = open(&scratch.data()).expect("the same directory");
     assert_eq!((&dir.identity, &dir.warnings[..]), (&identity, &[][..]));
-    for (path, (mode, _)) in picture(&scratch.data()) {
+    for (path, (mode, _)) in picture(&scratch.data().join("member")) {
         let expect = if path.is_dir() { 0o700 } else { 0o600 };
         assert_eq!(mode & 0o777, expect, "{}", path.display());
     }
@@ -140,8 +140,8 @@ fn an_identity_without_its_page_files_is_refused() {
     fs::write(&file, [0; super::super::HEAD_BYTES]).expect("a file");
     let mut after = picture(&scratch.data());
     // The lock holds the process's number; the file that was made again its mode.
-    for path in
-        ["ringbolt/lock", "ringbolt/reshard-2/1.pages"].map(|tail| scratch.data().join(tail))
+    for path in ["ringbolt/lock", "ringbolt/reshard-2/1.pages"]
+        .map(|tail| scratch.data().join("member").join(tail))
     {
         after.insert(path.clone(), before[&path].clone());
     }

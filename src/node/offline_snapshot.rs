@@ -1,0 +1,141 @@
+//! Reads all that a snapshot holds from the files of a stopped member, and writes nothing.
+//!
+//! The whole log counts, as with `--force-new-cluster`: the last member of a cluster may hold
+//! acknowledged entries without knowing that they are committed.
+//!
+//! Tests: tests/operator.rs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::applier::set_alarm;
+use super::member_state::SnapshotMeta;
+use super::members::described;
+use super::offline::Memory;
+use super::reshard::{ReplayedShard, log_end};
+use super::{Boot, Contents, Ownership};
+use crate::base::Revision;
+use crate::base::batch::Batch;
+use crate::base::effect::Effect;
+use crate::base::members::Members;
+use crate::base::range::{Direction, KeyRange};
+use crate::base::record::Record;
+use crate::router::Router;
+use crate::shard::mvcc::cursor::{Budget, CursorStep, RangeCursor};
+use crate::shard::mvcc::source::{AsOf, ReadStop};
+use crate::shard::pages::{FileId, PageAction, PageMedium, PageOp};
+use crate::shard::store::{HistoryCursor, Store};
+
+/// Each shard's pages in memory. The log's end stays in memory as a whole, as at a start.
+const MEMORY: Memory = Memory { cache_bytes: 32 << 20, memtable_bytes: u64::MAX / 1_024 };
+/// What is read before it is handed on.
+const SLICE: Budget = Budget { keys: 10_000, bytes: 2 << 20 };
+
+/// Takes records, in no order. An error ends the reading.
+pub type RecordSink<'a> = dyn FnMut(&[Arc<Record>]) -> Result<(), String> + 'a;
+
+/// Hands all records to `sink`. Returns the rest of the snapshot, and its revision. `founders`
+/// count if the log names no members.
+///
+/// # Errors
+/// A sentence: the files cannot be read, or the sink has failed.
+pub fn read_snapshot(
+    boot: Boot,
+    (whose, founders): (&Ownership, Members),
+    files: &dyn PageMedium,
+    sink: &mut RecordSink<'_>,
+) -> Result<(Contents, Revision), String> {
+    let opened = ReplayedShard::open_all(&boot, MEMORY.settings(whose.hash_seed));
+    let shards = opened.map_err(|why| why.to_string())?;
+    let router = Router::new(whose.hash_seed, whose.shards);
+    let (first, oldest) = (boot.starts[0].clone(), boot.oldest().state.revision);
+    let (mut leases, last) = (boot.leases().collect::<BTreeMap<_, _>>(), boot.recovered.last());
+    let batches = Vec::from(log_end(boot, whose.member, router).map_err(|why| why.to_string())?);
+    let revision = batches.last().map_or(oldest, |batch| batch.last);
+
+    let (mut alarms, mut directory) = (first.alarms().collect::<BTreeSet<_>>(), first.directory());
+    let mut members = Members::default();
+    first.members().for_each(|change| members.apply(change));
+    let later = batches.iter().filter(|batch| batch.index > first.meta_index);
+    for placed in later.flat_map(|batch| &batch.effects) {
+        match &placed.effect {
+            Effect::Grant { id, ttl_s } => drop(leases.insert(*id, *ttl_s)),
+            Effect::Revoke { id } => drop(leases.remove(id)),
+            Effect::Alarm { member, kind, raised } => {
+                set_alarm(&mut alarms, (*member, *kind), *raised)
+            }
+            Effect::Access(change) => directory.apply(change),
+            Effect::Member(change) => members.apply(change),
+            Effect::Record(_) | Effect::Compact { .. } => {}
+        }
+    }
+    let mut compact = Revision(-1);
+    for shard in shards {
+        compact = read_shard(shard, (&batches, revision), files, sink)?;
+    }
+    let (leases, alarms) = (leases.into_iter().collect(), alarms.into_iter().collect());
+    let kept = SnapshotMeta { leases, alarms, applied: (last.index, last.term) };
+    let members = described(if members.is_recorded() { &members } else { &founders });
+    Ok((Contents { kept, directory: Arc::new(directory), members, compact }, revision))
+}
+
+/// Hands on the keys that are live at the compact revision, and the changes since. Returns that
+/// revision.
+fn read_shard(
+    mut shard: ReplayedShard,
+    (batches, revision): (&[Arc<Batch>], Revision),
+    files: &dyn PageMedium,
+    sink: &mut RecordSink<'_>,
+) -> Result<Revision, String> {
+    batches.iter().for_each(|batch| shard.apply(batch));
+    let (file, store) = (FileId(shard.stopped.id), &mut shard.stopped.store);
+    let compact = store.compact_revision();
+    let mut after = compact.max(Revision(0));
+    let mut live = RangeCursor::new(KeyRange::all(), Direction::Ascending, AsOf::At(after));
+    let (mut has_live, mut records) = (compact > Revision(0), Vec::new());
+    while has_live {
+        let step = with_pages(store, (file, files), |store| {
+            live.step(store, SLICE, |record| {
+                records.push(Arc::clone(record));
+                ControlFlow::Continue(())
+            })
+        })?;
+        has_live = step != CursorStep::Ended;
+        sink(&std::mem::take(&mut records))?;
+    }
+    while after < revision {
+        let mut history = HistoryCursor::new(KeyRange::all(), after, revision, SLICE.bytes);
+        let window = loop {
+            if let Some(window) = with_pages(store, (file, files), |store| history.step(store))? {
+                break window;
+            }
+        };
+        sink(&window.changes.into_iter().map(|change| change.record).collect::<Vec<_>>())?;
+        after = window.reached;
+    }
+    Ok(compact)
+}
+
+/// Repeats a step of a read until it has all of its pages.
+fn with_pages<T>(
+    store: &mut Store,
+    (file, files): (FileId, &dyn PageMedium),
+    mut step: impl FnMut(&Store) -> Result<T, ReadStop>,
+) -> Result<T, String> {
+    let mut ops = Vec::new();
+    loop {
+        match step(store) {
+            Ok(done) => return Ok(done),
+            Err(ReadStop::Damaged(damaged)) => return Err(format!("{file}: {damaged}")),
+            Err(ReadStop::Wanted(pages)) => drop(store.request_pages(&pages, &mut ops)),
+        }
+        while let Some(PageOp { token, action }) = ops.pop() {
+            let PageAction::Read { extent } = action else { unreachable!("nothing is written") };
+            let bytes = files.read(file, extent).map(Bytes::from);
+            store.on_read(token, bytes, &mut ops).map_err(|fault| fault.to_string())?;
+        }
+    }
+}
