@@ -142,7 +142,13 @@ fn too_little_locked_memory_is_a_sentence_with_the_remedy() {
     for (number, (flags, locked, expect)) in (0..).zip(cases) {
         let folder = Folder::new("unlocked");
         let limits = Limits::new(locked);
-        let member = launch(&folder, &Ports::free(), flags, limits, 61_100 + number);
+        let member = launch(
+            &folder,
+            &Ports::free(),
+            &[flags, &["--io=uring"]].concat(),
+            limits,
+            61_100 + number,
+        );
         let line = refusal(member);
         let has = |text: &str| line.contains(text);
         assert!(has(expect) && has("LimitMEMLOCK=") && has("IPC_LOCK"), "{line}");
@@ -158,7 +164,7 @@ fn members_of_a_user_share_what_may_be_locked() {
     let limits = Limits::new(MIB);
     let start = |name, cores| {
         let folder = Folder::new(name);
-        let member = launch(&folder, &Ports::free(), &[cores], limits, 61_200);
+        let member = launch(&folder, &Ports::free(), &[cores, "--io=uring"], limits, 61_200);
         (folder, member)
     };
     let (_first_folder, mut first) = start("first", "--cores=2");
@@ -336,7 +342,7 @@ fn a_groups_quota_bounds_the_cores() {
 // --- filesystems --------------------------------------------------------------------------------
 
 #[test]
-fn a_filesystem_without_direct_writes_is_named_before_anything_is_made() {
+fn a_filesystem_without_direct_writes_serves_with_a_warning() {
     let folder = Folder::new("ramfs");
     let mount = |program: &str, words: &[&str]| {
         let ended = Command::new(program).args(words).arg(&folder.path).output();
@@ -347,9 +353,13 @@ fn a_filesystem_without_direct_writes_is_named_before_anything_is_made() {
     }
     let logs = Folder::new("ramfs-logs");
     std::os::unix::fs::symlink(&folder.path, logs.path.join("data")).expect("a link");
-    let line = refusal(Member::launch(&logs.path, &Ports::free(), &[]));
-    let left = fs::read_dir(&folder.path).expect("the folder").count();
-    assert!(mount("umount", &[]), "it was mounted before");
-    assert!(line.contains("no O_DIRECT") && line.contains("--data-dir"), "{line}");
-    assert_eq!(left, 0, "it made something before it refused");
+    let mut member = Member::start(&logs.path, &Ports::free(), &[]);
+    run(async { member.client().await.put(put("key", "value")).await }).expect("a put");
+    member.kill();
+    let mut member = Member::start(&logs.path, &Ports::free(), &["--io=epoll"]);
+    let found = run(async { member.client().await.range(get("key")).await });
+    member.kill();
+    assert!(mount("umount", &["--lazy"]), "it was mounted before");
+    assert!(member.has_logged("no O_DIRECT"), "{}", member.log_text());
+    assert_eq!(found.expect("a read").count, 1);
 }

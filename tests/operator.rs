@@ -167,12 +167,37 @@ fn etcdctl_uses_any_endpoint_that_serves() {
 }
 
 #[test]
+fn with_access_control_etcdctl_passes_over_a_learner() {
+    let mut cluster = Cluster::alone("learner", &["--bcrypt-cost=4"]);
+    run(async { cluster.client(0).await.add_member(&cluster.peer_url(1), true).await })
+        .expect("a learner");
+    cluster.join(1, &[0]);
+    cluster.member(1).wait_logged(member::READY);
+    let (voter, learner) = (&cluster.ports[0].client, &cluster.ports[1].client);
+    for words in [
+        &["user", "add", "root:pw"][..],
+        &["user", "grant-role", "root", "root"],
+        &["auth", "enable"],
+    ] {
+        ctl(voter, words).expect("access control");
+    }
+    wait_for("the learner knows it", || ctl(learner, &["get", "k", "--consistency=s"]).is_err());
+    ctl(&format!("{learner},{voter}"), &["--user=root:pw", "put", "k", "v"]).expect("a put");
+}
+
+#[test]
 fn a_start_accepts_the_flags_of_harnesses_and_writes_their_lines() {
     let (folder, ports) = (Folder::new("harness"), Ports::free());
     Member::start(&folder.path, &ports, &[]).kill();
     let file = folder.path.join("logs/server.log");
     let outputs = format!("--log-outputs=stderr,{}", text(&file));
-    let flags = ["--unsafe-no-fsync", "--initial-cluster=bare", "--enable-log-rotation", &outputs];
+    let flags = [
+        "--unsafe-no-fsync",
+        "--initial-cluster=bare",
+        "--enable-log-rotation",
+        r#"--log-rotation-config-json={"MaxSize":1,"maxage":-1,"compress":null}"#,
+        &outputs,
+    ];
     let _member = Member::start(&folder.path, &ports, &flags);
     let log = fs::read_to_string(file).expect("the log's file");
     for line in ["syncs all the same", r#""status":"SERVING""#, "now serving peer/client/metrics"] {

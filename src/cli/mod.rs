@@ -150,9 +150,10 @@ fn settle(config: &Config, data_dir: &DataDir) -> Result<(), String> {
 fn choose_io(config: &Config, cores: u16) -> Result<Grant, String> {
     let grant = probe::probe(config.io, config.cores.map_or(Cores::UpTo(cores), Cores::Exactly))?;
     log!(Info, "chose the I/O backend", "io" => grant.io.name(), "reason" => grant.why.as_str());
-    if grant.cores < cores {
+    if grant.is_short_of(cores) {
         log!(Warn, "there is too little locked memory for all io_urings: the member runs on fewer \
-                    cores; raise the limit (ulimit -l, LimitMEMLOCK=) or grant CAP_IPC_LOCK",
+                    cores, or with shorter rings; raise the limit (ulimit -l, LimitMEMLOCK=) or \
+                    grant CAP_IPC_LOCK",
              "cores" => grant.cores);
     }
     Ok(grant)

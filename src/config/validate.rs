@@ -281,7 +281,13 @@ fn log(settings: &GivenSettings) -> Result<LogConfig, String> {
 
 /// Makes the one file among the outputs a rotating one.
 fn rotate(settings: &GivenSettings, outputs: &mut [LogOutput]) -> Result<(), String> {
-    let rules = serde_json::from_str(&text_of(settings, "log-rotation-config-json").to_lowercase());
+    // As in etcd, keys may have any case, and null or a number below zero stands for the default.
+    let text = text_of(settings, "log-rotation-config-json").to_lowercase();
+    let rules = serde_json::from_str(&text).and_then(|mut given: serde_json::Map<_, _>| {
+        given
+            .retain(|_, value| !value.is_null() && value.as_i64().is_none_or(|number| number >= 0));
+        serde_json::from_value(given.into())
+    });
     let rules = rules.map_err(|why| format!("invalid --log-rotation-config-json: {why}"))?;
     let mut files = outputs.iter_mut().filter(|output| matches!(output, LogOutput::File(_)));
     let (Some(output), None) = (files.next(), files.next()) else {

@@ -28,8 +28,6 @@ use crate::wire::client::message::path;
 const REQUEST_BYTES_MAX: usize = 2 << 20;
 /// What a member says to a call that needs a leader.
 pub(super) const NO_LEADER: &str = "etcdserver: no leader";
-/// Refusals after which a call has not been executed, so another member may take it.
-const UNEXECUTED: [&str; 2] = [NO_LEADER, "etcdserver: rpc not supported for learner"];
 /// After a connection was lost.
 const RECONNECT: Duration = Duration::from_millis(200);
 
@@ -142,7 +140,17 @@ impl Api {
 
     /// Gets a token for the calls that follow, if a user is named.
     fn log_in(&self) -> Result<(), CtlError> {
-        let token = self.login.token(&self.client()?, self.limits.time);
+        let mut token = self.login.token(&self.client()?, self.limits.time);
+        // With access control on, only the login shows that a member is a learner or has no leader.
+        let is_unserved = |status: &CallStatus| {
+            is_unexecuted(status)
+                || [CallStatus::UNAVAILABLE, CallStatus::DEADLINE_EXCEEDED].contains(&status.code)
+        };
+        for _ in 1..self.dialer.endpoints.len() {
+            if token.as_ref().is_err_and(is_unserved) {
+                token = self.login.token(&self.redial()?, self.limits.time);
+            }
+        }
         let token = token.map_err(|status| failure(status).with_code(BAD_CONNECTION))?;
         *self.token.lock().unwrap_or_else(PoisonError::into_inner) = token;
         Ok(())
@@ -167,8 +175,10 @@ impl Api {
                 Err(status) if self.login.is_stale(&status) && std::mem::take(&mut may_log_in) => {
                     self.log_in()?
                 }
-                Err(CallStatus { code: CallStatus::UNAVAILABLE, message })
-                    if others > 0 && (is_read || UNEXECUTED.contains(&&message[..])) =>
+                Err(status)
+                    if others > 0
+                        && (is_unexecuted(&status)
+                            || is_read && status.code == CallStatus::UNAVAILABLE) =>
                 {
                     others -= 1;
                     self.redial()?;
@@ -284,6 +294,11 @@ impl<A: Message + Default> CtlStream<A> {
         let answer = self.call.next(time).map_err(failure)?;
         answer.map(|answer| self.api.decode(&answer)).transpose()
     }
+}
+
+/// Whether a member has refused a call without executing it, so that another one may take it.
+fn is_unexecuted(status: &CallStatus) -> bool {
+    [NO_LEADER, "etcdserver: rpc not supported for learner"].contains(&&status.message[..])
 }
 
 /// What a person is told: etcd's own sentences as they are, others with their code.

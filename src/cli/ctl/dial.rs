@@ -52,12 +52,14 @@ impl EndpointDialer {
                 Ok(dialed) => return Ok(dialed),
                 Err(failed) => failed,
             };
-            if let Some(refused) = failed.iter().find(|unreached| unreached.is_refused) {
-                return Err(CtlError::new(ERROR, &refused.why));
+            let is_refused = failed.iter().any(|unreached| unreached.is_refused);
+            let all =
+                failed.into_iter().map(|unreached| unreached.why).collect::<Vec<_>>().join("; ");
+            if is_refused {
+                return Err(CtlError::new(ERROR, all));
             }
             if left().is_zero() {
-                let all: Vec<String> = failed.into_iter().map(|unreached| unreached.why).collect();
-                let text = format!("context deadline exceeded: {}", all.join("; "));
+                let text = format!("context deadline exceeded: {all}");
                 return Err(CtlError { is_lost: true, ..CtlError::new(ERROR, text) });
             }
             thread::park_timeout(RETRY.min(left()));

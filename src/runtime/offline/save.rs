@@ -5,10 +5,11 @@ use std::path::Path;
 
 use crate::base::Revision;
 use crate::base::members::{Member, Members};
+use crate::node::Loss;
 use crate::node::offline::OfflineProgress;
 use crate::node::offline_snapshot::read_snapshot;
 use crate::runtime::offline::{OfflineEvent, ProgressReporter};
-use crate::runtime::storage::datadir::DataDir;
+use crate::runtime::storage::datadir::{DataDir, is_decoy};
 use crate::runtime::storage::file::TempFile;
 use crate::runtime::storage::page_files::PageDir;
 use crate::runtime::storage::recovery;
@@ -28,7 +29,14 @@ pub fn save(
 ) -> Result<Revision, String> {
     let mut pace = ProgressReporter::new(interval_ms, told);
     let data_dir = DataDir::open_to_read(root)?;
-    if data_dir.marks(0).lacks_store {
+    let marks = data_dir.marks(0);
+    if is_decoy(Path::new(path)) {
+        return Err(format!("{path} is part of a data directory: name another file"));
+    }
+    if marks.loss != Loss::None {
+        pace.note("this member was being repaired, so it may lack acknowledged writes");
+    }
+    if marks.lacks_store {
         return Err(format!(
             "{} has no copy of the store yet: save another member",
             root.display()

@@ -16,7 +16,7 @@ use crate::runtime::process::rlimits;
 use crate::runtime::storage::direct::Aligned;
 
 /// Entries of a core's ring. It takes more operations than that: full, it is handed over.
-const RING_DEPTH: usize = 1024;
+pub(super) const RING_DEPTH: usize = 1024;
 /// Entries of each of an executor's own rings, which have next to nothing to do.
 pub(in crate::runtime) const EXECUTOR_RING_DEPTH: usize = 16;
 

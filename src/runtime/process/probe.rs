@@ -41,6 +41,16 @@ pub struct Grant {
     pub why: String,
 }
 
+impl Grant {
+    /// Whether a want of locked memory has cost some of so many cores, or a part of their rings.
+    #[must_use]
+    pub fn is_short_of(&self, cores: u16) -> bool {
+        let is_short =
+            matches!(self.io, IoBackend::Uring { ring_depth } if ring_depth < locked::RING_DEPTH);
+        is_short || self.cores < cores
+    }
+}
+
 /// Why io_uring cannot be had: one word, and a sentence with the remedy.
 type Denial = (&'static str, String);
 

@@ -13,7 +13,7 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-use super::{DataDir, Folders, sync_folder};
+use super::{DataDir, Folders, is_decoy, sync_folder};
 
 const STORE: &str = "member/ringbolt";
 /// The link, or the store of an earlier release.
@@ -73,6 +73,10 @@ impl Folders<'_> {
         let (top, etcd) = (self.top(), self.etcd_file()?);
         let is_old = top == TopEntry::Store && has_store(LINK);
         let why = match (top, etcd) {
+            _ if is_decoy(&self.root.join("snap/db")) => {
+                "it is the folder \"member\" of a data directory: name the folder above it"
+                    .to_owned()
+            }
             (TopEntry::Dangling(target), _) => format!(
                 "its link \"{LINK}\" leads to {}, which is not there: mount that disk, or remove \
                  the link to begin an empty store",
@@ -103,8 +107,13 @@ impl Folders<'_> {
         if fs::symlink_metadata(&path).is_ok() {
             return Ok(());
         }
-        symlink(STORE, path)?;
-        sync_folder(self.root)
+        match symlink(STORE, path) {
+            // The filesystem has no links. This release needs none.
+            Err(why) if matches!(why.raw_os_error(), Some(libc::EPERM | libc::EOPNOTSUPP)) => {
+                Ok(())
+            }
+            made => made.and_then(|()| sync_folder(self.root)),
+        }
     }
 
     /// Removes our link, if it is there.
@@ -206,6 +215,7 @@ mod tests {
         drop(DataDir::make_unsealed(&root, member()).expect("a restore beside the stale link"));
         fs::remove_dir_all(root.join("member")).expect("removed");
         fs::rename(other.data().join("member"), root.join("member")).expect("swapped");
+        assert!(open(&root.join("member")).expect_err("too deep").contains("folder above it"));
         assert_eq!(open(&root).expect("the backup").identity, backup);
     }
 

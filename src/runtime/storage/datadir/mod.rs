@@ -156,6 +156,14 @@ impl DataDir {
             ));
         }
         let identity = places.read_identity()?;
+        let unsettled = [format!("reshard-{}", identity.member.shards), "rejoin".to_owned()];
+        if let Some(name) = unsettled.iter().find(|name| places.store().join(name).exists()) {
+            return Err(format!(
+                "{} holds \"{name}\" of a change that was interrupted: start the server once, \
+                 which finishes it",
+                root.display()
+            ));
+        }
         places.refuse_lost_log()?;
         places.refuse_foreign_log(&identity)?;
         Ok(DataDir {
