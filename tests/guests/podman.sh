@@ -12,7 +12,7 @@ check 'the tools work there' 'podman exec a etcdctl snapshot save /tmp/s.db &&
 	podman exec a etcdutl snapshot restore /tmp/s.db --data-dir /tmp/restored'
 check 'stops with 0' 'podman stop -t 30 a && [ $(podman wait a) = 0 ]'
 check 'our profile, runc and no capabilities: io_uring' \
-	'podman --runtime runc $run -d --name b $profile --cap-drop all $image --data-dir /data && serves b uring'
+	'podman --runtime runc $run -d --name b $profile --cap-drop all $image --data-dir /var/etcd && serves b uring'
 check '64 KiB of locked memory: epoll' \
 	'podman $run -d --name c $profile --ulimit memlock=65536:65536 $image && serves c epoll locked'
 finish
