@@ -22,7 +22,7 @@ var resources = [...]struct {
 	// The server promises 768 MiB besides its page cache and its memtables.
 	{"MiB of memory", residentMiB, 768 + 16 + 64, 128},
 	// The log may take 384 MiB. The store holds ballast and its history, and a copy doubles that.
-	{"MiB of disk", func(m *machine) int64 { return allocatedMiB(m.file("")) }, 1536, 256},
+	{"MiB of disk", func(m *machine) int64 { return allocatedMiB(filepath.Join(m.dir, "data")) }, 1536, 256},
 	{"descriptors", descriptors, 256, 16},
 }
 
@@ -56,8 +56,9 @@ func (s *soak) sampleUsage() {
 	sample := make(usageSample, len(s.machines))
 	for i, m := range s.machines {
 		for j, r := range resources {
-			if sample[i][j] = r.measure(m); sample[i][j] > r.limit {
-				s.fail("%s uses %d %s; the limit is %d", m.name, sample[i][j], r.name, r.limit)
+			// Every member uses some of each, so 0 shows a measurement that misses its object.
+			if sample[i][j] = r.measure(m); sample[i][j] == 0 || sample[i][j] > r.limit {
+				s.fail("%s uses %d %s; expected are 1 to %d", m.name, sample[i][j], r.name, r.limit)
 			}
 		}
 	}

@@ -19,8 +19,7 @@ impl World {
             let held = self.machine.held();
             assert!(self.clock.now() < deadline, "a member at rest holds {held:?}");
         }
-        // A lease may have expired meanwhile.
-        self.checker.rest();
+        self.judge_all();
         let (keys, live) = (self.machine.shared.store_keys(), self.checker.model().live_keys());
         assert_eq!(keys, live, "live keys by the shards, and by the model");
         let accounts = Accounts::of(&self.machine.shared.directory());
@@ -42,6 +41,6 @@ impl World {
             let count = self.disk.segment_count();
             assert!(self.clock.now() < deadline, "the log keeps {count} segments");
         }
-        self.checker.rest();
+        self.judge_all();
     }
 }

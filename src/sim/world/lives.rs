@@ -187,13 +187,17 @@ impl World {
             let told = stream.told == revision || !stream.may_progress(revision);
             assert!(told, "{:?} was not told of progress to {revision}", stream.call);
         }
-        // A lease may have ended just now.
+        self.judge_all();
+        self.give_back();
+        self.note(|world| format!("rest: {} judged", world.checker.judged));
+    }
+
+    /// Judges the whole log. A lease may have expired just now, so this waits for its entry.
+    pub(super) fn judge_all(&mut self) {
         while self.machine.shared.visible() < self.machine.shared.committed().1 {
             self.turn();
         }
         self.checker.rest();
-        self.give_back();
-        self.note(|world| format!("rest: {} judged", world.checker.judged));
     }
 
     /// Time passes until every lease has ended.
