@@ -8,6 +8,10 @@ spec:
   containers:
     - name: etcd
       image: registry.example/ringbolt:0.1.0
+      # A member that copies a store is not ready until it has ended. This gives it an hour, where
+      # kubeadm gives four minutes.
+      startupProbe:
+        failureThreshold: 360
       securityContext:
         # The memory of io_urings is locked. Without this the node's limit for root applies to all
         # of root's processes together, and a node with many cores may get by with too few of them.

@@ -17,6 +17,8 @@ const (
 	certificates = "/etc/kubernetes/pki/etcd/"
 	superAdmin   = "/etc/kubernetes/super-admin.conf"
 	readyWithin  = time.Minute
+	// kubeadm's own limit. The patch allows more, which no store of these trials needs.
+	startupWithin = 4 * time.Minute
 )
 
 // node is the machine that is tried.
@@ -99,7 +101,7 @@ func (n *node) startPod(name, image string) *pod {
 	must(err)
 	startup := p.container.StartupProbe
 	within := time.Duration(startup.FailureThreshold*startup.PeriodSeconds) * time.Second
-	must(p.until(within, func() error { return p.probe(startup) }))
+	must(p.until(min(within, startupWithin), func() error { return p.probe(startup) }))
 	return p
 }
 

@@ -34,6 +34,9 @@ func (n *node) prepare() {
 		c.SeccompProfile.LocalhostProfile == nil || !strings.Contains(container.Image, "ringbolt") {
 		must(fmt.Errorf("etcd's manifest is not patched: image %s, %v", container.Image, c))
 	}
+	if p := container.StartupProbe; p.HTTPGet == nil || p.FailureThreshold*p.PeriodSeconds < 3600 {
+		must(fmt.Errorf("etcd's startup probe leaves no hour for a copy: %v", p))
+	}
 	n.say("kubeadm has written certificates and manifests; etcd's names Ringbolt's image and profile")
 }
 
