@@ -5,7 +5,7 @@ use std::error::Error;
 use std::path::PathBuf;
 use std::{env, fs};
 
-const FILES: [&str; 7] = [
+const FILES: [&str; 8] = [
     "proto/auth.proto",
     "proto/kv.proto",
     "proto/rpc.proto",
@@ -13,6 +13,7 @@ const FILES: [&str; 7] = [
     "proto/v3election.proto",
     "proto/health.proto",
     "proto/peer.proto",
+    "proto/storage.proto",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

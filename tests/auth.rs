@@ -235,6 +235,8 @@ fn member_rows() -> Vec<(&'static str, Whose, Vec<u8>)> {
         ("Maintenance/Snapshot", Whose::Root, Vec::new()),
         ("Maintenance/MoveLeader", Whose::Root, Vec::new()),
         ("Maintenance/Downgrade", Whose::Root, Vec::new()),
+        ("ringbolt.Storage/Format", Whose::Root, Vec::new()),
+        ("ringbolt.Storage/Upgrade", Whose::Root, Vec::new()),
     ]
 }
 

@@ -122,6 +122,13 @@ fn mixed_scenarios_count_what_they_did() {
     assert!(all_done(&run, "read") > 0);
     assert_eq!((all_done(&run, "put"), all_done(&run, "watch lag")), (100, 100));
 
+    for kind in ["--with=events", "--with=large", "--with=pods", "--with=lists", "--with=keys"] {
+        let words = ["flood", kind, "--nodes=100", "--pods=20", "--rate=20", "--connections=2"];
+        let run = bench(&member, &[&words[..], &["--duration=400ms", "--warmup=0s"]].concat());
+        let done = ["flood", "renew", "lease event", "health"].map(|name| all_done(&run, name));
+        assert_eq!(done, [8, 4, 4, 20], "{kind}");
+    }
+
     let run = bench(&member, &[&["steady", "--scale=0.02"], &times[..]].concat());
     assert!(all_done(&run, "renew") > 100 && all_done(&run, "pod status") > 0);
 

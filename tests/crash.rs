@@ -18,6 +18,7 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use aws_lc_rs::digest::{Context, SHA256};
 use member::{
     Client, Folder, Member, Ports, STOP_LIMIT, bytes, delete, event_shown, get, list, put,
     revision, run,
@@ -25,7 +26,6 @@ use member::{
 use pb::request_op::Request as Op;
 use ringbolt::base::prng::Prng;
 use ringbolt::wire::etcdserverpb as pb;
-use sha2::{Digest, Sha256};
 
 const WRITERS: u64 = 16;
 /// The smallest that the server takes, so that several segments come into play.
@@ -234,12 +234,12 @@ fn a_snapshot_leaves_nothing_behind() {
             .download::<_, pb::SnapshotResponse>(snapshot, pb::SnapshotRequest {})
             .await
             .expect("a stream");
-        let (mut digest, mut last) = (Sha256::new(), bytes::Bytes::new());
+        let (mut digest, mut last) = (Context::new(&SHA256), bytes::Bytes::new());
         while let Some(message) = stream.message().await.expect("a message") {
             digest.update(&last);
             last = message.blob;
         }
-        assert_eq!(last[..], digest.finalize()[..], "the last message is the digest");
+        assert_eq!(last[..], *digest.finish().as_ref(), "the last message is the digest");
     });
 }
 

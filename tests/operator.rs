@@ -10,20 +10,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use member::cluster::Cluster;
-use member::{Folder, Member, Ports, delete, get, put, revision, run, wait_for};
+use member::{Folder, Member, Ports, ctl, delete, get, put, revision, run, tool, wait_for};
 use ringbolt::base::prng::Prng;
 use ringbolt::wire::etcdserverpb as pb;
-
-/// Runs the binary. Its output, or its error.
-fn tool(words: &[&str]) -> Result<String, String> {
-    let done = Command::new(member::binary()).env_clear().args(words).output().expect("the binary");
-    let text = |bytes| String::from_utf8(bytes).expect("text");
-    if done.status.success() { Ok(text(done.stdout)) } else { Err(text(done.stderr)) }
-}
-
-fn ctl(endpoints: &str, words: &[&str]) -> Result<String, String> {
-    tool(&[&["ctl", "--endpoints", endpoints], words].concat())
-}
 
 fn text(path: &Path) -> &str {
     path.to_str().expect("text")
@@ -229,4 +218,47 @@ fn a_client_that_has_closed_its_sending_side_gets_the_whole_answer() {
     let mut answer = String::new();
     socket.read_to_string(&mut answer).expect("the answer");
     assert!(answer.trim_end().ends_with(r#""count":"8"}"#), "{} B came", answer.len());
+}
+
+#[test]
+fn a_cluster_gets_the_newest_format_only_while_all_members_run() {
+    for (flags, is_automatic) in [(&[][..], true), (&["--initial-storage-format=1"], false)] {
+        let mut cluster = Cluster::new("format", "http", flags);
+        cluster.start(&[0, 1]);
+        let endpoint = cluster.ports[0].client.clone();
+        let status = || ctl(&endpoint, &["storage", "status"]).expect("an answer");
+        assert!(status().contains("has to be started or upgraded first"), "{}", status());
+        let refusal = ctl(&endpoint, &["storage", "upgrade"]).expect_err("a member is missing");
+        assert!(refusal.contains("ringbolt ctl storage status"), "{refusal}");
+        cluster.start(&[2]);
+        if !is_automatic {
+            assert!(status().starts_with("Storage format 1;"));
+            wait_for("an upgrade", || ctl(&endpoint, &["storage", "upgrade"]).is_ok());
+        }
+        (0..3).for_each(|at| cluster.member(at).wait_logged("set the storage format"));
+    }
+}
+
+/// The processors that a member's first core may run on.
+fn first_core_processors(member: &Member) -> String {
+    let threads = fs::read_dir(format!("/proc/{}/task", member.child.id())).expect("its threads");
+    let mut all =
+        threads.filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("status")).ok());
+    let status = all.find(|status| status.starts_with("Name:\tringbolt-0\n")).expect("core 0");
+    let list = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:\t"));
+    list.expect("its processors").to_owned()
+}
+
+#[test]
+fn a_core_is_pinned_to_one_processor_or_to_the_named_one() {
+    let (folder, ports) = (Folder::new("processors"), Ports::free());
+    let mut member = Member::start(&folder.path, &ports, &["--cores=1"]);
+    let chosen = first_core_processors(&member);
+    assert!(chosen.parse::<usize>().is_ok(), "{chosen}");
+    member.kill();
+    let mut member = Member::start(&folder.path, &ports, &[&format!("--processors={chosen}")]);
+    assert_eq!(first_core_processors(&member), chosen);
+    member.kill();
+    let refused = Member::launch(&folder.path, &ports, &["--processors=1023"]);
+    refused.wait_logged("--processors names 1023");
 }

@@ -16,7 +16,7 @@ use std::path::Path;
 use std::process::Command;
 
 use member::cluster::{ALL, Cluster};
-use member::{Client, Folder, Member, Ports, bytes, get, list, put, revision, run};
+use member::{Client, Folder, Member, Ports, bytes, ctl, get, list, put, revision, run, wait_for};
 use ringbolt::wire::etcdserverpb as pb;
 
 /// Revision of the last write in each directory.
@@ -101,8 +101,15 @@ async fn check_access(client: &Client) {
     assert_eq!(ranges, [(&b"/registry/"[..], &b"/registry0"[..])]);
 }
 
+/// Waits until a member has the newest storage format, and has converted its pages to it.
+fn await_conversion(member: &Member) {
+    let lines = ["ringbolt_storage_format 2", "ringbolt_storage_converting_shards 0"];
+    member.wait_logged("converted the pages of a shard");
+    wait_for("the conversion", || lines.iter().all(|line| member.metrics().contains(line)));
+}
+
 #[test]
-fn released_directories_open_whole() {
+fn released_directories_open_whole_and_convert_when_asked() {
     for (release, kind, last_hash) in RELEASED {
         let folder = Folder::new("released");
         unpack(release, kind, &folder.path);
@@ -117,7 +124,14 @@ fn released_directories_open_whole() {
             client.put(put("/after", "it")).await.expect("a put");
         });
         member.kill();
+        let mut member = Member::start(&folder.path, &ports, &[]);
+        let said = |verb| ctl(&ports.client, &["storage", verb]).expect("an answer");
+        assert!(said("status").starts_with("Storage format 1;"), "it stays as it was");
+        assert_eq!(said("upgrade"), "Storage format 2, the newest\n");
+        await_conversion(&member);
+        member.kill();
         let member = Member::start(&folder.path, &ports, &[]);
+        assert_eq!(said("status"), "Storage format 2, the newest\n");
         run(async {
             let client = member.client().await;
             let after = client.range(get("/after")).await.expect("a range");
@@ -152,6 +166,13 @@ fn a_released_cluster_opens_whole() {
             }
             cluster.write_and_read(&ALL, mark).await;
         });
+        if mark == "first" {
+            // At most one of them leads.
+            for at in [0, 1] {
+                ctl(&cluster.ports[at].client, &["storage", "upgrade"]).expect("an upgrade");
+            }
+            ALL.into_iter().for_each(|at| await_conversion(cluster.member(at)));
+        }
         ALL.into_iter().for_each(|at| cluster.kill(at));
     }
 }

@@ -387,6 +387,53 @@ fn a_core_that_nothing_concerns_does_not_fill_the_ring() {
 }
 
 #[test]
+fn a_lease_and_a_quiet_namespace_pass_a_flood_and_only_the_flood_is_refused() {
+    let mut plan = MachinePlan::new(1, 1, 1);
+    (plan.node.write_window_bytes, plan.node.writes_waiting_max) = (1, 50);
+    let mut rig = Rig::new(plan);
+    let mut write = |key: &str| rig.call(0, put(&key.to_owned().into(), "v"));
+    let flood: Vec<CallId> = (0..51).map(|at| write(&format!("/registry/pods/ci/{at}"))).collect();
+    let (quiet, lease) = (write("/registry/pods/web/a"), write("/registry/leases/nodes/a"));
+    rig.run();
+    let passed = [lease, quiet].map(|call| revision(rig.reply(call)));
+    assert!(passed.iter().all(|revision| *revision <= 5), "{passed:?}");
+    assert_eq!(revision(rig.reply(flood[48])), 52);
+    for call in &flood[49..] {
+        assert_eq!(refused(rig.reply(*call)), Reject::TooManyRequests);
+    }
+}
+
+#[test]
+fn the_window_grows_with_the_round_trip_to_other_members() {
+    for (round_trip_ms, expected) in [(1, 2), (30, 32)] {
+        let mut plan = MachinePlan::new(1, 1, 1);
+        plan.node.write_window_bytes = 2 << 10;
+        let mut rig = Rig::new(plan);
+        rig.machine.shared.set_round_trip_ns(round_trip_ms * 1_000_000);
+        (0..50).for_each(|at| _ = rig.call(0, put(&format!("k{at}").into(), "v")));
+        rig.step(0);
+        assert!(rig.machine.held().contains(&("writes in a window", expected)));
+    }
+}
+
+#[test]
+fn a_list_ends_when_its_client_has_left() {
+    let mut plan = MachinePlan::new(1, 1, 1);
+    plan.node.read_slice_records = 1;
+    let mut rig = Rig::new(plan);
+    for number in 0..20 {
+        rig.ask(0, put(&format!("k{number}").into(), "v")).expect("a put");
+    }
+    let range = pb::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
+    let list = rig.call(0, Request::Range(range));
+    assert!(rig.machine.step(CoreId(0), rig.now).more, "one slice does not end the list");
+    rig.machine.give(CoreId(0), Input::Gone(list));
+    rig.step(0);
+    assert!(rig.reply(list).is_some_and(|reply| reply.is_err()));
+    assert_eq!(rig.machine.held(), []);
+}
+
+#[test]
 fn what_waits_at_a_latch_is_bounded() {
     let mut plan = MachinePlan::new(2, 2, 1);
     plan.layout.segment_bytes = 8 << 20;
@@ -397,7 +444,7 @@ fn what_waits_at_a_latch_is_bounded() {
     rig.deliver(0, 1, |mail| matches!(mail, Mail::Shard(_, ToShard::Latch(..))));
     rig.step(1);
     let waiting: Vec<CallId> =
-        (0..limits::SHARD_QUEUE_MAX).map(|_| rig.call(1, put(&b, "v"))).collect();
+        (0..limits::WRITES_WAITING_MAX / 2).map(|_| rig.call(1, put(&b, "v"))).collect();
     let one_more = rig.call(1, put(&b, "v"));
     rig.step(1);
     assert_eq!(refused(rig.reply(one_more)), Reject::TooManyRequests);

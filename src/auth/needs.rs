@@ -66,6 +66,8 @@ impl<'a> Needs<'a> {
             | Request::MoveLeader(_)
             | Request::ChangeMembers(_)
             | Request::Downgrade(_)
+            | Request::Format
+            | Request::UpgradeFormat
             | Request::Snapshot(_) => needs.whose = RequiredCaller::Root,
             Request::Auth(request) => needs.whose = whose_auth(request),
         }

@@ -72,6 +72,10 @@ pub enum Canary {
     AdmittedMemberVotesForAny,
     /// A leader that makes no progress goes on leading.
     StalledLeaderStays,
+    /// A leaf of large values is freed when a compaction has passed its last mark, not its newest.
+    ValueFreedEarly,
+    /// A shard evaluates writes though its window is full.
+    WindowIgnored,
 }
 
 thread_local! {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::access::AccessChange;
+use super::format::StorageFormat;
 use super::members::MemberChange;
 use super::record::{Malformed, Record};
 use super::{LeaseId, Revision};
@@ -15,6 +16,7 @@ const KIND_COMPACT: u8 = 18;
 const KIND_ALARM: u8 = 19;
 const KIND_ACCESS: u8 = 20;
 const KIND_MEMBER: u8 = 21;
+const KIND_UPGRADE: u8 = 22;
 
 /// Bytes of the key of a member's entry.
 const MEMBER_KEY_BYTES: usize = 9;
@@ -80,6 +82,8 @@ pub enum Effect {
     Access(Arc<AccessChange>),
     /// The members of the group; concerns every shard.
     Member(Arc<MemberChange>),
+    /// Pages are written in this format from here on; concerns every shard.
+    Upgrade(StorageFormat),
 }
 
 impl Effect {
@@ -121,6 +125,7 @@ impl Effect {
                 out.put_slice(&change.key());
                 out.put_slice(&change.value());
             }
+            Effect::Upgrade(format) => out.put_slice(&[KIND_UPGRADE, *format as u8]),
         }
         let crc = crc32c::crc32c(&out);
         (out.freeze(), crc)
@@ -134,6 +139,7 @@ impl Effect {
             Effect::Grant { .. } => 17,
             Effect::Revoke { .. } | Effect::Compact { .. } => 9,
             Effect::Alarm { .. } => 11,
+            Effect::Upgrade(_) => 2,
             Effect::Access(change) => {
                 6 + change.key().len() + change.value().map_or(0, |value| value.len())
             }
@@ -177,6 +183,10 @@ impl Effect {
                 let (key, value) = rest.split_at(MEMBER_KEY_BYTES);
                 Effect::Member(Arc::new(MemberChange::decode(key, value)?))
             }
+            (KIND_UPGRADE, 1) => {
+                let format = StorageFormat::of(rest.get_u8().into());
+                Effect::Upgrade(format.ok_or(Malformed("a storage format of a later release"))?)
+            }
             _ => return Err(Malformed("an effect of unknown kind or length")),
         };
         Ok(effect)
@@ -195,6 +205,7 @@ mod tests {
             Effect::Record(Arc::new(Record::tombstone(b"k", Revision(3), Sub(0)))),
             Effect::Grant { id: LeaseId(-7), ttl_s: 60 },
             Effect::Revoke { id: LeaseId(9) },
+            Effect::Upgrade(StorageFormat::Separated),
             Effect::Compact { at: Revision(44) },
             Effect::Alarm { member: 5, kind: AlarmKind::NoSpace, raised: true },
             Effect::Alarm { member: 5, kind: AlarmKind::Corrupt, raised: false },

@@ -62,14 +62,17 @@ pub const REQUEST_BYTES_CEILING: usize = 3 << 20;
 pub const TXN_OPS_MAX: usize = 128;
 /// Depth of nested transactions. A deeper one is refused.
 pub const TXN_DEPTH_MAX: usize = 32;
-/// Writes admitted and not answered. Above it: too many requests.
-pub const ADMITTED_MAX: i64 = 5_000;
-/// Writes that wait at a shard for their turn. One more is refused: too many requests. Beside them
-/// wait the latches of operations.
-pub const SHARD_QUEUE_MAX: usize = 2 * ADMITTED_MAX as usize;
+/// Writes admitted and not answered. Above it: too many requests. It is more than the fair queues
+/// and their window hold, so that these choose which write is refused.
+pub const ADMITTED_MAX: i64 = 8_000;
+/// Further places for critical writes and others: see `frontend/overflow.rs`.
+pub const ADMITTED_RESERVE: i64 = 2_000;
+/// Writes that wait in the fair queues of all shards. With one more the longest flow loses its
+/// newest: too many requests.
+pub const WRITES_WAITING_MAX: usize = 5_000;
 /// Operations under way at the coordinator, calls that wait for a term, and calls that are refused
 /// once the space alarm is raised: so many of each. One more is refused: too many requests.
-pub const OPERATIONS_MAX: usize = 2 * ADMITTED_MAX as usize;
+pub const OPERATIONS_MAX: usize = (ADMITTED_MAX + ADMITTED_RESERVE) as usize;
 /// Keep-alives and grants that wait for a lease to be gone. One more is refused: too many requests.
 pub const LEASE_WAITING_MAX: usize = 65_536;
 /// Records that one slice of a long read visits before other work gets its turn.

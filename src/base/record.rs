@@ -271,6 +271,12 @@ impl Record {
         Ok(RecordHeader { revision, sub, is_tombstone, lease, kv_len, log_len })
     }
 
+    /// Bytes of the log form of a `KeyValue` of so many bytes.
+    #[must_use]
+    pub fn log_len_of(kv_len: usize) -> usize {
+        HEADER_BYTES + kv_len
+    }
+
     /// Whether `log` starts as a record does; other effects have other kinds.
     #[must_use]
     pub fn is_record(log: &[u8]) -> bool {

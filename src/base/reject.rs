@@ -45,6 +45,8 @@ pub enum Reject {
     LeaderUnfit,
     /// The member to promote has not caught up with the leader.
     LearnerNotReady,
+    /// A member is not connected, or its release does not read the newest storage format.
+    UpgradeUnready,
     /// A member has this ID already.
     MemberExists,
     /// The addresses given for a member are none.

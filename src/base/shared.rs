@@ -78,6 +78,9 @@ pub struct Shared {
     /// How much of what makes the next checkpoint due is published, in thousandths, and how much
     /// too late the one under way has begun.
     log_ahead: AtomicU64,
+    round_trip_ns: AtomicU64,
+    /// A bit for each shard whose layer is far beyond its share of memory.
+    full_layers: AtomicU64,
     is_checkpoint_awaited: AtomicBool,
     /// Bytes of writes that hold a revision and are not answered.
     in_flight_bytes: AtomicI64,
@@ -129,6 +132,8 @@ impl Shared {
             wants_committed: (0..cores).map(|_| AtomicBool::new(false)).collect(),
             wants_room: AtomicBool::new(false),
             log_ahead: AtomicU64::new(0),
+            round_trip_ns: AtomicU64::new(0),
+            full_layers: AtomicU64::new(0),
             is_checkpoint_awaited: AtomicBool::new(false),
             in_flight_bytes: AtomicI64::new(0),
             shard_bytes: (0..shards).map(|_| AtomicU64::new(0)).collect(),
@@ -323,6 +328,32 @@ impl Shared {
     /// thousandths, and adds how much too late the one under way has begun.
     pub fn set_log_ahead(&self, permille: u64) {
         self.log_ahead.store(permille, Ordering::Relaxed);
+    }
+
+    /// The round trip to the farthest member, as measured without queues.
+    #[must_use]
+    pub fn round_trip_ns(&self) -> u64 {
+        self.round_trip_ns.load(Ordering::Relaxed)
+    }
+
+    /// Sets that.
+    pub fn set_round_trip_ns(&self, ns: u64) {
+        self.round_trip_ns.store(ns, Ordering::Relaxed);
+    }
+
+    /// A shard says whether its layer is far beyond its share of memory.
+    pub fn set_layer_full(&self, shard: super::ShardId, is_full: bool) {
+        let bit = 1 << shard.0;
+        // Only this shard changes its bit.
+        if (self.full_layers.load(Ordering::Relaxed) & bit != 0) != is_full {
+            self.full_layers.fetch_xor(bit, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether any shard has said so.
+    #[must_use]
+    pub fn has_full_layer(&self) -> bool {
+        self.full_layers.load(Ordering::Relaxed) != 0
     }
 
     /// The orderer says whether a client waits for the checkpoint under way.

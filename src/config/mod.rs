@@ -20,6 +20,7 @@ mod gates;
 pub(crate) mod go;
 mod group;
 mod help;
+mod processors;
 mod table;
 mod tls;
 mod token;
@@ -284,6 +285,14 @@ pub struct Config {
     pub memtable_bytes: Option<u64>,
     /// Bytes of log that stay on disk for other members after a checkpoint.
     pub log_retention_bytes: u64,
+    /// The processor of each core; empty: the server chooses.
+    pub processors: Vec<usize>,
+    /// What the keys of Kubernetes begin with.
+    pub kubernetes_prefix: String,
+    /// Bytes of the writes that are in flight at a time; 0: no limit.
+    pub write_window_bytes: u64,
+    /// The storage format of a cluster that this member founds.
+    pub initial_format: crate::base::format::StorageFormat,
     /// Rest between two passes over all pages; 0: there are none.
     pub page_scrub_interval_ms: u64,
     /// Changes after which a checkpoint is due.

@@ -8,6 +8,7 @@ use super::flag::FlagValue;
 use super::gates::Gates;
 use super::go;
 use super::group::InitialCluster;
+use super::processors;
 use super::tls::{self, ClientUrls, Tls};
 use super::token;
 use super::url::{Url, join};
@@ -15,6 +16,7 @@ use super::{
     AutoCompaction, Config, IoChoice, LogConfig, LogFormat, LogLevel, LogOutput, Membership,
     QUOTA_BYTES_DEFAULT, WalSync, Warning,
 };
+use crate::base::format::StorageFormat;
 use crate::base::limits::{self, BCRYPT_COST_MAX};
 
 /// The least that --page-cache-bytes and --memtable-bytes may be set to: changes of some large
@@ -100,6 +102,8 @@ pub(super) fn config(
     let data_dir = data_dir(settings, &name, warnings);
     let (client_tls, peer_tls) = listen.tls(settings, warnings)?;
     let (shards, wal_depth, wal_segment_bytes) = own(settings)?;
+    let (cores, processors) =
+        processors::cores(u16_of(settings, "cores")?, &list_of(settings, "processors"))?;
     Ok(Config {
         settings: settings.clone(),
         name,
@@ -141,7 +145,10 @@ pub(super) fn config(
         corrupt_check_ms: ms_of(settings, "corrupt-check-time")?,
         compact_hash_check_ms,
         gates,
-        cores: u16_of(settings, "cores")?,
+        cores,
+        processors,
+        kubernetes_prefix: text_of(settings, "kubernetes-prefix"),
+        write_window_bytes: uint_of(settings, "write-window-bytes"),
         io: io(settings),
         shards,
         wal_sync: wal_sync(settings),
@@ -150,6 +157,7 @@ pub(super) fn config(
         page_cache_bytes: memory_of(settings, "page-cache-bytes")?,
         memtable_bytes: memory_of(settings, "memtable-bytes")?,
         log_retention_bytes: uint_of(settings, "log-retention-bytes"),
+        initial_format: initial_format(settings),
         page_scrub_interval_ms: ms_of(settings, "page-scrub-interval")?,
         checkpoint_records: uint_of(settings, "checkpoint-records").max(1),
     })
@@ -164,6 +172,11 @@ fn name(group: &InitialCluster, warnings: &mut Vec<Warning>) -> String {
         ));
     }
     name
+}
+
+fn initial_format(settings: &GivenSettings) -> StorageFormat {
+    let number = text_of(settings, "initial-storage-format").parse().ok();
+    number.and_then(StorageFormat::of).expect("the flag has these choices")
 }
 
 fn membership(settings: &GivenSettings) -> Membership {

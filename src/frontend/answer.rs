@@ -3,7 +3,7 @@
 use super::header::Header;
 use super::message::GrpcMessage;
 use super::methods::DEFRAGMENT;
-use super::{auth, cluster, kv, lease, maintenance};
+use super::{auth, cluster, kv, lease, maintenance, storage};
 use crate::wire::call::Answer;
 
 /// The message that answers a call of `method`.
@@ -16,6 +16,7 @@ pub fn encode(method: usize, header: &Header, answer: Answer) -> GrpcMessage {
         Answer::Txn(answer) => kv::txn_response(header, answer),
         Answer::Header(_) if method == DEFRAGMENT => maintenance::defragment_response(),
         Answer::Header(revision) | Answer::LeaseRevoke(revision) => header.alone(revision),
+        Answer::Format(answer) => storage::format_response(header, answer),
         Answer::LeaderMoved => maintenance::move_leader_response(),
         Answer::Downgrade(revision) => maintenance::downgrade_response(header, revision),
         Answer::LeaseGrant { revision, id, ttl_s } => {

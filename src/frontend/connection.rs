@@ -12,14 +12,14 @@ use super::machine::{CallMachine, MachineAction, MachineActions, SubcallId};
 use super::message::{GrpcMessage, MESSAGE_BYTES_MAX};
 use super::methods::{Flow, METHODS, RANGE};
 use super::port::{Delivery, FrontendContext, Inbox};
-use super::slow::SlowCall;
+
 use super::status::Status;
 use super::streams::{
     CallRole, Calls, Ending, Listed, NodeCall, PlainRequest, QueuedMessage, Room, Slots, Stream,
     StreamKind,
 };
 use super::wakes::Wakes;
-use crate::base::limits::{ADMITTED_MAX, REQUEST_REST_MS};
+use crate::base::limits::REQUEST_REST_MS;
 use crate::base::reject::Reject;
 use crate::base::{CoreId, Tick};
 use crate::wire::auth::Credentials;
@@ -31,6 +31,8 @@ const HOUSEKEEPING_MS: u64 = 500;
 const IDLE_HOUSEKEEPING_MS: u64 = 1_000;
 /// Polls without a leader before a call that requires one ends.
 const LEADERLESS_POLLS: u64 = 3;
+/// A connection with more calls than this gets its refusals at once.
+const DELAYED_REFUSALS_MAX: usize = 10_000;
 
 /// The streams of one connection and what is under way for them.
 pub(super) struct Connection {
@@ -138,7 +140,7 @@ impl Connection {
     ) {
         let is_admitted = super::check::is_write(&request);
         let shared = self.ctx.port.shared();
-        if is_admitted && shared.admit() > ADMITTED_MAX {
+        if is_admitted && !self.ctx.has_place(&request, shared.admit()) {
             shared.release(1);
             if let Some(index) = slot {
                 self.refuse_request(index, sub);
@@ -156,7 +158,8 @@ impl Connection {
                 self.now.plus_ms(self.ctx.settings.request_timeout_ms)
             }
         };
-        let number = self.calls.insert(NodeCall { slot, sub, is_admitted, deadline });
+        let number =
+            self.calls.insert(NodeCall { slot, sub, is_admitted, is_refused: false, deadline });
         if let Some(stream) = slot.and_then(|index| self.slots.stream(index)) {
             stream.subs.push((sub, number));
             if !self.has_room(&request) {
@@ -178,16 +181,20 @@ impl Connection {
         std::mem::take(&mut self.has_asked)
     }
 
-    /// Too many writes are under way: the answer comes as any other, later.
+    /// Too many writes are under way. The client is told at the next housekeeping: one that tries
+    /// again at once would fill the core with its attempts, and all other clients would wait.
     fn refuse_request(&mut self, index: usize, sub: SubcallId) {
-        let slot = Some(index);
-        let call = NodeCall { slot, sub, is_admitted: false, deadline: Tick(u64::MAX) };
+        let (slot, deadline) = (Some(index), self.now);
+        let call = NodeCall { slot, sub, is_admitted: false, is_refused: true, deadline };
         let number = self.calls.insert(call);
         if let Some(stream) = self.slots.stream(index) {
             stream.subs.push((sub, number));
+            stream.asked = Default::default();
         }
-        let id = self.call_id(number);
-        self.ctx.deliver(Delivery::Reply(id, Err(Reject::TooManyRequests)));
+        self.has_timed_calls = true;
+        if self.calls.len() > DELAYED_REFUSALS_MAX {
+            self.ctx.deliver(Delivery::Reply(self.call_id(number), Err(Reject::TooManyRequests)));
+        }
     }
 
     fn call_id(&self, number: u32) -> CallId {
@@ -240,6 +247,9 @@ impl Connection {
             return;
         };
         stream.subs.retain(|(_, known)| *known != number);
+        if call.is_admitted && matches!(reply, Err(Reject::TooManyRequests)) {
+            return self.refuse_request(index, call.sub);
+        }
         if matches!(reply, Err(Reject::NoRoom)) && self.answer_in_pieces(index) {
             return;
         }
@@ -259,8 +269,8 @@ impl Connection {
                 let method = *method;
                 let asked = std::mem::take(&mut stream.asked);
                 let settings = &self.ctx.settings;
-                let is_slow = SlowCall::judge(method, ns, settings) != (false, false);
-                let mut slow = is_slow.then(|| SlowCall::new(method, ns, asked, &reply, settings));
+                let slow = self.ctx.slow_call(self.now, method, ns);
+                let mut slow = slow.map(|call| call.with_content(method, asked, &reply, settings));
                 match reply {
                     Ok(answer) => {
                         let message = answer::encode(method, &header, answer);
@@ -422,13 +432,12 @@ impl Connection {
             StreamKind::Grpc(method, role) => {
                 let had_machine = matches!(role, CallRole::Machine(_));
                 *role = CallRole::Ended;
-                let (ns, settings) = (self.now.since(stream.started), &self.ctx.settings);
+                let ns = self.now.since(stream.started);
                 // Other unary calls are reported when the node answers.
                 if had_machine
                     && METHODS[*method].flow == Flow::Unary
-                    && ns > settings.warn_unary_ns
+                    && let Some(call) = self.ctx.slow_call(self.now, *method, ns)
                 {
-                    let call = SlowCall::plain(*method, ns, settings);
                     self.ctx.port.took_long(self.id, &call);
                 }
             }
@@ -568,11 +577,14 @@ impl Connection {
     /// Ends what took too long.
     pub(super) fn keep_house(&mut self) {
         let now = self.now;
-        let late = |(number, call): (u32, NodeCall)| (call.deadline <= now).then_some(number);
-        let late: Vec<u32> = self.calls.iter().filter_map(late).collect();
-        for number in late {
-            self.ctx.port.gone(self.call_id(number));
-            self.reply(number, Err(Reject::Timeout));
+        let late: Vec<_> = self.calls.iter().filter(|(_, call)| call.deadline <= now).collect();
+        for (number, call) in late {
+            if call.is_refused {
+                self.reply(number, Err(Reject::TooManyRequests));
+            } else {
+                self.ctx.port.gone(self.call_id(number));
+                self.reply(number, Err(Reject::Timeout));
+            }
         }
         self.has_timed_calls = self.calls.iter().any(|(_, call)| call.deadline != Tick(u64::MAX));
         self.end_unread();

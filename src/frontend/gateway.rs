@@ -284,8 +284,8 @@ mod tests {
     use crate::frontend::methods::Serve;
 
     #[test]
-    fn every_method_but_streamed_ranges_and_health_has_a_path() {
-        for method in &METHODS {
+    fn every_method_of_etcd_but_streamed_ranges_and_health_has_a_path() {
+        for method in METHODS.iter().filter(|method| !method.service.starts_with("ringbolt.")) {
             let mut routes = ROUTES.iter();
             let has_route =
                 routes.any(|(_, service, name)| (*service, *name) == (method.service, method.name));

@@ -140,6 +140,12 @@ pub struct Meters {
     pub ranges: [Histogram<20>; 2],
     /// Ranges that took longer than `--warning-apply-duration`.
     pub slow_ranges: Counter,
+    /// Lines about slow calls that the log has left out.
+    pub dropped_lines: Counter,
+    /// Writes that were refused before the fair queues, by class.
+    pub refused_writes: [Counter; 3],
+    /// Times that the core has moved to another processor.
+    pub core_moves: Counter,
     /// Bytes of gRPC messages received: `etcd_network_client_grpc_received_bytes_total`.
     pub received_bytes: Counter,
     /// Bytes of gRPC messages sent: `etcd_network_client_grpc_sent_bytes_total`.
@@ -161,6 +167,9 @@ impl Default for Meters {
             clients: ClientVersions::default(),
             ranges: [Histogram::new(100_000), Histogram::new(100_000)],
             slow_ranges: Counter::default(),
+            dropped_lines: Counter::default(),
+            refused_writes: Default::default(),
+            core_moves: Counter::default(),
             received_bytes: Counter::default(),
             sent_bytes: Counter::default(),
             connections_opened: Counter::default(),

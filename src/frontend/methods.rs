@@ -7,7 +7,7 @@ use super::settings::FrontendSettings;
 use super::status::{Code, Status};
 use super::{
     auth, cluster, concurrency, health, kv, lease, machine::CallMachine, maintenance, range_stream,
-    snapshot, watch,
+    snapshot, storage, watch,
 };
 use crate::wire::call::Request;
 
@@ -85,7 +85,7 @@ pub const DEFRAGMENT: usize = 16;
 pub const SNAPSHOT: usize = 18;
 
 /// All methods. What is called most stands first.
-pub static METHODS: [Method; 52] = [
+pub static METHODS: [Method; 54] = [
     method!("etcdserverpb.KV", "Range", Unary, Serve::Unary(kv::range)),
     method!("etcdserverpb.KV", "Txn", Unary, Serve::Unary(kv::txn)),
     method!("etcdserverpb.KV", "Put", Unary, Serve::Unary(kv::put)),
@@ -183,6 +183,8 @@ pub static METHODS: [Method; 52] = [
         Serve::Machine(|| { Box::new(health::Health::watch()) })
     ),
     method!("grpc.health.v1.Health", "List", Unary, Serve::Absent),
+    method!("ringbolt.Storage", "Format", Unary, Serve::Unary(storage::format)),
+    method!("ringbolt.Storage", "Upgrade", Unary, Serve::Unary(storage::upgrade)),
 ];
 
 /// The method of a path.

@@ -12,8 +12,9 @@ use std::sync::Arc;
 
 use super::encoding::Compressor;
 use super::meters::Meters;
+use super::overflow::Majority;
 use super::settings::FrontendSettings;
-use super::slow::SlowCall;
+use super::slow::{LogSampler, SlowCall};
 use super::wakes::Wakes;
 use crate::base::shared::Shared;
 use crate::base::{CoreId, Tick, limits};
@@ -126,6 +127,9 @@ pub struct FrontendContext {
     request_bytes: Cell<usize>,
     /// Compresses answers.
     pub(super) compressor: RefCell<Compressor>,
+    /// Of slow calls, and of slow reads.
+    samplers: RefCell<[LogSampler; 2]>,
+    pub(super) flood: Majority,
 }
 
 impl std::fmt::Debug for FrontendContext {
@@ -152,7 +156,20 @@ impl FrontendContext {
             unsent_bytes: Cell::new(0),
             request_bytes: Cell::new(0),
             compressor: RefCell::default(),
+            samplers: RefCell::default(),
+            flood: Majority::default(),
         }
+    }
+
+    /// A call that has taken so long, if the log is to show it.
+    pub(super) fn slow_call(&self, now: Tick, method: usize, took_ns: u64) -> Option<SlowCall> {
+        let mut call = SlowCall::plain(method, took_ns, &self.settings);
+        let lines = [&mut call.is_slow_call, &mut call.is_slow_read].into_iter().enumerate();
+        for (message, is_logged) in lines.filter(|(_, is_slow)| **is_slow) {
+            *is_logged = self.samplers.borrow_mut()[message].takes(now);
+            self.meters.dropped_lines.add(u64::from(!*is_logged));
+        }
+        (call.is_slow_call || call.is_slow_read).then_some(call)
     }
 
     /// Puts a delivery into its connection's inbox, or drops it if that is gone. Takes effect

@@ -1,5 +1,6 @@
 //! What a member is and allows, as its connections see it.
 
+use crate::base::kube_key::KUBERNETES_PREFIX;
 use crate::base::limits;
 
 /// Interval below which a client's ping is a strike.
@@ -42,6 +43,8 @@ pub struct FrontendSettings {
     pub warn_apply_ns: u64,
     /// A unary call that takes longer is logged.
     pub warn_unary_ns: u64,
+    /// --kubernetes-prefix.
+    pub kubernetes_prefix: String,
 }
 
 impl Default for FrontendSettings {
@@ -60,6 +63,7 @@ impl Default for FrontendSettings {
             election_timeout_ms: 1_000,
             warn_apply_ns: 100_000_000,
             warn_unary_ns: 300_000_000,
+            kubernetes_prefix: KUBERNETES_PREFIX.to_owned(),
         }
     }
 }

@@ -8,6 +8,7 @@ use prost::Message as _;
 use super::message::PREFIX_BYTES;
 use super::methods::{METHODS, RANGE, Serve};
 use super::settings::FrontendSettings;
+use crate::base::Tick;
 use crate::wire::call::{Answer, Reply, Request};
 use crate::wire::etcdserverpb as pb;
 use pb::compare::TargetUnion;
@@ -18,6 +19,7 @@ use pb::request_op::Request as Op;
 const KEPT_BYTES_MAX: usize = 4 << 10;
 /// Longest text of a request in the log.
 const CONTENT_BYTES_MAX: usize = 1 << 10;
+const SAMPLED_LINES: u64 = 100;
 
 /// A slow call. Counts and sizes are -1 where etcd logs -1.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +42,24 @@ pub struct SlowCall {
     pub response_bytes: i64,
     /// The request without its values.
     pub content: String,
+}
+
+/// Thins out one message of the log: under overload every call is slow.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct LogSampler {
+    second_ends: Tick,
+    lines: u64,
+}
+
+impl LogSampler {
+    /// Whether the next line is written: the first hundred of a second, then every hundredth.
+    pub(super) fn takes(&mut self, now: Tick) -> bool {
+        if now >= self.second_ends {
+            *self = LogSampler { second_ends: now.plus_ms(1_000), lines: 0 };
+        }
+        self.lines += 1;
+        self.lines <= SAMPLED_LINES || self.lines.is_multiple_of(SAMPLED_LINES)
+    }
 }
 
 /// The part of a request that is kept until the answer.
@@ -92,20 +112,13 @@ impl RequestSummary {
 }
 
 impl SlowCall {
-    /// Whether a call exceeds the limits for calls and for reads.
-    pub(super) fn judge(method: usize, took_ns: u64, settings: &FrontendSettings) -> (bool, bool) {
-        let is_slow_read = method == RANGE && took_ns > settings.warn_apply_ns;
-        (took_ns > settings.warn_unary_ns, is_slow_read)
-    }
-
     /// A call without its content.
     pub(super) fn plain(method: usize, took_ns: u64, settings: &FrontendSettings) -> SlowCall {
-        let (is_slow_call, is_slow_read) = SlowCall::judge(method, took_ns, settings);
         SlowCall {
             path: METHODS[method].path,
             took_ns,
-            is_slow_call,
-            is_slow_read,
+            is_slow_call: took_ns > settings.warn_unary_ns,
+            is_slow_read: method == RANGE && took_ns > settings.warn_apply_ns,
             request_count: -1,
             request_bytes: -1,
             response_count: -1,
@@ -114,15 +127,15 @@ impl SlowCall {
         }
     }
 
-    /// A call with its content. The size of the answer follows with [`SlowCall::answered`].
-    pub(super) fn new(
+    /// The call with its content. The size of the answer follows with [`SlowCall::answered`].
+    pub(super) fn with_content(
+        self,
         method: usize,
-        took_ns: u64,
         asked: RequestSummary,
         reply: &Reply,
         settings: &FrontendSettings,
     ) -> SlowCall {
-        let mut call = SlowCall::plain(method, took_ns, settings);
+        let mut call = self;
         let Some(summary) = asked.summary(method, settings) else { return call };
         let (count, has_failed) = match reply {
             Ok(Answer::Range(answer)) => (answer.count, false),
@@ -321,9 +334,20 @@ mod tests {
     fn slow(path: &str, request: &Request, message: Vec<u8>, reply: &Reply) -> SlowCall {
         let asked = RequestSummary::keep(message.into(), request);
         let method = find(path).expect(path);
-        let mut call = SlowCall::new(method, 5, asked, reply, &FrontendSettings::default());
+        let settings = FrontendSettings::default();
+        let mut call =
+            SlowCall::plain(method, 5, &settings).with_content(method, asked, reply, &settings);
         call.answered(PREFIX_BYTES + 9);
         call
+    }
+
+    #[test]
+    fn each_second_logs_a_hundred_lines_and_then_every_hundredth() {
+        let mut sampler = LogSampler::default();
+        for second in 0..3 {
+            let now = Tick(0).plus_ms(1_000 * second);
+            assert_eq!((0..1_000).filter(|_| sampler.takes(now)).count(), 109);
+        }
     }
 
     #[test]

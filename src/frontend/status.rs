@@ -218,6 +218,11 @@ fn own_refusal(reject: Reject) -> Option<(Code, &'static str)> {
 fn member_refusal(reject: Reject) -> Option<(Code, &'static str)> {
     use Code as C;
     Some(match reject {
+        Reject::UpgradeUnready => (
+            C::FailedPrecondition,
+            "not all members run and read the newest storage format: start or upgrade the members \
+             that `ringbolt ctl storage status` names",
+        ),
         Reject::LearnerNotReady => (
             C::FailedPrecondition,
             "etcdserver: can only promote a learner member which is in sync with leader",

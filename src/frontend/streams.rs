@@ -1,7 +1,7 @@
 //! The streams and calls of one connection, as data.
 
 use std::collections::{HashMap, VecDeque};
-use std::hash::{BuildHasherDefault, Hasher};
+use std::hash::BuildHasherDefault;
 use std::sync::Arc;
 use std::task::Waker;
 
@@ -22,6 +22,7 @@ use super::wakes::{SlotWake, Wakes};
 use crate::base::Tick;
 use crate::base::answers::{AnswerBudget, Reservation};
 use crate::base::limits::{ANSWER_IDLE_MS, SNAPSHOT_IDLE_MS, STREAM_QUEUE_MESSAGES_MAX};
+use crate::base::number_hasher::NumberHasher;
 use crate::wire::auth::Credentials;
 use crate::wire::call::Request;
 use crate::wire::etcdserverpb::RangeRequest;
@@ -301,27 +302,9 @@ pub(super) struct NodeCall {
     pub(super) sub: SubcallId,
     /// It counts among the admitted writes.
     pub(super) is_admitted: bool,
+    /// It is refused, and its client is told at the next housekeeping.
+    pub(super) is_refused: bool,
     pub(super) deadline: Tick,
-}
-
-/// Numbers are given out in sequence, so a multiplication spreads them well enough.
-#[derive(Default)]
-pub(super) struct NumberHasher(u64);
-
-impl Hasher for NumberHasher {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-
-    fn write(&mut self, bytes: &[u8]) {
-        for byte in bytes {
-            self.write_u32(u32::from(*byte));
-        }
-    }
-
-    fn write_u32(&mut self, number: u32) {
-        self.0 = (self.0 ^ u64::from(number)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-    }
 }
 
 /// All requests of a connection at the node.
@@ -371,6 +354,10 @@ impl Calls {
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (u32, NodeCall)> {
         self.calls.iter().map(|(number, call)| (*number, *call))
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.calls.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -17,7 +17,7 @@ use crate::base::{LeaseId, RaftIndex, ShardId};
 use crate::shard::disk::{DiskFault, NO_START, REMEDY};
 use crate::shard::pages::{
     self, Codec, Extent, FileId, FileIdentity, HEAD_BYTES, PageFileRefusal, PageMedium, PageOwner,
-    PageRef, Pages, Roots, SUPERBLOCK_UNITS, Superblock,
+    PageRef, Pages, SUPERBLOCK_UNITS, Superblock,
 };
 use crate::shard::store::meta::{self, MetaEntry};
 use crate::shard::tree::{self, ReadStop, Root, TreeKind, TreeReader};
@@ -81,7 +81,7 @@ impl Covered {
     #[must_use]
     pub fn has(self, index: RaftIndex, effect: &Effect) -> bool {
         let known_to = match effect {
-            Effect::Record(_) | Effect::Compact { .. } => self.own,
+            Effect::Record(_) | Effect::Compact { .. } | Effect::Upgrade(_) => self.own,
             Effect::Grant { .. }
             | Effect::Revoke { .. }
             | Effect::Alarm { .. }
@@ -383,8 +383,7 @@ pub(super) fn start_of(
 
 /// Whether all roots are such.
 fn check_roots(file: FileId, superblock: &Superblock) -> Result<(), Refused> {
-    let Roots { current, undo, leased, meta } = superblock.state.roots;
-    for root in [current, undo, leased, meta].iter().flatten() {
+    for root in superblock.state.roots.all().iter().flatten() {
         let damaged = |what: Malformed| Refused::Damaged { file, what: what.0.to_owned() };
         Root::from_stored(root).map_err(damaged)?;
     }

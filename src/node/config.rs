@@ -1,5 +1,6 @@
 //! The settings of a member, as its cores see them.
 
+use crate::base::format::StorageFormat;
 use crate::base::members::Members;
 use crate::config::Membership;
 use crate::shard::store;
@@ -53,6 +54,14 @@ pub struct NodeConfig {
     pub scrub: store::ScrubSettings,
     /// Sizes of pages.
     pub page_sizes: crate::shard::PageSizes,
+    /// The storage format of a cluster that this member founds.
+    pub initial_format: StorageFormat,
+    /// What the keys of Kubernetes begin with.
+    pub kubernetes_prefix: String,
+    /// Bytes of the writes that are in flight at a time, of all shards; 0: no limit.
+    pub write_window_bytes: u64,
+    /// Writes that wait in the fair queues, of all shards.
+    pub writes_waiting_max: usize,
     /// Seed of everything that is chosen at random.
     pub seed: u64,
 }

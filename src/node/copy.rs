@@ -13,7 +13,7 @@ use super::marks::StoreCopy;
 use crate::base::limits::SHARDS_MAX;
 use crate::base::{RaftIndex, ShardId};
 use crate::shard::pages::{
-    Codec, Extent, FileIdentity, PageOwner, PageRef, Roots, SUPERBLOCK_UNITS, Superblock,
+    Codec, Extent, FileIdentity, PageOwner, PageRef, SUPERBLOCK_UNITS, Superblock,
 };
 use crate::shard::tree::{self, Root};
 use crate::wire::peer::Store;
@@ -221,9 +221,9 @@ struct TreeWalk {
 impl TreeWalk {
     fn from_roots(superblock: &Superblock) -> Result<TreeWalk, CopyError> {
         let FileIdentity { data_dir, shard, .. } = superblock.identity;
-        let Roots { current, undo, leased, meta } = superblock.state.roots;
+
         let mut below = Vec::new();
-        for root in [current, undo, leased, meta].iter().flatten() {
+        for root in superblock.state.roots.all().iter().flatten() {
             let root = Root::from_stored(root).map_err(|what| damaged(shard, what.0))?;
             below.push((root.page, root.height));
         }

@@ -1,6 +1,7 @@
 //! Every message that crosses cores. Mail between two cores arrives in the order it was sent.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 
@@ -87,6 +88,8 @@ pub struct ReadAsk {
     pub at: Revision,
     /// What to read.
     pub what: ReadWhat,
+    /// Set when its client has left. The shard then answers that it has no room.
+    pub is_gone: Option<Arc<AtomicBool>>,
 }
 
 /// The kinds of reads that shards carry out.

@@ -36,6 +36,8 @@ pub struct MemberMetrics {
     pub stalled_leads: Counter,
     /// Bytes of log that only other members need.
     pub held_log_bytes: Gauge,
+    /// The number of the storage format.
+    pub storage_format: Gauge,
     /// Entries that were read from the log's files for other members.
     pub entries_from_files: Counter,
     /// Learners that this leader has promoted.
@@ -59,6 +61,7 @@ impl Default for MemberMetrics {
             is_disk_full: Gauge::default(),
             stalled_leads: Counter::default(),
             held_log_bytes: Gauge::default(),
+            storage_format: Gauge::default(),
             entries_from_files: Counter::default(),
             promotions: Counter::default(),
             refused_promotions: Default::default(),
@@ -138,7 +141,7 @@ impl Applied {
                 Effect::Record(record) if answers.is_none() && record.sub.0 == 0 => {
                     counts[usize::from(record.is_tombstone())] += 1;
                 }
-                Effect::Record(_) | Effect::Access(_) | Effect::Member(_) => {}
+                Effect::Record(_) | Effect::Access(_) | Effect::Member(_) | Effect::Upgrade(_) => {}
                 Effect::Compact { .. } => counts[3] += 1,
                 Effect::Grant { .. } => counts[4] += 1,
                 Effect::Revoke { .. } => counts[5] += 1,

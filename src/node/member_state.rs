@@ -9,6 +9,7 @@ use super::{Boot, NodeConfig, Outbox, Roster, StepContext, StoreState};
 use crate::base::access::Directory;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::effect::{AlarmKind, Effect};
+use crate::base::format::StorageFormat;
 use crate::base::members::{MemberChange, Members};
 use crate::base::{LeaseId, RaftIndex, Revision, Term, Tick};
 use crate::lease::{LeaseMetrics, LeaseTable};
@@ -51,6 +52,13 @@ pub(super) struct MemberState {
     /// The last entry that `members` covers. `None`: a member without a store knows only addresses.
     members_as_of: Option<RaftIndex>,
     pub(super) compact: Revision,
+    pub(super) format: StorageFormat,
+    /// Other members whose release reads the newest storage format.
+    pub(super) upgradable: BTreeSet<u64>,
+    /// The first entry of the log is of a term of this process, so the cluster is new.
+    pub(super) has_founded: bool,
+    /// A member of an earlier release has greeted this process. It has to be able to come back.
+    pub(super) has_met_older: bool,
     pub(super) metrics: Arc<MemberMetrics>,
     pub(super) lease_metrics: Arc<LeaseMetrics>,
     /// What the checkpoint of the start covers.
@@ -104,9 +112,17 @@ impl MemberState {
         let mut leases = LeaseTable::new(Arc::clone(&lease_metrics));
         boot.leases().for_each(|(id, ttl_s)| leases.grant(id, ttl_s, now));
         let alarms = first.alarms().collect();
+        let metrics = Arc::new(MemberMetrics::starting_with(&alarms));
+        let formats = boot.starts.iter().map(|start| start.superblock.state.roots.format());
+        let format = formats.max().unwrap_or_default();
+        metrics.storage_format.set(format as i64);
         MemberState {
             leases,
-            metrics: Arc::new(MemberMetrics::starting_with(&alarms)),
+            metrics,
+            format,
+            upgradable: BTreeSet::new(),
+            has_founded: false,
+            has_met_older: false,
             alarms,
             directory: Arc::new(first.directory()),
             has_new_access: true,
@@ -133,6 +149,10 @@ impl MemberState {
         match effect {
             Effect::Record(_) => {}
             Effect::Compact { at } => self.compact = self.compact.max(*at),
+            Effect::Upgrade(format) => {
+                self.format = self.format.max(*format);
+                self.metrics.storage_format.set(self.format as i64);
+            }
             Effect::Member(_) if self.members_as_of.is_none_or(|as_of| index <= as_of) => {
                 return false;
             }
@@ -193,6 +213,13 @@ impl MemberState {
     /// Whether a member is this one, or connected to it.
     pub(super) fn reaches(&self, member: u64) -> bool {
         member == self.own || self.connected.contains_key(&member)
+    }
+
+    /// The members that are not connected, or whose release does not read the newest format.
+    pub(super) fn unready_for_upgrade(&self) -> impl Iterator<Item = u64> {
+        let is_ready =
+            |id: &u64| *id == self.own || self.reaches(*id) && self.upgradable.contains(id);
+        self.members.iter().map(|(id, _)| id).filter(move |id| !is_ready(id))
     }
 
     /// Gives all cores the users and roles, if they have changed.

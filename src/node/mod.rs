@@ -68,7 +68,7 @@ pub use mail::{Mail, Origin, Saved, SharedToken, Submission, ToCore, ToOrderer, 
 pub use marks::{Damage, Loss, Mark, Marks, Roster, StoreCopy};
 pub use member_metrics::{Applied, MemberMetrics};
 pub use members::described;
-pub use node_metrics::NodeMetrics;
+pub use node_metrics::{ClassMetrics, NodeMetrics};
 pub use notice::{HashCheck, Notice, Obstacle};
 pub use peer_message::{FollowerReport, Greeting, Introduction, LeaderReport, PeerMessage};
 pub use replica::{BootError, Replica};
@@ -299,7 +299,10 @@ impl Core {
     fn input(&mut self, input: Input, out: &mut Outbox) {
         match input {
             Input::Call(call, caller, request) => self.call(call, caller, request, out),
-            Input::Gone(call) => self.hub.on_gone(call),
+            Input::Gone(call) => {
+                self.reader.cancel(call);
+                self.hub.on_gone(call);
+            }
             Input::Drained(call, bytes) => self.hub.on_drained(call, bytes),
             Input::Mail(_, mail) => self.mail(mail, out),
             Input::PageRead(shard, token, result) => {
@@ -384,9 +387,10 @@ impl Core {
             | Request::LeaseGrant(_)
             | Request::LeaseRevoke(_)
             | Request::LeaseTimeToLive { .. }
+            | Request::UpgradeFormat
             | Request::Alarm(_) => self.submit(Submission::Coordinate(origin, request), out),
             Request::ChangeMembers(request) => self.change_members(origin, request, out),
-            Request::LeaseLeases | Request::Status | Request::MoveLeader(_) => {
+            Request::LeaseLeases | Request::Status | Request::Format | Request::MoveLeader(_) => {
                 self.ctx.send_orderer(ToOrderer::Ask(origin, request), out);
             }
             Request::Auth(_) => unreachable!("it is answered where callers are let in"),

@@ -2,6 +2,17 @@
 
 use crate::base::metrics::{Counter, Gauge, Histogram};
 
+/// The writes of one class in the fair queues.
+#[derive(Debug)]
+pub struct ClassMetrics {
+    /// Those that wait.
+    pub waiting: Gauge,
+    /// Those that were refused.
+    pub refused: Counter,
+    /// How long those have waited that did.
+    pub waits: Histogram<14>,
+}
+
 /// What one core's shards and reads count.
 #[derive(Debug)]
 pub struct NodeMetrics {
@@ -27,6 +38,10 @@ pub struct NodeMetrics {
     pub reads: Gauge,
     /// Versions forgotten after compactions.
     pub forgotten: Counter,
+    /// Shards that convert their pages to the storage format.
+    pub converting: Gauge,
+    /// By class.
+    pub classes: [ClassMetrics; 3],
     /// Time that Hash took, by the ticks of its first and last step.
     pub hashes: Histogram<15>,
     /// The same of HashKV.
@@ -49,6 +64,12 @@ impl Default for NodeMetrics {
             unconfirmed_reads: Counter::default(),
             reads: Gauge::default(),
             forgotten: Counter::default(),
+            converting: Gauge::default(),
+            classes: std::array::from_fn(|_| ClassMetrics {
+                waiting: Gauge::default(),
+                refused: Counter::default(),
+                waits: Histogram::new(1_000_000),
+            }),
             hashes: Histogram::new(10_000_000),
             kv_hashes: Histogram::new(10_000_000),
             snapshots: Histogram::new(10_000_000),

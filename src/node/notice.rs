@@ -1,6 +1,7 @@
 //! Events that an operator wants to read in the log.
 
-use crate::base::{RaftIndex, Revision, Term};
+use crate::base::format::StorageFormat;
+use crate::base::{RaftIndex, Revision, ShardId, Term};
 
 /// One event. The runtime puts it into words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +32,10 @@ pub enum Notice {
     EntryUnreadable(RaftIndex),
     /// A leader has admitted it.
     Admitted(u64),
+    /// The cluster has this storage format from now on.
+    Upgraded(StorageFormat),
+    /// A shard begins to convert its pages to that format, or has ended.
+    Converting(ShardId, bool),
 }
 
 /// Why a leader makes no progress.

@@ -98,6 +98,7 @@ impl OfflineShard {
             Effect::Compact { at } => self.store.compact(*at),
             Effect::Access(change) => self.store.access(change),
             Effect::Member(change) => self.store.member(change),
+            Effect::Upgrade(format) => self.store.upgrade(*format),
             Effect::Alarm { member, kind, raised } => self.store.alarm(*member, *kind, *raised),
         }
     }

@@ -16,6 +16,7 @@ use super::member_state::SnapshotMeta;
 use super::members::described;
 use super::offline::Memory;
 use super::reshard::{ReplayedShard, log_end};
+use super::snapshot::changes_since;
 use super::{Boot, Contents, Ownership};
 use crate::base::Revision;
 use crate::base::batch::Batch;
@@ -69,7 +70,7 @@ pub fn read_snapshot(
             }
             Effect::Access(change) => directory.apply(change),
             Effect::Member(change) => members.apply(change),
-            Effect::Record(_) | Effect::Compact { .. } => {}
+            Effect::Record(_) | Effect::Compact { .. } | Effect::Upgrade(_) => {}
         }
     }
     let mut compact = Revision(-1);
@@ -106,6 +107,8 @@ fn read_shard(
         has_live = step != CursorStep::Ended;
         sink(&std::mem::take(&mut records))?;
     }
+    // A watch from the compact revision sees the deletions of that revision.
+    after = after.before().max(Revision(0));
     while after < revision {
         let mut history = HistoryCursor::new(KeyRange::all(), after, revision, SLICE.bytes);
         let window = loop {
@@ -113,8 +116,8 @@ fn read_shard(
                 break window;
             }
         };
-        sink(&window.changes.into_iter().map(|change| change.record).collect::<Vec<_>>())?;
         after = window.reached;
+        sink(&changes_since(window, compact))?;
     }
     Ok(compact)
 }

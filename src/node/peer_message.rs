@@ -2,6 +2,7 @@
 
 use super::copy::CopyOrder;
 use super::mail::{SharedToken, Submission};
+use crate::base::format::StorageFormat;
 use crate::base::kv_hashes::KvHash;
 use crate::base::secret::Secret;
 use crate::base::{RaftIndex, Revision, Term};
@@ -82,6 +83,8 @@ pub struct Introduction {
     pub has_leader: bool,
     /// Its cluster's history ID; 0: not known.
     pub history: u64,
+    /// Its cluster's storage format.
+    pub format: StorageFormat,
     /// It serves a store that has never had a second member.
     pub is_lone_founder: bool,
     /// Its list of members may be out of date, so a member that it does not know may lead.
@@ -121,4 +124,6 @@ pub struct Greeting {
     pub history: u64,
     /// Whether its log says that this member has run.
     pub knows_receiver: bool,
+    /// Whether its release reads the newest storage format of this one.
+    pub is_upgradable: bool,
 }

@@ -2,6 +2,8 @@
 //! shares, and held against compaction until it ends.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::access::cover_keys;
 use super::mail::{
@@ -23,7 +25,7 @@ use crate::shard::mvcc::range::{self, RangeGather};
 use crate::shard::mvcc::remaining::Remaining;
 use crate::shard::mvcc::run::{Content, ShardAsk, ShardRun};
 use crate::shard::mvcc::source::AsOf;
-use crate::wire::call::{Answer, Reply, Request};
+use crate::wire::call::{Answer, CallId, Reply, Request};
 use crate::wire::etcdserverpb::request_op::Request as Op;
 use crate::wire::etcdserverpb::{RangeRequest, TxnRequest};
 
@@ -81,12 +83,19 @@ pub(super) struct Reader {
     summing: Vec<u64>,
     /// What is left of lists that are read page by page.
     remaining: Remaining,
+    /// For each list and transaction: whether its client has left.
+    gone: BTreeMap<CallId, Arc<AtomicBool>>,
 }
 
 impl Reader {
     /// Reads, revisions that they hold, and compactions that wait for these.
     pub(super) fn under_way(&self) -> usize {
-        self.readings.len() + self.holds.len() + self.releases.len()
+        self.readings.len() + self.holds.len() + self.releases.len() + self.gone.len()
+    }
+
+    /// The client of a call has left, so the shards stop reading for it.
+    pub(super) fn cancel(&self, call: CallId) {
+        self.gone.get(&call).inspect(|is_gone| is_gone.store(true, Ordering::Relaxed));
     }
 
     /// Reads a range.
@@ -105,6 +114,9 @@ impl Reader {
         };
         let router = ctx.topology.router();
         let shards = router.shards_of(&eval::request_range(&request));
+        if !request.range_end.is_empty() {
+            self.gone.insert(origin.call, Arc::default());
+        }
         let known = self.remaining.of(at, &request);
         let gather = RangeGather::new(request, AsOf::At(at), usize::from(router.shards()));
         let gather = gather.knowing(known).in_pieces_of(LIST_PIECE_KEYS);
@@ -129,6 +141,7 @@ impl Reader {
         let (at, position) = ctx.shared.committed();
         let compact = ctx.shared.compact_revision();
         let held = oldest_read(&txn, compact).unwrap_or(at).min(at);
+        self.gone.insert(origin.call, Arc::default());
         let kind = ReadKind::Txn(txn, ReadSet::new());
         let begun = ctx.now;
         let reading = OpenRead { origin, kind, at, position, compact, held, awaited: 0, begun };
@@ -313,7 +326,9 @@ impl Reader {
         let id = ReadId { core: ctx.core, number };
         for (shard, what) in asks {
             reading.awaited += 1;
-            let ask = ReadAsk { id, position: reading.position, at: reading.at, what };
+            let is_own = reading.origin.core == ctx.core;
+            let is_gone = self.gone.get(&reading.origin.call).filter(|_| is_own).cloned();
+            let ask = ReadAsk { id, position: reading.position, at: reading.at, what, is_gone };
             ctx.send_shard(shard, ToShard::Read(ask), out);
         }
     }
@@ -400,6 +415,9 @@ impl Reader {
     }
 
     fn let_go(&mut self, ctx: &mut StepContext, reading: &OpenRead, out: &mut Outbox) {
+        if reading.origin.core == ctx.core {
+            self.gone.remove(&reading.origin.call);
+        }
         self.release(ctx, reading.held, out);
     }
 

@@ -22,6 +22,7 @@ use super::members::described;
 use super::reader::Reader;
 use super::replica::Replica;
 use super::{Contents, Outbox, SaveAction, SaveOp, StepContext};
+use crate::base::change::HistoryWindow;
 use crate::base::limits::SNAPSHOT_IDLE_MS;
 use crate::base::record::Record;
 use crate::base::reject::Reject;
@@ -101,15 +102,16 @@ impl Gathering {
             ReadShare::Live(records, is_ended) => {
                 self.next = match records.last() {
                     Some(last) if !is_ended => SnapshotStep::Live(Some(last.key_bytes())),
-                    _ => SnapshotStep::History(self.compact),
+                    _ => SnapshotStep::History(self.compact.before()),
                 };
                 self.ready = records;
                 false
             }
             ReadShare::History(window) => {
-                self.ready = window.changes.into_iter().map(|change| change.record).collect();
-                self.next = SnapshotStep::History(window.reached);
-                window.reached >= self.at
+                let reached = window.reached;
+                self.ready = changes_since(window, self.compact);
+                self.next = SnapshotStep::History(reached);
+                reached >= self.at
             }
             other => unreachable!("a snapshot was answered with {other:?}"),
         };
@@ -118,6 +120,13 @@ impl Gathering {
             self.next = Gathering::first(self.compact);
         }
     }
+}
+
+/// What a snapshot takes of a window of history. Of the compact revision these are the deletions,
+/// which a watch from there sees. Its other changes are among the live keys.
+pub(super) fn changes_since(window: HistoryWindow, compact: Revision) -> Vec<Arc<Record>> {
+    let records = window.changes.into_iter().map(|change| change.record);
+    records.filter(|record| record.revision > compact || record.is_tombstone()).collect()
 }
 
 impl SnapshotBuilder {
@@ -303,7 +312,7 @@ impl Saving {
             };
             let (at, position) = (gathering.at, gathering.position);
             let id = ReadId { core: ctx.core, number };
-            let ask = ReadAsk { id, position, at, what };
+            let ask = ReadAsk { id, position, at, what, is_gone: None };
             ctx.send_shard(*shard, ToShard::Read(ask), out);
         } else if !self.is_worked_on {
             let Gathering { contents, held, .. } =

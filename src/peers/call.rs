@@ -51,6 +51,7 @@ fn asked_by(request: Request) -> Asked {
         Request::LeaseLeases => Asked::LeaseLeases(true),
         Request::Alarm(request) => Asked::Alarm(request),
         Request::ChangeMembers(request) => Asked::Members(encode_members(request)),
+        Request::UpgradeFormat => Asked::UpgradeFormat(true),
         other => unreachable!("each member answers {other:?} by itself"),
     }
 }
@@ -73,6 +74,7 @@ pub(super) fn decode(call: pb::Call) -> Result<(u32, Submission), Malformed> {
         }
         Asked::LeaseLeases(_) => Request::LeaseLeases,
         Asked::Alarm(request) => Request::Alarm(request),
+        Asked::UpgradeFormat(_) => Request::UpgradeFormat,
         Asked::Members(request) => Request::ChangeMembers(decode_members(request)?),
         Asked::Auth(request) => {
             let (caller, request) = decode_auth(request)?;

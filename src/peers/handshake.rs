@@ -8,10 +8,12 @@
 //! | was restored from another snapshot, or has another history ID | refused |
 //! | says that this member was removed | this member stops |
 //! | was removed | refused, and told so |
+//! | has a release that does not read the storage format | refused |
 //! | is not in this member's log | accepted only while that log may be out of date |
 
 use super::Hello;
 use super::hello::VERSIONS;
+use crate::base::format::StorageFormat;
 use crate::base::members::{Members, histories_differ};
 use crate::config::Url;
 use crate::node::{Greeting, Introduction, Rejoin, Stop, described};
@@ -50,6 +52,7 @@ impl Handshake<'_> {
         Hello {
             to,
             version: VERSIONS.1.into(),
+            newest_format: StorageFormat::NEWEST as u32,
             has_entries,
             has_leader,
             history,
@@ -109,6 +112,13 @@ impl Handshake<'_> {
             Ok(()) if theirs.removed => Verdict::Stop(Stop::Removed),
             Ok(()) if !theirs.refusal.is_empty() => Verdict::Refuse(theirs.refusal.clone()),
             Ok(()) if self.members.is_removed(from) => Verdict::Dismiss,
+            Ok(()) if theirs.newest_format.max(1) < self.own.format as u32 => {
+                Verdict::Refuse(format!(
+                    "the cluster has storage format {}, which the release of member {from:x} does \
+                     not read: upgrade that member",
+                    self.own.format as u32
+                ))
+            }
             Ok(()) => Verdict::Accept,
         }
     }
@@ -150,6 +160,7 @@ pub fn greeting(hello: &Hello) -> Greeting {
         has_reports: hello.version >= 2,
         history: hello.history,
         knows_receiver: hello.knows_receiver,
+        is_upgradable: hello.newest_format >= StorageFormat::NEWEST as u32,
     }
 }
 
@@ -220,6 +231,7 @@ mod tests {
         has_entries: true,
         has_leader: true,
         history: 5,
+        format: StorageFormat::Inline,
         is_lone_founder: false,
         takes_strangers: false,
     };
@@ -267,6 +279,13 @@ mod tests {
         assert!(is_refused(&judged(lone, &caller(4)), "knows no member"));
         assert!(is_refused(&judged(lone, &Hello { cluster: 8, ..led.clone() }), "ID mismatch"));
         assert!(is_refused(&judged(lone, &Hello { to: 7, ..led }), "expected member 7"));
+    }
+
+    #[test]
+    fn an_upgraded_cluster_refuses_a_release_that_does_not_read_its_format() {
+        let upgraded = Introduction { format: StorageFormat::Separated, ..RUNNING };
+        assert!(is_refused(&judged(upgraded, &caller(2)), "upgrade that member"));
+        assert_eq!(judged(upgraded, &Hello { newest_format: 2, ..caller(2) }), Verdict::Accept);
     }
 
     #[test]

@@ -8,11 +8,14 @@ use crate::base::limits::{CURRENT_LEAF_UNITS, PAGE_LOOSE_MS, PAGE_PUNCH_UNITS_MI
 
 /// Leaves of `undo`: what was replaced is alike, so the longer a page the smaller.
 const UNDO_LEAF_UNITS: usize = 64;
-/// Leaves of `leased` and `meta`.
+/// Leaves of `values`, `leased` and `meta`. A read of one value expands its whole leaf.
 const LEAF_UNITS: usize = 16;
 const BRANCH_UNITS: usize = 8;
 const PATCHED_UNITS_MIN: u32 = 3;
 const PAGE_MOVE_UNITS: u32 = 4_096;
+/// Above events and node leases, which gain more from their deltas, and below pods.
+const SEPARATED_BYTES_MIN: usize = 2 << 10;
+const SWEEP_BYTES: usize = 64 << 20;
 
 /// Sizes of a shard's pages and of its file. Pages are measured before they are compressed.
 #[derive(Clone, Copy, Debug)]
@@ -34,6 +37,11 @@ pub struct PageSizes {
     pub move_units: u32,
     /// How long it has been too long before anything is moved.
     pub loose_ms: u64,
+    /// Bytes of the shortest value that storage format 2 puts into the tree `values`.
+    pub separated_bytes_min: usize,
+    /// Bytes of leaves that a checkpoint cleans though no new value calls for it. It converts half
+    /// as many.
+    pub sweep_bytes: usize,
 }
 
 impl Default for PageSizes {
@@ -48,6 +56,8 @@ impl Default for PageSizes {
             punch_units_min: PAGE_PUNCH_UNITS_MIN,
             move_units: PAGE_MOVE_UNITS,
             loose_ms: PAGE_LOOSE_MS,
+            separated_bytes_min: SEPARATED_BYTES_MIN,
+            sweep_bytes: SWEEP_BYTES,
         }
     }
 }

@@ -114,6 +114,8 @@ pub struct Checker {
     opened: Vec<(usize, Tick)>,
     /// Whether the member has a quota or a disk that fills, which the model has not.
     pub may_fill: bool,
+    /// The fair queues are so short that they may refuse a write.
+    pub may_overflow: bool,
     /// Milliseconds of history that it keeps, if it compacts by itself.
     pub retention_ms: Option<u64>,
     /// Every change, as watchers are to see it.
@@ -159,6 +161,9 @@ impl Checker {
                 since.insert(record.at(), Arc::clone(record));
             } else if record.is_tombstone() {
                 live.remove(record.key());
+                since.extend(
+                    (record.revision == compact).then(|| (record.at(), Arc::clone(record))),
+                );
             } else {
                 live.insert(record.key_bytes(), Arc::clone(record));
             }
@@ -232,9 +237,10 @@ impl Checker {
     /// A client is answered while everything up to `committed` is committed.
     pub fn answered(&mut self, id: OpId, reply: Reply, committed: RingIndex) {
         let upto = self.effects_upto(committed);
+        let is_void = self.is_void(&reply);
         let op = self.ops.get_mut(&id).expect("an operation is answered once");
         assert!(matches!(op.state, OpState::Waiting), "operation {id} was answered twice");
-        if matches!(reply, Err(Reject::LeaderChanged | Reject::NoLeaderInTime)) {
+        if is_void {
             // It never takes effect: should it stand in the log, no client has asked for it.
             self.ops.remove(&id);
             self.judged += 1;
@@ -258,11 +264,17 @@ impl Checker {
     /// committed.
     pub fn answered_cancelled(&mut self, id: OpId, reply: &Reply, committed: RingIndex) {
         let upto = self.effects_upto(committed);
-        if matches!(reply, Err(Reject::LeaderChanged | Reject::NoLeaderInTime)) {
+        if self.is_void(reply) {
             self.ops.remove(&id);
         } else if let Some(op) = self.ops.get_mut(&id) {
             op.state = OpState::Lost(upto);
         }
+    }
+
+    /// Whether an answer says that its operation never takes effect.
+    fn is_void(&self, reply: &Reply) -> bool {
+        matches!(reply, Err(Reject::LeaderChanged | Reject::NoLeaderInTime))
+            || self.may_overflow && matches!(reply, Err(Reject::TooManyRequests))
     }
 
     /// Operations that the member has not answered.
@@ -513,6 +525,7 @@ pub fn header(reply: &Reply) -> Option<Revision> {
         Answer::Status(status) => Some(status.revision),
         Answer::Downgrade(_)
         | Answer::LeaderMoved
+        | Answer::Format(_)
         | Answer::MemberList(_)
         | Answer::MemberAdded(..)
         | Answer::Snapshot(_) => None,

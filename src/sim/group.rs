@@ -172,7 +172,10 @@ pub fn run(seed: u64, sink: Option<fn(&str)>) -> GroupReport {
     let mut prng = Prng::new(seed);
     let count = if prng.percent(75) { 3 } else { 5 };
     let mut plans = founders(count, &mut prng);
-    plans.iter_mut().for_each(|plan| vary(plan, &mut prng));
+    for plan in &mut plans {
+        vary(plan, &mut prng);
+        plan.draw_load(seed);
+    }
     let voters_min = [None, None, Some(3), Some(1)][prng.below(4) as usize];
     let mut group = Group { sink, voters_min, has_faults: true, ..Group::new(plans, prng) };
     group.suffer();

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use super::disk::SimLogDisk;
 use super::page_disk::SimPageDisk;
+use crate::base::format::StorageFormat;
+use crate::base::kube_key::KUBERNETES_PREFIX;
 use crate::base::limits;
 use crate::base::members::{Member, Members};
 use crate::base::prng::Prng;
@@ -22,6 +24,7 @@ use crate::shard::store::ScrubSettings;
 use crate::shard::wal::{Layout, LogOp, LogVerdict};
 use crate::wire::call::{CallId, Reply, WatchMessage};
 
+const LOAD_SALT: u64 = 0xe_0000_0000;
 /// The id of every simulated data directory.
 pub const DATA_DIR: u128 = 0x5eed_0000_0000_0000_0000_0000_0000_5eed;
 /// The seed that places keys on shards, in every simulated member.
@@ -83,6 +86,10 @@ impl MachinePlan {
                 checkpoint_pause_ns: 0,
                 scrub: ScrubSettings { rest_ms: None, bytes_per_s: 1 << 20 },
                 page_sizes: PageSizes::default(),
+                initial_format: StorageFormat::Inline,
+                kubernetes_prefix: KUBERNETES_PREFIX.to_owned(),
+                write_window_bytes: 0,
+                writes_waiting_max: limits::WRITES_WAITING_MAX,
                 seed,
             },
         }
@@ -166,6 +173,7 @@ impl MachinePlan {
             punch_units_min: 8,
             move_units: 16 + prng.below(100) as u32,
             loose_ms: 200,
+            ..self.node.page_sizes
         };
         self.node.entry_sizes.entry_effects_max = 3 + prng.below(38) as usize;
         let shards = usize::from(self.shards);
@@ -179,6 +187,22 @@ impl MachinePlan {
         }
         if let Some(quota) = &mut self.node.quota_bytes {
             *quota += 200_000 + prng.below(1_000_000);
+        }
+    }
+
+    /// Chooses the storage format and the fair queues, by draws of their own. Short values count as
+    /// large, and a window holds few writes.
+    pub fn draw_load(&mut self, seed: u64) {
+        let (mut prng, node) = (Prng::new(seed ^ LOAD_SALT), &mut self.node);
+        if prng.percent(50) {
+            node.initial_format = StorageFormat::Separated;
+        }
+        node.page_sizes.separated_bytes_min = [1, 1, 8, 100, 2 << 10][prng.below(5) as usize];
+        node.page_sizes.sweep_bytes = [500, 10_000, 64 << 20][prng.below(3) as usize];
+        node.write_window_bytes = [0, 1, 8 << 10, 2 << 20][prng.below(4) as usize];
+        node.kubernetes_prefix = String::new();
+        if prng.percent(10) {
+            node.writes_waiting_max = 1 + prng.below(4) as usize;
         }
     }
 

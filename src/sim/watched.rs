@@ -59,6 +59,21 @@ impl SimWatcher {
         }
         None
     }
+
+    /// Passes puts that do not come before `event`, because their own revision has deleted them and
+    /// a compaction has dropped them.
+    fn pass_dropped(&mut self, event: &mvccpb::Event, standing: &WatchBounds<'_>) {
+        while let Some(Change { record: put, .. }) = self.next(standing.history) {
+            let later = standing.history[self.cursor + 1..].iter().map(|change| &change.record);
+            let mut later = later.take_while(|record| record.revision == put.revision);
+            let is_it = event.kv.as_ref().is_some_and(|kv| kv.key == put.key() && kv.version > 0);
+            let may_lack = !put.is_tombstone() && put.revision <= standing.compact && !is_it;
+            if !may_lack || !later.any(|record| record.key() == put.key()) {
+                return;
+            }
+            self.cursor += 1;
+        }
+    }
 }
 
 /// A watch stream as its client sees it.
@@ -274,6 +289,7 @@ fn saw(
     let told = pb::WatchResponse::decode(&bytes[..]).expect("events that decode").events;
     assert_eq!(told.len(), events.len(), "one event each");
     for event in &told {
+        watcher.pass_dropped(event, standing);
         let due = watcher.next(standing.history);
         let due = due.unwrap_or_else(|| panic!("{event:?} came and nothing was due"));
         let revision = due.record.revision;

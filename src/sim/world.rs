@@ -1,6 +1,7 @@
 //! One seed: a member that lives, dies and lives again under random clients.
 
 mod balance;
+mod formats;
 mod hazards;
 mod lives;
 mod pages;
@@ -134,6 +135,8 @@ pub struct World {
     /// Of a large store.
     hazards: Option<Hazards>,
     snapshots: Snapshots,
+    /// An operator upgrades the storage format after so many answers.
+    upgrade_after: Option<usize>,
     /// The member has served: from then on an empty log is a lost one.
     is_used: bool,
     /// Draws when the member gives up its lead.
@@ -182,6 +185,7 @@ pub fn run(seed: u64, sink: Option<fn(&str)>) -> WorldReport {
     if let Some(hazards) = &mut hazards {
         plan.enlarge(&mut hazards.prng);
     }
+    plan.draw_load(seed);
     let (disk, pages) = (SimLogDisk::default(), SimPageDisk::new(plan.shards));
     let clock = SimClock::new(Tick(MS));
     let machine = Machine::boot(&plan, &disk, &pages, false, clock.now());
@@ -195,12 +199,6 @@ pub fn run(seed: u64, sink: Option<fn(&str)>) -> WorldReport {
     if hazards.is_some() {
         workload.enlarge();
     }
-    let mut checker = Checker::default();
-    checker.may_fill = plan.node.quota_bytes.is_some();
-    checker.retention_ms = match plan.node.compaction {
-        Mode::Periodic(ms) => Some(ms),
-        Mode::Off | Mode::Revisions(_) => None,
-    };
     let cores = usize::from(plan.cores);
     let mut world = World {
         prng,
@@ -209,7 +207,7 @@ pub fn run(seed: u64, sink: Option<fn(&str)>) -> WorldReport {
         pages,
         machine,
         post: CoreMail::default(),
-        checker,
+        checker: checker_for(&plan, hazards.as_ref()),
         workload,
         clients: Vec::new(),
         streams: BTreeMap::new(),
@@ -224,6 +222,7 @@ pub fn run(seed: u64, sink: Option<fn(&str)>) -> WorldReport {
         space: Space::drawn(seed),
         hazards,
         snapshots: Snapshots::default(),
+        upgrade_after: formats::upgrade_after(seed),
         is_used: false,
         deposes: deposes(seed),
         fault_in: None,
@@ -238,6 +237,19 @@ pub fn run(seed: u64, sink: Option<fn(&str)>) -> WorldReport {
     world.report.revision = world.checker.model().revision().0;
     world.report.judged = world.checker.judged;
     world.report
+}
+
+fn checker_for(plan: &MachinePlan, hazards: Option<&Hazards>) -> Checker {
+    let mut checker = Checker::default();
+    checker.may_fill = plan.node.quota_bytes.is_some();
+    // Disks that stall keep a write in its queue for longer than a request may take.
+    checker.may_overflow = plan.node.writes_waiting_max < crate::base::limits::WRITES_WAITING_MAX
+        || hazards.is_some() && plan.node.write_window_bytes > 0;
+    checker.retention_ms = match plan.node.compaction {
+        Mode::Periodic(ms) => Some(ms),
+        Mode::Off | Mode::Revisions(_) => None,
+    };
+    checker
 }
 
 impl World {
@@ -316,6 +328,7 @@ impl World {
             self.note(|_| format!("committed {} to revision {}", batch.index, batch.last));
         }
         self.checker.visible(self.machine.shared.visible());
+        self.check_window();
         if again.more {
             self.wake(core, 5 * US);
         }
@@ -487,6 +500,9 @@ impl World {
     }
 
     fn answer(&mut self, core: CoreId, call: CallId, reply: Reply) {
+        if call.connection == formats::CONNECTION {
+            return;
+        }
         if call.connection == snapshots::CONNECTION {
             return self.leave_snapshot();
         }

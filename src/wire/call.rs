@@ -7,10 +7,13 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use prost::Message as _;
 
 use super::auth::{AuthAnswer, AuthRequest};
 use super::etcdserverpb as pb;
 use crate::base::effect::AlarmKind;
+use crate::base::format::StorageFormat;
+use crate::base::kube_key::KeyFlow;
 use crate::base::record::{Record, put_bytes_field, varint_len};
 use crate::base::reject::{AuthReject, Reject};
 use crate::base::{LeaseId, RaftIndex, Revision, Term};
@@ -65,7 +68,7 @@ pub enum Request {
         /// Whether the list must be the group's newest.
         linearizable: bool,
     },
-    /// Answered at once: there is nothing to defragment.
+    /// Make the page files as short as they can be.
     Defragment,
     /// Let the member of this ID lead.
     MoveLeader(u64),
@@ -73,12 +76,42 @@ pub enum Request {
     ChangeMembers(MemberRequest),
     /// Prepare the group for an older release, or stop preparing.
     Downgrade(pb::DowngradeRequest),
+    /// The storage format, as this member knows it.
+    Format,
+    /// Give the cluster the newest storage format.
+    UpgradeFormat,
     /// One message of a watch stream; all messages of a stream come under the same call.
     Watch(pb::WatchRequest),
     /// The next part of a snapshot; the first time, begins it.
     Snapshot(Arc<SnapshotTicket>),
     /// Users and roles.
     Auth(AuthRequest),
+}
+
+impl Request {
+    /// Its line in the fair queues, by its first key. Keys of Kubernetes begin with `prefix`.
+    #[must_use]
+    pub fn flow(&self, prefix: &str) -> KeyFlow {
+        let (key, bytes) = match self {
+            Request::Range(range) => (&range.key[..], usize::MAX),
+            Request::Put(put) => (&put.key[..], put.encoded_len()),
+            Request::DeleteRange(delete) => (&delete.key[..], delete.encoded_len()),
+            Request::Txn(txn) => (first_key(txn).unwrap_or_default(), txn.encoded_len()),
+            _ => (&[][..], usize::MAX),
+        };
+        KeyFlow::of(prefix, key, bytes)
+    }
+}
+
+fn first_key(txn: &pb::TxnRequest) -> Option<&[u8]> {
+    use pb::request_op::Request as Op;
+    let mut ops = txn.success.iter().chain(&txn.failure).filter_map(|op| op.request.as_ref());
+    txn.compare.first().map(|compare| &compare.key[..]).or_else(|| match ops.next()? {
+        Op::RequestRange(range) => Some(&range.key),
+        Op::RequestPut(put) => Some(&put.key),
+        Op::RequestDeleteRange(delete) => Some(&delete.key),
+        Op::RequestTxn(nested) => first_key(nested),
+    })
 }
 
 /// A change of members that a client wants.
@@ -120,7 +153,9 @@ pub enum Answer {
     DeleteRange(DeleteRangeAnswer),
     /// To `Txn`.
     Txn(TxnAnswer),
-    /// To `Compact` and `Defragment`: the header alone.
+    /// To `Format`.
+    Format(FormatAnswer),
+    /// To `Compact`, `Defragment` and `UpgradeFormat`: the header alone.
     Header(Revision),
     /// To `MoveLeader`: it leads.
     LeaderMoved,
@@ -206,6 +241,17 @@ pub enum Answer {
     },
     /// To `Snapshot`.
     Snapshot(SnapshotPart),
+}
+
+/// To Format.
+#[derive(Clone, Debug)]
+pub struct FormatAnswer {
+    /// For the header.
+    pub revision: Revision,
+    /// The format in force.
+    pub format: StorageFormat,
+    /// Members that keep the cluster from an upgrade.
+    pub unready: Vec<u64>,
 }
 
 /// A part of a snapshot: of the file, or at last its digest.

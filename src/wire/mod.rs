@@ -56,3 +56,9 @@ pub mod health {
 pub mod peer {
     include!(concat!(env!("OUT_DIR"), "/peer.rs"));
 }
+
+/// `ringbolt`: services that etcd does not have.
+#[allow(missing_docs, clippy::all, clippy::pedantic, unreachable_pub, reason = "generated")]
+pub mod ringbolt {
+    include!(concat!(env!("OUT_DIR"), "/ringbolt.rs"));
+}

@@ -85,6 +85,19 @@ fn a_leader_whose_page_files_stall_hands_over_within_two_timeouts() {
 }
 
 #[test]
+fn a_follower_whose_page_files_stall_takes_only_as_many_entries_as_its_memory_holds() {
+    let mut group = Script::planned(3, short_memory);
+    group.stall_pages(2);
+    ["a", "b", "c"].into_iter().for_each(|name| fill(&mut group, 0, name));
+    let taken = group.last_index(2);
+    fill(&mut group, 0, "d");
+    assert_eq!(group.last_index(2), taken);
+    group.resume(2);
+    group.run(5_000);
+    assert_eq!(group.revision(2), group.revision(0));
+}
+
+#[test]
 fn a_leader_that_passes_only_heartbeats_steps_down_within_two_timeouts() {
     needs(Canary::StalledLeaderStays, "no write", || {
         let mut group = Script::new(3);

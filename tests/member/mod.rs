@@ -30,6 +30,18 @@ pub fn binary() -> PathBuf {
     std::env::var_os("RINGBOLT_BIN").map_or_else(built, PathBuf::from)
 }
 
+/// Runs the binary. Its output, or its error.
+pub fn tool(words: &[&str]) -> Result<String, String> {
+    let done = Command::new(binary()).env_clear().args(words).output().expect("the binary");
+    let text = |bytes| String::from_utf8(bytes).expect("text");
+    if done.status.success() { Ok(text(done.stdout)) } else { Err(text(done.stderr)) }
+}
+
+/// The same for `ringbolt ctl`.
+pub fn ctl(endpoints: &str, words: &[&str]) -> Result<String, String> {
+    tool(&[&["ctl", "--endpoints", endpoints], words].concat())
+}
+
 /// A folder of its own for one test, on the disk that the build is on. Removed on success only.
 #[derive(Debug)]
 pub struct Folder {

@@ -16,7 +16,7 @@ use ringbolt::sim::{group, world};
 
 use crate::seeds::first_line;
 
-const CANARIES: [Canary; 17] = [
+const CANARIES: [Canary; 19] = [
     Canary::AcknowledgedBeforeSync,
     Canary::SuperblockBeforePages,
     Canary::LogReleasedEarly,
@@ -25,6 +25,8 @@ const CANARIES: [Canary; 17] = [
     Canary::VisibleBeforeLastShard,
     Canary::ExpiryUnchecked,
     Canary::PatchIgnored,
+    Canary::ValueFreedEarly,
+    Canary::WindowIgnored,
     Canary::TornCommitBelieved,
     Canary::AcknowledgementOvertakesEntry,
     Canary::VoteBeforeDurable,

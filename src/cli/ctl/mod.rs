@@ -24,6 +24,7 @@ mod member;
 mod mirror;
 mod print;
 mod quote;
+mod storage;
 mod txn;
 mod watch;
 
@@ -49,13 +50,14 @@ const CLOSED: i32 = 141;
 type CtlCommand = program::Command<fn(&mut Ctl<'_>) -> Result<(), CtlError>>;
 
 /// All commands, by what they are about.
-const GROUPS: [(&str, &[CtlCommand]); 10] = [
+const GROUPS: [(&str, &[CtlCommand]); 11] = [
     ("Keys", &kv::COMMANDS),
     ("Watches", &[watch::COMMAND]),
     ("Leases", &lease::COMMANDS),
     ("Locks and elections", &lock::COMMANDS),
     ("Cluster", &member::COMMANDS),
     ("Servers", &endpoint::COMMANDS),
+    ("Storage", &storage::COMMANDS),
     ("Users and roles", &auth::COMMANDS),
     ("Mirrors", &[mirror::COMMAND]),
     ("Checks", &check::COMMANDS),

@@ -1,7 +1,9 @@
 //! Flags of the member itself, and Ringbolt's own.
 
 use super::super::flag::Flag;
-use super::super::flag::FlagKind::{Bool, Choice, Duration, Int, Size, Text, Uint, Uint32, Urls};
+use super::super::flag::FlagKind::{
+    Bool, Choice, Duration, Int, List, Size, Text, Uint, Uint32, Urls,
+};
 use super::super::flag::Support::{Built, Hidden, Ignored, Own};
 
 const BY_WORK: &str = "the server decides by itself when to write checkpoints and reuse log files";
@@ -79,9 +81,12 @@ pub(super) const MEMBER: [Flag; 31] = [
 ];
 
 #[rustfmt::skip]
-pub(super) const OWN: [Flag; 13] = [
+pub(super) const OWN: [Flag; 17] = [
     Flag::new("cores", Uint32, "0", Own,
         "Cores to run on. 0: all that the process may use."),
+    Flag::new("processors", List, "", Own,
+        "Processors that the cores are pinned to, as in 2,4-7. The first one gets the log.\n\
+         Empty: the server chooses them, and moves a core away from a busy one."),
     Flag::new("io", Choice(&["auto", "uring", "epoll"]), "auto", Own,
         "How the cores talk to the kernel: with io_uring, or with epoll and disk threads.\n\
          auto: io_uring where the kernel grants it for all cores, and else epoll."),
@@ -102,10 +107,18 @@ pub(super) const OWN: [Flag; 13] = [
         "Memory for changes that no checkpoint has written yet, at least 16 MiB.\n\
          0: a sixteenth of the memory that the process may use, 64 to 256 MiB.\n\
          More memory means fewer page writes, and a longer start after a crash."),
+    Flag::new("write-window-bytes", Size, "524288", Own,
+        "Bytes of the writes that are in flight at a time. Others wait in fair queues.\n\
+         It grows with the distance between members. 0: no limit, so no write passes another."),
+    Flag::new("kubernetes-prefix", Text, "/registry", Own,
+        "The --etcd-prefix of the API servers. Below it leases come first and events last."),
     Flag::new("log-retention-bytes", Size, "4294967296", Own,
         "Most bytes of log that stay on disk for members that are away.\n\
          A member that has missed more copies a store; the log after that copy is held besides.\n\
          A full disk releases this log."),
+    Flag::new("initial-storage-format", Choice(&["1", "2"]), "2", Own,
+        "Storage format of a cluster that this member founds. Give all founders the same one.\n\
+         1: slower with large values, but earlier releases can join."),
     Flag::new("first-start", Bool, "false", Own,
         "This member has never run, so it may vote before a quorum of the others has admitted it.\n\
          For one start only. After the loss of a disk it can lose acknowledged writes."),

@@ -332,10 +332,22 @@ fn writes_beyond_the_admitted_ones_are_too_many() {
         for _ in 0..ADMITTED_MAX {
             rig.port.shared.admit();
         }
-        let (_, end) = client.call::<pb::PutResponse>(PUT, &put("k", 3)).await;
+        let (response, mut send) = client.start(PUT);
+        send.send_data(framed(&put("k", 3)), true).expect("sent");
+        let refused = tokio::spawn(answer::<pb::PutResponse>(response));
+        settle().await;
+        assert!(!refused.is_finished(), "a client that tries again at once is slowed down");
+        rig.advance(500);
+        let (_, end) = refused.await.expect("an answer");
         assert_eq!(end, ended(2, "etcdserver: too many requests"));
         let (_, end) = client.call::<pb::RangeResponse>(RANGE, &range(1)).await;
         assert_eq!(end, ended(0, ""), "reads are not writes");
+        let lease = put("/registry/leases/kube-node-lease/a", 3);
+        let (_, end) = client.call::<pb::PutResponse>(PUT, &lease).await;
+        assert_eq!(end, ended(0, ""), "critical writes have places of their own");
+        let (_, end) = client.call::<pb::PutResponse>(PUT, &put("/quiet/k", 3)).await;
+        assert_eq!(end, ended(0, ""), "and so have flows that do not flood");
+        assert_eq!(rig.ctx.meters.refused_writes.each_ref().map(|it| it.value()), [0, 1, 0]);
         rig.port.shared.release(1);
         let (_, end) = client.call::<pb::PutResponse>(PUT, &put("k", 3)).await;
         assert_eq!(end, ended(0, ""));

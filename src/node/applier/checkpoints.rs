@@ -6,7 +6,7 @@ use super::{Applier, Awaited, ShardState, is_due};
 use crate::base::shared::RingIndex;
 use crate::base::{Revision, Tick};
 use crate::node::mail::ToOrderer;
-use crate::node::{Damage, Outbox, StepContext, Stop};
+use crate::node::{Damage, Notice, Outbox, StepContext, Stop};
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::mvcc::source::ReadStop;
 use crate::shard::pages::{FileId, PageFault, PageOp, ReadOutcome};
@@ -36,6 +36,8 @@ pub(super) struct PageWork {
     /// Its pages are held when it has ended.
     pub(super) holds: bool,
     defragmentation: Option<DefragmentStage>,
+    /// What the log and the metrics last said of the conversion.
+    is_converting: bool,
 }
 
 /// How far a client's defragmentation has come.
@@ -151,12 +153,7 @@ impl Applier {
     /// Resumes what waits for this page, and what must request its page again; `None`: everything.
     fn wake_for(&mut self, ctx: &mut StepContext, read: Awaited, out: &mut Outbox) {
         self.work.awaits.take_if(|awaited| is_due(*awaited, read));
-        for at in (0..self.waiting.len()).rev() {
-            if is_due(self.waiting[at].0, read) {
-                let (_, job) = self.waiting.swap_remove(at);
-                self.jobs.push_back(job);
-            }
-        }
+        self.wake_reads(ctx, read, out);
         if let Some(evaluator) = &mut self.evaluator {
             evaluator.on_read(&mut self.shard, ctx, read, out);
         }
@@ -210,22 +207,16 @@ impl Applier {
         work.chain(due.filter(|_| is_free)).min()
     }
 
-    /// Whether a read goes on with the next step.
-    pub(in crate::node) fn has_jobs(&self) -> bool {
-        !self.jobs.is_empty()
-    }
-
     /// Sliced work. True if there is more of it.
     pub(in crate::node) fn background(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
-        if let Some(job) = self.jobs.pop_front() {
-            self.slice(ctx, job, out);
-        }
+        self.read_on(ctx, out);
         if self.work.retry_at.is_some_and(|at| at <= ctx.now) {
             self.work.retry_at = None;
             self.shard.store.retry_checkpoint();
         }
         let more = self.work(ctx, out);
-        if self.shard.store.wants_shortening() {
+        self.note_conversion(ctx, out);
+        if self.shard.store.wants_shortening() || self.shard.store.wants_sweep() {
             self.ask_for_checkpoint(ctx, out);
         }
         if self.work.defragmentation == Some(DefragmentStage::Moves) && self.shard.store.is_short()
@@ -239,7 +230,15 @@ impl Applier {
         if let Some(evaluator) = self.evaluator.as_mut().filter(|one| one.has_queued()) {
             evaluator.run(&mut self.shard, ctx, out);
         }
-        !self.jobs.is_empty() | more
+        self.has_jobs() | more
+    }
+
+    fn note_conversion(&mut self, ctx: &StepContext, out: &mut Outbox) {
+        let is_converting = self.shard.store.is_converting();
+        if is_converting != std::mem::replace(&mut self.work.is_converting, is_converting) {
+            ctx.metrics.converting.add(if is_converting { 1 } else { -1 });
+            out.notices.push(Notice::Converting(self.shard.id, is_converting));
+        }
     }
 
     fn work(&mut self, ctx: &StepContext, out: &mut Outbox) -> bool {

@@ -11,7 +11,9 @@
 //! Tests: tests/sim.rs, tests/write_path.rs.
 
 mod checkpoints;
+mod classes;
 mod evaluator;
+mod read_queue;
 mod reads;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -21,7 +23,7 @@ use super::mail::{Mail, OperationId, Origin, Release, Submission, ToCore, ToShar
 use super::{Covered, Outbox, ShardStart, StepContext};
 use crate::base::batch::Batch;
 use crate::base::effect::{AlarmKind, Effect};
-use crate::base::limits::SHARD_QUEUE_MAX;
+use crate::base::limits::OPERATIONS_MAX;
 use crate::base::record::Record;
 use crate::base::reject::Reject;
 use crate::base::shared::RingIndex;
@@ -33,7 +35,7 @@ use crate::wire::call::Request;
 
 use checkpoints::PageWork;
 use evaluator::Evaluator;
-use reads::ReadJob;
+use read_queue::ReadQueue;
 
 /// A page that was requested; `None`: too many were, so it must be requested again when any read
 /// has ended.
@@ -67,9 +69,7 @@ pub(super) struct Applier {
     closed: Term,
     /// Writes of a term whose opening this core has not heard of yet.
     early: VecDeque<(Origin, Request)>,
-    jobs: VecDeque<ReadJob>,
-    /// Reads that wait for a page.
-    waiting: Vec<(Awaited, ReadJob)>,
+    reads: ReadQueue,
     /// What the checkpoints hold of the log which this life began with.
     covered: Covered,
     work: PageWork,
@@ -88,8 +88,7 @@ impl Applier {
             evaluator: None,
             closed: Term(0),
             early: VecDeque::new(),
-            jobs: VecDeque::new(),
-            waiting: Vec::new(),
+            reads: ReadQueue::default(),
             covered: start.covered(),
             work: PageWork::default(),
         }
@@ -106,7 +105,7 @@ impl Applier {
 
     /// What it holds for reads and writes under way.
     pub(super) fn held(&self) -> impl Iterator<Item = (&'static str, usize)> {
-        let reads = ("reads of a shard", self.jobs.len() + self.waiting.len());
+        let reads = ("reads of a shard", self.reads.len());
         let writes = ("writes without a term", self.early.len());
         [reads, writes].into_iter().chain(self.evaluator.iter().flat_map(Evaluator::held))
     }
@@ -146,11 +145,10 @@ impl Applier {
     pub(super) fn open(&mut self, ctx: &mut StepContext, term: Term, out: &mut Outbox) {
         assert!(self.evaluator.is_none(), "a term was opened while another was evaluated");
         let mut evaluator = Evaluator::new(&self.shard);
-        for (origin, request) in std::mem::take(&mut self.early) {
-            evaluator.queue_write(origin, request);
+        for write in std::mem::take(&mut self.early) {
+            evaluator.take_write(&mut self.shard, ctx, write, out);
         }
         debug_assert!(term > self.closed, "{term:?} was opened after it had ended");
-        evaluator.run(&mut self.shard, ctx, out);
         self.evaluator = Some(evaluator);
     }
 
@@ -158,7 +156,7 @@ impl Applier {
     pub(super) fn close(&mut self, ctx: &mut StepContext, term: Term, out: &mut Outbox) {
         self.closed = self.closed.max(term);
         let Some(evaluator) = self.evaluator.take() else { return };
-        for (origin, request) in evaluator.abandon() {
+        for (origin, request) in evaluator.abandon(ctx) {
             self.send_back(ctx, origin, request, out);
         }
     }
@@ -178,16 +176,10 @@ impl Applier {
         out: &mut Outbox,
     ) {
         match &mut self.evaluator {
-            Some(evaluator) if evaluator.is_full() => {
-                ctx.answer(origin, Err(Reject::TooManyRequests), out);
-            }
-            Some(evaluator) => {
-                evaluator.queue_write(origin, request);
-                evaluator.run(&mut self.shard, ctx, out);
-            }
+            Some(evaluator) => evaluator.take_write(&mut self.shard, ctx, (origin, request), out),
             // The sender has not heard that the term has ended.
             None if term <= self.closed => self.send_back(ctx, origin, request, out),
-            None if self.early.len() >= SHARD_QUEUE_MAX => {
+            None if self.early.len() >= OPERATIONS_MAX => {
                 ctx.answer(origin, Err(Reject::TooManyRequests), out);
             }
             None => self.early.push_back((origin, request)),
@@ -252,6 +244,7 @@ impl Applier {
         let store = &self.shard.store;
         let (in_use, bytes) = (store.bytes_in_use(), store.bytes());
         ctx.shared.set_shard_size(self.shard.id, in_use, bytes, store.live_keys());
+        ctx.shared.set_layer_full(self.shard.id, store.is_overfull());
     }
 
     fn apply(&mut self, ctx: &StepContext, batch: &Batch) {
@@ -281,6 +274,7 @@ impl Applier {
                 Effect::Compact { at } => store.compact(*at),
                 Effect::Access(change) => store.access(change),
                 Effect::Member(change) => store.member(change),
+                Effect::Upgrade(format) => store.upgrade(*format),
                 Effect::Alarm { member, kind, raised } => {
                     store.alarm(*member, *kind, *raised);
                     set_alarm(alarms, (*member, *kind), *raised);

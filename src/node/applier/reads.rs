@@ -5,7 +5,9 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use super::Applier;
+use super::read_queue::QueuedRead;
 use crate::base::answers::Reservation;
+use crate::base::kube_key::KeyFlow;
 use crate::base::range::{Direction, KeyRange};
 use crate::base::record::Record;
 use crate::base::{CoreId, Revision};
@@ -22,7 +24,7 @@ const ANSWER_FREE_BYTES: usize = 1 << 20;
 /// The one that was asked for, and the next one: it tells whether there are more.
 const ANSWER_FREE_RECORDS: usize = 2;
 /// Bytes that one slice of a long read takes: about a millisecond that writes may have to wait.
-const READ_SLICE_BYTES: usize = 1 << 20;
+pub(super) const READ_SLICE_BYTES: usize = 1 << 20;
 /// Records that a shard gives to a snapshot at a time, in bytes. The last one may pass it.
 const SNAPSHOT_GATHER_BYTES: usize = 2 << 20;
 
@@ -35,6 +37,34 @@ pub(super) enum ReadJob {
     HistoryWindow(CoreId, u64, Box<HistoryCursor>),
     Live(ReadId, Box<Live>),
     History(ReadId, Box<HistoryCursor>),
+}
+
+impl ReadJob {
+    /// The keys that it has looked at and the bytes that it has taken, if it counts them.
+    pub(super) fn taken(&self) -> Option<(usize, usize)> {
+        match self {
+            ReadJob::Range(_, part) => Some(part.taken),
+            ReadJob::Asks(_, asks) => Some((asks.visited, asks.bytes)),
+            _ => None,
+        }
+    }
+}
+
+/// The line in which a read waits; `None` if it reads only single keys.
+fn flow_of(what: &ReadWhat, prefix: &str) -> Option<KeyFlow> {
+    let of = |range: &KeyRange| {
+        range.as_single().is_none().then(|| KeyFlow::of(prefix, &range.start, usize::MAX))
+    };
+    match what {
+        ReadWhat::Range(ask, _) => of(&ask.range),
+        ReadWhat::Asks(asks) => asks.iter().find_map(|ask| match ask {
+            ReadKey::Range(ask) => of(&ask.range),
+            ReadKey::Key(_) | ReadKey::LeaseKeys(_) | ReadKey::LeaseRecords(_) => None,
+        }),
+        ReadWhat::Hash(_) | ReadWhat::Live { .. } | ReadWhat::History { .. } => {
+            Some(KeyFlow::BACKGROUND)
+        }
+    }
 }
 
 /// Records of live keys, as many as go to a snapshot at once.
@@ -68,6 +98,8 @@ pub(super) struct RangePart {
     /// Whether the client could be answered page by page.
     is_by_key: bool,
     held: Option<Reservation>,
+    /// Records and bytes that it has taken.
+    taken: (usize, usize),
 }
 
 /// Asks that are answered one after the other.
@@ -81,8 +113,9 @@ pub(super) struct Asks {
     range: Option<Box<ShardRange>>,
     /// The same of a lease.
     lease: Option<Box<LeaseKeysAt>>,
-    /// Bytes of the ranges that are read.
+    /// Bytes of the ranges that are read, and the keys that were looked at for them.
     bytes: usize,
+    visited: usize,
     held: Option<Reservation>,
 }
 
@@ -94,8 +127,9 @@ impl RangePart {
         store: &Store,
         budget: Budget,
     ) -> Result<Option<ReadShare>, ReadStop> {
-        let RangePart { range, is_by_key, held } = self;
+        let RangePart { range, is_by_key, held, taken } = self;
         let step = range.step(store, budget);
+        *taken = (range.visited(), range.taken().1);
         if !hold(ctx, held, range.taken(), *is_by_key) {
             return Ok(Some(ReadShare::NoRoom));
         }
@@ -131,7 +165,8 @@ impl Asks {
                     }
                     match step? {
                         SliceProgress::Done(run) => {
-                            self.bytes += bytes;
+                            (self.bytes, self.visited) =
+                                (self.bytes + bytes, self.visited + range.visited());
                             self.range = None;
                             ReadValue::Run(run)
                         }
@@ -178,17 +213,22 @@ impl Applier {
             self.follow_ring(ctx, out);
             ctx.advance_visible(out);
         }
+        let flow = flow_of(&ask.what, &ctx.config.kubernetes_prefix);
         let job = match ask.what {
             ReadWhat::Asks(mut left) => {
                 left.reverse();
                 let given = Vec::with_capacity(left.len());
                 let (range, lease, held) = (None, None, None);
-                let asks = Asks { at: ask.at, left, given, range, lease, bytes: 0, held };
+                let asks =
+                    Asks { at: ask.at, left, given, range, lease, bytes: 0, visited: 0, held };
                 ReadJob::Asks(ask.id, Box::new(asks))
             }
             ReadWhat::Range(range, is_by_key) => {
                 let range = ShardRange::new(range, &self.shard.store);
-                ReadJob::Range(ask.id, Box::new(RangePart { range, is_by_key, held: None }))
+                ReadJob::Range(
+                    ask.id,
+                    Box::new(RangePart { range, is_by_key, held: None, taken: (0, 0) }),
+                )
             }
             ReadWhat::Hash(of) => ReadJob::Hash(ask.id, Box::new(HashList::new(of))),
             ReadWhat::Live { at, after } => {
@@ -202,38 +242,32 @@ impl Applier {
                 ReadJob::History(ask.id, Box::new(cursor))
             }
         };
-        self.slice(ctx, job, out);
+        self.begin_read(ctx, QueuedRead { job, flow, is_gone: ask.is_gone }, out);
     }
 
     /// A watcher that is behind asks for a window of history.
     pub(super) fn catch_up(&mut self, ctx: &mut StepContext, ask: CatchUp, out: &mut Outbox) {
         let CatchUp { core, number, range, after, upto, bytes_max, .. } = ask;
+        let flow = Some(KeyFlow::of(&ctx.config.kubernetes_prefix, &range.start, 0));
         let cursor = HistoryCursor::new(range, after, upto, bytes_max);
-        self.slice(ctx, ReadJob::HistoryWindow(core, number, Box::new(cursor)), out);
-    }
-
-    /// One slice of a read; what is left goes after the others, or waits for its page.
-    pub(super) fn slice(&mut self, ctx: &mut StepContext, mut job: ReadJob, out: &mut Outbox) {
-        match self.step(ctx, &mut job) {
-            Ok(Some((core, mail))) => ctx.send_core(core, mail, out),
-            Ok(None) => self.jobs.push_back(job),
-            Err(stop) => {
-                let awaited = self.shard.request_pages(stop, out);
-                self.waiting.push((awaited, job));
-            }
-        }
+        let job = ReadJob::HistoryWindow(core, number, Box::new(cursor));
+        self.begin_read(ctx, QueuedRead { job, flow, is_gone: None }, out);
     }
 
     /// What the read comes to, if it does in this slice.
-    fn step(
+    pub(super) fn step(
         &self,
         ctx: &StepContext,
         job: &mut ReadJob,
+        is_gone: bool,
     ) -> Result<Option<(CoreId, ToCore)>, ReadStop> {
         let keys = ctx.config.read_slice_records;
         let budget = Budget { keys, bytes: READ_SLICE_BYTES };
         let share = |id: ReadId, share| Some((id.core, ToCore::Share(id, self.shard.id, share)));
         Ok(match job {
+            ReadJob::Asks(id, _) | ReadJob::Range(id, _) if is_gone => {
+                share(*id, ReadShare::NoRoom)
+            }
             ReadJob::Asks(id, asks) => {
                 asks.step(ctx, &self.shard.store, budget)?.and_then(|given| share(*id, given))
             }

@@ -27,6 +27,7 @@ use std::fmt;
 use super::offline::{Memory, OfflineProgress, OfflineShard, OfflineWork};
 use super::{Input, Ownership};
 use crate::base::effect::Effect;
+use crate::base::format::StorageFormat;
 use crate::base::limits::COUNT_MAX;
 use crate::base::{ChangeId, Revision, ShardId, Sub};
 use crate::bolt::read::{BoltError, BoltSource, BucketCursor};
@@ -171,6 +172,7 @@ impl<S: BoltSource> Import<S> {
             let settings = memory.settings(hash_seed);
             let store = Store::open(fresh, HEAD_BYTES as u64, BTreeSet::new(), settings);
             let mut store = store.expect("a superblock without trees");
+            store.upgrade(StorageFormat::NEWEST);
             store.compact(compact);
             store.cut(compact);
             OfflineShard::new(shard, Side::New, store)

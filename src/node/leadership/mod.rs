@@ -16,6 +16,7 @@ mod access;
 mod alarms;
 mod coordinator;
 mod decide;
+mod format;
 mod leases;
 mod members;
 
@@ -27,6 +28,7 @@ use super::member_state::MemberState;
 use super::{Outbox, StepContext};
 use crate::base::access::Directory;
 use crate::base::effect::{AlarmKind, Effect};
+use crate::base::format::StorageFormat;
 use crate::base::limits::OPERATIONS_MAX;
 use crate::base::reject::Reject;
 use crate::base::{Revision, Term, Tick};
@@ -52,6 +54,7 @@ pub(super) struct Leadership {
     alarms: BTreeSet<(u64, AlarmKind)>,
     directory: Arc<Directory>,
     compact: Revision,
+    format: StorageFormat,
     compactor: Compactor,
     /// Calls that are refused for want of space once the alarm is raised, as many as are admitted
     /// at most.
@@ -75,6 +78,7 @@ impl Leadership {
             alarms: state.alarms.clone(),
             directory: Arc::clone(&state.directory),
             compact: state.compact,
+            format: state.format,
             compactor: Compactor::new(ctx.config.compaction),
             no_space: Vec::new(),
         }
@@ -182,6 +186,7 @@ impl Leadership {
             Request::ChangeMembers(request) => {
                 self.change_members(state, ctx, (origin, request), out);
             }
+            Request::UpgradeFormat => self.upgrade(state, ctx, origin, out),
             other => unreachable!("{other:?} needs no coordinator"),
         }
     }
@@ -237,6 +242,7 @@ impl Leadership {
         out: &mut Outbox,
     ) -> bool {
         let mut moved = self.expire(state, ctx, out) | self.keep_members(state, ctx);
+        moved |= self.keep_format(state, ctx);
         let revision = ctx.shared.visible_revision();
         if let Some(at) = self.compactor.tick(ctx.now, revision) {
             self.compact(ctx, None, at, Physical::No, out);

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use crate::base::limits::OPERATIONS_MAX;
+use crate::base::reject::Reject;
 use crate::base::{ShardId, Tick};
 use crate::node::mail::{Origin, ToShard};
 use crate::node::{Outbox, StepContext};
@@ -21,6 +23,9 @@ pub(super) struct Defragmenting {
 
 impl Defragmenting {
     pub(super) fn begin(&mut self, ctx: &mut StepContext, origin: Origin, out: &mut Outbox) {
+        if self.calls.len() >= OPERATIONS_MAX {
+            return ctx.answer(origin, Err(Reject::TooManyRequests), out);
+        }
         self.calls.push((origin, ctx.now.plus_ms(ANSWER_MS)));
         for shard in ctx.topology.router().all().iter() {
             self.shards.insert(shard);

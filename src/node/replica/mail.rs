@@ -5,7 +5,7 @@ use crate::base::reject::Reject;
 use crate::node::mail::{Origin, Submission, ToCore, ToOrderer};
 use crate::node::{Mark, Outbox, PeerMessage, StepContext, Stop, Topology};
 use crate::orderer::Proposal;
-use crate::wire::call::{Answer, Request, StatusAnswer};
+use crate::wire::call::{Answer, FormatAnswer, Request, StatusAnswer};
 
 impl Replica {
     /// Takes mail.
@@ -94,6 +94,12 @@ impl Replica {
             return leadership.submit(&mut self.state, ctx, submission, out);
         }
         if let Some(leader) = self.role.followed().filter(|_| core != Topology::MEMBERS) {
+            // An earlier release would hang up on this call.
+            if matches!(submission, Submission::Coordinate(_, Request::UpgradeFormat))
+                && !self.state.upgradable.contains(&leader)
+            {
+                return ctx.answer(submission.origin(), Err(Reject::UpgradeUnready), out);
+            }
             return self.forwarded.forward(ctx, leader, submission, out);
         }
         ctx.send_core(core, ToCore::Returned(Some(self.terms.closed), submission), out);
@@ -116,6 +122,11 @@ impl Replica {
                 Answer::LeaseLeases { revision, ids: self.state.leases.by_expiry() }
             }
             Request::Status => Answer::Status(self.status(ctx)),
+            Request::Format => Answer::Format(FormatAnswer {
+                revision: ctx.shared.visible_revision(),
+                format: self.state.format,
+                unready: self.state.unready_for_upgrade().collect(),
+            }),
             Request::MoveLeader(target) => return self.move_leader(ctx, origin, *target, out),
             other => unreachable!("{other:?} is a matter of the leader"),
         };

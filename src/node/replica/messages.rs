@@ -52,7 +52,10 @@ impl Replica {
         let has_promised = self.log.orderer.has_voted() || self.log.last() > RaftIndex(0);
         self.admission.greeted(&greeting, has_promised);
         self.peers.greeted(&greeting);
-        let Greeting { member, life, name, client_urls, .. } = greeting;
+        let Greeting { member, life, name, client_urls, is_upgradable, .. } = greeting;
+        self.state.upgradable.retain(|other| *other != member);
+        self.state.upgradable.extend(is_upgradable.then_some(member));
+        self.state.has_met_older |= !is_upgradable;
         if self.callers.greeted(member, life) {
             self.admission.disconnected(member);
             self.backfills.forget(member);
@@ -149,7 +152,7 @@ impl Replica {
                 self.health.fed();
                 // A leader learns from a rejection where the log ends.
                 let adds_none = message.entries.is_empty() || message.index > self.log.last();
-                adds_none || self.takes_entries(ctx.config.memtable_bytes)
+                adds_none || self.takes_entries(ctx)
             }
             MessageKind::AppendResponse if Some(message.term) == self.role.term() => {
                 self.backfills.answered(&message);
@@ -171,9 +174,10 @@ impl Replica {
 
     /// Whether the log may grow. Without a store no checkpoint shortens it, and the next start
     /// reads all of it into memory.
-    fn takes_entries(&self, memtable_bytes: u64) -> bool {
+    fn takes_entries(&self, ctx: &StepContext) -> bool {
+        let memtable_bytes = ctx.config.memtable_bytes;
         match self.store {
-            StoreState::Whole => true,
+            StoreState::Whole => !ctx.shared.has_full_layer(),
             StoreState::Damaged => {
                 self.log.checkpoints.log_bytes() < 2 * memtable_bytes.max(CHECKPOINT_LOG_BYTES)
             }
@@ -203,7 +207,7 @@ impl Replica {
             reached: u32::try_from(reached.count()).unwrap_or(u32::MAX),
             failed_source: self.copying.failed_source(),
             lacks_store: !self.has_store(),
-            refuses_entries: !self.takes_entries(ctx.config.memtable_bytes),
+            refuses_entries: !self.takes_entries(ctx),
             ..self.health.report()
         };
         out.peers.push((leader, PeerMessage::Follower(report)));

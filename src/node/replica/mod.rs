@@ -57,7 +57,7 @@ use crate::node::member_metrics::MemberMetrics;
 use crate::node::member_state::{MemberState, SnapshotMeta};
 use crate::node::members::{ForwardedCalls, PeerCallers};
 use crate::node::{
-    Boot, Introduction, Mark, NodeConfig, Outbox, PeerMessage, Roster, StepContext, Stop,
+    Boot, Introduction, Mark, NodeConfig, Notice, Outbox, PeerMessage, Roster, StepContext, Stop,
     StoreState, Topology,
 };
 use crate::shard::disk::{DiskFault, Token};
@@ -248,12 +248,14 @@ impl Replica {
                 continue;
             }
             let (term, is_empty) = (committed.batch.term, committed.batch.effects.is_empty());
+            let is_first = committed.batch.index == RaftIndex(1);
             let position = self.log.publish(ctx, committed, self.role.term(), out);
             if let TermRole::Elected { term: own, first_entry } = &mut self.role
                 && is_empty
                 && term == *own
             {
                 first_entry.get_or_insert(position);
+                self.state.has_founded |= is_first;
             }
             self.state.metrics.batches.one();
         }
@@ -278,6 +280,7 @@ impl Replica {
             }
             match &placed.effect {
                 Effect::Compact { at } => self.pruning.compacted(ctx, *at),
+                Effect::Upgrade(format) => out.notices.push(Notice::Upgraded(*format)),
                 Effect::Member(change) => {
                     self.log.orderer.set_members(&self.state.members);
                     self.next_tick = self.next_tick.min(Some(ctx.now.plus_ms(ctx.config.tick_ms)));
@@ -443,6 +446,7 @@ impl Replica {
             has_entries: self.log.last() > RaftIndex(0),
             has_leader: self.role.term().is_some() || self.follows(),
             history: self.state.history,
+            format: self.state.format,
             is_lone_founder: is_steady && members.len() == 1 && !members.is_recorded(),
             takes_strangers: members.len() > 1 && !is_current,
         }

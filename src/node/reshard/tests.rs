@@ -182,13 +182,7 @@ fn entries(
     let mut all = Vec::new();
     let mut is_high = false;
     for (shard, state) in (0..).map(ShardId).zip(states) {
-        let Roots { current, undo, leased, meta } = state.roots;
-        let root = match kind {
-            TreeKind::Current => current,
-            TreeKind::Undo => undo,
-            TreeKind::Leased => leased,
-            TreeKind::Meta => meta,
-        };
+        let root = state.roots.all()[kind as usize];
         let root = root.map(|root| Root::from_stored(&root).expect("a root"));
         is_high |= root.is_some_and(|root| root.height > 0);
         let codec = RefCell::new(Codec::new(
@@ -246,7 +240,7 @@ fn assert_same(
                 TreeKind::Leased => {
                     router.shard_of(lease_of(key).expect("an entry").1.expect("a key"))
                 }
-                TreeKind::Meta => ShardId(0),
+                TreeKind::Meta | TreeKind::Values => ShardId(0),
             };
             assert_eq!(*shard, owner, "{kind:?} {}", key.escape_ascii());
         }

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread;
 
+use crate::base::fair_queue::FairQueue;
 use crate::base::reject::{AuthReject, Reject};
 use crate::base::secret::Secret;
 use crate::log;
@@ -18,7 +19,6 @@ use crate::runtime::auth::tokens::TokenProvider;
 use crate::runtime::clock::Clock;
 use crate::runtime::core::bell::Promise;
 use crate::runtime::core::event_loop::EventLoop;
-use crate::runtime::core::fair_queue::FairQueue;
 use crate::runtime::core::reactor::{self, Reactor};
 use crate::runtime::process::signals;
 use crate::wire::auth::{AuthRequest, Caller, Credentials, Login, Password, Proof};
@@ -140,6 +140,8 @@ pub(in crate::runtime) type Peers = Rc<RefCell<BTreeMap<u32, Option<SocketAddr>>
 pub(in crate::runtime) struct PasswordHasher {
     logins: Logins,
     queue: Mutex<FairQueue<ClientNetwork, HashJob>>,
+    /// With more waiting, the client that has most loses its newest one.
+    places: usize,
     called: Condvar,
 }
 
@@ -157,8 +159,8 @@ impl PasswordHasher {
         threads: u16,
     ) -> io::Result<Arc<PasswordHasher>> {
         let places = PASSWORDS_WAITING_MAX * usize::from(threads);
-        let queue = Mutex::new(FairQueue::new(places));
-        let hasher = Arc::new(PasswordHasher { logins, queue, called: Condvar::new() });
+        let queue = Mutex::new(FairQueue::default());
+        let hasher = Arc::new(PasswordHasher { logins, queue, places, called: Condvar::new() });
         for _ in 0..threads {
             let hasher = Arc::clone(&hasher);
             let work = move || hasher.serve();
@@ -172,7 +174,7 @@ impl PasswordHasher {
         loop {
             let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
             let HashJob { work, index, ticket } = loop {
-                if let Some(job) = queue.next() {
+                if let Some((_, job)) = queue.pop() {
                     break job;
                 }
                 queue = self.called.wait(queue).unwrap_or_else(PoisonError::into_inner);
@@ -184,10 +186,11 @@ impl PasswordHasher {
 
     fn enter(&self, peer: ClientNetwork, job: HashJob) {
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-        let refused = queue.enter(peer, job);
+        queue.push(peer, 1, job);
+        let refused = (queue.len() > self.places).then(|| queue.pop_longest()).flatten();
         drop(queue);
         self.called.notify_one();
-        if let Some(job) = refused {
+        if let Some((_, job)) = refused {
             job.ticket.give(Err(Reject::TooManyRequests));
         }
     }

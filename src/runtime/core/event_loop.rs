@@ -20,6 +20,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::core::mailbox::{Arrival, Mailboxes, MovingConnection, Transfer};
 use crate::runtime::core::notices;
 use crate::runtime::core::placement::{LoadWindow, Placement};
+use crate::runtime::core::processors::Mover;
 use crate::runtime::core::reactor::Reactor;
 use crate::runtime::log::{duration, time_before};
 use crate::runtime::peers::Links;
@@ -74,6 +75,7 @@ pub(in crate::runtime) struct EventLoop {
     reactor: Rc<Reactor>,
     wake_at: Cell<Option<Tick>>,
     load: RefCell<LoadWindow>,
+    mover: RefCell<Option<Mover>>,
     /// Why the member cannot stay as it is.
     stop: RefCell<Option<Stop>>,
     /// There may be something for the core's keeper to look at.
@@ -113,6 +115,7 @@ impl EventLoop {
             reactor: Reactor::current(),
             wake_at: Cell::new(Some(Tick(0))),
             load: RefCell::default(),
+            mover: RefCell::default(),
             stop: RefCell::new(None),
             noticed: Cell::new(false),
             keeper: RefCell::new(None),
@@ -137,6 +140,11 @@ impl EventLoop {
     /// The connections to other members, on the orderer's core.
     pub(in crate::runtime) fn set_links(&self, links: Rc<Links>) {
         *self.links.borrow_mut() = Some(links);
+    }
+
+    /// Lets this core move away from a busy processor.
+    pub(in crate::runtime) fn set_mover(&self, mover: Option<Mover>) {
+        *self.mover.borrow_mut() = mover;
     }
 
     /// The connections that this core's answers go to.
@@ -263,6 +271,9 @@ impl EventLoop {
         self.placement().report(self.id, self.reactor.awake_ns(now));
         if self.id == Topology::ORDERER {
             self.placement().decide(now, &mut self.load.borrow_mut());
+        }
+        if self.mover.borrow_mut().as_mut().is_some_and(|mover| mover.look(now)) {
+            self.frontend.borrow().upgrade().inspect(|frontend| frontend.meters.core_moves.one());
         }
         for step in 0..STEPS_PER_TURN {
             self.collect();

@@ -8,6 +8,7 @@ use std::thread::{self, JoinHandle};
 
 use super::backend::IoBackend;
 use super::bell::Bell;
+use super::processors::Pin;
 use super::reactor::Reactor;
 use super::tasks;
 use crate::base::CoreId;
@@ -21,23 +22,6 @@ pub(in crate::runtime) type Executor = JoinHandle<ProcessEnd>;
 /// Hears that a core has all that it needs, or why it cannot run.
 pub(in crate::runtime) type ReadySender = Sender<Result<(), String>>;
 
-/// Where a member's cores run.
-pub(in crate::runtime) struct Processors {
-    /// What each core is pinned to; empty if the kernel places them.
-    pinned: Vec<usize>,
-}
-
-impl Processors {
-    /// Places so many cores, which the operator has chosen or the machine. Where a control group
-    /// allows less time than there are processors, other members see the same processors: if all
-    /// of them were pinned, they would take the first.
-    pub(in crate::runtime) fn new(cores: u16, is_chosen: bool) -> Processors {
-        let (allowed, cores) = (affinity::allowed(), usize::from(cores));
-        let is_pinned = allowed.len() == cores || (is_chosen && allowed.len() > cores);
-        Processors { pinned: if is_pinned { allowed } else { Vec::new() } }
-    }
-}
-
 /// An executor that is starting.
 pub(in crate::runtime) struct Starting {
     core: CoreId,
@@ -49,14 +33,13 @@ pub(in crate::runtime) struct Starting {
 pub(in crate::runtime) fn start<F: Future<Output = ProcessEnd> + 'static>(
     core: CoreId,
     io: IoBackend,
-    processors: &Processors,
+    pin: Option<Pin>,
     (clock, bell): (Clock, Arc<Bell>),
     work: impl FnOnce(ReadySender) -> F + Send + 'static,
 ) -> Result<Starting, String> {
-    let processor = processors.pinned.get(usize::from(core.0)).copied();
     let (told, ready) = channel();
     let life = move || {
-        processor.into_iter().for_each(affinity::pin);
+        pin.into_iter().for_each(|pin| affinity::pin(pin.processor));
         // The work is begun where it finds the reactor.
         run(clock, io, &bell, async { work(told.clone()).await }).unwrap_or_else(|error| {
             let _ = told.send(Err(not_started(core, error)));

@@ -224,7 +224,7 @@ mod tests {
     use crate::node::ToCore;
     use crate::runtime::clock::Clock;
     use crate::runtime::core::bell::Promise;
-    use crate::runtime::core::executor::{self, Processors, ReadySender};
+    use crate::runtime::core::executor::{self, ReadySender};
     use crate::runtime::core::reactor::Reactor;
     use crate::runtime::process::probe::IoBackend;
     use crate::runtime::process::signals::ProcessEnd;
@@ -236,7 +236,7 @@ mod tests {
     /// Runs the same work on every core, and waits for the end of all.
     fn on_all_cores<F: Future<Output = ()> + 'static>(work: fn(CoreId, Arc<Mailboxes>) -> F) {
         let (boxes, (done, ended)) = (Arc::new(Mailboxes::new(CORES)), channel());
-        let processors = Processors::new(CORES, false);
+
         for core in (0..CORES).map(CoreId) {
             let (boxes, done) = (Arc::clone(&boxes), done.clone());
             let parts = (Clock::new(), Arc::clone(boxes.bell(core)));
@@ -248,7 +248,7 @@ mod tests {
             };
             // Pairs of cores take turns with the backends.
             let io = IoBackend::BOTH[usize::from(core.0 / 2 % 2)];
-            let starting = executor::start(core, io, &processors, parts, work);
+            let starting = executor::start(core, io, None, parts, work);
             starting.and_then(executor::Starting::wait).expect("an executor");
         }
         for _ in 0..CORES {

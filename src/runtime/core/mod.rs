@@ -1,5 +1,4 @@
-//! One executor per core: its reactor, event loop, timers and mail, and the queue that shares
-//! threads among clients.
+//! One executor per core: its reactor, event loop, timers and mail, and its processor.
 //!
 //! Invariants:
 //! - Input that arrives while an event loop falls asleep wakes it.
@@ -10,10 +9,11 @@ pub(in crate::runtime) mod backend;
 pub(in crate::runtime) mod bell;
 pub(in crate::runtime) mod event_loop;
 pub(in crate::runtime) mod executor;
-pub(in crate::runtime) mod fair_queue;
+
 pub(in crate::runtime) mod mailbox;
 mod notices;
 pub(in crate::runtime) mod placement;
+pub(in crate::runtime) mod processors;
 pub(in crate::runtime) mod reactor;
 pub(in crate::runtime) mod tasks;
 pub(in crate::runtime) mod timerfd;

@@ -58,6 +58,11 @@ pub(super) fn log(own: u64, notice: Notice) {
             log!(Error, "cannot read an entry from the log's files: check the disk; members that \
                          lack the entry copy a store", "index" => index.0);
         }
+        Notice::Upgraded(format) => log!(Info, "set the storage format", "format" => format as u64),
+        Notice::Converting(shard, is_under_way) => {
+            let verb = if is_under_way { "converting" } else { "converted" };
+            log!(Info, &format!("{verb} the pages of a shard"), "shard" => u64::from(shard.0));
+        }
         Notice::Admitted(leader) => {
             log!(Info, "the leader has admitted this member", "leader-id" => format!("{leader:x}"));
         }

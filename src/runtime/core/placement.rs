@@ -2,7 +2,8 @@
 //!
 //! To wake a second core costs more than a request does. So all connections gather on the core of
 //! the log while that core could do all the work. When it gets busy, each connection goes back to
-//! its home: the core that had the fewest connections when it came.
+//! its home: the core that had the fewest connections when it came. If large values fill the core
+//! of the log all the same, the next core **relieves** it of its connections.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
@@ -21,6 +22,10 @@ const SPREAD_WINDOW_MS: u64 = 50;
 /// They gather when the cores together were awake for less than this part of so long a time.
 const GATHER_PERCENT: u64 = 60;
 const GATHER_WINDOW_MS: u64 = 500;
+/// Relief begins when the core of the log was awake for more than the first part of that time, and
+/// the next core for less than the second. It ends when the next core is the busier one.
+const RELIEF_PERCENTS: (u64, u64) = (90, 50);
+const RELIEVER: CoreId = CoreId(1);
 
 /// Names a connection on all cores. Calls are numbered on from one connection of a slot to the
 /// next, so that a late answer finds no call of a later connection.
@@ -42,6 +47,7 @@ struct CoreLoad {
 pub(in crate::runtime) struct Placement {
     cores: Vec<CachePadded<CoreLoad>>,
     is_gathered: AtomicBool,
+    is_relieved: AtomicBool,
     free: SegQueue<FreeSlot>,
     slots_made: AtomicU32,
 }
@@ -50,7 +56,8 @@ pub(in crate::runtime) struct Placement {
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::runtime) struct LoadWindow {
     since: Tick,
-    awake_ns: u64,
+    /// Of all cores together, of the core of the log, and of its reliever.
+    awake_ns: [u64; 3],
 }
 
 impl Placement {
@@ -58,6 +65,7 @@ impl Placement {
         Placement {
             cores: (0..cores).map(|_| CachePadded::default()).collect(),
             is_gathered: AtomicBool::new(true),
+            is_relieved: AtomicBool::new(false),
             free: SegQueue::new(),
             slots_made: AtomicU32::new(0),
         }
@@ -96,7 +104,11 @@ impl Placement {
 
     /// The core that should serve a connection now.
     pub(in crate::runtime) fn core_for(&self, home: CoreId) -> CoreId {
-        if self.is_gathered.load(Relaxed) { Topology::ORDERER } else { home }
+        match home {
+            _ if self.is_gathered.load(Relaxed) => Topology::ORDERER,
+            Topology::ORDERER if self.is_relieved.load(Relaxed) => RELIEVER,
+            home => home,
+        }
     }
 
     /// A core has been awake for so long since its start.
@@ -114,10 +126,18 @@ impl Placement {
             return;
         }
         // The sum of many cores may wrap within some years.
-        let all = self.cores.iter().map(|core| core.awake_ns.load(Relaxed));
-        let awake_ns = all.fold(0, u64::wrapping_add);
-        let limit_ns = now.since(window.since) / 100 * percent;
-        self.is_gathered.store(awake_ns.wrapping_sub(window.awake_ns) < limit_ns, Relaxed);
+        let each = || self.cores.iter().map(|core| core.awake_ns.load(Relaxed));
+        let of = |core: CoreId| each().nth(core.0.into()).unwrap_or(0);
+        let awake_ns = [each().fold(0, u64::wrapping_add), of(Topology::ORDERER), of(RELIEVER)];
+        let [all, orderer, reliever] = std::array::from_fn(|at| {
+            awake_ns[at].wrapping_sub(window.awake_ns[at]) / (now.since(window.since) / 100)
+        });
+        let is_relieved = match self.is_relieved.load(Relaxed) {
+            true => orderer >= reliever && all >= percent,
+            false => orderer > RELIEF_PERCENTS.0 && reliever < RELIEF_PERCENTS.1,
+        };
+        let was_spread = !self.is_gathered.swap(all < percent, Relaxed);
+        self.is_relieved.store(is_relieved && was_spread && self.cores.len() > 1, Relaxed);
         *window = LoadWindow { since: now, awake_ns };
     }
 
@@ -135,14 +155,18 @@ mod tests {
     fn connections_spread_soon_and_gather_late() {
         let (placement, mut window) = (Placement::new(2), LoadWindow::default());
         let (mut now, mut awake_ns) = (Tick(0), [0, 0]);
-        // Milliseconds, the percent of them that each core is awake, and the core afterwards.
-        for (ms, percents, core) in [
-            (1_000, [70, 0], 0),
-            (40, [100, 0], 0),
-            (10, [100, 0], 1),
-            (1_000, [35, 35], 1),
-            (490, [20, 20], 1),
-            (10, [20, 20], 0),
+        // Milliseconds, the percent of them that each core is awake, and the core of each home.
+        for (ms, percents, cores) in [
+            (1_000, [70, 0], [0, 0]),
+            (40, [100, 0], [0, 0]),
+            (10, [100, 0], [0, 1]),
+            (500, [100, 70], [0, 1]),
+            (500, [100, 30], [1, 1]),
+            (500, [80, 60], [1, 1]),
+            (500, [70, 90], [0, 1]),
+            (1_000, [35, 35], [0, 1]),
+            (490, [20, 20], [0, 1]),
+            (10, [20, 20], [0, 0]),
         ] {
             for _ in 0..ms {
                 now = now.plus_ms(1);
@@ -152,7 +176,8 @@ mod tests {
                 }
                 placement.decide(now, &mut window);
             }
-            assert_eq!(placement.core_for(CoreId(1)), CoreId(core), "{ms} ms of {percents:?}");
+            let found = [0, 1].map(|home| placement.core_for(CoreId(home)).0);
+            assert_eq!(found, cores, "{ms} ms of {percents:?}");
         }
     }
 

@@ -4,7 +4,7 @@ use std::fs::{self, File, TryLockError};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use sha2::{Digest, Sha256};
+use aws_lc_rs::digest::{Context, SHA256};
 
 use crate::base::Revision;
 use crate::bolt::read::BoltSource;
@@ -217,14 +217,14 @@ fn open_snapshot(
 /// A number that members have in common if they were restored from one file in the same way.
 fn birth(path: &Path, bump: Option<u64>, pace: &mut ProgressReporter<'_>) -> Result<u64, String> {
     let (file, len) = open(path)?;
-    let hash = hash_of(&file, len, pace).map_err(|why| format!("{}: {why}", path.display()))?;
-    let sum = hash.chain_update(bump.unwrap_or(0).to_le_bytes()).finalize();
-    Ok(u64::from_le_bytes(sum[..8].try_into().expect("eight bytes")) | 1)
+    let mut hash = hash_of(&file, len, pace).map_err(|why| format!("{}: {why}", path.display()))?;
+    hash.update(&bump.unwrap_or(0).to_le_bytes());
+    Ok(u64::from_le_bytes(hash.finish().as_ref()[..8].try_into().expect("eight bytes")) | 1)
 }
 
 /// Hashes the first bytes of a file.
-fn hash_of(file: &File, end: u64, pace: &mut ProgressReporter<'_>) -> std::io::Result<Sha256> {
-    let (mut hash, mut bytes, mut at) = (Sha256::new(), vec![0; IMPORT_HASH_BYTES], 0);
+fn hash_of(file: &File, end: u64, pace: &mut ProgressReporter<'_>) -> std::io::Result<Context> {
+    let (mut hash, mut bytes, mut at) = (Context::new(&SHA256), vec![0; IMPORT_HASH_BYTES], 0);
     while at < end {
         let len = usize::try_from(end - at).unwrap_or(usize::MAX).min(bytes.len());
         file.read_exact_at(&mut bytes[..len], at)?;
@@ -241,7 +241,7 @@ fn check_hash(file: &File, pages: u64, pace: &mut ProgressReporter<'_>) -> Resul
     let hash = hash_of(file, pages, pace).map_err(failed)?;
     let mut expected = [0; TRAILER_BYTES as usize];
     file.read_exact_at(&mut expected, pages).map_err(failed)?;
-    let found: [u8; TRAILER_BYTES as usize] = hash.finalize().into();
+    let found: [u8; TRAILER_BYTES as usize] = hash.finish().as_ref().try_into().expect("a SHA-256");
     if found == expected {
         return Ok(());
     }

@@ -35,6 +35,8 @@ pub(super) struct Link {
     pub(super) is_dialed: bool,
     /// When something last came on it.
     pub(super) heard: Cell<Tick>,
+    /// The shortest round trip so far: that of the path, without queues.
+    pub(super) round_trip_ns: Cell<Option<u64>>,
     waiting: RefCell<BytesMut>,
     is_over: Cell<bool>,
     task: RefCell<Option<Waker>>,
@@ -57,6 +59,7 @@ impl Link {
             channel,
             is_dialed,
             heard: Cell::new(clock.now()),
+            round_trip_ns: Cell::new(None),
             waiting: RefCell::default(),
             is_over: Cell::new(false),
             task: RefCell::default(),
@@ -147,7 +150,9 @@ impl Link {
                     self.push(PeerFrame::Pong(number))
                 }
                 PeerFrame::Pong(sent) if self.channel == Channel::Talk => {
-                    self.meters.round_trip.observe_ns(self.heard.get().0.saturating_sub(sent));
+                    let ns = self.heard.get().0.saturating_sub(sent);
+                    self.meters.round_trip.observe_ns(ns);
+                    self.round_trip_ns.update(|known| Some(known.map_or(ns, |it| it.min(ns))));
                 }
                 PeerFrame::Ping(_) | PeerFrame::Pong(_) => {}
                 PeerFrame::Store(_) | PeerFrame::Wanted(..) | PeerFrame::Pages(_) => {

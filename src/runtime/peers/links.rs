@@ -250,6 +250,16 @@ impl Links {
                 }
                 stays
             });
+            self.tell_round_trip();
+        }
+    }
+
+    /// Tells the shards how far away the farthest member is.
+    fn tell_round_trip(&self) {
+        let others = self.others.borrow();
+        let trips = others.values().filter_map(|it| it.route(Channel::Talk)?.round_trip_ns.get());
+        if let Some(event_loop) = self.event_loop.upgrade() {
+            event_loop.shared.set_round_trip_ns(trips.max().unwrap_or(0));
         }
     }
 

@@ -3,14 +3,15 @@
 use std::time::Duration;
 use std::{fs, io, thread};
 
-// What `mi_collect` is of.
-use mimalloc as _;
-
 use crate::runtime::process::cgroup;
 use crate::runtime::process::signals::lower_priority;
 
-/// The allocator would give back by itself what is free for a second.
 const GIVE_BACK_EVERY: Duration = Duration::from_millis(500);
+/// A busy server leaves out so many turns. It would take the memory again at once, and the kernel's
+/// work for that was a tenth of an update's cost.
+const BUSY_TURNS_MAX: u32 = 60;
+/// The allocator gives back by itself what is free for so long.
+const ALLOCATOR_DELAY_MS: libc::c_long = 60_000;
 
 /// Bytes of the machine's memory, or what the process's control groups allow if that is less.
 #[must_use]
@@ -54,24 +55,37 @@ fn set_huge_pages(are_allowed: bool) {
     let _ = unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, i32::from(!are_allowed), 0, 0, 0) };
 }
 
-#[expect(unsafe_code, reason = "the allocator's crate has no call for it")]
-unsafe extern "C" {
-    /// Gives all free memory back to the kernel if `force`. For any thread at any time.
-    safe fn mi_collect(force: bool);
-}
-
 /// Starts the thread that gives free memory back to the kernel. Without it the allocator does that
-/// within the first allocation that comes a second later: 300 MB of a merged layer took a core's
+/// within an allocation: 300 MB of a merged layer took a core's
 /// thread 60 ms, for which every call on that core waited.
 pub(in crate::runtime) fn give_back() -> io::Result<()> {
+    mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, ALLOCATOR_DELAY_MS);
     let work = || {
         lower_priority();
+        let (mut used, mut left_out) = (cpu_time(), 0);
         loop {
             thread::sleep(GIVE_BACK_EVERY);
-            mi_collect(true);
+            let before = std::mem::replace(&mut used, cpu_time());
+            left_out += 1;
+            if used.saturating_sub(before) < GIVE_BACK_EVERY / 2 || left_out > BUSY_TURNS_MAX {
+                left_out = 0;
+                mimalloc::collect(true);
+            }
         }
     };
     thread::Builder::new().name("ringbolt-memory".to_owned()).spawn(work).map(drop)
+}
+
+/// What all threads of the process have used so far.
+fn cpu_time() -> Duration {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the call fills the struct and keeps nothing.
+    #[expect(unsafe_code, reason = "std has no call for it")]
+    unsafe {
+        libc::clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &raw mut time);
+    }
+    Duration::from_secs(time.tv_sec.unsigned_abs())
+        + Duration::from_nanos(time.tv_nsec.unsigned_abs())
 }
 
 fn total_of(meminfo: &str) -> Option<u64> {

@@ -7,13 +7,14 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::base::Tick;
+use crate::base::kube_key::Class;
 use crate::base::metrics::{Counter, Histogram};
 use crate::base::shared::Shared;
 use crate::config::Gates;
 use crate::frontend::http::HealthMeters;
 use crate::frontend::http::metrics::{
-    Buckets, CompactionSample, DiskSample, GroupSample, LeaseSample, MetricsSource, PeerMeters,
-    ProcessSample, Sample, StoreSample, WatchSample,
+    Buckets, ClassSample, CompactionSample, DiskSample, GroupSample, LeaseSample, MetricsSource,
+    PeerMeters, ProcessSample, Sample, StoreSample, WatchSample,
 };
 use crate::frontend::meters::Meters;
 use crate::lease::LeaseMetrics;
@@ -153,6 +154,13 @@ impl Scraper {
             revision: Some(self.shared.visible_revision().0),
             compact_revision: Some(self.shared.compact_revision().0),
             auth_revision: Some(self.shared.directory().revision),
+            format: self
+                .metrics
+                .leader
+                .get()
+                .map_or(0, |(_, member)| member.storage_format.value()),
+            converting: self.nodes().map(|(_, node)| node.converting.value()).sum(),
+            classes: Class::ALL.map(|class| self.class(class)).into(),
             keys: Some(self.shared.store_keys()),
             bytes: Some(self.shared.file_bytes()),
             bytes_in_use: Some(self.shared.store_bytes()),
@@ -174,6 +182,16 @@ impl Scraper {
         let mut sum = Buckets::default();
         self.nodes().for_each(|(_, node)| sum.add(&Buckets::in_s(of(node))));
         Some(sum).filter(|_| self.nodes().next().is_some())
+    }
+
+    fn class(&self, class: Class) -> ClassSample {
+        let mut sample = ClassSample { name: class.name(), ..ClassSample::default() };
+        for metrics in self.nodes().map(|(_, node)| &node.classes[class as usize]) {
+            sample.waiting += metrics.waiting.value();
+            sample.refused += metrics.refused.value();
+            sample.waits.add(&Buckets::in_s(&metrics.waits));
+        }
+        sample
     }
 
     fn disk(&self) -> DiskSample {

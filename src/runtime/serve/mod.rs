@@ -29,8 +29,9 @@ use crate::runtime::auth::logins::{Logins, PasswordHasher};
 use crate::runtime::auth::tokens::TokenProvider;
 use crate::runtime::clock::Clock;
 use crate::runtime::core::event_loop::Writers;
-use crate::runtime::core::executor::{self, Executor, Processors, Starting};
+use crate::runtime::core::executor::{self, Executor, Starting};
 use crate::runtime::core::mailbox::{Arrival, Mailboxes, Serves};
+use crate::runtime::core::processors::Processors;
 use crate::runtime::net::acceptor::{Acceptor, Give};
 use crate::runtime::net::listener::{self, Listener};
 use crate::runtime::net::tls::PortTls;
@@ -86,7 +87,10 @@ pub fn serve(
     grant: &Grant,
 ) -> Result<signals::ProcessEnd, String> {
     let cores = grant.cores;
-    let processors = Processors::new(cores, config.cores.is_some());
+    let processors = match &config.processors[..] {
+        [] => Processors::new(cores, config.cores.is_some()),
+        named => Processors::named(named)?,
+    };
     let connections = rlimits::connections_max(cores)?;
     // The operator meant the flag for one start. The cluster may have grown since.
     let is_restarted = std::env::var_os(signals::RESTARTED).is_some();
@@ -160,8 +164,9 @@ fn start_cores(
     let begin = |core: CoreId, first: Option<First>| {
         let start = Arc::clone(start);
         let own = (start.clock, Arc::clone(start.mailboxes.bell(core)));
-        executor::start(core, grant.io, processors, own, move |told| {
-            run_core(core, start, first, told)
+        let pin = processors.of(core);
+        executor::start(core, grant.io, pin, own, move |told| {
+            run_core((core, pin), start, first, told)
         })
     };
     // All at once: each finds out about the machine's processors, which takes a while.

@@ -15,6 +15,7 @@ use crate::node::{Core, Outbox, Replica};
 use crate::runtime::auth::logins::{Passwords, Peers};
 use crate::runtime::core::event_loop::EventLoop;
 use crate::runtime::core::executor::{ReadySender, not_started};
+use crate::runtime::core::processors::{Mover, Pin};
 use crate::runtime::core::reactor;
 use crate::runtime::core::tasks::Task;
 use crate::runtime::log::time_before;
@@ -27,7 +28,7 @@ use crate::runtime::storage::page_disk::PageDisk;
 
 /// One executor's whole life. `told` hears when it is ready, or why it is not.
 pub(super) async fn run_core(
-    core: CoreId,
+    (core, pin): (CoreId, Option<Pin>),
     start: Arc<ServerContext>,
     first: Option<First>,
     told: ReadySender,
@@ -42,6 +43,7 @@ pub(super) async fn run_core(
     // The main thread waits for it.
     let _ = told.send(Ok(()));
     let RunningCore { event_loop, frontend, drive, leads, peers } = running;
+    event_loop.set_mover(pin.and_then(Mover::new));
     let end = match leads {
         Some((ports, config)) => lead(&start, &event_loop, ports, &config).await,
         None => follow(&start, &event_loop).await,

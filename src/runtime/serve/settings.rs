@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use super::ServerContext;
 use crate::base::limits::{
     CACHE_PAGES_MIN, CHECKPOINT_LOG_BYTES, READ_SLICE_RECORDS, REQUEST_OVERHEAD_BYTES,
-    WATCH_STREAM_BYTES_MAX, request_timeout_ms,
+    WATCH_STREAM_BYTES_MAX, WRITES_WAITING_MAX, request_timeout_ms,
 };
 use crate::base::members::{Member, Members};
 use crate::base::shared::Shared;
@@ -132,6 +132,10 @@ fn node_config(config: &Config, data_dir: &DataDir) -> NodeConfig {
             bytes_per_s: SCRUB_BYTES_PER_S,
         },
         page_sizes: crate::shard::PageSizes::default(),
+        initial_format: config.initial_format,
+        kubernetes_prefix: config.kubernetes_prefix.clone(),
+        write_window_bytes: config.write_window_bytes,
+        writes_waiting_max: WRITES_WAITING_MAX,
         seed: signals::random_seed(),
     }
 }
@@ -152,6 +156,7 @@ fn settings(config: &Config, data_dir: &DataDir) -> FrontendSettings {
         election_timeout_ms: config.election_ms,
         warn_apply_ns: config.warn_apply_ns,
         warn_unary_ns: config.warn_unary_ns,
+        kubernetes_prefix: config.kubernetes_prefix.clone(),
         ..FrontendSettings::default()
     }
 }

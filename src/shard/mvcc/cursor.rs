@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::source::{AsOf, ReadStop, VersionSource, Walk};
+use super::source::{AsOf, Content, ReadStop, VersionSource, Walk};
 use crate::base::range::{Direction, KeyRange};
 use crate::base::record::Record;
 
@@ -40,14 +40,27 @@ pub struct RangeCursor {
     range: KeyRange,
     direction: Direction,
     as_of: AsOf,
+    content: Content,
     after: Option<Bytes>,
+    visited: usize,
 }
 
 impl RangeCursor {
     /// A cursor at the first key of `range` in this direction.
     #[must_use]
     pub fn new(range: KeyRange, direction: Direction, as_of: AsOf) -> RangeCursor {
-        RangeCursor { range, direction, as_of, after: None }
+        RangeCursor { range, direction, as_of, content: Content::Values, after: None, visited: 0 }
+    }
+
+    /// Says what is wanted of the versions from now on. At first it is their values.
+    pub fn want(&mut self, content: Content) {
+        self.content = content;
+    }
+
+    /// How many keys it has looked at.
+    #[must_use]
+    pub fn visited(&self) -> usize {
+        self.visited
     }
 
     /// Goes on with the key that follows `key`.
@@ -89,8 +102,9 @@ impl RangeCursor {
                 false => ControlFlow::Continue(()),
             }
         };
-        let after = self.after.as_deref();
-        let walk = source.walk(&self.range, self.direction, after, self.as_of, &mut visit);
+        let (after, wanted) = (self.after.as_deref(), (self.as_of, self.content));
+        let walk = source.walk(&self.range, self.direction, after, wanted, &mut visit);
+        self.visited += budget.keys - keys_left;
         if let Some(reached) = reached {
             self.after = Some(Bytes::from(reached));
         }

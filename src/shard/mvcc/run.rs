@@ -11,23 +11,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::cursor::{Budget, CursorStep, RangeCursor};
+pub use super::source::Content;
 use super::source::{AsOf, CountState, PartialCount, ReadStop, VersionSource};
 use crate::base::Revision;
 use crate::base::range::{Direction, KeyRange};
 use crate::base::record::Record;
 use crate::wire::etcdserverpb::RangeRequest;
 use crate::wire::etcdserverpb::range_request::SortTarget;
-
-/// What is wanted of the versions in a range.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Content {
-    /// How many there are.
-    Count,
-    /// All but their values.
-    Keys,
-    /// All of them.
-    Values,
-}
 
 /// Bounds on revisions; 0 bounds nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -207,6 +197,7 @@ impl ShardRange {
             true => Counting::Apart,
         };
         let mut cursor = RangeCursor::new(ask.range.clone(), ask.direction, ask.as_of);
+        cursor.want(ask.content);
         if let Some(after) = &ask.after {
             cursor = cursor.after(after.clone());
         }
@@ -242,6 +233,12 @@ impl ShardRange {
     #[must_use]
     pub fn taken(&self) -> (usize, usize) {
         (self.run.records.len(), self.bytes)
+    }
+
+    /// How many keys it has looked at.
+    #[must_use]
+    pub fn visited(&self) -> usize {
+        self.cursor.visited()
     }
 
     /// Goes on for one slice.
@@ -354,6 +351,7 @@ impl ShardRange {
     fn pass(&mut self, source: &dyn VersionSource, budget: Budget) -> Result<CursorStep, ReadStop> {
         let run = &mut self.run;
         let budget = Budget { bytes: usize::MAX, ..budget };
+        self.cursor.want(Content::Count);
         self.cursor.step(source, budget, |_| {
             run.count += 1;
             ControlFlow::Continue(())

@@ -18,6 +18,17 @@ pub enum AsOf {
     At(Revision),
 }
 
+/// What is wanted of the versions in a range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Content {
+    /// How many there are.
+    Count,
+    /// All but their values.
+    Keys,
+    /// All of them.
+    Values,
+}
+
 /// Part of a count that may take several slices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PartialCount {
@@ -51,6 +62,7 @@ pub type VersionVisitor<'a> = dyn FnMut(&[u8], Option<&Arc<Record>>) -> ControlF
 pub trait VersionSource {
     /// Visits the keys of `range` in this direction, those without a live version too: all, or
     /// those that follow `after`. A version may share the memory of the page that it is read from.
+    /// Unless values are wanted, it may come without its own.
     ///
     /// # Errors
     /// [`ReadStop`] when a page is missing or damaged. What was visited before stays true.
@@ -59,7 +71,7 @@ pub trait VersionSource {
         range: &KeyRange,
         direction: Direction,
         after: Option<&[u8]>,
-        as_of: AsOf,
+        wanted: (AsOf, Content),
         visit: &mut VersionVisitor<'_>,
     ) -> Result<Walk, ReadStop>;
 

@@ -85,13 +85,13 @@ impl VersionSource for Faulty<'_> {
         range: &KeyRange,
         direction: Direction,
         after: Option<&[u8]>,
-        as_of: AsOf,
+        wanted: (AsOf, Content),
         visit: &mut VersionVisitor<'_>,
     ) -> Result<Walk, ReadStop> {
         let mut prng = self.prng.borrow_mut();
         let mut left = if prng.percent(40) { prng.below(5) } else { u64::MAX };
         let mut is_missing = false;
-        let walk = self.below.walk(range, direction, after, as_of, &mut |key, live| {
+        let walk = self.below.walk(range, direction, after, wanted, &mut |key, live| {
             if left == 0 {
                 is_missing = true;
                 return ControlFlow::Break(());
@@ -123,9 +123,13 @@ impl Store {
     fn new(seed: u64) -> Store {
         let shards = [1, 2, 5][(seed % 3) as usize];
         let cache_bytes = [20 << 10, 60 << 10, 1 << 20][(seed / 3 % 3) as usize];
+        let paged = |shard| match (seed + shard) % 2 {
+            0 => Paged::new(shard, cache_bytes),
+            _ => Paged::new(shard, cache_bytes).separating(2),
+        };
         Store {
             model: Model::new(),
-            shards: (0..shards).map(|shard| Paged::new(shard, cache_bytes)).collect(),
+            shards: (0..shards).map(paged).collect(),
             pending: VecDeque::new(),
             requests: Requests::new(seed),
             prng: Prng::new(seed ^ 0xABCD),

@@ -5,18 +5,27 @@
 //! reaches the front, it moves on to the large one, where it stays for as long as it is asked
 //! for between two of its turns. So a scan passes through the small queue alone. (S3-FIFO
 //! without its memory of what went: Yang et al., SOSP 2023.)
+//!
+//! A **passing** page leaves soon even if there is room, unless it was read before. So a scan of
+//! all values reuses a little memory, where fresh memory would cost it a third of its time.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
+use std::hash::BuildHasherDefault;
 
 use bytes::Bytes;
 
 use super::extent::PageRef;
+use crate::base::number_hasher::NumberHasher;
 
 /// The share of the small queue: one part in so many.
 const SMALL_SHARE: usize = 10;
 /// Places in a queue whose page is gone, before they are swept out.
 const GONE_MAX: usize = 64;
+/// Passing pages that stay at a time. A list needs one of each checkpoint that wrote its values.
+const PASSING_MAX: usize = 1_024;
+/// The cache remembers one passing page for so many of its bytes.
+const BYTES_PER_PASSED: usize = 16 << 10;
 
 #[derive(Debug)]
 struct CacheSlot {
@@ -35,10 +44,13 @@ pub(super) struct Cache {
     pages_min: usize,
     bytes: usize,
     small_bytes: usize,
-    by_unit: BTreeMap<u32, CacheSlot>,
+    by_unit: HashMap<u32, CacheSlot, BuildHasherDefault<NumberHasher>>,
     /// Unit and entry, oldest first. Places of pages that are gone are skipped.
     small: VecDeque<(u32, u64)>,
     large: VecDeque<(u32, u64)>,
+    passing: VecDeque<(u32, u64)>,
+    /// Checksums of pages that have passed, each at a place that follows from it.
+    passed: Vec<u32>,
     entries: u64,
 }
 
@@ -49,9 +61,11 @@ impl Cache {
             pages_min: pages_min.max(1),
             bytes: 0,
             small_bytes: 0,
-            by_unit: BTreeMap::new(),
+            by_unit: HashMap::default(),
             small: VecDeque::new(),
             large: VecDeque::new(),
+            passing: VecDeque::new(),
+            passed: vec![0; 1 + bytes_max / BYTES_PER_PASSED],
             entries: 0,
         }
     }
@@ -90,6 +104,21 @@ impl Cache {
         self.small.push_back((at.unit, entry));
         let is_used = Cell::new(false);
         self.by_unit.insert(at.unit, CacheSlot { at, bytes, entry, is_large: false, is_used });
+    }
+
+    /// Puts in a page that was read, and may not be read again.
+    pub(super) fn put_passing(&mut self, at: PageRef, bytes: Bytes) {
+        self.put(at, bytes);
+        let place = at.checksum as usize % self.passed.len();
+        if std::mem::replace(&mut self.passed[place], at.checksum) != at.checksum {
+            self.passing.push_back((at.unit, self.entries));
+        }
+        if self.passing.len() > PASSING_MAX
+            && let Some((unit, entry)) = self.passing.pop_front()
+            && self.by_unit.get(&unit).is_some_and(|slot| slot.entry == entry)
+        {
+            self.remove(unit);
+        }
     }
 
     /// Forgets what stood at a unit.
@@ -173,6 +202,20 @@ mod tests {
             cache.get(reference(4 + unit % 8));
         }
         assert!((4..12).all(|unit| cache.holds(reference(unit))));
+    }
+
+    #[test]
+    fn passing_pages_leave_a_cache_that_has_room_and_stay_when_they_come_again() {
+        let mut cache = Cache::new(1 << 30, 0);
+        let mut scan = || {
+            for at in (4..5_004).map(reference) {
+                if !cache.holds(at) {
+                    cache.put_passing(at, Bytes::from(vec![0; 100]));
+                }
+            }
+            cache.bytes() / 100
+        };
+        assert_eq!([scan(), scan()], [PASSING_MAX, 5_000]);
     }
 
     #[test]

@@ -70,6 +70,8 @@ pub struct PageFile {
     /// What was given back of what is free, in this life.
     holes: Holes,
     cache: Cache,
+    is_passing: fn(&[u8]) -> bool,
+
     reader: PageReader,
     checkpoint: FileCheckpoint,
     newest: Superblock,
@@ -118,6 +120,10 @@ impl PageSink for PageFile {
         allocator.give_up(at.extent());
     }
 
+    fn evict(&mut self, at: PageRef) {
+        self.cache.remove(at.unit);
+    }
+
     fn moves_from(&self) -> u32 {
         self.moves_from
     }
@@ -147,6 +153,7 @@ impl PageFile {
             allocator: (newest.sequence == 0).then(Allocator::new),
             holes: Holes::default(),
             cache: Cache::new(cache.0, cache.1),
+            is_passing: form.is_passing,
             reader: PageReader::default(),
             checkpoint: FileCheckpoint::new(),
             newest,
@@ -236,7 +243,10 @@ impl PageFile {
         Ok(match reading.purpose {
             ReadPurpose::Check => ReadOutcome::Checked(at),
             ReadPurpose::Wish => {
-                self.cache.put(at, page);
+                match (self.is_passing)(&page) {
+                    true => self.cache.put_passing(at, page),
+                    false => self.cache.put(at, page),
+                }
                 ReadOutcome::Page(at)
             }
         })

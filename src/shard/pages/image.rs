@@ -125,6 +125,8 @@ pub struct Codec {
     scratch: Vec<u8>,
     /// A page that is packed by parts.
     prepared: Option<(Bytes, PackProgress)>,
+    /// The last page shrank to less than half, so the next one is compressed without a sample.
+    has_shrunk: bool,
     /// Memory of pages that were written, for those to come.
     blocks: BlockPool,
 }
@@ -170,7 +172,17 @@ impl Codec {
         let blocks = BlockPool::default();
         let (folded, scratch, prepared) = (Vec::new(), Vec::new(), None);
         let expander = DCtx::create();
-        Codec { place, form, compressor, expander, folded, scratch, prepared, blocks }
+        Codec {
+            place,
+            form,
+            compressor,
+            expander,
+            folded,
+            scratch,
+            prepared,
+            has_shrunk: false,
+            blocks,
+        }
     }
 
     /// Compresses a page if that saves a unit: what is left of it, if it was prepared.
@@ -183,6 +195,7 @@ impl Codec {
                 PackProgress::Done { is_packed } => break is_packed,
             }
         };
+        self.has_shrunk = is_packed && self.scratch.len() < len / 2;
         let (form, body) = if is_packed { (ZSTD, &self.scratch[..]) } else { (RAW, logical) };
         PackedPage { form, body, logical: len as u32, place: self.place, blocks: &self.blocks }
     }
@@ -208,7 +221,7 @@ impl Codec {
     fn begin(&mut self, logical: &[u8]) -> PackProgress {
         let len = logical.len();
         assert!((1..=PAGE_LOGICAL_BYTES_MAX).contains(&len), "a page of {len} B was written");
-        if units(len) == 1 || self.is_noise(logical) {
+        if units(len) == 1 || !self.has_shrunk && self.is_noise(logical) {
             return PackProgress::Done { is_packed: false };
         }
         self.folded.clear();

@@ -51,7 +51,7 @@ pub use image::{Codec, HEADER_BYTES, PackedPage, PageDamage, PageOwner};
 pub use scrub::Scrub;
 pub use superblock::{
     AGGREGATE_BYTES, CheckpointState, FileIdentity, FileVerdict, HEAD_BYTES, Opened,
-    PageFileRefusal, Roots, StoredRoot, Superblock, open,
+    PageFileRefusal, Roots, Separation, StoredRoot, Superblock, open,
 };
 
 /// Bytes of the largest page that takes so many units even if it cannot be compressed.
@@ -79,6 +79,8 @@ pub struct PageForm {
     pub encode: fn(&mut [u8]),
     /// Undoes that.
     pub decode: fn(&mut [u8]),
+    /// Whether a page that was read is kept only once it is read a second time.
+    pub is_passing: fn(&[u8]) -> bool,
 }
 
 /// Where a checkpoint puts pages, and finds those that it begins with.
@@ -95,6 +97,9 @@ pub trait PageSink: Pages {
 
     /// The new roots do not reach this page. It stays what it is until they are durable.
     fn free(&mut self, at: PageRef);
+
+    /// Only reads of old revisions need this page, so it need not stay in memory.
+    fn evict(&mut self, _at: PageRef) {}
 
     /// Pages from this unit on have to be written again, so that the file can end before them.
     fn moves_from(&self) -> u32 {

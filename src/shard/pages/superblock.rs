@@ -1,5 +1,5 @@
-//! The superblock: what a shard's file holds, as of one checkpoint. Format version 1. Integers
-//! are little-endian.
+//! The superblock: what a shard's file holds, as of one checkpoint. Its version is the
+//! storage format. Integers are little-endian.
 //!
 //! Two slots at the front of the file, two units each, are written alternately: checkpoint n goes
 //! into slot n % 2. A slot holds the superblock twice, in both its units. A crash tears the slot
@@ -8,7 +8,7 @@
 //! ```text
 //! offset  size  field
 //!      0     8  magic, "RINGSUPR"
-//!      8     4  format version, 1
+//!      8     4  format version, 1 or 2
 //!     12     4  checksum: CRC-32C of the unit, these four bytes taken as zero
 //!     16    16  data-dir id, random, made with the data directory
 //!     32     8  cluster id
@@ -27,7 +27,10 @@
 //!    112     8  compact revision
 //!    120  81x4  roots of current, undo, leased, meta: reference (16; zeros: no page), height
 //!               (1), and 64 bytes that are the tree's
-//!    444        zeros up to the unit's end
+//!    444    81  version 2: root of values
+//!    525     8  version 2: the next number of a value
+//!    533     1  version 2: 1 if no large value of format 1 is left in current
+//!    534        zeros up to the unit's end
 //! ```
 
 use std::fmt;
@@ -35,6 +38,7 @@ use std::fmt;
 use bytes::Buf;
 
 use crate::base::block::{BLOCK_BYTES, Blocks};
+use crate::base::format::StorageFormat;
 use crate::base::limits::COUNT_MAX;
 use crate::base::{RaftIndex, Revision, ShardId, Term};
 use crate::shard::disk::{NO_START, REMEDY};
@@ -43,14 +47,12 @@ use crate::shard::wal::ChainPoint;
 use super::disk::FileId;
 use super::extent::{PageRef, SUPERBLOCK_UNITS, UNIT_BYTES};
 
-/// The format that this code writes, and the only one it reads.
-pub const VERSION: u32 = 1;
 /// Bytes at the front of the file to read before `open`: both slots.
 pub const HEAD_BYTES: usize = SUPERBLOCK_UNITS as usize * BLOCK_BYTES;
 /// Bytes that a tree keeps beside its root.
 pub const AGGREGATE_BYTES: usize = 64;
 /// Trees of a shard.
-pub const TREES: usize = 4;
+pub const TREES: usize = 5;
 
 const MAGIC: [u8; 8] = *b"RINGSUPR";
 const CHECKSUM_AT: usize = 12;
@@ -95,6 +97,33 @@ pub struct Roots {
     pub leased: Option<StoredRoot>,
     /// The member's own matters, in shard 0 alone.
     pub meta: Option<StoredRoot>,
+    /// Large values by number.
+    pub values: Option<StoredRoot>,
+    /// What else storage format 2 keeps. `None`: the file has format 1.
+    pub separation: Option<Separation>,
+}
+
+impl Roots {
+    /// The roots of all trees.
+    #[must_use]
+    pub fn all(&self) -> [Option<StoredRoot>; TREES] {
+        [self.current, self.undo, self.leased, self.meta, self.values]
+    }
+
+    /// The format of these trees.
+    #[must_use]
+    pub fn format(&self) -> StorageFormat {
+        self.separation.map_or(StorageFormat::Inline, |_| StorageFormat::Separated)
+    }
+}
+
+/// How far a file has separated large values from their keys.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Separation {
+    /// The number that the next value gets.
+    pub next_number: u64,
+    /// No large value of format 1 is left in `current`.
+    pub is_converted: bool,
 }
 
 /// What a checkpoint says beside its pages.
@@ -184,7 +213,7 @@ impl Superblock {
         let mut out = Vec::with_capacity(BLOCK_BYTES);
         let Superblock { identity, sequence, file_units, state } = self;
         out.extend_from_slice(&MAGIC);
-        out.extend_from_slice(&VERSION.to_le_bytes());
+        out.extend_from_slice(&(state.roots.format() as u32).to_le_bytes());
         out.extend_from_slice(&[0; 4]);
         out.extend_from_slice(&identity.data_dir.to_le_bytes());
         out.extend_from_slice(&identity.cluster.to_le_bytes());
@@ -200,8 +229,7 @@ impl Superblock {
         }
         out.extend_from_slice(&state.revision.0.to_le_bytes());
         out.extend_from_slice(&state.compact_revision.0.to_le_bytes());
-        let Roots { current, undo, leased, meta } = &state.roots;
-        for root in [current, undo, leased, meta] {
+        for root in state.roots.all() {
             match root {
                 None => out.resize(out.len() + ROOT_BYTES, 0),
                 Some(root) => {
@@ -211,6 +239,9 @@ impl Superblock {
                 }
             }
         }
+        let separation = state.roots.separation.unwrap_or_default();
+        out.extend_from_slice(&separation.next_number.to_le_bytes());
+        out.push(u8::from(separation.is_converted));
         let mut unit = [0; BLOCK_BYTES];
         unit[..out.len()].copy_from_slice(&out);
         let checksum = crc32c::crc32c(&unit);
@@ -220,7 +251,7 @@ impl Superblock {
 }
 
 const ROOT_BYTES: usize = PageRef::ENCODED_BYTES + 1 + AGGREGATE_BYTES;
-const _: () = assert!(120 + TREES * ROOT_BYTES == 444);
+const _: () = assert!(120 + TREES * ROOT_BYTES == 525);
 
 /// The slot of a checkpoint.
 fn slot_of(sequence: u64) -> usize {
@@ -252,14 +283,12 @@ fn decode(unit: &[u8]) -> SlotUnit {
         return SlotUnit::Damaged;
     }
     let version = (&unit[8..]).get_u32_le();
-    if version != VERSION {
-        return SlotUnit::Version(version);
-    }
-    fields(&unit[16..]).map_or(SlotUnit::Damaged, |found| SlotUnit::Intact(Box::new(found)))
+    let Some(format) = StorageFormat::of(version) else { return SlotUnit::Version(version) };
+    fields(&unit[16..], format).map_or(SlotUnit::Damaged, |found| SlotUnit::Intact(Box::new(found)))
 }
 
 /// `None`: the checksum holds and a field is impossible.
-fn fields(mut rest: &[u8]) -> Option<Superblock> {
+fn fields(mut rest: &[u8], format: StorageFormat) -> Option<Superblock> {
     let data_dir = rest.get_u128_le();
     let (cluster, member) = (rest.get_u64_le(), rest.get_u64_le());
     let (shard, shards) = (ShardId(rest.get_u16_le()), rest.get_u16_le());
@@ -278,12 +307,16 @@ fn fields(mut rest: &[u8]) -> Option<Superblock> {
         *tree = root(&rest[..ROOT_BYTES], file_units)?;
         rest.advance(ROOT_BYTES);
     }
-    let [current, undo, leased, meta] = trees;
+    let [current, undo, leased, meta, values] = trees;
+    let separation = Separation { next_number: rest.get_u64_le(), is_converted: rest[0] == 1 };
+    let counts =
+        [sequence, applied.index.0, applied.term.0, applied.sequence, separation.next_number];
+    let separation = (format == StorageFormat::Separated).then_some(separation);
     let identity = FileIdentity { data_dir, cluster, member, shard, shards, hash_seed };
-    let roots = Roots { current, undo, leased, meta };
+    let roots = Roots { current, undo, leased, meta, values, separation };
     let state = CheckpointState { applied, revision, compact_revision, roots };
-    let counts = [sequence, applied.index.0, applied.term.0, applied.sequence];
     let is_possible = sequence > 0
+        && (values.is_none() || separation.is_some())
         && file_units >= SUPERBLOCK_UNITS
         && counts.into_iter().all(|count| count <= COUNT_MAX)
         && (Revision::EMPTY.0..=COUNT_MAX.cast_signed()).contains(&revision.0)
@@ -377,8 +410,9 @@ impl fmt::Display for PageFileRefusal {
             ),
             PageFileRefusal::Version { file, version } => write!(
                 f,
-                "{file} is of format {version} and this program reads format {VERSION} alone; \
-                 start the version that wrote it"
+                "{file} is of format {version} and this program reads formats up to {}; \
+                 start the version that wrote it",
+                StorageFormat::NEWEST as u32
             ),
             PageFileRefusal::Cut { file, bytes, expected } => write!(
                 f,

@@ -176,8 +176,12 @@ struct Rig {
 
 /// Of pages that hold anything. What is folded differs, so that a page that is not unfolded is
 /// seen.
-const PLAIN: PageForm =
-    PageForm { check: |_| Ok(()), encode: |page| page[0] ^= 1, decode: |page| page[0] ^= 1 };
+const PLAIN: PageForm = PageForm {
+    check: |_| Ok(()),
+    encode: |page| page[0] ^= 1,
+    decode: |page| page[0] ^= 1,
+    is_passing: |_| false,
+};
 
 impl Rig {
     fn new(cache_bytes: usize) -> Rig {

@@ -124,6 +124,7 @@ fn name(kind: TreeKind) -> &'static str {
         TreeKind::Current => "current",
         TreeKind::Undo => "undo",
         TreeKind::Leased => "leased",
+        TreeKind::Values => "values",
         TreeKind::Meta => "meta",
     }
 }

@@ -11,7 +11,8 @@
 //! ```
 //!
 //! Invariants:
-//! - An entry goes to the shard that owns its key, and its bytes do not change.
+//! - An entry goes to the shard that owns its key, and its bytes do not change. But a version
+//!   gets its large value back, which the server separates again.
 //! - A superblock is written only if the sums of the new trees equal those of the old ones.
 //! - The old files are only read.
 //! - Memory use does not depend on the size of the store.
@@ -287,6 +288,7 @@ impl Rewrite {
                 meta::decode(key, value)?;
                 (ShardId(0), value.len())
             }
+            TreeKind::Values => unreachable!("its entries are joined with their versions"),
         })
     }
 
@@ -299,7 +301,7 @@ impl Rewrite {
         match kind {
             TreeKind::Current => self.written.keys = sum.live,
             TreeKind::Undo => self.written.changes = sum.live,
-            TreeKind::Leased | TreeKind::Meta => {}
+            TreeKind::Leased | TreeKind::Meta | TreeKind::Values => {}
         }
         Ok(())
     }
@@ -323,6 +325,7 @@ fn root_of(roots: &mut Roots, kind: TreeKind) -> &mut Option<crate::shard::pages
         TreeKind::Undo => &mut roots.undo,
         TreeKind::Leased => &mut roots.leased,
         TreeKind::Meta => &mut roots.meta,
+        TreeKind::Values => &mut roots.values,
     }
 }
 

@@ -12,7 +12,8 @@ use crate::base::limits::{CHECKPOINT_SLICE_BYTES, PAGE_WRITES_IN_FLIGHT_MAX};
 use crate::shard::PageSizes;
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::pages::{
-    CheckpointState, FileId, FileIdentity, HEAD_BYTES, PageCompletion, PageFile, Roots, Superblock,
+    CheckpointState, FileId, FileIdentity, HEAD_BYTES, PageCompletion, PageFile, Roots, Separation,
+    Superblock,
 };
 use crate::shard::tree::{
     self, Aggregate, LeafValue, MergeStep, Root, TreeChange, TreeKind, TreeMerge,
@@ -155,7 +156,8 @@ impl ShardSink {
 
     /// All trees are built: the superblock follows, of this state but for its roots.
     pub(super) fn seal(&mut self, state: CheckpointState, out: &mut Vec<ReshardOp>) {
-        self.file.seal(CheckpointState { roots: self.roots, ..state });
+        let separation = state.roots.separation.map(|_| Separation::default());
+        self.file.seal(CheckpointState { roots: Roots { separation, ..self.roots }, ..state });
         self.submit_pending(out);
     }
 

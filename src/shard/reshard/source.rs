@@ -8,9 +8,15 @@ use bytes::Bytes;
 use super::{ReshardError, ReshardOp, Side, root_of, tagged};
 use crate::base::limits::CHECKPOINT_SLICE_BYTES;
 use crate::base::range::KeyRange;
+use crate::base::record::Malformed;
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::pages::{CheckpointState, FileId, PageFile, PageRef, ReadOutcome};
-use crate::shard::tree::{Aggregate, ReadStop, Root, TreeKind, TreeReader, Walk};
+use crate::shard::tree::{
+    Aggregate, Damaged, Form, LeafEntry, ReadStop, Replaced, Root, StoredVersion, TreeKind,
+    TreeReader, UndoChain, UndoRecord, Walk, entry_sum, value_key,
+};
+
+const NONE_JOINED: (Aggregate, Aggregate) = (Aggregate::EMPTY, Aggregate::EMPTY);
 
 #[derive(Debug)]
 pub(super) struct ShardSource {
@@ -22,6 +28,8 @@ pub(super) struct ShardSource {
     is_ended: bool,
     /// The page that is waited for; `None` within: any read that ends.
     awaits: Option<Option<PageRef>>,
+    /// Sums of this tree's entries that were joined with their values: before, and afterwards.
+    joined: (Aggregate, Aggregate),
 }
 
 impl ShardSource {
@@ -36,23 +44,30 @@ impl ShardSource {
         if superblock.state != (CheckpointState { roots, ..*state }) {
             return Err(ReshardError::Apart { file: name });
         }
-        for stored in [roots.current, roots.undo, roots.leased, roots.meta].iter().flatten() {
+        for stored in roots.all().iter().flatten() {
             Root::from_stored(stored).map_err(|what| ReshardError::Root { file: name, what })?;
         }
         let (ready, after) = (VecDeque::new(), None);
-        Ok(ShardSource { file, ready, after, is_ended: false, awaits: None })
+        Ok(ShardSource { file, ready, after, is_ended: false, awaits: None, joined: NONE_JOINED })
     }
 
     pub(super) fn file(&self) -> FileId {
         FileId(self.file.newest().identity.shard)
     }
 
-    /// What a tree holds.
+    /// What a tree holds, with the values that were joined with its entries so far.
     pub(super) fn sum(&self, kind: TreeKind) -> Aggregate {
-        self.root(kind).map_or(Aggregate::EMPTY, |root| root.total)
+        let total = self.root(kind).map_or(Aggregate::EMPTY, |root| root.total);
+        let (before, after) = self.joined;
+        Aggregate {
+            bytes: total.bytes.saturating_add(after.bytes).saturating_sub(before.bytes),
+            hash: total.hash.wrapping_add(after.hash).wrapping_sub(before.hash),
+            ..total
+        }
     }
 
     pub(super) fn begin_tree(&mut self) {
+        self.joined = NONE_JOINED;
         self.after = None;
         self.is_ended = false;
     }
@@ -82,11 +97,17 @@ impl ShardSource {
             return Ok(());
         }
         let mut left = CHECKPOINT_SLICE_BYTES;
-        let ready = &mut self.ready;
+        let (ready, joined, mut stop) = (&mut self.ready, &mut self.joined, None);
         let all = KeyRange::all();
         let reader = TreeReader::new(kind, root(&self.file, kind), &self.file);
         let walked = reader.walk(&all, self.after.as_deref(), &mut |entry| {
-            let (key, value) = (Bytes::copy_from_slice(entry.key()), entry.value_bytes());
+            let (key, value) = match whole(&self.file, kind, &entry, joined) {
+                Ok(value) => (Bytes::copy_from_slice(entry.key()), value),
+                Err(why) => {
+                    stop = Some(why);
+                    return ControlFlow::Break(());
+                }
+            };
             left = left.saturating_sub(key.len() + value.len());
             ready.push_back((key, value));
             if left > 0 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -94,7 +115,7 @@ impl ShardSource {
         if let Some((last, _)) = self.ready.back() {
             self.after = Some(last.clone());
         }
-        match walked {
+        match stop.map_or(walked, Err) {
             Ok(Walk::Ended) => self.is_ended = true,
             Ok(Walk::Broken) => {}
             Err(ReadStop::Wanted(pages)) => {
@@ -132,6 +153,42 @@ impl ShardSource {
     fn root(&self, kind: TreeKind) -> Option<Root> {
         root(&self.file, kind)
     }
+}
+
+/// The value of an entry, with the value of its version. The numbers of `values` belong to one
+/// shard, so a new store begins with whole versions, and its server converts it.
+fn whole(
+    file: &PageFile,
+    kind: TreeKind,
+    entry: &LeafEntry<'_>,
+    (before, after): &mut (Aggregate, Aggregate),
+) -> Result<Bytes, ReadStop> {
+    let page = root(file, kind).expect("it has an entry").page;
+    let damaged = |Malformed(what)| ReadStop::Damaged(Damaged { page, what });
+    let join = |version: &StoredVersion| {
+        let Some(value) = version.separated else { return Ok(None) };
+        let values = TreeReader::new(TreeKind::Values, root(file, TreeKind::Values), file);
+        version.join(values.get(&value_key(value.number))?.as_deref()).map(Some).map_err(damaged)
+    };
+    let stored = entry.value_bytes();
+    let whole = match kind {
+        TreeKind::Current => {
+            let (version, chain) = UndoChain::split(&stored).map_err(damaged)?;
+            let record = join(&StoredVersion::decode(version).map_err(damaged)?)?;
+            record.map(|record| chain.behind(&record))
+        }
+        TreeKind::Undo => match UndoRecord::decode(&stored).map_err(damaged)? {
+            UndoRecord { turn, key, replaced: Replaced::Whole { version, before } } => {
+                join(&version)?.map(|it| Form::Whole { log: it.log(), before }.encode(turn, &key))
+            }
+            _ => None,
+        },
+        TreeKind::Leased | TreeKind::Meta | TreeKind::Values => None,
+    };
+    let Some(whole) = whole.map(|whole| whole.into_bytes()) else { return Ok(stored) };
+    before.add(&entry_sum(kind, entry.key(), &stored).map_err(damaged)?);
+    after.add(&entry_sum(kind, entry.key(), &whole).map_err(damaged)?);
+    Ok(whole)
 }
 
 fn root(file: &PageFile, kind: TreeKind) -> Option<Root> {

@@ -6,7 +6,7 @@ use crate::base::limits::ADOPT_SLICE_PAGES;
 use crate::base::record::Malformed;
 use crate::shard::mvcc::source::ReadStop;
 use crate::shard::pages::{Extent, PageFault, PageRef, Pages};
-use crate::shard::tree::{self, Damaged};
+use crate::shard::tree::{self, Damaged, TreeKind};
 
 #[derive(Debug)]
 pub(super) struct AllocatorScan {
@@ -19,7 +19,7 @@ pub(super) struct AllocatorScan {
 
 impl AllocatorScan {
     pub(super) fn new(trees: &Trees, file_units: u32) -> AllocatorScan {
-        let roots = [trees.current, trees.undo, trees.leased, trees.meta];
+        let roots = TreeKind::ALL.map(|kind| trees.of(kind));
         let open = roots.into_iter().flatten().map(|root| (root.page, root.height)).collect();
         AllocatorScan { open, found: Vec::new(), file_units: file_units as usize }
     }

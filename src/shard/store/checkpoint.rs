@@ -1,24 +1,28 @@
 //! Checkpoints: the layer that is frozen goes into the trees, slice by slice.
 //!
 //! `current` first, in key order. What each change replaced comes along, and is kept until `undo`
-//! takes it in revision order; then `leased` and `meta`. When the superblock with the new roots is
-//! durable the layer is freed.
+//! takes it in revision order; then `values`, `leased` and `meta`. When the superblock with the new
+//! roots is durable the layer is freed.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::allocator_scan::WorkError;
+use super::separation::{Conversion, Separator};
 use super::throttle::CheckpointProgress;
 use super::undo_builder::UndoBuilder;
 use super::{Frozen, Length, MetaChanges, Store, Trees};
+use crate::base::format::StorageFormat;
 use crate::base::limits::PAGE_TRIM_REST_MS;
 use crate::base::{RaftIndex, Revision, Tick};
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::memtable::Memtable;
-use crate::shard::mvcc::source::ReadStop;
-use crate::shard::pages::{CheckpointState, HeldPages, PageCompletion, PageFault, PageOp, Roots};
-use crate::shard::tree::{self, LeafValue, TreeChange, TreeKind, TreeMerge};
+use crate::shard::mvcc::source::{ReadStop, Walk};
+use crate::shard::pages::{
+    CheckpointState, HeldPages, PageCompletion, PageFault, PageOp, Roots, Separation,
+};
+use crate::shard::tree::{self, LeafValue, TreeChange, TreeKind, TreeMerge, ValueSweep};
 use crate::shard::wal::ChainPoint;
 
 /// How a checkpoint ended.
@@ -46,6 +50,10 @@ pub(super) struct StoreCheckpoint {
     /// As far as it has come.
     trees: Trees,
     gathered: UndoBuilder,
+    separator: Separator,
+    conversion: Conversion,
+    /// It has left leaves of `values` to clean.
+    has_garbage: bool,
     cut: Revision,
     /// What `undo` and the layer held together.
     versions: u64,
@@ -58,6 +66,8 @@ enum CheckpointStage {
     Due {
         is_held: bool,
     },
+    /// Looks for large values of format 1.
+    Converting,
     Merging(TreeKind, Box<TreeMerge<CheckpointChanges>>),
     /// Between `current` and `undo`: makes deltas.
     Encoding,
@@ -86,6 +96,8 @@ impl Store {
             meta: std::mem::take(&mut self.meta),
             revision,
             compact: self.floor,
+            format: self.format,
+            large_bytes: std::mem::take(&mut self.large_bytes),
         });
     }
 
@@ -98,6 +110,9 @@ impl Store {
             stage: CheckpointStage::Due { is_held: false },
             trees: self.trees,
             gathered: UndoBuilder::none(),
+            separator: Separator::new(None, 0),
+            conversion: Conversion::default(),
+            has_garbage: false,
             cut: self.cut,
             versions: 0,
             progress: CheckpointProgress::default(),
@@ -176,19 +191,31 @@ impl Store {
     /// Whether a checkpoint is worthwhile because the file is much longer than it need be.
     #[must_use]
     pub fn wants_shortening(&self) -> bool {
-        let is_free = self.frozen.is_none() && self.file.is_idle();
-        is_free && self.length == Length::Shortening && self.file.wants_moving()
+        self.is_free() && self.length == Length::Shortening && self.file.wants_moving()
+    }
+
+    /// Whether a checkpoint is worthwhile because it would clean or convert large values.
+    #[must_use]
+    pub fn wants_sweep(&self) -> bool {
+        self.is_free() && !self.is_tight && (self.has_garbage || self.is_converting())
+    }
+
+    fn is_free(&self) -> bool {
+        self.frozen.is_none() && self.file.is_idle()
     }
 
     /// While a client asks for it, checkpoints shorten the file at once, and for less free space.
     pub fn set_defragmenting(&mut self, is_on: bool) {
         self.file.set_defragmenting(is_on);
+        self.is_tight &= !is_on;
+
+        self.has_garbage |= is_on && self.trees.values.is_some_and(|it| it.total.newest.0 > 0);
     }
 
     /// Whether no checkpoint is under way, and none would make the file shorter.
     #[must_use]
     pub fn is_short(&self) -> bool {
-        self.frozen.is_none() && self.file.is_idle() && !self.file.wants_moving()
+        self.is_free() && !self.file.wants_moving() && (!self.has_garbage || self.is_tight)
     }
 
     fn look_at_space(&mut self, now: Tick) {
@@ -222,48 +249,21 @@ impl Store {
                 if *is_held || !self.file.is_idle() {
                     return Ok(false);
                 }
-                self.file.begin(self.length == Length::Shortening);
-                checkpoint.trees = self.trees;
-                let frozen = self.frozen.as_ref().expect("a checkpoint merges a layer");
-                // A member that starts from this checkpoint may not know of a later compaction yet.
-                checkpoint.cut = self.cut.min(frozen.compact);
-                checkpoint.gathered = UndoBuilder::new(&frozen.table, checkpoint.cut);
-                checkpoint.progress = CheckpointProgress::of_layer(&frozen.table);
-                checkpoint.versions = undo_len(&self.trees) + frozen.table.version_count() as u64;
-                self.merge_next(checkpoint, TreeKind::Current);
+                self.begin_pages(checkpoint);
                 Ok(true)
             }
-            CheckpointStage::Merging(kind, merge) => {
-                if !self.file.has_room() {
-                    return Ok(false);
-                }
-                let StoreCheckpoint { gathered, progress, .. } = checkpoint;
-                let kind = *kind;
-                let deltas = self.deltas.get_mut();
-                let mut take = |change: &TreeChange, old: Option<Bytes>| {
-                    progress.count(kind);
-                    match kind {
-                        TreeKind::Current => gathered.take(change, old, deltas),
-                        _ => change.value.clone(),
-                    }
-                };
-                let step = merge.step(&mut self.file, &mut take, budget);
-                if let Some(what) = checkpoint.gathered.take_wrong() {
-                    return Err(self.damaged(TreeKind::Current, what).into());
-                }
-                match step.map_err(ReadStop::Damaged)? {
-                    tree::MergeStep::Paused => {}
-                    tree::MergeStep::Wanted(pages) => return Err(ReadStop::Wanted(pages).into()),
-                    tree::MergeStep::Done(root) => {
-                        *checkpoint.trees.at(kind) = root;
-                        match next_of(kind) {
-                            Some(TreeKind::Undo) => checkpoint.stage = CheckpointStage::Encoding,
-                            Some(next) => self.merge_next(checkpoint, next),
-                            None => self.seal(checkpoint),
-                        }
-                    }
+            CheckpointStage::Converting => {
+                let frozen = self.frozen.as_ref().expect("a checkpoint merges a layer");
+                if let Some(walk) = checkpoint.conversion.step(self, &frozen.table, budget)? {
+                    let state = checkpoint.separator.state.as_mut().expect("it has format 2");
+                    state.is_converted = walk == Walk::Ended;
+                    self.merge_next(checkpoint, TreeKind::Current);
                 }
                 Ok(true)
+            }
+            CheckpointStage::Merging(..) if !self.file.has_room() => Ok(false),
+            CheckpointStage::Merging(..) => {
+                Ok(self.merge_step(checkpoint, budget).map(|()| true)?)
             }
             CheckpointStage::Encoding => {
                 let deltas = self.deltas.get_mut();
@@ -277,17 +277,93 @@ impl Store {
         }
     }
 
+    fn begin_pages(&mut self, checkpoint: &mut StoreCheckpoint) {
+        self.file.begin(self.length == Length::Shortening);
+        checkpoint.trees = self.trees;
+        let frozen = self.frozen.as_ref().expect("a checkpoint merges a layer");
+        // A member that starts from this checkpoint may not know of a later compaction yet.
+        checkpoint.cut = self.cut.min(frozen.compact);
+        checkpoint.gathered = UndoBuilder::new(&frozen.table, checkpoint.cut);
+        checkpoint.versions = undo_len(&self.trees) + frozen.table.version_count() as u64;
+        let first = Separation { next_number: 0, is_converted: self.trees.current.is_none() };
+        let state = self.trees.separation.unwrap_or(first);
+        let state = Some(state).filter(|_| frozen.format == StorageFormat::Separated);
+        let large_bytes = state.map_or(0, |_| frozen.large_bytes);
+        checkpoint.progress = CheckpointProgress::of_layer(&frozen.table, large_bytes);
+        checkpoint.separator = Separator::new(state, self.settings.sizes.separated_bytes_min);
+        checkpoint.conversion = Conversion::after(self.converted.clone());
+        match state.is_some_and(|state| !state.is_converted) && !self.is_tight {
+            true => checkpoint.stage = CheckpointStage::Converting,
+            false => self.merge_next(checkpoint, TreeKind::Current),
+        }
+    }
+
+    fn merge_step(
+        &mut self,
+        checkpoint: &mut StoreCheckpoint,
+        budget: usize,
+    ) -> Result<(), ReadStop> {
+        let StoreCheckpoint { stage, gathered, separator, conversion, progress, .. } = checkpoint;
+        let CheckpointStage::Merging(kind, merge) = stage else { return Ok(()) };
+        let (kind, deltas, mut wrong) = (*kind, self.deltas.get_mut(), None);
+        let mut take = |change: &TreeChange, old: Option<Bytes>| match old {
+            Some(old) if conversion.takes(&change.key) => {
+                let converted = separator.convert(&old).inspect_err(|what| wrong = Some(*what));
+                Some(converted.unwrap_or_else(|_| old.into()))
+            }
+            old => {
+                progress.count(kind, change);
+                match kind {
+                    TreeKind::Current => gathered.take(change, old, (deltas, separator)),
+                    _ => change.value.clone(),
+                }
+            }
+        };
+        let step = merge.step(&mut self.file, &mut take, budget);
+        if let Some(what) = gathered.take_wrong().or(wrong) {
+            return Err(self.damaged(TreeKind::Current, what));
+        }
+        match step.map_err(ReadStop::Damaged)? {
+            tree::MergeStep::Paused => {}
+            tree::MergeStep::Wanted(pages) => return Err(ReadStop::Wanted(pages)),
+            tree::MergeStep::Done(root) => {
+                if kind == TreeKind::Values {
+                    checkpoint.has_garbage = root.is_some() && merge.is_sweep_cut_short();
+                }
+                *checkpoint.trees.at(kind) = root;
+                match next_of(kind) {
+                    Some(TreeKind::Undo) => checkpoint.stage = CheckpointStage::Encoding,
+                    Some(next) => self.merge_next(checkpoint, next),
+                    None => self.seal(checkpoint),
+                }
+            }
+        }
+        Ok(())
+    }
+
     fn merge_next(&mut self, checkpoint: &mut StoreCheckpoint, kind: TreeKind) {
         let frozen = self.frozen.as_ref().expect("a checkpoint merges a layer");
-        let gathered = &mut checkpoint.gathered;
+        let StoreCheckpoint { gathered, separator, conversion, .. } = checkpoint;
+        let mut sweep = ValueSweep::default();
         let changes: CheckpointChanges = match kind {
-            TreeKind::Current => Box::new(gathered.newest(&frozen.table)),
+            TreeKind::Current => {
+                Box::new(conversion.among(gathered.newest(&frozen.table, separator.bytes_min())))
+            }
             TreeKind::Undo => Box::new(gathered.take_undo()),
+            TreeKind::Values => {
+                checkpoint.progress.begin_values(separator.appended_bytes as u64);
+                let spare_bytes = Some(self.settings.sizes.sweep_bytes).filter(|_| !self.is_tight);
+                let appended;
+                (appended, sweep) = separator.take(spare_bytes);
+                sweep.is_thorough = self.file.is_defragmenting();
+                Box::new(appended.into_iter())
+            }
             TreeKind::Leased => Box::new(changes_of(gathered.take_leased())),
             TreeKind::Meta => Box::new(changes_of(frozen.meta.clone())),
         };
         let kind_of = (kind, self.settings.sizes);
         let mut merge = TreeMerge::new(kind_of, self.root(kind), checkpoint.cut, changes);
+        merge.sweep(sweep);
         if kind == TreeKind::Undo && checkpoint.cut > self.tree_cut {
             merge.forget_replaced();
         }
@@ -296,7 +372,8 @@ impl Store {
 
     fn seal(&mut self, checkpoint: &mut StoreCheckpoint) {
         let frozen = self.frozen.as_ref().expect("a checkpoint merges a layer");
-        let Trees { current, undo, leased, meta } = checkpoint.trees;
+        checkpoint.trees.separation = checkpoint.separator.state;
+        let Trees { current, undo, leased, meta, values, separation } = checkpoint.trees;
         let stored = |root: Option<tree::Root>| root.map(|root| root.stored());
         self.file.seal(CheckpointState {
             applied: checkpoint.point,
@@ -307,6 +384,8 @@ impl Store {
                 undo: stored(undo),
                 leased: stored(leased),
                 meta: stored(meta),
+                values: stored(values),
+                separation,
             },
         });
         checkpoint.stage = CheckpointStage::Sealed;
@@ -330,6 +409,8 @@ impl Store {
                 let frozen = self.frozen.take().expect("a checkpoint merges a layer");
                 self.trees = checkpoint.trees;
                 self.tree_cut = checkpoint.cut;
+                (self.converted, self.has_garbage) =
+                    (checkpoint.conversion.after, checkpoint.has_garbage);
                 self.trim_at = Some(Tick(0));
                 self.restart_scrub();
                 self.tree_revision = frozen.revision;
@@ -338,7 +419,7 @@ impl Store {
                 Some(CheckpointEnd::Durable { index: checkpoint.point.index, forgotten, written })
             }
             PageCompletion::NoSpace => {
-                self.trim_at = Some(Tick(0));
+                (self.trim_at, self.is_tight) = (Some(Tick(0)), true);
                 let checkpoint = self.checkpoint.as_mut();
                 checkpoint.expect("a checkpoint that ends is there").stage =
                     CheckpointStage::Due { is_held: true };
@@ -358,20 +439,10 @@ fn undo_len(trees: &Trees) -> u64 {
 fn next_of(kind: TreeKind) -> Option<TreeKind> {
     match kind {
         TreeKind::Current => Some(TreeKind::Undo),
-        TreeKind::Undo => Some(TreeKind::Leased),
+        TreeKind::Undo => Some(TreeKind::Values),
+        TreeKind::Values => Some(TreeKind::Leased),
         TreeKind::Leased => Some(TreeKind::Meta),
         TreeKind::Meta => None,
-    }
-}
-
-impl Trees {
-    fn at(&mut self, kind: TreeKind) -> &mut Option<tree::Root> {
-        match kind {
-            TreeKind::Current => &mut self.current,
-            TreeKind::Undo => &mut self.undo,
-            TreeKind::Leased => &mut self.leased,
-            TreeKind::Meta => &mut self.meta,
-        }
     }
 }
 

@@ -5,7 +5,6 @@
 //! `undo`, may be seen twice and is never missed.
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -15,7 +14,7 @@ use crate::base::record::Record;
 use crate::base::{ChangeId, Revision, Sub};
 use crate::shard::mvcc::hash::{HashOf, HashedVersion};
 use crate::shard::mvcc::source::{ReadStop, Walk};
-use crate::shard::tree::{Delta, Replaced, TreeKind};
+use crate::shard::tree::{Delta, Replaced, StoredVersion, TreeKind};
 
 /// Lists what counts of one shard, in slices.
 #[derive(Debug)]
@@ -69,7 +68,9 @@ impl HashList {
                     *after = place;
                     match &undone.replaced {
                         Replaced::Nothing => {}
-                        Replaced::Whole { record, .. } => found.offer(record, Some(place.0)),
+                        Replaced::Whole { version, .. } => {
+                            found.offer_stored(version, Some(place.0))
+                        }
                         Replaced::Delta(delta) => found.offer_sum(delta, place.0),
                     }
                     ControlFlow::Continue(())
@@ -106,7 +107,7 @@ fn pass_keys(
     let mut reached: Option<Vec<u8>> = None;
     let mut wrong: Option<ReadStop> = None;
     // One key: what is below the layers, then what is in them.
-    let mut pass = |key: &[u8], below: Option<&Record>, layers: [Option<_>; 2]| {
+    let mut pass = |key: &[u8], below: Option<&StoredVersion>, layers: [Option<_>; 2]| {
         if left == 0 {
             return ControlFlow::Break(());
         }
@@ -114,15 +115,12 @@ fn pass_keys(
         let [young, old] = layers.map(|versions: Option<&crate::shard::memtable::Versions>| {
             versions.into_iter().flat_map(|all| all.above(Revision(-1)))
         });
-        let mut last: Option<&Record> = below;
-        for version in old.chain(young).map(Arc::as_ref) {
-            if let Some(last) = last {
-                found.offer(last, Some(version.revision));
-            }
-            last = Some(version);
+        let mut versions = old.chain(young).peekable();
+        if let Some(below) = below {
+            found.offer_stored(below, versions.peek().map(|next| next.revision));
         }
-        if let Some(last) = last {
-            found.offer(last, None);
+        while let Some(version) = versions.next() {
+            found.offer(version, versions.peek().map(|next| next.revision));
         }
         let reached = reached.get_or_insert_default();
         reached.clear();
@@ -169,6 +167,15 @@ impl HashCollector<'_> {
     fn offer(&mut self, version: &Record, replaced: Option<Revision>) {
         if self.counts(version.revision, version.is_tombstone(), replaced) {
             self.list.push(HashedVersion::of(version));
+        }
+    }
+
+    /// The same of a version of the trees. Its value is not read.
+    fn offer_stored(&mut self, version: &StoredVersion, replaced: Option<Revision>) {
+        let StoredVersion { record, separated } = version;
+        let Some(value) = separated else { return self.offer(record, replaced) };
+        if self.counts(record.revision, false, replaced) {
+            self.list.push(HashedVersion::of_sum(record.at(), value.kv_crc, value.kv_len));
         }
     }
 

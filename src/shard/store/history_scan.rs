@@ -13,13 +13,14 @@ use bytes::Bytes;
 
 use super::Store;
 use super::history_window::Ask;
+use super::values::ReadAhead;
 use crate::base::change::{Change, HistoryWindow};
 use crate::base::limits::PAGES_AHEAD;
 use crate::base::record::{KeyTransition, Malformed, Record};
 use crate::base::{ChangeId, Revision, Sub};
 use crate::shard::mvcc::source::{ReadStop, Walk};
 use crate::shard::pages::PageRef;
-use crate::shard::tree::{Delta, Replaced, TreeKind, UndoRecord};
+use crate::shard::tree::{Delta, Replaced, StoredVersion, TreeKind, UndoRecord};
 
 /// Slices of changes that a window takes from the trees; then it ends early.
 const STRETCH_SLICES_MAX: usize = 4;
@@ -80,6 +81,8 @@ struct HistoryTail {
     complete: Option<Revision>,
     /// The deltas of each key whose next whole version was not met yet, oldest first.
     deltas: BTreeMap<Bytes, Vec<Delta>>,
+    /// The next whole version of open keys, where its value has to be looked up.
+    separated: BTreeMap<Bytes, StoredVersion>,
 }
 
 impl HistoryScan {
@@ -212,7 +215,8 @@ impl HistoryScan {
         let mut is_paused = false;
         let after = beyond.reached;
         let walked = store.walk_undo(after, &mut |place, undone| {
-            if beyond.changes_left == 0 || beyond.bytes_left == 0 || open.is_empty() {
+            let is_all_met = open.len() == beyond.separated.len();
+            if beyond.changes_left == 0 || beyond.bytes_left == 0 || is_all_met {
                 return ControlFlow::Break(());
             }
             if *left == 0 || *versions_left == 0 {
@@ -222,7 +226,7 @@ impl HistoryScan {
             *left -= 1;
             beyond.changes_left -= 1;
             beyond.reached = place;
-            if !open.contains(&undone.key) {
+            if !open.contains(&undone.key) || beyond.separated.contains_key(&undone.key) {
                 return ControlFlow::Continue(());
             }
             let UndoRecord { key, replaced, .. } = undone.copied();
@@ -233,7 +237,11 @@ impl HistoryScan {
                     beyond.deltas.entry(key).or_default().push(delta);
                     return ControlFlow::Continue(());
                 }
-                Replaced::Whole { record, .. } => Some(record),
+                Replaced::Whole { version, .. } if version.separated.is_some() => {
+                    beyond.separated.insert(key, version);
+                    return ControlFlow::Continue(());
+                }
+                Replaced::Whole { version, .. } => Some(version.record),
                 Replaced::Nothing => None,
             };
             open.remove(&key);
@@ -271,9 +279,10 @@ impl HistoryScan {
             }
             let deltas = beyond.deltas.get(key).map_or(&[][..], |deltas| deltas);
             *left = left.saturating_sub((1 + deltas.len()) * VERSION_COST);
-            let version = match is_complete {
-                true => store.below(key).and_then(|newest| store.unroll(newest, deltas)),
-                false => store.at(key, *end),
+            let version = match beyond.separated.get(key) {
+                Some(whole) => store.load(whole).and_then(|it| store.unroll(Some(it), deltas)),
+                None if is_complete => store.below(key).and_then(|it| store.unroll(it, deltas)),
+                None => store.at(key, *end),
             };
             match version {
                 Ok(version) => {
@@ -307,19 +316,32 @@ impl HistoryScan {
             if *left == 0 {
                 return Ok(false);
             }
-            *left = left.saturating_sub(VERSION_COST);
+            *left = left.saturating_sub(VERSION_COST + undone.replaced_bytes() / CHANGE_COST_BYTES);
+            let whole = match &undone.replaced {
+                // No read sees what a change at the cut has replaced, so its value may be gone.
+                Replaced::Whole { version, .. }
+                    if version.separated.is_none() || place.0 > store.cut =>
+                {
+                    Some(store.load(version).map_err(|stop| self.read_ahead(store, stop))?)
+                }
+                _ => None,
+            };
             let there = self.versions.remove(&undone.key).flatten();
             let record = match undone.turn {
                 KeyTransition::Deleted => {
                     Arc::new(Record::tombstone(&undone.key, place.0, place.1))
+                }
+                // Its own revision deleted the key again, and the compaction has dropped the put.
+                _ if there.is_none() && place.0 <= store.cut => {
+                    self.changes.remove(self.changes.len() - 1 - self.rebuilt.len());
+                    continue;
                 }
                 _ => there.filter(|there| there.at() == *place).ok_or_else(|| {
                     store.damaged(TreeKind::Undo, Malformed("a change that no version belongs to"))
                 })?,
             };
             let previous = match &undone.replaced {
-                Replaced::Nothing => None,
-                Replaced::Whole { record, .. } => Some(record.clone()),
+                Replaced::Nothing | Replaced::Whole { .. } => whole,
                 Replaced::Delta(delta) => Some(store.expand(delta, &record)?),
             };
             let previous = previous.filter(|one| !one.is_tombstone()).map(Arc::new);
@@ -327,6 +349,18 @@ impl HistoryScan {
             self.rebuilt.push(Change { record, previous });
         }
         Ok(true)
+    }
+
+    /// Adds the pages of the values that the next changes have replaced.
+    fn read_ahead(&self, store: &Store, stop: ReadStop) -> ReadStop {
+        let ReadStop::Wanted(pages) = stop else { return stop };
+        let mut ahead = ReadAhead::new(pages);
+        let mut next = self.changes.iter().rev().skip(self.rebuilt.len());
+        next.all(|(_, undone)| match &undone.replaced {
+            Replaced::Whole { version, .. } => ahead.add(store, version.separated),
+            Replaced::Nothing | Replaced::Delta(_) => ahead.add(store, None),
+        });
+        ahead.stop()
     }
 
     fn finish(&mut self, store: &Store) -> HistoryWindow {

@@ -22,10 +22,12 @@ pub mod meta;
 mod overlaid;
 mod read;
 mod scrub;
+mod separation;
 #[cfg(test)]
 pub(in crate::shard) mod tests;
 mod throttle;
 mod undo_builder;
+mod values;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,6 +37,7 @@ use bytes::Bytes;
 
 use crate::base::access::AccessChange;
 use crate::base::effect::AlarmKind;
+use crate::base::format::StorageFormat;
 use crate::base::members::MemberChange;
 use crate::base::record::{Malformed, Record};
 use crate::base::{LeaseId, RaftIndex, Revision, Tick};
@@ -42,7 +45,8 @@ use crate::shard::PageSizes;
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::memtable::Memtable;
 use crate::shard::pages::{
-    PageFault, PageFile, PageOp, PageRef, ReadOutcome, SUPERBLOCK_UNITS, Superblock, UNIT_BYTES,
+    PageFault, PageFile, PageOp, PageRef, ReadOutcome, SUPERBLOCK_UNITS, Separation, Superblock,
+    UNIT_BYTES,
 };
 use crate::shard::tree::{self, Root, TreeKind, TreeReader};
 
@@ -87,6 +91,25 @@ struct Trees {
     undo: Option<Root>,
     leased: Option<Root>,
     meta: Option<Root>,
+    values: Option<Root>,
+    /// `None` in storage format 1.
+    separation: Option<Separation>,
+}
+
+impl Trees {
+    fn of(mut self, kind: TreeKind) -> Option<Root> {
+        *self.at(kind)
+    }
+
+    fn at(&mut self, kind: TreeKind) -> &mut Option<Root> {
+        match kind {
+            TreeKind::Current => &mut self.current,
+            TreeKind::Undo => &mut self.undo,
+            TreeKind::Leased => &mut self.leased,
+            TreeKind::Meta => &mut self.meta,
+            TreeKind::Values => &mut self.values,
+        }
+    }
 }
 
 /// Changes of `meta`: a key's new value, or that it is gone.
@@ -101,6 +124,10 @@ struct Frozen {
     revision: Revision,
     /// The compact revision there.
     compact: Revision,
+    /// The storage format there.
+    format: StorageFormat,
+    /// Bytes of its large values.
+    large_bytes: u64,
 }
 
 /// A shard's state.
@@ -135,6 +162,16 @@ pub struct Store {
     /// checkpoint has ended.
     trim_at: Option<Tick>,
     length: Length,
+    format: StorageFormat,
+    /// Bytes of the large values in the active layer.
+    large_bytes: u64,
+    /// The last key that was converted in this run.
+    converted: Option<Bytes>,
+    /// The last checkpoint has left leaves of `values` to clean.
+    has_garbage: bool,
+    /// A checkpoint has found no space. None cleans or converts before the next compaction or
+    /// defragmentation.
+    is_tight: bool,
 }
 
 /// How long the page file is beside what it holds.
@@ -166,6 +203,8 @@ impl Store {
             undo: root(state.roots.undo)?,
             leased: root(state.roots.leased)?,
             meta: root(state.roots.meta)?,
+            values: root(state.roots.values)?,
+            separation: state.roots.separation,
         };
         let cache = (settings.cache_bytes, settings.cache_pages);
         let file = PageFile::open(superblock, file_bytes, cache, tree::FORM, settings.sizes);
@@ -192,6 +231,11 @@ impl Store {
             // An earlier life may have left it longer than it needs.
             trim_at: Some(Tick(0)),
             length: Length::Right,
+            format: state.roots.format(),
+            large_bytes: 0,
+            converted: None,
+            has_garbage: false,
+            is_tight: false,
         })
     }
 
@@ -199,6 +243,9 @@ impl Store {
 
     /// Takes in the next version of its key.
     pub fn apply(&mut self, record: Arc<Record>) {
+        if record.value().len() >= self.settings.sizes.separated_bytes_min {
+            self.large_bytes += record.log().len() as u64;
+        }
         self.active.apply(record);
     }
 
@@ -242,6 +289,18 @@ impl Store {
         }
     }
 
+    /// The next checkpoint writes this format.
+    pub fn upgrade(&mut self, format: StorageFormat) {
+        self.format = self.format.max(format);
+    }
+
+    /// Whether `current` may hold large values of format 1 that checkpoints have to convert.
+    #[must_use]
+    pub fn is_converting(&self) -> bool {
+        let is_converted = self.trees.separation.is_some_and(|it| it.is_converted);
+        self.format == StorageFormat::Separated && !is_converted && self.trees.current.is_some()
+    }
+
     /// Notes a compaction. Nothing is forgotten before [`Store::cut`].
     pub fn compact(&mut self, at: Revision) {
         self.floor = self.floor.max(at);
@@ -257,6 +316,7 @@ impl Store {
     /// checkpoint drops what only such reads could see.
     pub fn cut(&mut self, below: Revision) {
         assert!(below <= self.floor, "history above the compact revision was to be forgotten");
+        self.is_tight &= below <= self.cut;
         self.cut = self.cut.max(below);
     }
 
@@ -344,12 +404,7 @@ impl Store {
     }
 
     fn root(&self, kind: TreeKind) -> Option<Root> {
-        match kind {
-            TreeKind::Current => self.trees.current,
-            TreeKind::Undo => self.trees.undo,
-            TreeKind::Leased => self.trees.leased,
-            TreeKind::Meta => self.trees.meta,
-        }
+        self.trees.of(kind)
     }
 
     /// Frees a slice of a layer that is merged. True if there is more of it.

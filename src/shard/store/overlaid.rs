@@ -10,7 +10,7 @@ use super::Store;
 use crate::base::range::{Direction, KeyRange, RangeEnd};
 use crate::base::record::Record;
 use crate::shard::mvcc::source::{
-    AsOf, CountState, PartialCount, ReadStop, VersionSource, VersionVisitor, Walk,
+    AsOf, Content, CountState, PartialCount, ReadStop, VersionSource, VersionVisitor, Walk,
 };
 
 /// The state with writes in flight over it.
@@ -102,15 +102,15 @@ impl VersionSource for Overlaid<'_> {
         range: &KeyRange,
         direction: Direction,
         after: Option<&[u8]>,
-        as_of: AsOf,
+        wanted: (AsOf, Content),
         visit: &mut VersionVisitor<'_>,
     ) -> Result<Walk, ReadStop> {
-        if as_of != AsOf::Newest {
+        if wanted.0 != AsOf::Newest {
             // What is in flight is newer than every revision that can be asked for.
-            return self.store.walk(range, direction, after, as_of, visit);
+            return self.store.walk(range, direction, after, wanted, visit);
         }
         let mut over = self.over(range, direction, after).peekable();
-        let walked = self.store.walk(range, direction, after, as_of, &mut |key, below| {
+        let walked = self.store.walk(range, direction, after, wanted, &mut |key, below| {
             let is_before = |above: &[u8]| direction.compare(above, key).is_lt();
             while let Some((above, record)) = over.next_if(|(above, _)| is_before(above)) {
                 if visit(above, live(record)).is_break() {

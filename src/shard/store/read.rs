@@ -8,15 +8,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Store;
+use super::values::ReadAhead;
 use crate::base::range::{Direction, KeyRange};
 use crate::base::record::{Malformed, Record};
 use crate::base::{ChangeId, Revision, Sub};
 use crate::shard::memtable::{Memtable, Versions};
 use crate::shard::mvcc::source::{
-    AsOf, CountState, PartialCount, ReadStop, VersionSource, VersionVisitor, Walk,
+    AsOf, Content, CountState, PartialCount, ReadStop, VersionSource, VersionVisitor, Walk,
 };
+use crate::shard::pages::PageRef;
 use crate::shard::tree::{
-    Damaged, Delta, LeafEntry, Replaced, TreeKind, UndoChain, UndoRecord, undo_key,
+    Damaged, Delta, EntryVisitor, LeafEntry, Replaced, StoredVersion, TreeKind, UndoChain,
+    UndoRecord, reference_of, undo_key,
 };
 
 /// Reads of old versions that remember how far they have come while they wait for a page. With one
@@ -29,7 +32,7 @@ pub(super) type Trails = BTreeMap<(ChangeId, Revision), Trail>;
 /// How far a read of an old revision has come.
 #[derive(Debug)]
 pub(super) struct Trail {
-    version: Record,
+    version: StoredVersion,
     /// The next whole copy.
     whole: Option<ChangeId>,
 }
@@ -56,11 +59,7 @@ impl Store {
     /// # Errors
     /// [`ReadStop`] when a page is missing or damaged; so for all reads.
     pub fn newest(&self, key: &[u8]) -> Result<Option<Arc<Record>>, ReadStop> {
-        let last = match self.layers().find_map(|layer| layer.versions_of(key)?.last()) {
-            Some(record) => Some(Arc::clone(record)),
-            None => self.current(key)?.map(|(newest, _)| Arc::new(newest)),
-        };
-        Ok(last.filter(|record| !record.is_tombstone()))
+        self.live(key, (AsOf::Newest, Content::Values))
     }
 
     /// The version of `key` as of `revision`, if it was live then.
@@ -69,11 +68,15 @@ impl Store {
     /// [`ReadStop`].
     pub fn at(&self, key: &[u8], revision: Revision) -> Result<Option<Arc<Record>>, ReadStop> {
         self.check_readable(revision);
-        let held = self.layers().find_map(|layer| layer.versions_of(key)?.last_at(revision));
+        self.live(key, (AsOf::At(revision), Content::Values))
+    }
+
+    fn live(&self, key: &[u8], wanted: (AsOf, Content)) -> Result<Option<Arc<Record>>, ReadStop> {
+        let held = self.layers().find_map(|layer| last_of(layer.versions_of(key)?, wanted.0));
         let last = match held {
             Some(record) => Some(Arc::clone(record)),
             None => match self.current(key)? {
-                Some(newest) => self.back(newest, revision)?.map(Arc::new),
+                Some(newest) => self.back(newest, wanted)?.map(Arc::new),
                 None => None,
             },
         };
@@ -86,7 +89,7 @@ impl Store {
     /// [`ReadStop`].
     pub fn count_newest(&self, range: &KeyRange) -> Result<u64, ReadStop> {
         if let Some(key) = range.as_single() {
-            return Ok(u64::from(self.newest(key)?.is_some()));
+            return Ok(u64::from(self.live(key, (AsOf::Newest, Content::Count))?.is_some()));
         }
         let below = self.tree(TreeKind::Current).count(range)?.live;
         let net: i64 = self.layers().map(|layer| layer.net(range)).sum();
@@ -97,68 +100,66 @@ impl Store {
 
     /// The newest version of a key below the layers, a tombstone included, and its chain. A copy:
     /// a caller that keeps a version must not keep its page.
-    fn current(&self, key: &[u8]) -> Result<Option<(Record, UndoChain)>, ReadStop> {
+    fn current(&self, key: &[u8]) -> Result<Option<(StoredVersion, UndoChain)>, ReadStop> {
         let Some(value) = self.tree(TreeKind::Current).get(key)? else { return Ok(None) };
         self.version(&Bytes::copy_from_slice(&value)).map(Some)
     }
 
     /// The newest version of a key below the layers, a tombstone included.
     pub(super) fn below(&self, key: &[u8]) -> Result<Option<Record>, ReadStop> {
-        Ok(self.current(key)?.map(|(newest, _)| newest))
+        self.current(key)?.map(|(newest, _)| self.load(&newest)).transpose()
     }
 
     /// What a value of `current` says.
-    pub(super) fn version(&self, value: &Bytes) -> Result<(Record, UndoChain), ReadStop> {
+    pub(super) fn version(&self, value: &Bytes) -> Result<(StoredVersion, UndoChain), ReadStop> {
         let parts = UndoChain::split(value);
-        let decoded = parts.and_then(|(log, chain)| Ok((Record::decode(log)?, chain)));
+        let decoded = parts.and_then(|(log, chain)| Ok((StoredVersion::decode(log)?, chain)));
         decoded.map_err(|what| self.damaged(TreeKind::Current, what))
     }
 
-    /// The last version as of a state that an entry of `current` leads to, a tombstone included.
-    fn last_below(&self, entry: &LeafEntry<'_>, as_of: AsOf) -> Result<Option<Record>, ReadStop> {
-        let newest = self.version(&entry.value_bytes())?;
-        match as_of {
-            AsOf::Newest => Ok(Some(newest.0)),
-            AsOf::At(revision) => self.back(newest, revision),
-        }
-    }
-
-    /// From the newest version of a key below the layers to the last one that is not above
-    /// `revision`. The way may lead over more pages than the cache holds, so a read that stops on
-    /// it goes on from there.
+    /// From the newest version of a key below the layers to the last one as of a state, a tombstone
+    /// included. The way may lead over more pages than the cache holds, so a read that stops on it
+    /// goes on from there.
     pub(super) fn back(
         &self,
-        (newest, chain): (Record, UndoChain),
-        revision: Revision,
+        (newest, chain): (StoredVersion, UndoChain),
+        (as_of, content): (AsOf, Content),
     ) -> Result<Option<Record>, ReadStop> {
-        if newest.revision <= revision {
-            return Ok(Some(newest));
-        }
-        let way = (newest.at(), revision);
+        let is_complete = |it: &StoredVersion| it.separated.is_none() || content != Content::Values;
+        let revision = match as_of {
+            AsOf::At(revision) if revision < newest.record.revision => revision,
+            _ if is_complete(&newest) => return Ok(Some(newest.record)),
+            _ => return self.load(&newest).map(Some),
+        };
+        let way = (newest.record.at(), revision);
         let reached = self.trails.borrow_mut().remove(&way);
         let mut trail = reached.unwrap_or(Trail { version: newest, whole: chain.whole });
-        loop {
+        let stop = loop {
             match self.step_back(&mut trail, revision) {
                 Ok(true) => {}
-                Ok(false) => return Ok(Some(trail.version)),
+                Ok(false) if is_complete(&trail.version) => return Ok(Some(trail.version.record)),
+                Ok(false) => match self.load(&trail.version) {
+                    Ok(record) => return Ok(Some(record)),
+                    Err(stop) => break stop,
+                },
                 Err(Gap::Beginning) => return Ok(None),
-                Err(Gap::Stop(stop)) => {
-                    let mut trails = self.trails.borrow_mut();
-                    if trails.len() == TRAILS_MAX {
-                        trails.pop_first();
-                    }
-                    trails.insert(way, trail);
-                    return Err(stop);
-                }
+                Err(Gap::Stop(stop)) => break stop,
             }
+        };
+        let mut trails = self.trails.borrow_mut();
+        if trails.len() == TRAILS_MAX {
+            trails.pop_first();
         }
+        trail.version = trail.version.copied();
+        trails.insert(way, trail);
+        Err(stop)
     }
 
     /// Goes back by one entry, if the version is above `revision`: to the next whole copy while
     /// that is, too, then from one version to the one that it replaced.
     fn step_back(&self, trail: &mut Trail, revision: Revision) -> Result<bool, Gap> {
         if let Some(place) = trail.whole.filter(|(named, _)| *named > revision) {
-            let Replaced::Whole { record, before } = self.undone(place)?.replaced else {
+            let Replaced::Whole { version, before } = self.undone(place)?.replaced else {
                 let what = Malformed("an entry that is named holds no whole version");
                 return Err(self.damaged(TreeKind::Undo, what).into());
             };
@@ -169,19 +170,19 @@ impl Store {
             trail.whole = before;
             // The last of them alone is needed.
             if before.is_none_or(|(named, _)| named <= revision) {
-                trail.version = record.copied();
+                trail.version = version.copied();
             }
             return Ok(true);
         }
-        if trail.version.revision <= revision {
+        if trail.version.record.revision <= revision {
             return Ok(false);
         }
-        let version = match self.undone(trail.version.at())?.replaced {
+        let version = match self.undone(trail.version.record.at())?.replaced {
             Replaced::Nothing => return Err(Gap::Beginning),
-            Replaced::Whole { record, .. } => record.copied(),
-            Replaced::Delta(delta) => self.expand(&delta, &trail.version)?,
+            Replaced::Whole { version, .. } => version.copied(),
+            Replaced::Delta(delta) => self.expand(&delta, &self.load(&trail.version)?)?.into(),
         };
-        if version.at() >= trail.version.at() {
+        if version.record.at() >= trail.version.record.at() {
             let what = Malformed("an entry that leads to a later version");
             return Err(self.damaged(TreeKind::Undo, what).into());
         }
@@ -245,12 +246,15 @@ impl Store {
 /// What the layers say of a key; `None`: what is below them decides.
 #[expect(clippy::option_option, reason = "not live is not the same as not known")]
 fn in_layers<'a>(found: InLayers<'a>, as_of: AsOf) -> Option<Option<&'a Arc<Record>>> {
-    let last = |versions: &'a Versions| match as_of {
+    let last = found.into_iter().flatten().find_map(|versions| last_of(versions, as_of))?;
+    Some(Some(last).filter(|record| !record.is_tombstone()))
+}
+
+fn last_of(versions: &Versions, as_of: AsOf) -> Option<&Arc<Record>> {
+    match as_of {
         AsOf::Newest => versions.last(),
         AsOf::At(revision) => versions.last_at(revision),
-    };
-    let last = found.into_iter().flatten().find_map(last)?;
-    Some(Some(last).filter(|record| !record.is_tombstone()))
+    }
 }
 
 impl VersionSource for Store {
@@ -259,7 +263,7 @@ impl VersionSource for Store {
         range: &KeyRange,
         direction: Direction,
         after: Option<&[u8]>,
-        as_of: AsOf,
+        wanted @ (as_of, content): (AsOf, Content),
         visit: &mut VersionVisitor<'_>,
     ) -> Result<Walk, ReadStop> {
         if let AsOf::At(revision) = as_of {
@@ -270,17 +274,14 @@ impl VersionSource for Store {
             if after.is_some_and(|after| direction.compare(key, after).is_le()) {
                 return Ok(Walk::Ended);
             }
-            let live = match as_of {
-                AsOf::Newest => self.newest(key)?,
-                AsOf::At(revision) => self.at(key, revision)?,
-            };
+            let live = self.live(key, wanted)?;
             return Ok(match visit(key, live.as_ref()) {
                 ControlFlow::Continue(()) => Walk::Ended,
                 ControlFlow::Break(()) => Walk::Broken,
             });
         }
         let mut above = self.above(range, direction, after).peekable();
-        let mut stop = None;
+        let (mut stop, mut reached, mut loaded) = (None, None, 0);
         let mut visit_below = |entry: LeafEntry<'_>| {
             let is_before = |key: &[u8]| direction.compare(key, entry.key()).is_lt();
             while let Some((key, found)) = above.next_if(|(key, _)| is_before(key)) {
@@ -292,23 +293,24 @@ impl VersionSource for Store {
             if let Some(live) = found.and_then(|(_, found)| in_layers(found, as_of)) {
                 return visit(entry.key(), live);
             }
-            match self.last_below(&entry, as_of) {
+            match self.version(&entry.value_bytes()).and_then(|newest| self.back(newest, wanted)) {
                 Ok(record) => {
+                    loaded += 1;
                     let live = record.filter(|record| !record.is_tombstone()).map(Arc::new);
                     visit(entry.key(), live.as_ref())
                 }
                 Err(why) => {
-                    stop = Some(why);
+                    (stop, reached) = (Some(why), Some(entry.key().to_vec()));
                     ControlFlow::Break(())
                 }
             }
         };
-        let tree = self.tree(TreeKind::Current);
-        let walked = match direction {
-            Direction::Ascending => tree.walk(range, after, &mut visit_below),
-            Direction::Descending => tree.walk_back(range, after, &mut visit_below),
-        }?;
+        let walked = self.walk_current(range, direction, after, &mut visit_below)?;
         match stop {
+            // A walk that has just begun does not read ahead: it may end here.
+            Some(ReadStop::Wanted(pages)) if content == Content::Values && loaded > 0 => {
+                return Err(self.read_ahead(range, direction, reached.as_deref(), pages));
+            }
             Some(why) => return Err(why),
             None if walked == Walk::Broken => return Ok(Walk::Broken),
             None => {}
@@ -366,6 +368,39 @@ fn whole(count: u64) -> usize {
 }
 
 impl Store {
+    fn walk_current(
+        &self,
+        range: &KeyRange,
+        direction: Direction,
+        after: Option<&[u8]>,
+        visit: &mut EntryVisitor<'_>,
+    ) -> Result<Walk, ReadStop> {
+        let tree = self.tree(TreeKind::Current);
+        match direction {
+            Direction::Ascending => tree.walk(range, after, visit),
+            Direction::Descending => tree.walk_back(range, after, visit),
+        }
+    }
+
+    /// The pages that a walk wants, and those of the values of its next keys.
+    fn read_ahead(
+        &self,
+        range: &KeyRange,
+        direction: Direction,
+        after: Option<&[u8]>,
+        wanted: Vec<PageRef>,
+    ) -> ReadStop {
+        let mut ahead = ReadAhead::new(wanted);
+        // The walk itself comes to what is missing or damaged here.
+        let _ = self.walk_current(range, direction, after, &mut |entry| match ahead
+            .add(self, reference_of(entry.value()).ok().flatten())
+        {
+            true => ControlFlow::Continue(()),
+            false => ControlFlow::Break(()),
+        });
+        ahead.stop()
+    }
+
     /// Passes over at most `budget` changes and takes the whole count when none is left.
     fn count_back(
         &self,

@@ -35,8 +35,6 @@ pub(super) struct ScrubPass {
     next: Option<Vec<u8>>,
 }
 
-const KINDS: [TreeKind; 4] = [TreeKind::Current, TreeKind::Undo, TreeKind::Leased, TreeKind::Meta];
-
 impl Store {
     /// Has the next page read if it is due. What it finds comes out of [`Store::on_read`].
     ///
@@ -52,7 +50,7 @@ impl Store {
                 let pace = Scrub::new(now, self.settings.scrub.bytes_per_s);
                 self.scrubbing = Scrubbing::Passing(ScrubPass {
                     pace,
-                    kind: KINDS[0],
+                    kind: TreeKind::ALL[0],
                     from: Vec::new(),
                     pages: VecDeque::new(),
                     next: Some(Vec::new()),
@@ -85,7 +83,7 @@ impl Store {
             }
             return Ok(());
         }
-        let behind = KINDS.iter().skip_while(|kind| **kind != pass.kind).nth(1);
+        let behind = TreeKind::ALL.iter().skip_while(|kind| **kind != pass.kind).nth(1);
         match behind {
             Some(kind) => (pass.kind, pass.next) = (*kind, Some(Vec::new())),
             None => self.scrubbing = Scrubbing::Resting(Some(now.plus_ms(rest_ms))),

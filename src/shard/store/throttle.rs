@@ -21,7 +21,7 @@ use super::Store;
 use super::checkpoint::StoreCheckpoint;
 use crate::base::limits::{CHECKPOINT_SLICE_BYTES, SLICE_PAUSE_NS};
 use crate::shard::memtable::Memtable;
-use crate::shard::tree::TreeKind;
+use crate::shard::tree::{LeafValue, TreeChange, TreeKind};
 
 /// The same while the next layer is far ahead.
 const CHECKPOINT_HURRIED_SLICE_BYTES: usize = 128 << 10;
@@ -33,8 +33,12 @@ const CHECKPOINT_HURRY_PERMILLE: u64 = 250;
 const CHECKPOINT_PACE_PERMILLE: u64 = 750;
 /// How far a layer is ahead when writers wait.
 const CHECKPOINT_AHEAD_PERMILLE: u64 = 500;
+/// The part of a layer that critical writes may take beyond that.
+const RESERVE_SHARE: u64 = 8;
 /// Steps of a checkpoint that the merge of one key counts as, beside the two of each version.
 const CHECKPOINT_KEY_STEPS: usize = 8;
+/// Bytes of a large value that count as a step.
+const CHECKPOINT_STEP_BYTES: u64 = 256;
 
 /// How far a checkpoint has come: steps made, of how many. A step is a change of which a delta was
 /// tried, or one that went into `undo`. A key that went into `current` is several: where keys are
@@ -46,18 +50,27 @@ pub(super) struct CheckpointProgress {
 }
 
 impl CheckpointProgress {
-    /// Of a layer of which nothing is merged yet.
-    pub(super) fn of_layer(table: &Memtable) -> CheckpointProgress {
+    /// Of a layer of which nothing is merged yet, with so many bytes of values to separate.
+    pub(super) fn of_layer(table: &Memtable, large_bytes: u64) -> CheckpointProgress {
         let keys = table.key_count() * CHECKPOINT_KEY_STEPS;
         let due = keys + 2 * table.version_count();
-        CheckpointProgress { merged: 0, due: due as u64 }
+        CheckpointProgress { merged: 0, due: due as u64 + large_bytes / CHECKPOINT_STEP_BYTES }
+    }
+
+    /// Only so many bytes of large values are left to merge.
+    pub(super) fn begin_values(&mut self, bytes: u64) {
+        self.merged = self.merged.max(self.due.saturating_sub(bytes / CHECKPOINT_STEP_BYTES));
     }
 
     /// A change went into a tree. What `leased` and `meta` take is little.
-    pub(super) fn count(&mut self, kind: TreeKind) {
+    pub(super) fn count(&mut self, kind: TreeKind, change: &TreeChange) {
         match kind {
             TreeKind::Current => self.merged += CHECKPOINT_KEY_STEPS as u64,
             TreeKind::Undo => self.merged += 1,
+            TreeKind::Values => {
+                let bytes = change.value.as_ref().map_or(0, LeafValue::len);
+                self.merged += bytes as u64 / CHECKPOINT_STEP_BYTES;
+            }
             TreeKind::Leased | TreeKind::Meta => self.merged = self.due,
         }
     }
@@ -85,13 +98,31 @@ impl Store {
     /// waits for space on the disk is not waited for: what frees space has to go on.
     #[must_use]
     pub fn has_room(&self, in_flight: u64) -> bool {
-        let is_held = self.checkpoint.as_ref().is_some_and(StoreCheckpoint::is_held);
-        if self.frozen.is_none() || is_held {
-            return true;
-        }
+        self.has_room_beyond(in_flight, 0)
+    }
+
+    /// The same for critical writes, which may go a little further.
+    #[must_use]
+    pub fn has_reserve(&self, in_flight: u64) -> bool {
+        self.has_room_beyond(in_flight, self.layer_bytes() / RESERVE_SHARE)
+    }
+
+    /// Whether the layer is far beyond its share. No throttle holds back what another member
+    /// evaluates, so this member takes no more entries until the checkpoint has ended.
+    #[must_use]
+    pub fn is_overfull(&self) -> bool {
+        self.is_merging() && self.active.bytes() >= self.layer_bytes() / 2 * 3
+    }
+
+    fn is_merging(&self) -> bool {
+        self.frozen.is_some() && !self.checkpoint.as_ref().is_some_and(StoreCheckpoint::is_held)
+    }
+
+    fn has_room_beyond(&self, in_flight: u64, reserve: u64) -> bool {
         let layer = self.layer_bytes();
         let ahead = layer / 1000 * CHECKPOINT_AHEAD_PERMILLE;
-        self.active.bytes() + in_flight < ahead + self.progress().of(layer - ahead)
+        let room = || ahead + self.progress().of(layer - ahead) + reserve;
+        !self.is_merging() || self.active.bytes() + in_flight < room()
     }
 
     /// What a checkpoint rests after a slice of its work, of `most`. What is too short for a core

@@ -14,13 +14,15 @@ use bytes::Bytes;
 
 use super::MetaChanges;
 use super::delta::Deltas;
+use super::separation::Separator;
 use crate::base::limits::MERGE_AHEAD_CHANGES;
 use crate::base::range::{Direction, KeyRange};
 use crate::base::record::{KeyTransition, Malformed, Record};
 use crate::base::{ChangeId, LeaseId, Revision};
 use crate::shard::memtable::{Memtable, Versions};
 use crate::shard::tree::{
-    Delta, Form, LeafValue, REPLACED_COST_BYTES, TreeChange, UndoChain, leased_key, undo_key,
+    Delta, Form, LeafValue, REPLACED_COST_BYTES, StoredVersion, TreeChange, UndoChain, leased_key,
+    reference_of, undo_key,
 };
 
 /// Changes of one bucket, about.
@@ -45,7 +47,7 @@ enum ReplacedVersion {
         record: Arc<Record>,
         before: Named,
     },
-    /// One of the old tree, in its log form.
+    /// One of the old tree, in its stored form.
     Below {
         log: Bytes,
         before: Named,
@@ -102,10 +104,15 @@ impl UndoBuilder {
     }
 
     /// The newest version of each key of the layer, in key order. Each key has to be taken in the
-    /// same order.
-    pub(super) fn newest(&self, table: &Arc<Memtable>) -> impl Iterator<Item = TreeChange> + use<> {
+    /// same order. Values of `bytes_min` and more are left out, as they will be in `current`.
+    pub(super) fn newest(
+        &self,
+        table: &Arc<Memtable>,
+        bytes_min: usize,
+    ) -> impl Iterator<Item = TreeChange> + use<> {
         Newest {
             table: Arc::clone(table),
+            bytes_min,
             after: None,
             changes: VecDeque::new(),
             ahead: Rc::clone(&self.ahead),
@@ -117,11 +124,13 @@ impl UndoBuilder {
         &mut self,
         change: &TreeChange,
         old: Option<Bytes>,
-        deltas: &mut Deltas,
+        (deltas, separator): (&mut Deltas, &mut Separator),
     ) -> Option<LeafValue> {
         let versions = self.ahead.borrow_mut().pop_front().expect("a key that was given");
-        match self.take_key(&change.key, &versions, old.as_ref(), deltas) {
-            Ok(chain) => versions.last().map(|newest| chain.behind(newest)),
+        match self.take_key(&change.key, &versions, old.as_ref(), (deltas, separator)) {
+            Ok(chain) => {
+                versions.last().map(|last| chain.after(separator.store(last), last.revision))
+            }
             Err(what) => {
                 self.wrong = Some(what);
                 change.value.clone()
@@ -134,17 +143,21 @@ impl UndoBuilder {
         key: &Bytes,
         versions: &Versions,
         old: Option<&Bytes>,
-        deltas: &mut Deltas,
+        (deltas, separator): (&mut Deltas, &mut Separator),
     ) -> Result<UndoChain, Malformed> {
         let below = old.map(UndoChain::split).transpose()?;
         let (below, mut chain) =
             below.map_or((None, UndoChain::default()), |(log, chain)| (Some(log), chain));
-        let head = below.as_ref().map(|log| Record::head(log)).transpose()?;
+        let head = below.as_ref().map(|log| StoredVersion::head(log)).transpose()?;
+        let separated = below.as_ref().map_or(Ok(None), |log| reference_of(log))?;
         let first = versions.above(Revision(-1)).next();
         if let (Some(head), Some(first)) = (&head, first)
             && head.is_tombstone != (first.turn() == KeyTransition::Created)
         {
             return Err(Malformed("a version that the next change of its key does not follow"));
+        }
+        if let (Some(value), Some(first)) = (separated, first) {
+            separator.replace(value, first.revision);
         }
         self.take_lease(key, head.map_or(LeaseId::NONE, |head| head.lease), versions);
         let mut last: Option<&Arc<Record>> = None;
@@ -161,7 +174,7 @@ impl UndoBuilder {
                 (Some(last), _) => ReplacedVersion::Before(Arc::clone(last)),
                 (None, None) => ReplacedVersion::Nothing,
                 (None, Some(log)) => {
-                    let delta = match is_whole {
+                    let delta = match is_whole || separated.is_some() {
                         true => None,
                         false => deltas.make(&Record::decode(log.clone())?, version),
                     };
@@ -273,6 +286,7 @@ impl PendingUndo {
 /// The newest versions of a layer; the rest of them goes to the caller that takes the keys.
 struct Newest {
     table: Arc<Memtable>,
+    bytes_min: usize,
     after: Option<Bytes>,
     changes: VecDeque<TreeChange>,
     ahead: PrefetchedVersions,
@@ -288,7 +302,11 @@ impl Iterator for Newest {
             let keys = self.table.scan(&everything, Direction::Ascending, self.after.as_deref());
             for (_, versions) in keys.take(MERGE_AHEAD_CHANGES / 8) {
                 let last = versions.last().expect("a key of a layer has a version");
-                let (key, value) = (last.key_bytes(), Some(last.log().clone().into()));
+                let log = match last.value().len() < self.bytes_min {
+                    true => last.log().clone(),
+                    false => last.without_value().log().clone(),
+                };
+                let (key, value) = (last.key_bytes(), Some(log.into()));
                 self.changes.push_back(TreeChange { key, value });
                 ahead.push_back(versions.clone());
             }

@@ -4,9 +4,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::TreeKind;
 use super::entries;
+use super::stored::StoredVersion;
+use super::values::value_number;
 use crate::base::Revision;
 use crate::base::limits::TREE_HEIGHT_MAX;
-use crate::base::record::{Malformed, Record};
+use crate::base::record::Malformed;
 use crate::shard::pages::{self, AGGREGATE_BYTES, PageRef};
 
 /// The sum over the entries of a subtree or of a range.
@@ -201,7 +203,7 @@ pub(super) fn measure_leaf(
     let one = Aggregate { live: 1, bytes: value_len as u64, ..Aggregate::EMPTY };
     match kind {
         TreeKind::Current => {
-            let head = Record::head(start)?;
+            let head = StoredVersion::head(start)?;
             let newest = Aggregate { newest: head.revision, ..Aggregate::EMPTY };
             Ok(match head.is_tombstone {
                 true => Aggregate { oldest: head.revision, ..newest },
@@ -213,6 +215,7 @@ pub(super) fn measure_leaf(
             Ok(Aggregate { newest: revision, oldest: revision, ..one })
         }
         TreeKind::Leased | TreeKind::Meta => Ok(one),
+        TreeKind::Values => value_number(key).map(|_| one),
     }
 }
 
@@ -225,15 +228,24 @@ pub(super) fn measure_and_hash(
     key_len: usize,
 ) -> Result<Aggregate, Malformed> {
     let mut found = measure(kind, level, entry, key_len)?;
-    if level == 0 && found.live > 0 {
+    // The hash of `values` holds its marks.
+    if level == 0 && found.live > 0 && kind != TreeKind::Values {
         // The chain after a version is how this member found it, not what it is.
         let hashed = match kind {
-            TreeKind::Current => key_len + Record::head(&entry[key_len..])?.log_len,
+            TreeKind::Current => key_len + StoredVersion::head(&entry[key_len..])?.log_len,
             _ => entry.len(),
         };
         found.hash = xxh3_64(&entry[..hashed]);
     }
     Ok(found)
+}
+
+/// What an entry of a leaf adds to the sums of its tree.
+///
+/// # Errors
+/// [`Malformed`]: it is no entry of that tree.
+pub fn entry_sum(kind: TreeKind, key: &[u8], value: &[u8]) -> Result<Aggregate, Malformed> {
+    measure_and_hash(kind, 0, &[key, value].concat(), key.len())
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::TreeKind;
 use super::aggregate::{Aggregate, Child, measure_and_hash};
 use super::page::{Item, PAGE_OVERHEAD_BYTES, build};
+use super::values::{LEAF_SPAN, value_number};
 use crate::shard::PageSizes;
 
 /// Untouched pages that a merge rewrites to fill an underfull one before it; then it stays so.
@@ -121,6 +122,7 @@ impl Level {
         // Where entries are long a page may take no other one though it is far from full.
         let taken = bytes + pages * bytes / count.max(1);
         self.kind != TreeKind::Undo
+            && !self.has_values()
             && self.pulls < MERGE_PULLS_MAX
             && taken * 100 < pages * self.capacity() * FILL_MIN_PERCENT
     }
@@ -143,7 +145,7 @@ impl Level {
     /// Makes the first page of what waits: a separator, the page, and its sums. `packs`: nothing
     /// follows, so that the last page may be as short as it comes out.
     pub(super) fn make(&mut self, packs: bool) -> (Vec<u8>, Bytes, Aggregate) {
-        let count = self.next_page(packs || self.kind == TreeKind::Undo);
+        let count = self.next_page(packs || self.kind.is_appended());
         let page = build(self.kind, self.level, self.waiting.range(..count));
         let mut total = Aggregate::EMPTY;
         let mut end = page.len();
@@ -199,13 +201,23 @@ impl Level {
         let mut count = 0;
         for item in self.waiting.iter().take_while(is_small) {
             let is_full = bytes >= goal || bytes + item.cost() > capacity;
-            if is_full && count >= least {
+            if is_full && count >= least || self.is_too_far(item) {
                 break;
             }
             bytes += item.cost();
             count += 1;
         }
         count
+    }
+
+    fn has_values(&self) -> bool {
+        self.kind == TreeKind::Values && self.level == 0
+    }
+
+    /// Whether a value could not be marked in one leaf with the first one that waits.
+    fn is_too_far(&self, item: &Item) -> bool {
+        let number = |item: &Item| value_number(item.key()).expect("it was checked");
+        self.has_values() && number(item) - number(&self.waiting[0]) >= LEAF_SPAN
     }
 
     fn is_large(&self, item: &Item) -> bool {
@@ -219,10 +231,9 @@ impl Level {
 
     /// How far a page is filled that is followed by others.
     fn target(&self) -> usize {
-        match self.kind {
-            // No entry ever comes between others.
-            TreeKind::Undo => self.capacity(),
-            _ => self.capacity() / 100 * FILL_TARGET_PERCENT,
+        match self.kind.is_appended() {
+            true => self.capacity(),
+            false => self.capacity() / 100 * FILL_TARGET_PERCENT,
         }
     }
 }

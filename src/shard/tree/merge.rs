@@ -21,6 +21,7 @@ use super::level::Level;
 use super::page::{Item, LeafValue, Page, build};
 use super::read::{Damaged, ReadStop, damaged, open};
 use super::undo::{Form, UndoRecord};
+use super::values::{ValueSweep, is_marked};
 use crate::base::Revision;
 use crate::base::limits::{PAGE_PACK_BYTES, PAGES_AHEAD, TREE_HEIGHT_MAX};
 use crate::base::range::Direction;
@@ -57,6 +58,7 @@ pub struct TreeMerge<I> {
     drop_below: Revision,
     /// Entries of `undo` at that revision lose what they replaced.
     forgets_replaced: bool,
+    sweep: ValueSweep,
     changes: TreeChanges<I>,
     /// The old branches above the place that is reached, the root's first.
     path: Vec<Branch>,
@@ -89,6 +91,7 @@ struct OldLeaf {
     entries: leaf::Leaf,
     ahead: LeafSpan,
     at: PageRef,
+    total: Aggregate,
     upper: Option<Vec<u8>>,
 }
 
@@ -109,6 +112,8 @@ enum Fate {
     Open { is_pull: bool },
     /// It stays, with what changes beside it.
     Patch,
+    /// It is written elsewhere as it is.
+    Move,
     /// What is ahead of it at this level has to be written first.
     Close(usize),
 }
@@ -137,6 +142,7 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
             sizes,
             drop_below,
             forgets_replaced: false,
+            sweep: ValueSweep::default(),
             changes: TreeChanges::new(changes),
             path,
             leaf: None,
@@ -149,6 +155,17 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
     /// replaced. This merge leaves that out: it may be the values of a large deletion.
     pub fn forget_replaced(&mut self) {
         self.forgets_replaced = true;
+    }
+
+    /// Has a merge of `values` mark and clean the old leaves.
+    pub fn sweep(&mut self, sweep: ValueSweep) {
+        self.sweep = sweep;
+    }
+
+    /// Whether the sweep may have left leaves that it had no budget to clean.
+    #[must_use]
+    pub fn is_sweep_cut_short(&self) -> bool {
+        self.sweep.cleans_bytes == 0
     }
 
     /// Goes on until about `budget` bytes were moved or written; at least a little.
@@ -207,14 +224,33 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
         take: &mut Take<'_>,
     ) -> Result<MergeWork, ReadStop> {
         let branch = self.path.last().expect("a branch is gone through");
-        let (child, level) = (branch.child(branch.next)?, branch.level - 1);
+        let (mut child, level) = (branch.child(branch.next)?, branch.level - 1);
         let lower = branch.lower_of(branch.next)?;
         let upper = branch.upper_of(branch.next)?;
         let mut cost = Child::ENCODED_BYTES;
         let moves_from = file.moves_from();
-        match self.fate(&child, level, upper.as_deref(), moves_from) {
+        let has_values = self.kind == TreeKind::Values && level == 0;
+        let fate = if has_values {
+            let marked = self.sweep.marked(child, upper.as_deref());
+            child = marked.map_err(|what| damaged(branch.at, what))?;
+            self.fate_of_values(&child, moves_from)
+        } else {
+            self.fate(&child, level, upper.as_deref(), moves_from)
+        };
+        match fate {
             Fate::Drop => child.pages().for_each(|at| file.free(at)),
-            Fate::Keep => self.pass(level, lower, &child),
+            Fate::Keep => {
+                if has_values && child.total.live == 0 {
+                    file.evict(child.at);
+                }
+                self.pass(level, lower, &child);
+            }
+            Fate::Move => {
+                let page = file.page(child.at).ok_or_else(|| ReadStop::Wanted(vec![child.at]))?;
+                cost += page.len();
+                file.free(child.at);
+                self.pass(level, lower, &Child { at: file.write(page, false), ..child });
+            }
             Fate::Patch => {
                 let (child, patched) = self.patch(&child, upper.as_deref(), file, take)?;
                 self.pass(level, lower, &child);
@@ -225,12 +261,20 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
                 return Ok(MergeWork::Cost(0));
             }
             Fate::Open { is_pull } => {
-                self.take_apart(&child, level, lower, upper, file)?;
+                self.take_apart(&child, level, lower, upper.clone(), file)?;
+                if has_values {
+                    let left = self.sweep.cleans_bytes.saturating_sub(child.at.logical as usize);
+                    self.sweep.cleans_bytes = left;
+                    self.sweep.pass(upper.as_deref());
+                }
                 if is_pull {
                     self.levels[usize::from(level)].pull();
                 }
                 return Ok(MergeWork::Cost(cost));
             }
+        }
+        if has_values {
+            self.sweep.pass(upper.as_deref());
         }
         self.path.last_mut().expect("a branch is gone through").next += 1;
         Ok(MergeWork::Cost(cost))
@@ -242,7 +286,23 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
         self.put_child(usize::from(level) + 1, lower, child);
     }
 
-    /// What becomes of a child of the branch that is gone through.
+    /// What becomes of a leaf of `values` that has its marks. Only cleaning takes it apart.
+    fn fate_of_values(&self, leaf: &Child, moves_from: u32) -> Fate {
+        let is_moved = leaf.at.unit >= moves_from;
+        if is_dropped(self.kind, self.drop_below, leaf) {
+            Fate::Drop
+        } else if self.sweep.cleans(leaf, self.drop_below) {
+            Fate::Open { is_pull: false }
+        } else if !self.levels[0].is_empty() {
+            Fate::Close(0)
+        } else if is_moved {
+            Fate::Move
+        } else {
+            Fate::Keep
+        }
+    }
+
+    /// What becomes of any other child of the branch that is gone through.
     fn fate(&mut self, child: &Child, level: u8, upper: Option<&[u8]>, moves_from: u32) -> Fate {
         if is_dropped(self.kind, self.drop_below, child) {
             return if level == 0 { Fate::Drop } else { Fate::Open { is_pull: false } };
@@ -253,8 +313,8 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
         let is_moved =
             moves_from < u32::MAX && (level > 0 || child.pages().any(|at| at.unit >= moves_from));
         let has_replaced = self.forgets_replaced && child.total.oldest == self.drop_below;
-        if is_touched != is_patched || child.has_waste(self.drop_below) || has_replaced || is_moved
-        {
+        let has_waste = child.has_waste(self.drop_below) || self.sweep.enters(child, upper);
+        if is_touched != is_patched || has_waste || has_replaced || is_moved {
             return Fate::Open { is_pull: false };
         }
         let below = self.levels.iter().take(usize::from(level) + 1);
@@ -412,7 +472,8 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
             0 => {
                 let entries = self.open_leaf(child, file)?;
                 self.levels[0].begin_at(lower);
-                self.leaf = Some(OldLeaf { ahead: entries.all(), entries, at, upper });
+                self.leaf =
+                    Some(OldLeaf { ahead: entries.all(), entries, at, total: child.total, upper });
                 None
             }
             _ => match open(&*file, self.kind, at, level) {
@@ -446,7 +507,7 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
             };
             match entry {
                 Some(entry) if order == Ordering::Less => {
-                    let put = self.put_old(entry.item());
+                    let put = self.put_old(entry.item(), &leaf.total);
                     cost += put.map_err(|what| damaged(leaf.at, what))?;
                 }
                 Some(entry) if order == Ordering::Equal => {
@@ -462,11 +523,14 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
         Ok(MergeWork::Cost(cost))
     }
 
-    fn put_old(&mut self, item: Item) -> Result<usize, Malformed> {
+    fn put_old(&mut self, item: Item, leaf: &Aggregate) -> Result<usize, Malformed> {
         let cost = item.cost();
         let measured = measure_leaf(self.kind, item.key(), item.value(), item.value().len())?;
         if self.levels[0].last_key().is_some_and(|last| last >= item.key()) {
             return Err(Malformed("keys are out of order"));
+        }
+        if self.kind == TreeKind::Values && is_marked(leaf, item.key())? {
+            return Ok(cost);
         }
         if self.forgets_replaced && measured.oldest == self.drop_below {
             let undo = UndoRecord::decode(&Bytes::copy_from_slice(item.value()))?;
@@ -582,7 +646,11 @@ fn above(kind: TreeKind, root: Root) -> Branch {
 
 /// Whether nothing below a child is needed any more.
 fn is_dropped(kind: TreeKind, drop_below: Revision, child: &Child) -> bool {
-    kind == TreeKind::Undo && child.total.newest < drop_below
+    match kind {
+        TreeKind::Undo => child.total.newest < drop_below,
+        TreeKind::Values => child.total.live == 0 && child.total.newest <= drop_below,
+        TreeKind::Current | TreeKind::Leased | TreeKind::Meta => false,
+    }
 }
 
 /// What a new entry counts as.

@@ -19,22 +19,30 @@ mod merge;
 mod offset_coding;
 mod page;
 mod read;
+mod stored;
 mod undo;
+mod values;
 
-pub use self::aggregate::{Aggregate, Root};
+pub use self::aggregate::{Aggregate, Root, entry_sum};
 pub use self::changes::TreeChange;
 pub use self::entries::{lease_of, leased_key, undo_key, undo_place};
 pub use self::merge::{MergeStep, REPLACED_COST_BYTES, Take, TreeMerge};
 pub use self::page::{LeafEntry, LeafValue, check, references};
 pub use self::read::{Damaged, EntryVisitor, LeafPages, ReadStop, TreeReader, Walk};
+pub use self::stored::{StoredVersion, ValueRef, reference_of};
 pub use self::undo::{Delta, Form, Replaced, UndoChain, UndoRecord, undone_key};
+pub use self::values::{Replacement, ValueSweep, value_key};
 
 use crate::shard::PageSizes;
 use crate::shard::pages::PageForm;
 
 /// A source of the pages of trees.
-pub const FORM: PageForm =
-    PageForm { check, encode: offset_coding::encode, decode: offset_coding::decode };
+pub const FORM: PageForm = PageForm {
+    check,
+    encode: offset_coding::encode,
+    decode: offset_coding::decode,
+    is_passing: |page| page.starts_with(&[0, TreeKind::Values.tag()]),
+};
 
 /// The trees of a shard. All are alike but for what an entry counts as.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,9 +55,20 @@ pub enum TreeKind {
     Leased,
     /// Small key to bytes.
     Meta,
+    /// Number to a version whose value is large.
+    Values,
 }
 
 impl TreeKind {
+    /// All of them, in the order of their roots in a superblock.
+    pub const ALL: [TreeKind; 5] =
+        [TreeKind::Current, TreeKind::Undo, TreeKind::Leased, TreeKind::Meta, TreeKind::Values];
+
+    /// Whether entries are only ever added after all others.
+    fn is_appended(self) -> bool {
+        matches!(self, TreeKind::Undo | TreeKind::Values)
+    }
+
     /// The byte that a page names its tree by.
     fn tag(self) -> u8 {
         match self {
@@ -57,13 +76,13 @@ impl TreeKind {
             TreeKind::Undo => 2,
             TreeKind::Leased => 3,
             TreeKind::Meta => 4,
+            TreeKind::Values => 5,
         }
     }
 
     /// The tree that a page names by this byte.
     fn of_tag(tag: u8) -> Option<TreeKind> {
-        let all = [TreeKind::Current, TreeKind::Undo, TreeKind::Leased, TreeKind::Meta];
-        all.into_iter().find(|kind| kind.tag() == tag)
+        TreeKind::ALL.into_iter().find(|kind| kind.tag() == tag)
     }
 
     /// What a page of this level holds at most, but for entries that are larger by themselves.

@@ -114,6 +114,19 @@ impl<'a> TreeReader<'a> {
         Ok(leaf.get(key)?.map(|entry| entry.value_bytes()))
     }
 
+    /// The first page on the way to `key` that is not in memory. That counts as no use of the leaf.
+    #[must_use]
+    pub fn missing(&self, key: &[u8]) -> Option<PageRef> {
+        let root = self.root?;
+        let mut at = root.page;
+        for level in (1..=root.height).rev() {
+            // The read that needs a damaged page reports it.
+            let Ok(page) = open(self.pages, self.kind, at, level) else { break };
+            at = page.child_of(key).and_then(|place| page.child(place)).ok()?.at;
+        }
+        Some(at).filter(|at| !self.pages.holds(*at))
+    }
+
     /// Visits the entries of `range` above `after`, in order.
     ///
     /// # Errors

@@ -1,12 +1,12 @@
 //! Values of `current` and `undo`: a key's newest version, and what undoes each change of it.
 //!
 //! ```text
-//! current   log form of the newest version; after it, if more than its creation is known, its
+//! current   stored form of the newest version; after it, if more than its creation is known, its
 //!           chain: byte steps, plus 128 if a place follows: varint newest revision less that of
 //!           the place, varint sub of the place
 //! undo      turn u8, form u8, flag u8, zero u8, key_len u32, key, and by form:
 //!   none    nothing
-//!   whole   if flagged a place: revision i64, sub u32; log form of the version replaced
+//!   whole   if flagged a place: revision i64, sub u32; stored form of the version replaced
 //!   delta   revision i64, sub u32, kv_len u32, CRC-32C of kv u32 of the version replaced; its
 //!           lease i64 if flagged; zstd frame of its value, with the value that replaced it as the
 //!           dictionary
@@ -26,6 +26,7 @@ use crate::base::record::{KeyTransition, Malformed, Record, put_varint};
 use crate::base::{ChangeId, LeaseId, Revision, Sub};
 
 use super::page::LeafValue;
+use super::stored::StoredVersion;
 
 /// Steps that a read of an old version goes back from a whole copy at most; the next entry of the
 /// key is a whole copy itself.
@@ -61,10 +62,15 @@ impl UndoChain {
         is_named
     }
 
-    /// The value of `current`: a version, and the chain after it.
+    /// The value of `current`: a whole version, and the chain after it.
     #[must_use]
     pub fn behind(self, newest: &Record) -> LeafValue {
-        let version = newest.log().clone();
+        self.after(newest.log().clone(), newest.revision)
+    }
+
+    /// The same from the stored form of the version, and its revision.
+    #[must_use]
+    pub fn after(self, version: Bytes, newest: Revision) -> LeafValue {
         if self == UndoChain::default() {
             return version.into();
         }
@@ -73,19 +79,19 @@ impl UndoChain {
             None => out.extend_from_slice(&[self.steps]),
             Some((revision, sub)) => {
                 out.extend_from_slice(&[self.steps | CHAIN_HAS_PLACE]);
-                put_varint(&mut out, newest.revision.0.abs_diff(revision.0));
+                put_varint(&mut out, newest.0.abs_diff(revision.0));
                 put_varint(&mut out, sub.0.into());
             }
         }
         LeafValue::new(version, out.freeze())
     }
 
-    /// Takes a value of `current` apart: the log form of the version, and its chain.
+    /// Takes a value of `current` apart: the stored form of the version, and its chain.
     ///
     /// # Errors
     /// [`Malformed`] says what is wrong with it.
     pub fn split(value: &Bytes) -> Result<(Bytes, UndoChain), Malformed> {
-        let head = Record::head(value)?;
+        let head = StoredVersion::head(value)?;
         let mut rest = &value[head.log_len..];
         let log = value.slice(..head.log_len);
         if rest.is_empty() {
@@ -138,7 +144,7 @@ pub enum Replaced {
     /// This.
     Whole {
         /// The version, or tombstone.
-        record: Record,
+        version: StoredVersion,
         /// The entry before this one that is named.
         before: Option<ChangeId>,
     },
@@ -171,9 +177,9 @@ pub struct Delta {
 pub enum Form<'a> {
     /// Nothing was replaced.
     Nothing,
-    /// A version in its log form.
+    /// A version in its stored form.
     Whole {
-        /// The log form.
+        /// The stored form.
         log: &'a Bytes,
         /// The entry before this one that is named, if this one is.
         before: Option<ChangeId>,
@@ -229,7 +235,7 @@ impl UndoRecord {
     pub fn replaced_bytes(&self) -> usize {
         match &self.replaced {
             Replaced::Nothing => 0,
-            Replaced::Whole { record, .. } => record.log().len(),
+            Replaced::Whole { version, .. } => Record::log_len_of(version.kv_len()),
             Replaced::Delta(delta) => delta.kv_len as usize,
         }
     }
@@ -239,8 +245,8 @@ impl UndoRecord {
     pub fn copied(&self) -> UndoRecord {
         let replaced = match &self.replaced {
             Replaced::Nothing => Replaced::Nothing,
-            Replaced::Whole { record, before } => {
-                Replaced::Whole { record: record.copied(), before: *before }
+            Replaced::Whole { version, before } => {
+                Replaced::Whole { version: version.copied(), before: *before }
             }
             Replaced::Delta(delta) => Replaced::Delta(Delta {
                 frame: Bytes::copy_from_slice(&delta.frame),
@@ -283,8 +289,8 @@ impl UndoRecord {
         let fits = match (&replaced, turn) {
             // Of a snapshot's oldest versions it is unknown what they replaced.
             (Replaced::Nothing, _) => true,
-            (Replaced::Whole { record, .. }, turn) => {
-                record.is_tombstone() == (turn == KeyTransition::Created)
+            (Replaced::Whole { version, .. }, turn) => {
+                version.record.is_tombstone() == (turn == KeyTransition::Created)
             }
             (Replaced::Delta(_), turn) => turn == KeyTransition::Updated,
         };
@@ -318,7 +324,7 @@ fn decode_whole(mut rest: Bytes, is_named: bool) -> Result<Replaced, Malformed> 
             return Err(Malformed("an undo entry that names none before it"));
         }
     }
-    Ok(Replaced::Whole { record: Record::decode(rest)?, before })
+    Ok(Replaced::Whole { version: StoredVersion::decode(rest)?, before })
 }
 
 impl Delta {
@@ -390,8 +396,8 @@ mod tests {
             assert!(undone_key(&value[..10]).is_err() && undone_key(&value[..7]).is_err());
             match (&back.replaced, form) {
                 (Replaced::Nothing, Form::Nothing) => {}
-                (Replaced::Whole { record, before }, Form::Whole { log, before: put }) => {
-                    assert_eq!((record.log(), *before), (log, put));
+                (Replaced::Whole { version, before }, Form::Whole { log, before: put }) => {
+                    assert_eq!((version.record.log(), *before), (log, put));
                 }
                 (Replaced::Delta(found), Form::Delta(put)) => assert_eq!(found, put),
                 other => panic!("{other:?}"),

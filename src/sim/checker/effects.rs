@@ -30,6 +30,8 @@ impl Checker {
                 self.compactions.push((self.done, at));
             }
             Effect::Access(_) => self.take_access(),
+            // No client sees the format.
+            Effect::Upgrade(_) => self.done += 1,
             Effect::Member(_) => unreachable!("no simulated client changes members"),
             Effect::Alarm { member, kind, raised } => {
                 let alarm = pb::AlarmRequest {

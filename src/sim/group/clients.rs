@@ -116,6 +116,7 @@ impl Group {
             })),
             (20..23, _) => self.change_of_members().map(Request::ChangeMembers),
             (23, _) => self.change_of_address().map(Request::ChangeMembers),
+            (24, _) if self.ledger.seen.0 % 16 == 15 => Some(Request::UpgradeFormat),
             _ => self.ledger.alarms.first().map(|member| {
                 Request::Alarm(pb::AlarmRequest {
                     action: pb::alarm_request::AlarmAction::Deactivate.into(),
@@ -200,7 +201,7 @@ impl Group {
     fn judge(&mut self, client: usize, call: &SimCall, reply: Reply) {
         use Reject::{
             ConnectionLost, LeaderChanged, NoLeader, NoLeaderInTime, NoSpace, NotForLearner,
-            Timeout,
+            Timeout, TooManyRequests,
         };
         match (&call.asked, reply) {
             (Intent::Write(value), Ok(Answer::Txn(txn))) => {
@@ -216,7 +217,10 @@ impl Group {
                 self.ledger.seen = self.ledger.seen.max(revision);
                 self.report.written += 1;
             }
-            (Intent::Write(value), Err(LeaderChanged | NoLeader | NoLeaderInTime | NoSpace)) => {
+            (
+                Intent::Write(value),
+                Err(LeaderChanged | NoLeader | NoLeaderInTime | NoSpace | TooManyRequests),
+            ) => {
                 assert!(
                     !self.ledger.committed.contains_key(value),
                     "a value is committed and refused"
@@ -241,7 +245,10 @@ impl Group {
             (Intent::Other, _) | (_, Err(ConnectionLost | Timeout)) => {}
             (
                 Intent::Read(_),
-                Err(LeaderChanged | NoLeader | NoLeaderInTime | NoSpace | NotForLearner),
+                Err(
+                    LeaderChanged | NoLeader | NoLeaderInTime | NoSpace | NotForLearner
+                    | TooManyRequests,
+                ),
             ) => {}
             (asked, other) => panic!("{asked:?} is answered with {other:?}"),
         }

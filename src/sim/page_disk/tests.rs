@@ -198,7 +198,8 @@ impl Store {
         let front = Extent { unit: 0, units: SUPERBLOCK_UNITS };
         let head = disk.read(FileId(SHARD), front).expect("a file");
         let found = open(&head, length, &IDENTITY).unwrap_or_else(|refusal| panic!("{refusal}"));
-        let form = PageForm { check: |_| Ok(()), encode: |_| {}, decode: |_| {} };
+        let form =
+            PageForm { check: |_| Ok(()), encode: |_| {}, decode: |_| {}, is_passing: |_| false };
         PageFile::open(found.superblock, length, (1 << 20, 0), form, PageSizes::default())
     }
 

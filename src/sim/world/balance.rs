@@ -31,6 +31,16 @@ impl World {
         }
     }
 
+    /// The smallest window lets a shard have one write in flight.
+    pub(super) fn check_window(&self) {
+        if self.plan.node.write_window_bytes == 1 {
+            let held = self.machine.held();
+            let is_over =
+                |(what, count): &(&str, usize)| *what == "writes in a window" && *count > 1;
+            assert!(!held.iter().any(is_over), "a window of one write holds {held:?}");
+        }
+    }
+
     /// Once a checkpoint holds everything, the log is no longer than it may be.
     fn shrink_log(&mut self) {
         self.ask(CoreId(0), Request::Defragment);

@@ -35,6 +35,7 @@ impl World {
                 && !self.is_cut()
             {
                 handled += 1;
+                self.upgrade();
                 self.turn();
             }
             self.fault_in = None;

@@ -13,8 +13,9 @@ use ringbolt::shard::PageSizes;
 use ringbolt::shard::pages::{PageRef, PageSink, Pages, SUPERBLOCK_UNITS};
 use ringbolt::shard::store::meta;
 use ringbolt::shard::tree::{
-    Aggregate, Delta, Form, LeafValue, MergeStep, Root, TreeChange, TreeKind, TreeMerge,
-    TreeReader, UndoChain, leased_key, references, undo_key,
+    Aggregate, Delta, Form, LeafValue, MergeStep, Replacement, Root, StoredVersion, TreeChange,
+    TreeKind, TreeMerge, TreeReader, UndoChain, ValueSweep, leased_key, references, undo_key,
+    value_key,
 };
 
 use super::tree::{KINDS, checked, grow, kind_of, mend, read_all, reference};
@@ -112,12 +113,22 @@ fn merge(kind: TreeKind, root: Root, drop_below: i64, memory: &mut Memory) {
         TreeKind::Leased => {
             vec![change(&leased_key(LeaseId(4), b"key"), Some(LeafValue::default()))]
         }
+        TreeKind::Values => {
+            vec![change(&value_key(u64::MAX), Some(version(b"key", 90).log().clone().into()))]
+        }
         TreeKind::Meta => {
             vec![change(&meta::lease_key(LeaseId(4)), Some(meta::lease_value(9).into()))]
         }
     };
     let (kind, drop_below) = ((kind, PageSizes::default()), Revision(drop_below));
     let mut merge = TreeMerge::new(kind, Some(root), drop_below, changes.into_iter());
+    let replaced = Replacement { revision: Revision(3), bytes: 50 };
+    let replaced = [(1, replaced)].into_iter().filter(|_| kind.0 == TreeKind::Values).collect();
+    merge.sweep(ValueSweep {
+        replaced,
+        cleans_bytes: 1 << 20,
+        is_thorough: kind.0 == TreeKind::Values,
+    });
     let mut take = |change: &TreeChange, _: Option<Bytes>| change.value.clone();
     loop {
         match merge.step(memory, &mut take, 1 << 20) {
@@ -156,7 +167,11 @@ fn entry(kind: TreeKind, number: i64) -> (Vec<u8>, Bytes) {
                 3 => Record::tombstone(&key, Revision(number + 9), Sub(1)),
                 _ => version(&key, number + 9),
             };
-            (key, chain.behind(&record).into_bytes())
+            let stored = match number % 4 {
+                1 => StoredVersion::separate(&record, number as u64),
+                _ => record.log().clone(),
+            };
+            (key, chain.after(stored, record.revision).into_bytes())
         }
         TreeKind::Undo => {
             let replaced = version(&key, number + 1);
@@ -182,6 +197,9 @@ fn entry(kind: TreeKind, number: i64) -> (Vec<u8>, Bytes) {
             0 => (leased_key(LeaseId(number / 2), b""), Bytes::new()),
             _ => (leased_key(LeaseId(number / 2), &key), Bytes::new()),
         },
+        TreeKind::Values => {
+            (value_key(number as u64).to_vec(), version(&key, number + 1).log().clone())
+        }
         TreeKind::Meta => (meta::lease_key(LeaseId(number + 1)).to_vec(), meta::lease_value(60)),
     }
 }

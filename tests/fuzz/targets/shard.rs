@@ -82,6 +82,9 @@ fn build(items: &[Item]) -> Option<Vec<u8>> {
                 undo: root(&roots[1]),
                 leased: root(&roots[2]),
                 meta: root(&roots[3]),
+                values: None,
+                // Half of the files are converted by their next checkpoint.
+                separation: (revision % 2 == 0).then(Default::default),
             },
         },
     };

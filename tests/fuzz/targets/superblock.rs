@@ -65,8 +65,7 @@ pub fn run(data: &[u8]) -> bool {
         return false;
     }
     assert!(u64::from(found.file_units) * UNIT_BYTES <= file_bytes);
-    let Roots { current, undo, leased, meta } = found.state.roots;
-    for root in [current, undo, leased, meta].iter().flatten() {
+    for root in found.state.roots.all().iter().flatten() {
         assert!(root.page.extent().end() <= found.file_units);
         if let Ok(root) = tree::Root::from_stored(root) {
             assert_eq!(tree::Root::from_stored(&root.stored()), Ok(root));
@@ -94,7 +93,13 @@ pub fn seeds() -> Vec<Vec<u8>> {
         applied: ChainPoint { index: RaftIndex(index), term: Term(2), checksum: 9, sequence: 40 },
         revision: Revision(70),
         compact_revision: Revision(30),
-        roots: Roots { current: root(4, 1), undo: root(6, 0), leased: None, meta: root(8, 2) },
+        roots: Roots {
+            current: root(4, 1),
+            undo: root(6, 0),
+            leased: None,
+            meta: root(8, 2),
+            ..Roots::default()
+        },
     };
     let superblock = |sequence| {
         let (identity, state) = (OURS, state(sequence));

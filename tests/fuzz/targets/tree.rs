@@ -8,8 +8,8 @@ use ringbolt::base::record::{Malformed, Record};
 use ringbolt::shard::pages::{HEADER_BYTES, PageRef, SUPERBLOCK_UNITS};
 use ringbolt::shard::store::meta;
 use ringbolt::shard::tree::{
-    Aggregate, Form, LeafEntry, Replaced, TreeKind, TreeReader, UndoChain, UndoRecord, check,
-    lease_of, undo_place,
+    Aggregate, Form, LeafEntry, Replaced, StoredVersion, TreeKind, TreeReader, UndoChain,
+    UndoRecord, check, lease_of, undo_place,
 };
 
 use super::entry::use_record;
@@ -22,8 +22,7 @@ pub const END: u8 = 2;
 /// Mend the lengths of the entries, so that each begins where the one before it ends.
 pub const SLOTS: u8 = 4;
 
-pub const KINDS: [TreeKind; 4] =
-    [TreeKind::Current, TreeKind::Undo, TreeKind::Leased, TreeKind::Meta];
+pub const KINDS: [TreeKind; 5] = TreeKind::ALL;
 /// Entries that a walk of a target visits at most.
 const VISITS_MAX: usize = 500;
 
@@ -161,7 +160,7 @@ pub fn use_entry(kind: TreeKind, key: &[u8], value: &Bytes) -> bool {
         match kind {
             TreeKind::Current => {
                 let (log, chain) = UndoChain::split(value)?;
-                let record = Record::decode(log)?;
+                let record = StoredVersion::decode(log)?.record;
                 use_record(&record);
                 let again = UndoChain::split(&chain.behind(&record).into_bytes())?;
                 assert_eq!(again.1, chain, "a chain reads back");
@@ -172,6 +171,7 @@ pub fn use_entry(kind: TreeKind, key: &[u8], value: &Bytes) -> bool {
             }
             TreeKind::Leased => drop(lease_of(key)?),
             TreeKind::Meta => drop(meta::decode(key, value)?),
+            TreeKind::Values => use_record(&Record::decode(value.clone())?),
         }
         Ok(())
     };
@@ -184,7 +184,8 @@ fn use_undone(undone: &UndoRecord) {
     assert_eq!(copied.replaced_bytes(), undone.replaced_bytes());
     let form = match &undone.replaced {
         Replaced::Nothing => Form::Nothing,
-        Replaced::Whole { record, before } => {
+        Replaced::Whole { version, .. } if version.separated.is_some() => return,
+        Replaced::Whole { version: StoredVersion { record, .. }, before } => {
             use_record(record);
             Form::Whole { log: record.log(), before: *before }
         }

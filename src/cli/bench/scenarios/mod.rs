@@ -11,6 +11,7 @@
 mod cache_init;
 mod compaction;
 mod fairness;
+mod flood;
 mod idle;
 mod keepalive;
 mod leases;
@@ -91,7 +92,7 @@ impl BenchPlan {
 }
 
 /// All of them.
-pub const ALL: [&Scenario; 15] = [
+pub const ALL: [&Scenario; 16] = [
     &put::SCENARIO,
     &range::SCENARIO,
     &txn::SCENARIO,
@@ -102,6 +103,7 @@ pub const ALL: [&Scenario; 15] = [
     &watched_writes::SCENARIO,
     &cache_init::SCENARIO,
     &fairness::SCENARIO,
+    &flood::SCENARIO,
     &watch_scale::SCENARIO,
     &compaction::SCENARIO,
     &steady::SCENARIO,

@@ -12,6 +12,7 @@
 mod calls;
 mod names;
 mod peers;
+mod queues;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -114,6 +115,19 @@ pub struct GroupSample {
     pub slow_applies: Option<u64>,
 }
 
+/// The writes of one class in the fair queues.
+#[derive(Clone, Debug, Default)]
+pub struct ClassSample {
+    /// The class.
+    pub name: &'static str,
+    /// Those that wait.
+    pub waiting: i64,
+    /// Those that were refused.
+    pub refused: u64,
+    /// How long those have waited that did.
+    pub waits: Buckets,
+}
+
 /// What a scrape shows of the store.
 #[derive(Clone, Debug, Default)]
 pub struct StoreSample {
@@ -123,6 +137,12 @@ pub struct StoreSample {
     pub compact_revision: Option<i64>,
     /// The auth revision: it counts changes of users and roles.
     pub auth_revision: Option<u64>,
+    /// The number of the storage format.
+    pub format: i64,
+    /// Shards that convert their pages.
+    pub converting: i64,
+    /// Writes in the fair queues, by class.
+    pub classes: Vec<ClassSample>,
     /// Live keys.
     pub keys: Option<u64>,
     /// Bytes of the page files and of what is in memory alone.
@@ -294,6 +314,7 @@ pub fn exposition(sample: &Sample, health: &HealthMeters) -> String {
     table::write(sample, &mut text);
     names::write(sample, &mut text);
     peers::write(sample, &mut text);
+    queues::write(sample, &mut text);
     calls::write(sample, &mut text);
     names::write_health(health, &mut text);
     text.out

@@ -63,7 +63,7 @@ const fn empty_ms<const N: usize, const FIRST_MS: u64>(
 use From::{Count, Empty, Real, Signed, Truth};
 
 #[rustfmt::skip]
-const FAMILIES: [Family; 94] = [
+const FAMILIES: [Family; 98] = [
     gauge("etcd_server_has_leader", Truth(|s| s.group.has_leader),
         "Whether a leader is known: 1 or 0."),
     gauge("etcd_server_is_leader", Truth(|s| s.group.is_leader),
@@ -189,6 +189,16 @@ const FAMILIES: [Family; 94] = [
         "1 while this member cannot apply what the cluster commits, and sends clients away."),
     counter("ringbolt_leader_stalls_total", |s| Some(s.group.stalled_leads),
         "Times that this member gave up its lead because its disk or links made no progress."),
+    counter("ringbolt_slow_log_dropped_lines_total",
+        |s| Some(s.meters.iter().map(|core| core.dropped_lines.value()).sum()),
+        "Lines about slow calls that were not logged, because there were too many."),
+    counter("ringbolt_core_moves_total",
+        |s| Some(s.meters.iter().map(|core| core.core_moves.value()).sum()),
+        "Times that a core has moved away from a busy processor."),
+    gauge("ringbolt_storage_format", Signed(|s| Some(s.store.format)),
+        "The number of the cluster's storage format."),
+    gauge("ringbolt_storage_converting_shards", Signed(|s| Some(s.store.converting)),
+        "Shards of this member that still convert their pages to that format."),
     gauge("ringbolt_log_held_bytes", Count(|s| Some(s.group.held_log_bytes)),
         "Bytes of log on disk that only other members need."),
     counter("ringbolt_log_entries_read_total", |s| Some(s.group.entries_from_files),

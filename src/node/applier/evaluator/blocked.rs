@@ -66,6 +66,7 @@ impl Evaluator {
         match until(shard, blocked, out) {
             Until::Page(awaited) if !holds_up => {
                 self.read_cache.get_mut().clear();
+                self.waiting.set_aside(&request);
                 self.aside.push(Aside { awaited, origin, request });
             }
             until => {
@@ -103,12 +104,14 @@ impl Evaluator {
         out: &mut Outbox,
     ) {
         let applied = shard.applied;
+        self.waiting.applied(applied);
         let is_due = |parked: &mut Parked| match parked.until {
             Until::Applied(wanted) => wanted <= applied,
             Until::Page(_) => false,
         };
-        if let Some(parked) = self.parked.take_if(is_due) {
-            self.resume(shard, ctx, parked, out);
+        match self.parked.take_if(is_due) {
+            Some(parked) => self.resume(shard, ctx, parked, out),
+            None => self.run(shard, ctx, out),
         }
     }
 
@@ -123,6 +126,7 @@ impl Evaluator {
         for at in (0..self.aside.len()).rev() {
             if is_due(self.aside[at].awaited, read) {
                 let Aside { origin, request, .. } = self.aside.swap_remove(at);
+                self.waiting.take_back(&request);
                 self.queue_first(origin, request);
             }
         }

@@ -8,6 +8,7 @@
 //!
 //! Tests: tests/sim.rs; tests/write_path.rs.
 
+mod admission;
 mod blocked;
 
 use std::cell::RefCell;
@@ -16,16 +17,17 @@ use std::collections::{BTreeSet, VecDeque};
 use super::{ShardState, set_alarm};
 use crate::base::batch::Placed;
 use crate::base::effect::{AlarmKind, Effect};
-use crate::base::limits::{OPERATIONS_MAX, SHARD_QUEUE_MAX};
+use crate::base::kube_key::Class;
 use crate::base::reject::Reject;
 use crate::base::{LeaseId, Revision};
 use crate::node::mail::{DependsOn, OperationId, Origin, Release, Submission, ToOrderer};
 use crate::node::view::{Blocked, EvalView, Overlay, ReadCache};
 use crate::node::{Outbox, StepContext};
 use crate::orderer::{LogOrder, Proposal};
-use crate::shard::eval::{self, Conditions, EvalStop, Missing, ReadKey, ReadValue, Write};
+use crate::shard::eval::{self, Conditions, EvalStop, Missing, ReadKey, ReadValue};
 use crate::wire::call::{Reply, Request};
 
+use admission::{WriteQueue, window_bytes, write_of};
 use blocked::{Aside, Parked};
 
 /// What waits for its turn to be evaluated.
@@ -53,7 +55,12 @@ pub(super) struct Evaluator {
     alarms: BTreeSet<(u64, AlarmKind)>,
     compact: Revision,
     latch: Option<Latch>,
+    /// Writes that have not had their turn.
+    waiting: WriteQueue,
+    /// Latches, and writes that have had their turn and could not be evaluated then.
     queue: VecDeque<QueuedWork>,
+    /// A latch came last, so a waiting write comes next.
+    is_writes_turn: bool,
     /// What the head of the queue, or the latched operation, waits for.
     parked: Option<Parked>,
     /// Writes that wait for a page while others pass.
@@ -69,40 +76,57 @@ impl Evaluator {
             alarms: shard.alarms.clone(),
             compact: shard.store.compact_revision(),
             latch: None,
+            waiting: WriteQueue::default(),
             queue: VecDeque::new(),
+            is_writes_turn: false,
             parked: None,
             aside: Vec::new(),
         }
     }
 
     /// The term has ended: the writes that were not evaluated.
-    pub(super) fn abandon(self) -> impl Iterator<Item = (Origin, Request)> {
+    pub(super) fn abandon(
+        self,
+        ctx: &StepContext,
+    ) -> impl Iterator<Item = (Origin, Request)> + use<> {
         let aside = self.aside.into_iter().map(|aside| (aside.origin, aside.request));
         let queued = self.queue.into_iter().filter_map(|queued| match queued {
             QueuedWork::Write(origin, request) => Some((origin, request)),
             QueuedWork::Latch(..) => None,
         });
-        aside.chain(queued)
+        aside.chain(queued).chain(self.waiting.abandon(ctx))
     }
 
     /// What it holds for writes under way.
-    pub(super) fn held(&self) -> [(&'static str, usize); 4] {
-        let waiting = self.queue.len() + self.aside.len() + usize::from(self.parked.is_some());
+    pub(super) fn held(&self) -> [(&'static str, usize); 5] {
+        let waiting = self.waiting.len()
+            + self.queue.len()
+            + self.aside.len()
+            + usize::from(self.parked.is_some());
         [
             ("writes that wait for a shard", waiting),
+            ("writes in a window", self.waiting.in_flight()),
             ("latches", usize::from(self.latch.is_some())),
             ("records in an overlay", self.overlay.records.len()),
             ("ends of leases in an overlay", self.overlay.leases_gone.len()),
         ]
     }
 
-    /// Whether no further write is taken.
-    pub(super) fn is_full(&self) -> bool {
-        self.queue.len() >= SHARD_QUEUE_MAX
-    }
-
-    pub(super) fn queue_write(&mut self, origin: Origin, request: Request) {
-        self.queue.push_back(QueuedWork::Write(origin, request));
+    /// Takes a write. It waits only if others do, or if it cannot be evaluated now.
+    pub(super) fn take_write(
+        &mut self,
+        shard: &mut ShardState,
+        ctx: &mut StepContext,
+        (origin, request): (Origin, Request),
+        out: &mut Outbox,
+    ) {
+        let is_free = self.latch.is_none() && self.parked.is_none() && !self.has_queued();
+        if is_free && self.waiting.has_window(ctx) && shard.store.has_room(self.overlay.bytes()) {
+            self.queue_first(origin, request);
+        } else {
+            self.waiting.push(ctx, (origin, request), out);
+        }
+        self.run(shard, ctx, out);
     }
 
     /// A write that waited comes before the others.
@@ -115,19 +139,44 @@ impl Evaluator {
         self.latch.is_some()
     }
 
-    /// Whether writes wait for memory.
+    /// Whether writes or latches wait.
     pub(super) fn has_queued(&self) -> bool {
-        !self.queue.is_empty()
+        !self.queue.is_empty() || self.waiting.len() > 0
+    }
+
+    /// What is evaluated next. While the layer waits for the checkpoint, that is only what has had
+    /// its turn, and critical writes.
+    fn next(
+        &mut self,
+        shard: &ShardState,
+        ctx: &mut StepContext,
+        out: &mut Outbox,
+    ) -> Option<QueuedWork> {
+        if !self.has_queued() || !shard.store.has_reserve(self.overlay.bytes()) {
+            return None;
+        }
+        let has_room = shard.store.has_room(self.overlay.bytes());
+        let is_due = match self.queue.front() {
+            Some(QueuedWork::Write(..)) => return self.queue.pop_front(),
+            Some(QueuedWork::Latch(..)) => has_room,
+            None => false,
+        };
+        let least = if has_room { Class::Background } else { Class::Critical };
+        if (self.is_writes_turn || !is_due)
+            && self.waiting.has_window(ctx)
+            && let Some((origin, request)) = self.waiting.pop(ctx, least, out)
+        {
+            self.is_writes_turn = false;
+            return Some(QueuedWork::Write(origin, request));
+        }
+        self.is_writes_turn |= is_due;
+        if is_due { self.queue.pop_front() } else { None }
     }
 
     /// Evaluates what waits, as far as that goes.
     pub(super) fn run(&mut self, shard: &mut ShardState, ctx: &mut StepContext, out: &mut Outbox) {
         while self.latch.is_none() && self.parked.is_none() {
-            // What is full waits for the checkpoint, and its clients with it.
-            if !shard.store.has_room(self.overlay.bytes()) {
-                return;
-            }
-            match self.queue.pop_front() {
+            match self.next(shard, ctx, out) {
                 None => return,
                 Some(QueuedWork::Latch(operation, asks)) => {
                     self.latch = Some(Latch { operation, ended: BTreeSet::new() });
@@ -152,12 +201,7 @@ impl Evaluator {
         request: &Request,
         out: &mut Outbox,
     ) -> Result<(), (Blocked, bool)> {
-        let write = match request {
-            Request::Put(put) => Write::Put(put),
-            Request::DeleteRange(delete) => Write::Delete(delete),
-            Request::Txn(txn) => Write::Txn(txn),
-            other => unreachable!("{other:?} is no write of one shard"),
-        };
+        let write = write_of(request);
         if let Err(reject) = ctx.check_access(origin) {
             ctx.answer(origin, Err(reject), out);
             return Ok(());
@@ -198,6 +242,7 @@ impl Evaluator {
         }
         // From here to the send nothing refuses and nothing waits.
         let revision = ctx.shared.take_revision();
+        self.waiting.evaluated(revision, window_bytes(request));
         let outcome = eval::materialise(&view, &plan, revision);
         let mut effects = Vec::with_capacity(outcome.changes.len());
         for change in outcome.changes {
@@ -251,12 +296,7 @@ impl Evaluator {
         if self.latch.as_ref().is_some_and(|latch| latch.operation == operation) {
             return self.read_latched(shard, ctx, asks, out);
         }
-        // Operations are bounded where they begin, but for the leader's own few, and each waits
-        // here once.
-        debug_assert!(
-            self.queue.len() < SHARD_QUEUE_MAX + 2 * OPERATIONS_MAX,
-            "more latches wait than operations are under way"
-        );
+        // Operations are bounded where they begin, and each waits here once.
         self.queue.push_back(QueuedWork::Latch(operation, asks));
         self.run(shard, ctx, out);
     }
@@ -310,7 +350,7 @@ impl Evaluator {
                 }
                 // Evaluation compares with a word that all cores share.
                 Effect::Access(_) | Effect::Member(_) => {}
-                Effect::Record(_) | Effect::Grant { .. } => {
+                Effect::Record(_) | Effect::Grant { .. } | Effect::Upgrade(_) => {
                     unreachable!("{effect:?} is not released as an effect")
                 }
             }

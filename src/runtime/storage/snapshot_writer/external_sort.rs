@@ -1,5 +1,6 @@
 //! Records on their way into a bolt file: sorted by revision in runs, compressed, in a scratch
-//! file; then merged twice, for the sizes and for the bytes.
+//! file. Each run is followed by a run of its heads alone. These are merged for the shape of the
+//! file, and then the runs themselves for its bytes.
 //!
 //! ```text
 //! run: blocks, one after the other      block, 12 bytes and a zstd frame
@@ -19,8 +20,9 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use bytes::{Buf, Bytes};
-use sha2::{Digest, Sha256};
+
 use zstd_safe::{CCtx, DCtx};
 
 use crate::base::record::Record;
@@ -52,8 +54,9 @@ pub(in crate::runtime) struct ExternalSort {
     open: Vec<(ChangeId, usize, usize)>,
     text: Vec<u8>,
     run_bytes: usize,
-    /// Where each run begins and ends.
+    /// Where each run begins and ends, and each run of heads.
     runs: Vec<(u64, u64)>,
+    heads: Vec<(u64, u64)>,
     compressor: CCtx<'static>,
     output: Option<BoltOutput>,
 }
@@ -68,7 +71,7 @@ struct BoltOutput {
     /// Pages that were made and not taken.
     pages: Vec<u8>,
     taken: u64,
-    digest: Sha256,
+    digest: Context,
 }
 
 fn damaged(what: &'static str) -> io::Error {
@@ -85,6 +88,7 @@ impl ExternalSort {
             text: Vec::new(),
             run_bytes,
             runs: Vec::new(),
+            heads: Vec::new(),
             compressor: CCtx::create(),
             output: None,
         }
@@ -121,24 +125,28 @@ impl ExternalSort {
         if self.open.is_empty() {
             return Ok(());
         }
-        let begin = self.end;
         self.open.sort_unstable();
-        let mut block = Vec::with_capacity(2 * SNAPSHOT_BLOCK_BYTES);
-        let open = std::mem::take(&mut self.open);
-        for (_, start, end) in &open {
-            block.extend_from_slice(&self.text[*start..*end]);
-            if block.len() >= SNAPSHOT_BLOCK_BYTES {
-                self.write_block(&mut block)?;
-            }
-        }
-        if !block.is_empty() {
-            self.write_block(&mut block)?;
-        }
-        self.runs.push((begin, self.end));
-        self.open = open;
+        let (records, heads) =
+            (self.write_run(RunContent::Records)?, self.write_run(RunContent::Heads)?);
+        self.runs.push(records);
+        self.heads.push(heads);
         self.open.clear();
         self.text.clear();
         Ok(())
+    }
+
+    /// Returns where the run begins and ends.
+    fn write_run(&mut self, content: RunContent) -> io::Result<(u64, u64)> {
+        let (begin, mut block) = (self.end, Vec::with_capacity(2 * SNAPSHOT_BLOCK_BYTES));
+        for at in 0..self.open.len() {
+            let (_, start, end) = self.open[at];
+            let end = if content == RunContent::Records { end } else { start + HEAD_BYTES };
+            block.extend_from_slice(&self.text[start..end]);
+            if block.len() >= SNAPSHOT_BLOCK_BYTES || at + 1 == self.open.len() {
+                self.write_block(&mut block)?;
+            }
+        }
+        Ok((begin, self.end))
     }
 
     fn write_block(&mut self, block: &mut Vec<u8>) -> io::Result<()> {
@@ -166,9 +174,9 @@ impl ExternalSort {
             sizes.bucket(bucket.name.as_bytes());
             bucket.entries.iter().for_each(|(key, value)| sizes.entry(key.len(), value.len()));
             if bucket.is_of_records() {
-                let mut merge = RunMerge::new(&self.file, &self.runs)?;
-                while let Some((key, value)) = merge.first() {
-                    sizes.entry(key.1, value.len());
+                let mut merge = RunMerge::new(&self.file, &self.heads, RunContent::Heads)?;
+                while let Some((key, head, _)) = merge.first() {
+                    sizes.entry(key.1, head.len);
                     merge.next(&self.file)?;
                 }
             }
@@ -184,7 +192,7 @@ impl ExternalSort {
             records: None,
             pages,
             taken: 0,
-            digest: Sha256::new(),
+            digest: Context::new(&SHA256),
         });
         Ok(())
     }
@@ -197,8 +205,7 @@ impl ExternalSort {
         }
         let len = output.pages.len().min(SNAPSHOT_PART_BYTES);
         if len == 0 {
-            let digest = output.digest.finalize_reset();
-            let bytes = Bytes::copy_from_slice(&digest);
+            let bytes = Bytes::copy_from_slice(output.digest.clone().finish().as_ref());
             return Ok(SnapshotPart { bytes, remaining: 0, is_digest: true });
         }
         let bytes = Bytes::copy_from_slice(&output.pages[..len]);
@@ -218,7 +225,7 @@ impl BoltOutput {
         if let Some((key, value)) = self.entries.next() {
             writer.entry(&key, &value, &mut self.pages);
         } else if let Some(merge) = &mut self.records {
-            if let Some(((key, key_len), value)) = merge.first() {
+            if let Some(((key, key_len), _, value)) = merge.first() {
                 writer.entry(&key[..key_len], value, &mut self.pages);
                 merge.next(file)?;
             } else {
@@ -227,7 +234,7 @@ impl BoltOutput {
         } else if let Some(bucket) = self.buckets.pop_front() {
             writer.bucket(bucket.name.as_bytes(), &mut self.pages);
             if bucket.is_of_records() {
-                self.records = Some(RunMerge::new(file, runs)?);
+                self.records = Some(RunMerge::new(file, runs, RunContent::Records)?);
             }
             self.entries = bucket.entries.into_iter();
         } else {
@@ -240,8 +247,16 @@ impl BoltOutput {
     }
 }
 
+/// What a run holds of its records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RunContent {
+    Records,
+    Heads,
+}
+
 /// All runs side by side.
 struct RunMerge {
+    content: RunContent,
     runs: Vec<SortedRun>,
     /// The next record of each run that has one.
     next: BinaryHeap<Reverse<(ChangeId, usize)>>,
@@ -262,10 +277,12 @@ struct RunHead {
     at: ChangeId,
     is_tombstone: bool,
     len: usize,
+    /// Bytes of the value that follow in this run.
+    stored: usize,
 }
 
 impl RunMerge {
-    fn new(file: &File, runs: &[(u64, u64)]) -> io::Result<RunMerge> {
+    fn new(file: &File, runs: &[(u64, u64)], content: RunContent) -> io::Result<RunMerge> {
         let open = |(at, end): &(u64, u64)| SortedRun {
             at: *at,
             end: *end,
@@ -273,6 +290,7 @@ impl RunMerge {
             head: RunHead::default(),
         };
         let mut merge = RunMerge {
+            content,
             runs: runs.iter().map(open).collect(),
             next: BinaryHeap::new(),
             last: None,
@@ -284,11 +302,11 @@ impl RunMerge {
         Ok(merge)
     }
 
-    /// The first record that is left: its key with its length, and its value.
-    fn first(&self) -> Option<(BucketKey, &[u8])> {
+    /// The first record that is left: its key with its length, its head, and its value.
+    fn first(&self) -> Option<(BucketKey, RunHead, &[u8])> {
         let Reverse((_, run)) = self.next.peek()?;
         let SortedRun { block, head, .. } = &self.runs[*run];
-        Some((bucket_key(head.at, head.is_tombstone), &block[..head.len]))
+        Some((bucket_key(head.at, head.is_tombstone), *head, &block[..head.stored]))
     }
 
     /// Passes it.
@@ -298,7 +316,7 @@ impl RunMerge {
             return Err(damaged("two records of a snapshot have the same revision"));
         }
         let SortedRun { block, head, .. } = &mut self.runs[run];
-        block.advance(head.len);
+        block.advance(head.stored);
         self.read(file, run)
     }
 
@@ -318,10 +336,11 @@ impl RunMerge {
         let len = head.get_u32_le() as usize;
         let is_tombstone = head.get_u8() == 1;
         run.block.advance(HEAD_BYTES);
-        if run.block.len() < len {
+        let stored = if self.content == RunContent::Records { len } else { 0 };
+        if run.block.len() < stored {
             return Err(damaged("a record in the scratch file is cut short"));
         }
-        run.head = RunHead { at, is_tombstone, len };
+        run.head = RunHead { at, is_tombstone, len, stored };
         self.next.push(Reverse((at, number)));
         Ok(())
     }
@@ -437,7 +456,7 @@ mod tests {
                 assert_eq!(part.remaining, (expected.len() - file.len()) as u64);
             };
             assert!(file == expected, "{count} records in runs of {run_bytes}");
-            assert_eq!(digest[..], Sha256::digest(&file)[..]);
+            assert_eq!(digest, aws_lc_rs::digest::digest(&SHA256, &file).as_ref());
         }
     }
 

@@ -11,7 +11,7 @@ use crate::base::{LeaseId, Revision, Sub};
 use crate::shard::mvcc::range::ask;
 use crate::shard::mvcc::run::{ShardRange, ShardRun};
 use crate::shard::mvcc::source::{
-    AsOf, CountState, PartialCount, ReadStop, VersionSource, VersionVisitor, Walk,
+    AsOf, Content, CountState, PartialCount, ReadStop, VersionSource, VersionVisitor, Walk,
 };
 use crate::shard::store::tests::Paged;
 use crate::wire::etcdserverpb as pb;
@@ -28,10 +28,10 @@ impl VersionSource for Visits<'_> {
         range: &KeyRange,
         direction: Direction,
         after: Option<&[u8]>,
-        as_of: AsOf,
+        wanted: (AsOf, Content),
         visit: &mut VersionVisitor<'_>,
     ) -> Result<Walk, ReadStop> {
-        self.below.walk(range, direction, after, as_of, &mut |key, live| {
+        self.below.walk(range, direction, after, wanted, &mut |key, live| {
             self.count.set(self.count.get() + 1);
             visit(key, live)
         })

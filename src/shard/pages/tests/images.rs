@@ -25,8 +25,8 @@ fn a_page_comes_back() {
 
 #[test]
 fn a_page_is_packed_by_parts_as_it_is_at_once() {
-    let mut codec = Codec::new(place(), PLAIN);
     for (seed, len) in [(1, 100), (1, 4_100), (1, 250_000), (3, 250_000), (0, 1 << 20)] {
+        let mut codec = Codec::new(place(), PLAIN);
         let page = Bytes::from(content(seed, len));
         let mut parts = 1;
         while !codec.prepare(&page) {

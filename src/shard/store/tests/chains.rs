@@ -24,7 +24,8 @@ struct History {
 impl History {
     fn new(seed: u64, cache_bytes: usize) -> History {
         History {
-            shard: Paged::new(seed, cache_bytes),
+            // Of the versions of one key, some are large and some are not.
+            shard: Paged::new(seed, cache_bytes).separating([usize::MAX, 200][seed as usize % 2]),
             changes: Vec::new(),
             newest: BTreeMap::new(),
             prng: Prng::new(seed),

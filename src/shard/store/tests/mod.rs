@@ -6,6 +6,7 @@ mod chains;
 mod hostile;
 mod leases;
 mod space;
+mod values;
 
 use std::collections::BTreeSet;
 
@@ -28,6 +29,9 @@ pub(in crate::shard) struct Paged {
     index: u64,
     /// A slice of work takes a millisecond.
     now: Tick,
+    /// Bytes that were read from the file, and written to it.
+    read_bytes: u64,
+    written_bytes: u64,
 }
 
 impl Paged {
@@ -52,7 +56,22 @@ impl Paged {
         };
         let store = Store::open(Superblock::fresh(identity), 16 << 10, BTreeSet::new(), settings);
         let store = store.expect("an empty superblock");
-        Paged { store, file: vec![0; 16 << 10], pending: Vec::new(), index: 0, now: Tick(0) }
+        Paged {
+            store,
+            file: vec![0; 16 << 10],
+            pending: Vec::new(),
+            index: 0,
+            now: Tick(0),
+            read_bytes: 0,
+            written_bytes: 0,
+        }
+    }
+
+    /// The same in storage format 2, in which values of so many bytes are large.
+    pub(in crate::shard) fn separating(mut self, bytes_min: usize) -> Paged {
+        self.store.upgrade(crate::base::format::StorageFormat::Separated);
+        self.store.settings.sizes.separated_bytes_min = bytes_min;
+        self
     }
 
     /// Reads until nothing is missing.
@@ -128,11 +147,13 @@ impl Paged {
         let unit = usize::try_from(UNIT_BYTES).expect("a small unit");
         let read = match action {
             PageAction::Read { extent } => {
+                self.read_bytes += extent.bytes();
                 let start = extent.unit as usize * unit;
                 let end = (start + extent.units as usize * unit).min(self.file.len());
                 Some(Bytes::copy_from_slice(&self.file[start.min(end)..end]))
             }
             PageAction::Write { unit: first, blocks } => {
+                self.written_bytes += blocks.padded_len() as u64;
                 let start = first as usize * unit;
                 let len = self.file.len().max(start + blocks.padded_len());
                 self.file.resize(len, 0);

@@ -164,8 +164,8 @@ fn the_chain_of_a_key_leads_back_through_its_versions() {
     loop {
         let value = disk.wait(|| reader.get(&undo_key(at))).expect("every change has an entry");
         let replaced = UndoRecord::decode(&value).expect("own encoding").replaced;
-        let Replaced::Whole { record, .. } = replaced else { break };
-        at = record.at();
+        let Replaced::Whole { version, .. } = replaced else { break };
+        at = version.record.at();
         hops += 1;
     }
     assert_eq!((at.0, hops), (Revision(2), 297));

@@ -13,7 +13,7 @@ use ringbolt::node::{Boot, Ownership};
 use ringbolt::shard::PageSizes;
 use ringbolt::shard::disk::DiskFault;
 use ringbolt::shard::mvcc::hash::HashOf;
-use ringbolt::shard::mvcc::source::{AsOf, CountState, ReadStop, VersionSource};
+use ringbolt::shard::mvcc::source::{AsOf, Content, CountState, ReadStop, VersionSource};
 use ringbolt::shard::pages::{Extent, FileId, PageAction, PageMedium, PageOp, Superblock};
 use ringbolt::shard::store::{
     CheckpointEnd, HashList, HistoryCursor, LeaseKeysAt, LeasedBelow, ScrubSettings, Store,
@@ -119,7 +119,7 @@ impl Shard {
             memtable_bytes: 1 << 20,
             seed: 3,
             scrub,
-            sizes: PageSizes::default(),
+            sizes: PageSizes { separated_bytes_min: 4, ..PageSizes::default() },
         };
         let store = Store::open(superblock, file.len() as u64, leases, settings).ok()?;
         let state = superblock.state;
@@ -268,14 +268,20 @@ impl Shard {
         let mut left = VISITS_MAX;
         self.call(|store| {
             let from = after.clone();
-            store.walk(range, direction, from.as_deref(), as_of, &mut |key, record| {
-                if let Some(record) = record {
-                    super::super::entry::use_record(record);
-                }
-                after = Some(key.to_vec());
-                left = left.saturating_sub(1);
-                if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-            })
+            store.walk(
+                range,
+                direction,
+                from.as_deref(),
+                (as_of, Content::Values),
+                &mut |key, record| {
+                    if let Some(record) = record {
+                        super::super::entry::use_record(record);
+                    }
+                    after = Some(key.to_vec());
+                    left = left.saturating_sub(1);
+                    if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+                },
+            )
         });
     }
 

@@ -1,0 +1,185 @@
+//! Storage format 2: what is read and written for large values, and when their space returns.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use super::Paged;
+use crate::base::format::StorageFormat;
+use crate::base::prng::Prng;
+use crate::base::range::{Direction, KeyRange};
+use crate::base::record::{PutFields, Record};
+use crate::base::{LeaseId, Revision, Sub};
+use crate::shard::mvcc::source::{AsOf, Content, VersionSource};
+use crate::shard::store::HistoryCursor;
+
+const KEYS: u64 = 300;
+const VALUE_BYTES: u64 = 5_000;
+
+/// A shard of values that do not compress, and the newest version of each key.
+struct Pods {
+    shard: Paged,
+    newest: Vec<Option<Arc<Record>>>,
+    revision: Revision,
+    prng: Prng,
+}
+
+impl Pods {
+    fn new(format: StorageFormat) -> Pods {
+        let (shard, newest) = (Paged::new(1, 400 << 10), vec![None; KEYS as usize]);
+        let mut pods = Pods { shard, newest, revision: Revision(1), prng: Prng::new(1) };
+        pods.shard.store.upgrade(format);
+        (0..KEYS).for_each(|number| pods.put(number));
+        pods.checkpoint();
+        pods
+    }
+
+    fn put(&mut self, number: u64) {
+        self.revision = self.revision.next();
+        let words = (0..VALUE_BYTES / 8).flat_map(|_| self.prng.next_u64().to_le_bytes());
+        let (value, before) = (words.collect::<Vec<u8>>(), &mut self.newest[number as usize]);
+        let record = Arc::new(Record::put(PutFields {
+            key: format!("/registry/pods/{number:06}").as_bytes(),
+            value: &value,
+            revision: self.revision,
+            sub: Sub(0),
+            create: before.as_ref().map_or(self.revision, |before| before.create),
+            version: before.as_ref().map_or(1, |before| before.version + 1),
+            lease: LeaseId::NONE,
+        }));
+        *before = Some(Arc::clone(&record));
+        self.shard.store.apply(record);
+    }
+
+    fn delete(&mut self, number: u64) {
+        self.revision = self.revision.next();
+        let before = self.newest[number as usize].take().expect("a live key");
+        self.shard.store.apply(Arc::new(Record::tombstone(before.key(), self.revision, Sub(0))));
+    }
+
+    fn compact(&mut self, at: Revision) {
+        self.shard.store.compact(at);
+        self.shard.store.cut(at);
+    }
+
+    /// One checkpoint, and those that it leaves work for. Returns how many there were.
+    fn checkpoint(&mut self) -> usize {
+        for count in 1..100 {
+            self.shard.checkpoint(self.revision);
+            if !self.shard.store.wants_sweep() {
+                return count;
+            }
+        }
+        panic!("checkpoints without end");
+    }
+
+    /// Lists all keys at a revision. Returns them, and the bytes that were read for that.
+    fn list(&mut self, at: Revision, content: Content) -> (Vec<Arc<Record>>, u64) {
+        let (mut found, before) = (Vec::<Arc<Record>>::new(), self.shard.read_bytes);
+        self.shard.read(|store| {
+            let (after, wanted) =
+                (found.last().map(|last| last.key_bytes()), (AsOf::At(at), content));
+            store.walk(
+                &KeyRange::all(),
+                Direction::Ascending,
+                after.as_deref(),
+                wanted,
+                &mut |_, live| {
+                    found.extend(live.cloned());
+                    ControlFlow::Continue(())
+                },
+            )
+        });
+        (found, self.shard.read_bytes - before)
+    }
+
+    fn check(&mut self, at: Revision, expected: &[Option<Arc<Record>>]) {
+        let (found, _) = self.list(at, Content::Values);
+        assert!(found.iter().map(|it| it.log()).eq(expected.iter().flatten().map(|it| it.log())));
+    }
+
+    /// The space in use, in percent of the live values.
+    fn space(&self) -> u64 {
+        let live = self.newest.iter().flatten().count() as u64;
+        self.shard.store.bytes_in_use() * 100 / (live * VALUE_BYTES)
+    }
+}
+
+#[test]
+fn a_value_is_written_once_and_keys_are_listed_without_it() {
+    let mut pods = Pods::new(StorageFormat::Separated);
+    let (filled, first, before) = (pods.revision, pods.newest.clone(), pods.shard.written_bytes);
+    (0..KEYS).step_by(5).for_each(|number| pods.put(number));
+    pods.checkpoint();
+    let written = pods.shard.written_bytes - before;
+    assert!(written < KEYS / 5 * VALUE_BYTES * 5 / 4, "{written} B");
+    for at in [filled, pods.revision] {
+        let (keys, read) = pods.list(at, Content::Keys);
+        assert!(keys.len() as u64 == KEYS && read < 4 * VALUE_BYTES, "{read} B");
+    }
+    pods.check(filled, &first);
+    pods.check(pods.revision, &pods.newest.clone());
+}
+
+#[test]
+fn space_stays_level_under_updates_and_history_stays_readable() {
+    let mut pods = Pods::new(StorageFormat::Separated);
+    pods.shard.store.settings.sizes.sweep_bytes = 100_000;
+    let mut kept = (pods.revision, pods.newest.clone());
+    for round in 0..30 {
+        for _ in 0..KEYS / 4 {
+            let number = pods.prng.below(KEYS);
+            pods.put(number);
+        }
+        pods.compact(kept.0);
+        pods.checkpoint();
+        pods.check(kept.0, &kept.1);
+        assert!(pods.space() < 260, "round {round}: {} %", pods.space());
+        kept = (pods.revision, pods.newest.clone());
+    }
+}
+
+#[test]
+fn a_defragmentation_frees_what_a_compaction_leaves_in_full_leaves() {
+    let mut pods = Pods::new(StorageFormat::Separated);
+    (0..KEYS).step_by(3).for_each(|number| pods.delete(number));
+    pods.compact(pods.revision);
+    pods.checkpoint();
+    assert!(pods.space() > 150, "{} %", pods.space());
+    pods.shard.store.set_defragmenting(true);
+    assert!(!pods.shard.store.is_short());
+    pods.checkpoint();
+    assert!(pods.space() < 112, "{} %", pods.space());
+    pods.check(pods.revision, &pods.newest.clone());
+}
+
+#[test]
+fn a_store_of_format_1_is_converted_by_stretches_while_it_changes() {
+    let mut pods = Pods::new(StorageFormat::Inline);
+    let (filled, first) = (pods.revision, pods.newest.clone());
+    assert!(pods.list(filled, Content::Keys).1 > KEYS * VALUE_BYTES / 2);
+    assert!(!pods.shard.store.is_converting());
+    pods.shard.store.settings.sizes.sweep_bytes = 400_000;
+    pods.shard.store.upgrade(StorageFormat::Separated);
+    (0..KEYS).step_by(7).for_each(|number| pods.put(number));
+    assert!(pods.shard.store.is_converting() && pods.checkpoint() > 5);
+    assert!(!pods.shard.store.is_converting());
+    pods.check(filled, &first);
+    pods.check(pods.revision, &pods.newest.clone());
+    assert!(pods.list(pods.revision, Content::Keys).1 < KEYS * VALUE_BYTES / 8);
+}
+
+#[test]
+fn history_from_the_compact_revision_passes_a_put_that_this_revision_deleted() {
+    for format in [StorageFormat::Inline, StorageFormat::Separated] {
+        let mut pods = Pods::new(format);
+        pods.put(7);
+        let (put, at) = (pods.newest[7].take().expect("a live key"), pods.revision);
+        pods.shard.store.apply(Arc::new(Record::tombstone(put.key(), at, Sub(1))));
+        pods.compact(at);
+        pods.checkpoint();
+        let mut cursor = HistoryCursor::new(KeyRange::all(), at.before(), at, 1 << 20);
+        let window = pods.shard.read(|store| cursor.step(store)).expect("one slice is enough");
+        let changes = window.changes.iter().map(|it| (it.record.at(), it.record.is_tombstone()));
+        assert_eq!(changes.collect::<Vec<_>>(), [((at, Sub(1)), true)]);
+    }
+}
