@@ -126,7 +126,8 @@ func TestGatewayTwins(t *testing.T) {
 		{path: "/v3/maintenance/alarm", body: `{"action":"ACTIVATE","alarm":"NOSPACE","memberID":"5"}`},
 		{path: "/v3/kv/put", body: `{"key":"YQ=="}`},
 		{path: "/v3/maintenance/alarm", body: `{"action":2,"alarm":1,"memberID":5}`},
-		{path: "/v3/maintenance/status", body: `{}`},
+		// etcd raises its storage version a moment after its start.
+		{path: "/v3/maintenance/status", body: `{}`, hidden: "storageVersion"},
 		{path: "/v3/maintenance/defragment", body: `{}`},
 		{path: "/v3/maintenance/hash", body: `{}`},
 		{path: "/v3/maintenance/hashkv", body: `{}`},
