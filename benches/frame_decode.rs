@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use ringbolt::base::shared::Shared;
 use ringbolt::base::{Revision, Term, Tick};
 use ringbolt::frontend::Pings;
-use ringbolt::frontend::conn::ClientInfo;
+use ringbolt::frontend::grpc::task::ClientInfo;
 use ringbolt::frontend::meters::Meters;
 use ringbolt::frontend::port::{Delivery, FrontendContext, Port, Sleep};
 use ringbolt::frontend::settings::FrontendSettings;

@@ -11,7 +11,7 @@
 //!
 //! Must not: do I/O, read a clock, or hash a password (hashing takes too long for a core).
 //!
-//! Tests: here; tests/auth.rs calls every method as every kind of caller.
+//! Tests: here; tests/server/auth.rs calls every method as every kind of caller.
 
 pub mod jwt;
 mod keys;

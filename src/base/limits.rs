@@ -65,7 +65,7 @@ pub const TXN_DEPTH_MAX: usize = 32;
 /// Writes admitted and not answered. Above it: too many requests. It is more than the fair queues
 /// and their window hold, so that these choose which write is refused.
 pub const ADMITTED_MAX: i64 = 8_000;
-/// Further places for critical writes and others: see `frontend/overflow.rs`.
+/// Further places for critical writes and others: see `frontend/grpc/overflow.rs`.
 pub const ADMITTED_RESERVE: i64 = 2_000;
 /// Writes that wait in the fair queues of all shards. With one more the longest flow loses its
 /// newest: too many requests.

@@ -3,12 +3,13 @@
 
 use bytes::Bytes;
 
+use super::machine::CallMachine;
+use super::services::{
+    auth, cluster, concurrency, health, kv, lease, maintenance, range_stream, snapshot, storage,
+    watch,
+};
 use super::settings::FrontendSettings;
 use super::status::{Code, Status};
-use super::{
-    auth, cluster, concurrency, health, kv, lease, machine::CallMachine, maintenance, range_stream,
-    snapshot, storage, watch,
-};
 use crate::wire::call::Request;
 
 /// How messages flow.

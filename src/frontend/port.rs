@@ -10,12 +10,12 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::encoding::Compressor;
+use super::grpc::encoding::Compressor;
+use super::grpc::overflow::Majority;
+use super::grpc::wakes::Wakes;
 use super::meters::Meters;
-use super::overflow::Majority;
 use super::settings::FrontendSettings;
 use super::slow::{LogSampler, SlowCall};
-use super::wakes::Wakes;
 use crate::base::shared::Shared;
 use crate::base::{CoreId, Tick, limits};
 use crate::wire::auth::Credentials;

@@ -160,7 +160,7 @@ impl Rig {
 
     fn connect_as(&self, pings: Pings) -> (tokio::io::DuplexStream, tokio::task::JoinHandle<()>) {
         let (near, far) = tokio::io::duplex(32 << 10);
-        let client = super::conn::ClientInfo { common_name: None, pings };
+        let client = super::grpc::task::ClientInfo { common_name: None, pings };
         let slot = self.next_slot.replace(self.next_slot.get() + 1);
         let serving = serve(far, Rc::clone(&self.ctx), slot, client, self.http.clone());
         let task = tokio::task::spawn_local(serving);
@@ -301,7 +301,7 @@ async fn answer<M: prost::Message + Default>(response: ResponseFuture) -> (Vec<M
 /// Messages of a response.
 struct Messages {
     recv: RecvStream,
-    decoder: super::frame::Decoder,
+    decoder: super::grpc::frame::Decoder,
     /// Bytes that have come.
     received: usize,
 }

@@ -10,7 +10,7 @@
 //!
 //! Must not: do I/O, read a clock, or block.
 //!
-//! Tests: tests/sim.rs; tests/write_path.rs (interleavings chosen by hand).
+//! Tests: tests/sim/member.rs; tests/sim/write_path.rs (interleavings chosen by hand).
 
 mod access;
 mod applier;

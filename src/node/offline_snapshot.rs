@@ -3,7 +3,7 @@
 //! The whole log counts, as with `--force-new-cluster`: the last member of a cluster may hold
 //! acknowledged entries without knowing that they are committed.
 //!
-//! Tests: tests/operator.rs.
+//! Tests: tests/server/operator.rs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;

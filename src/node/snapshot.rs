@@ -10,7 +10,7 @@
 //!   is.
 //! - A snapshot has at most one read and one job for the scratch thread in progress.
 //!
-//! Tests: buckets.rs, tests/crash.rs, tests/go/snapshot_test.go.
+//! Tests: buckets.rs, tests/server/crash.rs, tests/go/snapshot_test.go.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};

@@ -10,7 +10,7 @@
 //!
 //! Must not: read a record's payload or a clock.
 //!
-//! Tests: here and in the files below; tests/sim.rs.
+//! Tests: here and in the files below; tests/sim/member.rs.
 
 mod descriptor;
 mod driver;

@@ -15,7 +15,7 @@
 //!
 //! Must not: know sockets, or send anything.
 //!
-//! Tests: here; tests/group.rs sends all messages of simulated members through it; tests/fuzz.
+//! Tests: here; tests/sim/group.rs sends all messages of simulated members through it; tests/fuzz.
 
 mod answer;
 mod call;

@@ -464,7 +464,7 @@ impl Checker {
         self.model.go_back(moment);
         if said != shown(reply) {
             let is_read = matches!(&op.request, Request::Txn(txn)
-                if crate::frontend::check::is_read_only(txn));
+                if crate::frontend::services::check::is_read_only(txn));
             return is_read && self.fits_older(op, &shown(reply));
         }
         is_unchanged

@@ -9,7 +9,7 @@
 //!
 //! Must not: be called by the server, or read a clock.
 //!
-//! Tests: tests/sim.rs and tests/group.rs (seeds); tests/write_path.rs (interleavings by hand).
+//! Tests: tests/sim/member.rs and tests/sim/group.rs (seeds); tests/sim/write_path.rs (interleavings by hand).
 
 pub mod checker;
 pub mod clock;

@@ -7,7 +7,7 @@ use super::requests::Requests;
 use crate::base::Revision;
 use crate::base::prng::Prng;
 use crate::base::reject::Reject;
-use crate::frontend::check;
+use crate::frontend::services::check;
 use crate::wire::call::{Answer, Reply, Request};
 use crate::wire::etcdserverpb as pb;
 use pb::request_op::Request as Op;

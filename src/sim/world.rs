@@ -37,7 +37,7 @@ const US: u64 = 1_000;
 const MS: u64 = 1_000_000;
 /// Events of one seed. More of them: something spins.
 const EVENTS_MAX: u64 = 2_000_000;
-/// Chosen so that no seed of tests/seeds.txt varies that was found before.
+/// Chosen so that no seed of tests/sim/seeds.txt varies that was found before.
 const VARIED_SALT: u64 = 0xa_0000_0000;
 const DEPOSE_SALT: u64 = 0xb_0000_0000;
 

@@ -6,7 +6,7 @@
 //!
 //! Must not: hold state.
 //!
-//! Tests: here (round trips), tests/wire.rs (an independent client).
+//! Tests: here (round trips), tests/server/wire.rs (an independent client).
 
 pub mod auth;
 pub mod call;

@@ -6,6 +6,8 @@
 //! `CANARIES=1..5001 cargo test --profile seeds --test sim canaries -- --nocapture` prints all
 //! lines, `CANARIES=1..5001 CANARY=PatchIgnored cargo test ...` one of them.
 
+#![expect(clippy::print_stdout, reason = "the lines for canaries.txt")]
+
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
@@ -102,7 +104,7 @@ fn canaries_are_found() {
         }
         return;
     }
-    let known = include_str!("../canaries.txt").lines().filter(|line| !line.starts_with('#'));
+    let known = include_str!("canaries.txt").lines().filter(|line| !line.starts_with('#'));
     let mut known = known.map(|line| line.splitn(3, ' ').collect::<Vec<_>>());
     for canary in CANARIES {
         let line = known.next().expect("a line for each canary");

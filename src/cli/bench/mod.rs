@@ -8,7 +8,7 @@
 //! - No latency is clamped or left out. Operations that did not finish are counted as such.
 //! - The report includes the generator's own CPU time and lateness.
 //!
-//! Tests: at the end of each file, tests/bench.rs.
+//! Tests: at the end of each file, tests/server/bench.rs.
 
 mod args;
 mod chart;

@@ -7,7 +7,7 @@
 //!
 //! Must not: work on the files of a running server.
 //!
-//! Tests: in each file, tests/reshard.rs, tests/go.
+//! Tests: in each file, tests/server/reshard.rs, tests/go.
 
 mod print;
 mod reshard;

@@ -6,7 +6,7 @@
 //!
 //! Must not: ask any server by itself; the caller passes the answers in.
 //!
-//! Tests: in its files; tests/discovery.rs.
+//! Tests: in its files; tests/cluster/discovery.rs.
 
 pub mod dns;
 mod registry;

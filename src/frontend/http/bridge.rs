@@ -18,8 +18,8 @@ use http::header::{self, HeaderName, HeaderValue};
 use http::{Request, Response, Uri, Version};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::super::conn as http2;
-use super::super::flood_guard::Pings;
+use super::super::grpc::flood_guard::Pings;
+use super::super::grpc::task as http2;
 use super::super::http_call::HttpHandler;
 use super::super::port::FrontendContext;
 use super::upgrade::Upgrade;

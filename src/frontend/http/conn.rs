@@ -16,9 +16,9 @@ use bytes::{Buf, Bytes, BytesMut};
 use http::{Response, StatusCode};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::super::grpc::wakes::Wakes;
 use super::super::http_call::{HttpHandler, HttpStep, JsonCall};
 use super::super::port::{Delivery, FrontendContext, Inbox};
-use super::super::wakes::Wakes;
 use super::bridge::{Carried, Http2Bridge};
 use super::head;
 use super::reply::{CorsOrigin, HttpReply};

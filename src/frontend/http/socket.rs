@@ -13,11 +13,11 @@ use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, Request, Response, StatusCode, Uri};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::super::frame::Decoder;
 use super::super::gateway::{self, JsonAnswers};
+use super::super::grpc::frame::Decoder;
+use super::super::grpc::output::grant;
 use super::super::message::PREFIX_BYTES;
 use super::super::methods::Flow;
-use super::super::output::grant;
 use super::super::status::Status;
 use super::bridge::Http2Bridge;
 use super::upgrade::Upgrade;

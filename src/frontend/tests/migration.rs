@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::base::CoreId;
-use crate::frontend::conn::{ClientInfo, Http2Connection};
+use crate::frontend::grpc::task::{ClientInfo, Http2Connection};
 use crate::wire::{etcdserverpb as pb, v3lockpb};
 
 const PUT: &str = "/etcdserverpb.KV/Put";

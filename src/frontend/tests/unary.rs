@@ -3,8 +3,8 @@
 use super::*;
 use crate::base::limits::{ADMITTED_MAX, CORE_REQUEST_BYTES_MAX, REQUEST_REST_MS};
 use crate::base::reject::Reject;
-use crate::frontend::encoding::{Compressor, Encoding};
-use crate::frontend::frame::Decoder;
+use crate::frontend::grpc::encoding::{Compressor, Encoding};
+use crate::frontend::grpc::frame::Decoder;
 use crate::frontend::http_call::{HttpContinuation, HttpHandler, HttpStep};
 use crate::frontend::message::PREFIX_BYTES;
 use crate::wire::etcdserverpb as pb;

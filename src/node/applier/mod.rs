@@ -8,7 +8,7 @@
 //!
 //! Must not: do I/O or read a clock.
 //!
-//! Tests: tests/sim.rs, tests/write_path.rs.
+//! Tests: tests/sim/member.rs, tests/sim/write_path.rs.
 
 mod checkpoints;
 mod classes;

@@ -10,7 +10,7 @@
 //!
 //! Must not: change committed state.
 //!
-//! Tests: tests/sim.rs, tests/write_path.rs.
+//! Tests: tests/sim/member.rs, tests/sim/write_path.rs.
 
 mod access;
 mod alarms;

@@ -20,7 +20,7 @@
 //!
 //! Must not: change a record's bytes, or retry a failed disk operation.
 //!
-//! Tests: tests/sim.rs, tests/group.rs, tests/write_path.rs.
+//! Tests: tests/sim/member.rs, tests/sim/group.rs, tests/sim/write_path.rs.
 
 mod admission;
 mod backfill;

@@ -7,7 +7,7 @@
 //!
 //! Must not: do I/O, write to the log, or begin a term.
 //!
-//! Tests: node/reshard/tests.rs, sim/world/reshards.rs, tests/reshard.rs.
+//! Tests: node/reshard/tests.rs, sim/world/reshards.rs, tests/server/reshard.rs.
 
 mod settle;
 #[cfg(test)]

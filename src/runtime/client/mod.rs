@@ -4,7 +4,7 @@
 //! Invariants:
 //! - Only the calls that the caller names are sent; nothing is retried.
 //!
-//! Tests: in its files; tests/bench.rs.
+//! Tests: in its files; tests/server/bench.rs.
 
 pub mod child;
 pub mod client_poller;

@@ -8,7 +8,7 @@ use crossbeam::queue::{ArrayQueue, SegQueue};
 
 use crate::base::CoreId;
 use crate::base::limits::MAIL_MAX;
-use crate::frontend::conn::DetachedConnection;
+use crate::frontend::grpc::task::DetachedConnection;
 use crate::node::{Input, Mail};
 use crate::peers::Channel;
 use crate::runtime::core::bell::Bell;

@@ -9,7 +9,7 @@ use tokio::io::AsyncReadExt;
 use crate::base::CoreId;
 use crate::base::limits::PREFACE_TIMEOUT_MS;
 use crate::frontend::Pings;
-use crate::frontend::conn::{ClientInfo, Http2Connection};
+use crate::frontend::grpc::task::{ClientInfo, Http2Connection};
 use crate::frontend::http;
 use crate::frontend::http_call::HttpHandler;
 use crate::frontend::port::FrontendContext;

@@ -3,7 +3,7 @@
 //! Invariants:
 //! - A TLS handshake never delays a request: the acceptor thread does it.
 //!
-//! Tests: in its files; tests/tls.rs.
+//! Tests: in its files; tests/server/tls.rs.
 
 pub(in crate::runtime) mod acceptor;
 pub(in crate::runtime) mod connection;

@@ -3,7 +3,7 @@
 //! Invariants:
 //! - The old store stays whole until the new one is durable.
 //!
-//! Tests: tests/reshard.rs.
+//! Tests: tests/server/reshard.rs.
 
 pub mod import;
 pub mod reshard;

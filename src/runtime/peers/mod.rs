@@ -7,7 +7,7 @@
 //!
 //! Must not: read a message of raft, or wait for a member on the core that serves.
 //!
-//! Tests: tests/cluster.rs, tests/membership.rs, tests/repair.rs.
+//! Tests: tests/cluster/faults.rs, tests/cluster/membership.rs, tests/cluster/repair.rs.
 
 mod call;
 mod copier;

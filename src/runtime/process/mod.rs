@@ -3,7 +3,7 @@
 //! Invariants:
 //! - A limit that the process cannot raise is reported with its remedy.
 //!
-//! Tests: in its files; tests/machine.rs.
+//! Tests: in its files; tests/server/machine.rs.
 
 pub(in crate::runtime) mod affinity;
 pub(in crate::runtime) mod cgroup;

@@ -4,7 +4,7 @@
 //! - The member lets clients in when all of its cores run, and not before.
 //! - A core that cannot go on ends the member.
 //!
-//! Tests: tests/machine.rs, tests/crash.rs.
+//! Tests: tests/server/machine.rs, tests/server/crash.rs.
 
 mod lead;
 mod set_up;

@@ -5,7 +5,7 @@
 //! - A failed write or sync is reported once and never retried.
 //! - The log and the pages are read and written past the kernel's page cache.
 //!
-//! Tests: in its files; tests/crash.rs, tests/full_disk.rs.
+//! Tests: in its files; tests/server/crash.rs, tests/server/full_disk.rs.
 
 pub mod datadir;
 pub(in crate::runtime) mod direct;

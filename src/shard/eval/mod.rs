@@ -11,7 +11,7 @@
 //!
 //! Must not: wait, or know which shard it runs for.
 //!
-//! Tests: tests/write_path.rs; tests/sim.rs compares with the naive model.
+//! Tests: tests/sim/write_path.rs; tests/sim/member.rs compares with the naive model.
 
 mod compare;
 mod materialise;

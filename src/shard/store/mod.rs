@@ -8,7 +8,7 @@
 //! Must not: do I/O, wait, or know writes in flight.
 //!
 //! Tests: mvcc/tests.rs compares with the naive model, with a cache that evicts pages;
-//! tests/sim.rs.
+//! tests/sim/member.rs.
 
 mod allocator_scan;
 mod checkpoint;

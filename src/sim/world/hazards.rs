@@ -4,7 +4,7 @@
 use super::{MS, World};
 use crate::base::prng::Prng;
 
-/// Chosen so that no seed of tests/seeds.txt is concerned that was found before.
+/// Chosen so that no seed of tests/sim/seeds.txt is concerned that was found before.
 const LARGE_SALT: u64 = 0xf4_0000_0000;
 
 #[derive(Debug)]

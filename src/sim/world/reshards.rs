@@ -7,7 +7,7 @@ use crate::node::reshard::{ReshardError, log_end};
 use crate::router::Router;
 use crate::sim::reshard::{ReshardEnd, Trouble, reshard};
 
-/// Chosen so that no seed of tests/seeds.txt is concerned that was found before.
+/// Chosen so that no seed of tests/sim/seeds.txt is concerned that was found before.
 const RESHARD_SALT: u64 = 0x2_0000_0000;
 
 /// Draws of their own, for a third of the seeds: the others are as they were.

@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 use ringbolt::base::Term;
-use ringbolt::frontend::frame::Decoder;
+use ringbolt::frontend::grpc::frame::Decoder;
 use ringbolt::frontend::machine::{CallMachine, MachineAction, MachineActions};
 use ringbolt::frontend::message::PREFIX_BYTES;
 use ringbolt::frontend::methods::{METHODS, METHODS_COUNT, Serve, find};

@@ -8,7 +8,7 @@
 //!
 //! Must not: know what the operations do.
 //!
-//! Tests: engine/tests.rs (a server that stalls, in virtual time), tests/bench.rs.
+//! Tests: engine/tests.rs (a server that stalls, in virtual time), tests/server/bench.rs.
 
 pub mod io;
 pub mod link;

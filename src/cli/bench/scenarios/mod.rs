@@ -6,7 +6,7 @@
 //! - The help of a scenario says which part of a real cluster it stands for.
 //! - Where a watcher measures latency, each value carries the time at which its write was due.
 //!
-//! Tests: here (makes every plan), tests/bench.rs (runs the real process).
+//! Tests: here (makes every plan), tests/server/bench.rs (runs the real process).
 
 mod cache_init;
 mod compaction;

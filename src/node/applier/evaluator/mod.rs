@@ -6,7 +6,7 @@
 //! - A latched shard evaluates nothing until it is released. It goes on applying and reading.
 //! - Nothing here outlasts its term.
 //!
-//! Tests: tests/sim.rs; tests/write_path.rs.
+//! Tests: tests/sim/member.rs; tests/sim/write_path.rs.
 
 mod admission;
 mod blocked;

@@ -8,7 +8,7 @@
 //!
 //! Must not: run handshakes on a core that serves requests.
 //!
-//! Tests: at the end of each file, tests/tls.rs, tests/peer_tls.rs.
+//! Tests: at the end of each file, tests/server/tls.rs, tests/cluster/peer_tls.rs.
 
 pub mod client;
 mod files;

@@ -7,7 +7,7 @@
 //! - The file is freed when its snapshot ends.
 //! - A snapshot stops before it takes disk space that the log and checkpoints need.
 //!
-//! Tests: scratch/spool.rs, tests/crash.rs.
+//! Tests: scratch/spool.rs, tests/server/crash.rs.
 
 mod external_sort;
 

@@ -1,0 +1,22 @@
+//! One HTTP/2 connection and its streams: frames in, calls to the node, messages out.
+//!
+//! Invariants:
+//! - Only `task.rs` is async. `connection.rs` is the state machine that it drives.
+//!
+//! Tests: at the end of each file; frontend/tests.rs.
+
+pub(super) mod authority;
+pub(super) mod connection;
+pub mod encoding;
+pub(super) mod flood_guard;
+pub mod frame;
+pub(super) mod intake;
+pub(super) mod json_intake;
+pub(super) mod migration;
+pub(super) mod output;
+pub(super) mod overflow;
+pub(super) mod pipe;
+pub(super) mod room;
+pub(super) mod streams;
+pub mod task;
+pub(super) mod wakes;

@@ -1,0 +1,12 @@
+//! Tests of clusters of real processes.
+
+#![allow(clippy::disallowed_methods, reason = "a test of real processes waits in real time")]
+
+#[path = "../member/mod.rs"]
+mod member;
+
+mod discovery;
+mod faults;
+mod membership;
+mod peer_tls;
+mod repair;

@@ -1,0 +1,18 @@
+//! Tests of one server process, through real clients, disks and signals.
+
+#![allow(clippy::disallowed_methods, reason = "a test of real processes waits in real time")]
+
+#[path = "../member/mod.rs"]
+mod member;
+
+mod auth;
+mod bench;
+mod crash;
+mod full_disk;
+mod machine;
+mod operator;
+mod power_cut;
+mod released;
+mod reshard;
+mod tls;
+mod wire;
