@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use ringbolt::base::prng::Prng;
 use ringbolt::base::record::{PutFields, Record};
-use ringbolt::base::{LeaseId, RaftIndex, Revision, ShardId, Sub, Term, Tick};
+use ringbolt::base::{LeaseId, MemberId, RaftIndex, Revision, ShardId, Sub, Term, Tick};
 use ringbolt::shard::PageSizes;
 use ringbolt::shard::mvcc::source::ReadStop;
 use ringbolt::shard::pages::{FileIdentity, PageAction, PageOp, Superblock, UNIT_BYTES};
@@ -41,7 +41,7 @@ impl Shard {
         let identity = FileIdentity {
             data_dir: 1,
             cluster: 2,
-            member: 3,
+            member: MemberId(3),
             shard: ShardId(0),
             shards: 1,
             hash_seed: 4,

@@ -16,7 +16,7 @@ use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request as Op;
 use ringbolt::base::prng::Prng;
 use ringbolt::base::record::{PutFields, Record};
-use ringbolt::base::{LeaseId, Revision, ShardId, Sub};
+use ringbolt::base::{LeaseId, MemberId, Revision, ShardId, Sub};
 use ringbolt::shard::PageSizes;
 use ringbolt::shard::eval::{Conditions, Missing, View, Write, materialise, plan};
 use ringbolt::shard::mvcc::run::{ShardAsk, ShardRun};
@@ -159,8 +159,14 @@ impl Shard {
 
 fn store() -> Store {
     let shard = ShardId(0);
-    let identity =
-        FileIdentity { data_dir: 1, cluster: 1, member: 1, shard, shards: 1, hash_seed: 1 };
+    let identity = FileIdentity {
+        data_dir: 1,
+        cluster: 1,
+        member: MemberId(1),
+        shard,
+        shards: 1,
+        hash_seed: 1,
+    };
     let scrub = ScrubSettings { rest_ms: None, bytes_per_s: 1 };
     let settings = StoreSettings {
         cache_bytes: 1 << 20,

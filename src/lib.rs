@@ -1,7 +1,10 @@
-//! Ringbolt: a drop-in replacement for the etcd server, with one pinned thread per core and all I/O
-//! through io_uring. docs/ARCHITECTURE.md describes the modules and how a request passes them.
+//! Ringbolt: a drop-in replacement for the etcd server, with one pinned thread per core.
+//! docs/ARCHITECTURE.md describes the modules and how a request passes them.
+//!
+//! This library serves only the binary, the tests and the benches of this package. It has no stable
+//! interface, and a module is public only if one of them names it.
 
-pub mod auth;
+mod auth;
 pub mod base;
 pub mod wire;
 
@@ -12,9 +15,9 @@ pub mod shard;
 pub mod watch;
 
 pub mod bolt;
-pub mod compactor;
+mod compactor;
 pub mod config;
-pub mod lease;
+mod lease;
 
 pub mod node;
 pub mod peers;

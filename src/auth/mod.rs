@@ -13,13 +13,13 @@
 //!
 //! Tests: here; tests/server/auth.rs calls every method as every kind of caller.
 
-pub mod jwt;
+pub(crate) mod jwt;
 mod keys;
 mod needs;
 mod policy;
 mod rights;
 mod rules;
-pub mod tokens;
+pub(crate) mod tokens;
 
 pub use keys::KeyFile;
 pub use needs::leases_of;

@@ -8,7 +8,7 @@ use super::access::AccessChange;
 use super::format::StorageFormat;
 use super::members::MemberChange;
 use super::record::{Malformed, Record};
-use super::{LeaseId, Revision};
+use super::{LeaseId, MemberId, Revision};
 
 const KIND_GRANT: u8 = 16;
 const KIND_REVOKE: u8 = 17;
@@ -72,7 +72,7 @@ pub enum Effect {
     /// An alarm goes on or off; concerns every shard.
     Alarm {
         /// The member in alarm.
-        member: u64,
+        member: MemberId,
         /// Which alarm.
         kind: AlarmKind,
         /// Raised, or cleared.
@@ -108,7 +108,7 @@ impl Effect {
             }
             Effect::Alarm { member, kind, raised } => {
                 out.put_u8(KIND_ALARM);
-                out.put_u64_le(*member);
+                out.put_u64_le(member.0);
                 out.put_u8(kind.tag());
                 out.put_u8(u8::from(*raised));
             }
@@ -167,7 +167,7 @@ impl Effect {
                 let member = rest.get_u64_le();
                 let kind = AlarmKind::of_tag(rest.get_u8());
                 let kind = kind.ok_or(Malformed("an alarm of unknown kind"))?;
-                Effect::Alarm { member, kind, raised: rest.get_u8() != 0 }
+                Effect::Alarm { member: MemberId(member), kind, raised: rest.get_u8() != 0 }
             }
             (KIND_ACCESS, 5..) => {
                 let (has_value, key_len) = (rest.get_u8() == 1, rest.get_u32_le());
@@ -207,11 +207,14 @@ mod tests {
             Effect::Revoke { id: LeaseId(9) },
             Effect::Upgrade(StorageFormat::Separated),
             Effect::Compact { at: Revision(44) },
-            Effect::Alarm { member: 5, kind: AlarmKind::NoSpace, raised: true },
-            Effect::Alarm { member: 5, kind: AlarmKind::Corrupt, raised: false },
+            Effect::Alarm { member: MemberId(5), kind: AlarmKind::NoSpace, raised: true },
+            Effect::Alarm { member: MemberId(5), kind: AlarmKind::Corrupt, raised: false },
             Effect::Access(Arc::new(AccessChange::State { enabled: true, revision: 9 })),
-            Effect::Member(Arc::new(MemberChange { id: 5, member: Some(Member::default()) })),
-            Effect::Member(Arc::new(MemberChange { id: 5, member: None })),
+            Effect::Member(Arc::new(MemberChange {
+                id: MemberId(5),
+                member: Some(Member::default()),
+            })),
+            Effect::Member(Arc::new(MemberChange { id: MemberId(5), member: None })),
         ];
         for effect in effects {
             let (log, crc) = effect.log();

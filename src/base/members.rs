@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
+use super::MemberId;
 use super::canary::{Canary, is_planted};
 use super::record::Malformed;
 
@@ -56,7 +57,7 @@ pub struct Member {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberChange {
     /// The member's ID.
-    pub id: u64,
+    pub id: MemberId,
     /// `None`: it was removed. Its ID never returns.
     pub member: Option<Member>,
 }
@@ -65,13 +66,13 @@ impl MemberChange {
     /// The change that gives a cluster its history ID.
     #[must_use]
     pub fn history(random: u32) -> MemberChange {
-        MemberChange { id: HISTORY | u64::from(random), member: None }
+        MemberChange { id: MemberId(HISTORY | u64::from(random)), member: None }
     }
 
     /// Whether a member was removed.
     #[must_use]
     pub fn is_removal(&self) -> bool {
-        self.member.is_none() && self.id >> 32 != HISTORY >> 32
+        self.member.is_none() && self.id.0 >> 32 != HISTORY >> 32
     }
 
     /// The entry's key in the tree `meta`.
@@ -79,7 +80,7 @@ impl MemberChange {
     pub fn key(&self) -> Bytes {
         let mut key = BytesMut::with_capacity(9);
         key.put_u8(MEMBER);
-        key.put_u64(self.id);
+        key.put_u64(self.id.0);
         key.freeze()
     }
 
@@ -110,7 +111,7 @@ impl MemberChange {
     /// [`Malformed`] says what is wrong with it.
     pub fn decode(key: &[u8], mut value: &[u8]) -> Result<MemberChange, Malformed> {
         let id = key.strip_prefix(&[MEMBER]).and_then(|id| id.try_into().ok());
-        let id = u64::from_be_bytes(id.ok_or(Malformed("a member without its ID"))?);
+        let id = MemberId(u64::from_be_bytes(id.ok_or(Malformed("a member without its ID"))?));
         if value.is_empty() {
             return Ok(MemberChange { id, member: None });
         }
@@ -152,8 +153,8 @@ fn take_texts(from: &mut &[u8]) -> Result<Vec<String>, Malformed> {
 /// All members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
-    known: BTreeMap<u64, Member>,
-    removed: BTreeSet<u64>,
+    known: BTreeMap<MemberId, Member>,
+    removed: BTreeSet<MemberId>,
     /// Whether the log names them. If not, they are those that founded the cluster.
     is_recorded: bool,
 }
@@ -161,7 +162,7 @@ pub struct Members {
 impl Members {
     /// Those that found a cluster.
     #[must_use]
-    pub fn founding(members: impl IntoIterator<Item = (u64, Member)>) -> Members {
+    pub fn founding(members: impl IntoIterator<Item = (MemberId, Member)>) -> Members {
         Members { known: members.into_iter().collect(), ..Members::default() }
     }
 
@@ -178,20 +179,21 @@ impl Members {
     }
 
     /// Forgets all others: they are lost, and this member goes on with what it has.
-    pub fn stay_alone(&mut self, own: u64) {
+    pub fn stay_alone(&mut self, own: MemberId) {
         self.known.retain(|id, _| *id == own);
         self.known.entry(own).or_default().role = MemberRole::Voter;
     }
 
     /// The same members, but for one whose removal must not be announced yet.
-    pub fn hide_removal(&mut self, id: u64) {
+    pub fn hide_removal(&mut self, id: MemberId) {
         self.removed.remove(&id);
     }
 
     /// The cluster's history ID; 0: it has none yet.
     #[must_use]
     pub fn history(&self) -> u64 {
-        self.removed.range(HISTORY..HISTORY + (1 << 32)).next().copied().unwrap_or(0)
+        let histories = MemberId(HISTORY)..MemberId(HISTORY + (1 << 32));
+        self.removed.range(histories).next().map_or(0, |id| id.0)
     }
 
     /// The changes that make these members out of none.
@@ -221,30 +223,30 @@ impl Members {
 
     /// A member.
     #[must_use]
-    pub fn get(&self, id: u64) -> Option<&Member> {
+    pub fn get(&self, id: MemberId) -> Option<&Member> {
         self.known.get(&id)
     }
 
     /// Whether a member was removed for good.
     #[must_use]
-    pub fn is_removed(&self, id: u64) -> bool {
+    pub fn is_removed(&self, id: MemberId) -> bool {
         self.removed.contains(&id)
     }
 
     /// Each member with its ID, in the order of IDs.
-    pub fn iter(&self) -> impl Iterator<Item = (u64, &Member)> {
+    pub fn iter(&self) -> impl Iterator<Item = (MemberId, &Member)> {
         self.known.iter().map(|(id, member)| (*id, member))
     }
 
     /// Those that vote.
-    pub fn voters(&self) -> impl Iterator<Item = u64> {
-        let votes = |(_, member): &(u64, &Member)| member.role == MemberRole::Voter;
+    pub fn voters(&self) -> impl Iterator<Item = MemberId> {
+        let votes = |(_, member): &(MemberId, &Member)| member.role == MemberRole::Voter;
         self.iter().filter(votes).map(|(id, _)| id)
     }
 
     /// Those that follow without a vote.
-    pub fn learners(&self) -> impl Iterator<Item = u64> {
-        let learns = |(_, member): &(u64, &Member)| member.role != MemberRole::Voter;
+    pub fn learners(&self) -> impl Iterator<Item = MemberId> {
+        let learns = |(_, member): &(MemberId, &Member)| member.role != MemberRole::Voter;
         self.iter().filter(learns).map(|(id, _)| id)
     }
 
@@ -274,7 +276,7 @@ mod tests {
             client_urls: Vec::new(),
         };
         for member in [Some(member), Some(Member::default()), None] {
-            let change = MemberChange { id: u64::MAX - 1, member };
+            let change = MemberChange { id: MemberId(u64::MAX - 1), member };
             let (key, value) = (change.key(), change.value());
             assert!(MemberChange::is_key(&key));
             assert_eq!(MemberChange::decode(&key, &value), Ok(change));
@@ -287,13 +289,17 @@ mod tests {
 
     #[test]
     fn a_removed_member_is_remembered() {
-        let mut members = Members::founding([(1, Member::default()), (2, Member::default())]);
+        let mut members = Members::founding([1, 2].map(|id| (MemberId(id), Member::default())));
         assert!(!members.is_recorded());
-        members.apply(&MemberChange { id: 2, member: None });
+        members.apply(&MemberChange { id: MemberId(2), member: None });
         let learner = Member { role: MemberRole::Learner, ..Member::default() };
-        members.apply(&MemberChange { id: 3, member: Some(learner) });
-        assert!(members.is_recorded() && members.is_removed(2) && members.get(2).is_none());
-        assert_eq!(members.voters().collect::<Vec<_>>(), [1]);
-        assert_eq!(members.learners().collect::<Vec<_>>(), [3]);
+        members.apply(&MemberChange { id: MemberId(3), member: Some(learner) });
+        assert!(
+            members.is_recorded()
+                && members.is_removed(MemberId(2))
+                && members.get(MemberId(2)).is_none()
+        );
+        assert_eq!(members.voters().collect::<Vec<_>>(), [MemberId(1)]);
+        assert_eq!(members.learners().collect::<Vec<_>>(), [MemberId(3)]);
     }
 }

@@ -1,7 +1,7 @@
 //! Types, limits and small algorithms that all other modules share.
 //!
 //! Invariants:
-//! - A revision, a raft index, a term and a tick are different types.
+//! - A revision, a raft index, a term, a tick and a member are different types.
 //! - The bytes of a record never change after it was encoded.
 //!
 //! Must not: import another module of this crate.
@@ -9,21 +9,21 @@
 //! Tests: at the end of each file.
 
 pub mod access;
-pub mod answers;
+pub(crate) mod answers;
 pub mod batch;
 pub mod block;
 pub mod canary;
 pub mod change;
 pub mod effect;
-pub mod fair_queue;
+pub(crate) mod fair_queue;
 pub mod format;
-pub mod kube_key;
-pub mod kv_hashes;
+pub(crate) mod kube_key;
+pub(crate) mod kv_hashes;
 pub mod limits;
 pub mod log;
-pub mod members;
-pub mod metrics;
-pub mod number_hasher;
+pub(crate) mod members;
+pub(crate) mod metrics;
+pub(crate) mod number_hasher;
 pub mod prng;
 pub mod range;
 pub mod record;
@@ -87,6 +87,40 @@ number!(
     /// Monotonic time in nanoseconds since an arbitrary start. Supplied by the caller, always.
     Tick, u64
 );
+number!(
+    /// One copy of this member's store, which another member makes.
+    CopyId, u64
+);
+
+/// A member of the cluster. It prints as hex, as in `etcdctl member list`. No member has the ID 0.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct MemberId(pub u64);
+
+impl MemberId {
+    /// Reads a field of raft or of a protobuf message, where 0 stands for no member.
+    #[must_use]
+    pub fn from_field(field: u64) -> Option<MemberId> {
+        (field != 0).then_some(MemberId(field))
+    }
+
+    /// The value of such a field.
+    #[must_use]
+    pub fn to_field(member: Option<MemberId>) -> u64 {
+        member.map_or(0, |member| member.0)
+    }
+}
+
+impl fmt::LowerHex for MemberId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::LowerHex::fmt(&self.0, f)
+    }
+}
+
+impl fmt::Debug for MemberId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "MemberId({self:x})")
+    }
+}
 
 impl Revision {
     /// The revision of a store that was never written to.

@@ -12,6 +12,7 @@
 //! `KeyValue{key, mod_revision}`: what a DELETE event shows.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use prost::encoding::{encode_varint, encoded_len_varint};
 
 use super::{ChangeId, LeaseId, Revision, Sub};
 
@@ -391,36 +392,21 @@ fn length_u32(bytes: &[u8]) -> u32 {
     u32::try_from(bytes.len()).expect("keys and values are bounded by REQUEST_BYTES_MAX")
 }
 
-/// Bytes of `value` as a protobuf varint.
-#[must_use]
-pub fn varint_len(value: u64) -> usize {
-    (64 - (value | 1).leading_zeros() as usize).div_ceil(7)
-}
-
 /// Bytes of an integer field of a low number, as [`put_int_field`] writes it.
 fn int_field_len(value: i64) -> usize {
-    if value == 0 { 0 } else { 1 + varint_len(value as u64) }
+    if value == 0 { 0 } else { 1 + encoded_len_varint(value as u64) }
 }
 
 /// Bytes of a bytes field of a low number, as [`put_bytes_field`] writes it.
 fn bytes_field_len(len: usize) -> usize {
-    if len == 0 { 0 } else { 1 + varint_len(len as u64) + len }
-}
-
-/// Appends `value` as a protobuf varint.
-pub fn put_varint(out: &mut BytesMut, mut value: u64) {
-    while value >= 0x80 {
-        out.put_u8((value as u8) | 0x80);
-        value >>= 7;
-    }
-    out.put_u8(value as u8);
+    if len == 0 { 0 } else { 1 + encoded_len_varint(len as u64) + len }
 }
 
 /// Appends an integer field; proto3 leaves zero out.
 pub fn put_int_field(out: &mut BytesMut, field: u8, value: i64) {
     if value != 0 {
         out.put_u8(field << 3);
-        put_varint(out, value as u64);
+        encode_varint(value as u64, out);
     }
 }
 
@@ -428,7 +414,7 @@ pub fn put_int_field(out: &mut BytesMut, field: u8, value: i64) {
 pub fn put_bytes_field(out: &mut BytesMut, field: u8, value: &[u8]) {
     if !value.is_empty() {
         out.put_u8((field << 3) | 2);
-        put_varint(out, value.len() as u64);
+        encode_varint(value.len() as u64, out);
         out.put_slice(value);
     }
 }

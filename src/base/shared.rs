@@ -5,7 +5,7 @@
 //! the end of the contiguous run of batches that every shard they touch has applied.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::access::Directory;
@@ -14,7 +14,7 @@ use super::batch::Batch;
 use super::kv_hashes::KvHashes;
 use super::limits::RING_BATCHES;
 use super::members::{MemberRole, Members};
-use super::{CoreId, RaftIndex, Revision, Term};
+use super::{CoreId, MemberId, RaftIndex, Revision, Term};
 
 /// Bytes of writes that hold a revision and are not visible yet. Above it: too many requests.
 const IN_FLIGHT_BYTES_MAX: i64 = 256 << 20;
@@ -71,6 +71,8 @@ pub struct Shared {
     consumed: Vec<AtomicU64>,
     /// Whether a core's hub has anyone to tell when V moves.
     wants_visible: Vec<AtomicBool>,
+    /// Watchers on all cores that want previous versions.
+    previous_watchers: AtomicUsize,
     /// Whether a core has a write that waits for a revision in flight to be applied.
     wants_committed: Vec<AtomicBool>,
     /// Whether committed batches wait for room in the ring.
@@ -129,6 +131,7 @@ impl Shared {
             consumed: (0..cores).map(|_| AtomicU64::new(0)).collect(),
             page_waits: (0..cores).map(|_| AtomicU64::new(0)).collect(),
             wants_visible: (0..cores).map(|_| AtomicBool::new(false)).collect(),
+            previous_watchers: AtomicUsize::new(0),
             wants_committed: (0..cores).map(|_| AtomicBool::new(false)).collect(),
             wants_room: AtomicBool::new(false),
             log_ahead: AtomicU64::new(0),
@@ -300,6 +303,20 @@ impl Shared {
     #[must_use]
     pub fn wants_visible(&self, core: CoreId) -> bool {
         self.wants_visible[core.0 as usize].load(Ordering::SeqCst)
+    }
+
+    /// The number of a core's watchers that want previous versions has changed.
+    pub fn count_previous_watchers(&self, before: usize, now: usize) {
+        if before != now {
+            self.previous_watchers.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
+        }
+    }
+
+    /// Whether a watcher wants previous versions. It is only a hint: a watcher that finds none in a
+    /// batch asks the shards.
+    #[must_use]
+    pub fn wants_previous(&self) -> bool {
+        self.previous_watchers.load(Ordering::Relaxed) > 0
     }
 
     /// A core says whether one of its shards waits for the next batches, whomever they concern.
@@ -532,7 +549,7 @@ impl Shared {
     }
 
     /// The members have changed. `own` is the ID of this one.
-    pub fn set_members(&self, members: Arc<Members>, own: u64) {
+    pub fn set_members(&self, members: Arc<Members>, own: MemberId) {
         self.has_others.store(members.voters().any(|id| id != own), Ordering::SeqCst);
         let is_learner = members.get(own).is_some_and(|member| member.role == MemberRole::Learner);
         self.is_learner.store(is_learner, Ordering::SeqCst);

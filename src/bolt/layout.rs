@@ -47,8 +47,6 @@ pub const BUCKET_BYTES: usize = 16;
 /// In place of the free list's page: there is none, and the program that opens the file looks for
 /// free pages.
 pub const NO_FREELIST: u64 = u64::MAX;
-/// The count of a free list that is longer than a count can say: its first number is the length.
-pub const FREELIST_COUNT_LONG: u16 = u16::MAX;
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;

@@ -13,4 +13,4 @@
 
 pub mod layout;
 pub mod read;
-pub mod write;
+pub(crate) mod write;

@@ -13,6 +13,7 @@ mod discovery;
 mod flag;
 mod help;
 mod login;
+mod new_member;
 mod program;
 mod progress;
 mod shells;
@@ -23,16 +24,14 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read as _, Write};
 
-use crate::config::{self, Config, Exit, LogLevel, StdStream, shards_by_rule};
+use crate::config::{self, Config, Exit, LogLevel, StdStream};
 use crate::log;
-use crate::runtime::log::{self as replica, LogField};
-use crate::runtime::names;
-use crate::runtime::peers::{join, recall};
+use crate::runtime::log::{self as logger, LogField};
 use crate::runtime::process::probe::{self, Cores, Grant};
 use crate::runtime::process::rlimits::{check_threads, connections_max};
 use crate::runtime::process::signals::available_cores;
 use crate::runtime::routes::default_host;
-use crate::runtime::storage::datadir::{DataDir, DataLocation, NewMember};
+use crate::runtime::storage::datadir::{DataDir, DataLocation};
 
 /// Largest configuration file.
 const CONFIG_BYTES_MAX: u64 = 1 << 20;
@@ -70,7 +69,7 @@ pub fn server(
             let mut line = vec![("error", LogField::Text(&message))];
             line.extend(fields.iter().map(|(name, value)| (*name, LogField::Text(value))));
             let caller = concat!(file!(), ":", line!());
-            replica::line(LogLevel::Fatal, caller, "failed to start", &line);
+            logger::line(LogLevel::Fatal, caller, "failed to start", &line);
             1
         }
     }
@@ -90,13 +89,13 @@ fn prepare(
         Some((name.into_string().ok()?, value.to_string_lossy().into_owned()))
     });
     let (mut config, warnings) = config::load(&args, env, &read_config)?;
-    replica::init(&config.log).map_err(refuse)?;
+    logger::init(&config.log).map_err(refuse)?;
     for warning in &warnings {
         let fields: Vec<(&str, LogField<'_>)> =
             warning.fields.iter().map(|(name, value)| (*name, LogField::Text(value))).collect();
-        if replica::is_on(LogLevel::Warn) {
+        if logger::is_on(LogLevel::Warn) {
             let caller = concat!(file!(), ":", line!());
-            replica::line(LogLevel::Warn, caller, &warning.message, &fields);
+            logger::line(LogLevel::Warn, caller, &warning.message, &fields);
         }
     }
     if config.hides_its_address()
@@ -111,11 +110,7 @@ fn prepare(
     connections_max(grant.cores).map_err(refuse)?;
     check_threads(grant.cores).map_err(refuse)?;
     let location = DataLocation { root: &config.data_dir, wal_dir: config.wal_dir.as_deref() };
-    let data_dir = DataDir::open(location, || {
-        let member = new_member(&config, grant.cores)?;
-        let recalled = member.founders.is_empty().then(|| recall(&config, member.cluster_id));
-        Ok(recalled.flatten().unwrap_or(member))
-    });
+    let data_dir = DataDir::open(location, || new_member::identify(&config, grant.cores));
     let data_dir = data_dir.map_err(refuse)?;
     settle(&config, &data_dir).map_err(refuse)?;
     let member = &data_dir.identity.member;
@@ -180,30 +175,9 @@ fn log_defragmentation(config: &Config) {
     }
 }
 
-fn new_member(config: &Config, cores: u16) -> Result<NewMember, String> {
-    config.unread_members.clone().map_or(Ok(()), Err)?;
-    let mut config = config.clone();
-    config.group = discovery::group(&config)?;
-    if config.group.existing {
-        return join(&config);
-    }
-    let (member_id, cluster_id) = names::patiently(|resolve| config.group.ids(resolve))?;
-    let peer_urls = config.group.own_urls().into_iter().map(|url| url.as_str().to_owned());
-    let shards = config.shards.unwrap_or_else(|| shards_by_rule(cores));
-    let founders = Some(config.group.founders()).filter(|founders| founders.len() > 1);
-    Ok(NewMember {
-        cluster_id,
-        member_id,
-        peer_urls: peer_urls.collect(),
-        shards,
-        founders: founders.unwrap_or_default(),
-        has_joined: false,
-    })
-}
-
 /// The configuration in force, once.
 fn log_config(config: &Config, cores: u16) {
-    if !replica::is_on(LogLevel::Info) {
+    if !logger::is_on(LogLevel::Info) {
         return;
     }
     let described = config.describe();
@@ -214,7 +188,7 @@ fn log_config(config: &Config, cores: u16) {
     ];
     fields.extend(described.iter().map(|(name, value)| (*name, LogField::from(value))));
     let caller = concat!(file!(), ":", line!());
-    replica::line(LogLevel::Info, caller, "starting an etcd server", &fields);
+    logger::line(LogLevel::Info, caller, "starting an etcd server", &fields);
 }
 
 #[cfg(test)]
@@ -245,7 +219,8 @@ mod tests {
 
     #[test]
     fn a_start_holds_all_that_serving_needs() {
-        let dir = std::env::temp_dir().join(format!("ringbolt-cli-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a folder");
+        let dir = scratch.path().join("data");
         let flag = format!("--data-dir={}", dir.display());
         let (code, out, err, start) = run(&[&flag, "--shards=2", "--cores=1", "--log-level=warn"]);
         assert!(code == 7 && out.is_empty() && err.is_empty());
@@ -255,6 +230,5 @@ mod tests {
         drop(start);
         let (code, ..) = run(&[&flag, "--initial-cluster-state=existing"]);
         assert_eq!(code, 7, "what a directory holds already is not asked again");
-        std::fs::remove_dir_all(&dir).expect("own folder");
     }
 }

@@ -67,8 +67,7 @@ pub(super) fn rate(per_second: f64) -> String {
 /// A date with its time, in UTC.
 pub(super) fn date(unix_ms: u64) -> String {
     let mut text = String::new();
-    // Beyond the year 9999 nothing was measured.
-    log::put_time(&mut text, Duration::from_millis(unix_ms.min(253_402_300_799_999)));
+    log::put_time(&mut text, Duration::from_millis(unix_ms));
     text.truncate("yyyy-mm-ddThh:mm:ss".len());
     text.replace('T', " ") + " UTC"
 }

@@ -20,7 +20,6 @@ const HOUR_MS: u64 = 60 * MINUTE_MS;
 const SAMPLES: u64 = 10;
 /// Time between two looks at the revision, when a number of revisions is kept.
 const REVISION_CHECK_MS: u64 = 5 * MINUTE_MS;
-const RETRY_AFTER_ERROR_MS: u64 = 5 * MINUTE_MS;
 
 /// What is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,11 +74,6 @@ impl Compactor {
         let target = target.filter(|target| *target > self.last && target.0 > 0)?;
         self.last = target;
         Some(target)
-    }
-
-    /// The compaction did not come about: another try is due later.
-    pub fn failed(&mut self, now: Tick) {
-        self.next = self.next.map(|next| next.min(now.plus_ms(RETRY_AFTER_ERROR_MS)));
     }
 
     /// One sample per tenth of the interval; once a retention's worth is there, the oldest one

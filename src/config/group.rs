@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use sha1::{Digest, Sha1};
 
 use super::url::{Resolve, Url, join};
+use crate::base::MemberId;
 
 /// A member that founds a cluster with others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Founder {
     /// Its ID.
-    pub id: u64,
+    pub id: MemberId,
     /// Where other members reach it.
     pub peer_urls: Vec<String>,
     /// Its name.
@@ -57,7 +58,7 @@ impl InitialCluster {
     ///
     /// # Errors
     /// A sentence, when the flags do not describe a group with this member.
-    pub fn ids(&self, resolve: Resolve<'_>) -> Result<(u64, u64), String> {
+    pub fn ids(&self, resolve: Resolve<'_>) -> Result<(MemberId, u64), String> {
         if self.members.is_empty() {
             return Err("initial cluster unset and no discovery endpoints found".to_owned());
         }
@@ -80,7 +81,7 @@ impl InitialCluster {
                 "--initial-cluster names a member {name:?}: no name has two lines"
             ));
         }
-        let members: Vec<u64> = self.founders().iter().map(|founder| founder.id).collect();
+        let members: Vec<MemberId> = self.founders().iter().map(|founder| founder.id).collect();
         Ok((member_id(&own, &self.token), cluster_id(&members)))
     }
 
@@ -152,7 +153,7 @@ impl InitialCluster {
 }
 
 /// The first eight bytes of SHA-1 over the sorted peer URLs and the token.
-fn member_id(urls: &[&Url], token: &str) -> u64 {
+fn member_id(urls: &[&Url], token: &str) -> MemberId {
     let mut texts: Vec<&str> = urls.iter().map(|url| url.as_str()).collect();
     texts.sort_unstable();
     let mut hash = Sha1::new();
@@ -160,16 +161,16 @@ fn member_id(urls: &[&Url], token: &str) -> u64 {
         hash.update(text);
     }
     hash.update(token);
-    first_eight(hash)
+    MemberId(first_eight(hash))
 }
 
 /// The first eight bytes of SHA-1 over the sorted member IDs.
-fn cluster_id(members: &[u64]) -> u64 {
+fn cluster_id(members: &[MemberId]) -> u64 {
     let mut sorted = members.to_vec();
     sorted.sort_unstable();
     let mut hash = Sha1::new();
     for id in sorted {
-        hash.update(id.to_be_bytes());
+        hash.update(id.0.to_be_bytes());
     }
     first_eight(hash)
 }
@@ -199,7 +200,7 @@ mod tests {
     fn ids_are_those_that_etcd_gives() {
         let url = "http://localhost:2380";
         let ids = group("default", "default=http://localhost:2380", url).ids(&|_| None);
-        assert_eq!(ids, Ok((0x8e9e_05c5_2164_694d, 0xcdf8_1819_4e3a_8c32)));
+        assert_eq!(ids, Ok((MemberId(0x8e9e_05c5_2164_694d), 0xcdf8_1819_4e3a_8c32)));
     }
 
     #[test]
@@ -207,7 +208,10 @@ mod tests {
         let urls = ["http://127.0.0.1:32001", "http://127.0.0.1:32011", "http://127.0.0.1:32021"];
         let members = format!("c={},a={},b={}", urls[2], urls[0], urls[1]);
         let group = InitialCluster { token: "tok".to_owned(), ..group("a", &members, urls[0]) };
-        assert_eq!(group.ids(&|_| None), Ok((0xd433_dfc4_c701_a375, 0xd6a5_f979_1974_8c0b)));
+        assert_eq!(
+            group.ids(&|_| None),
+            Ok((MemberId(0xd433_dfc4_c701_a375), 0xd6a5_f979_1974_8c0b))
+        );
         let known: Vec<(u64, &str)> = [
             (0x0489_9b4b_896d_8a68, "c"),
             (0xd1d2_0b59_5598_6e01, "b"),
@@ -215,7 +219,7 @@ mod tests {
         ]
         .to_vec();
         let founders = group.founders();
-        assert_eq!(founders.iter().map(|one| (one.id, &one.name[..])).collect::<Vec<_>>(), known);
+        assert_eq!(founders.iter().map(|one| (one.id.0, &one.name[..])).collect::<Vec<_>>(), known);
     }
 
     #[test]

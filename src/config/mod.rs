@@ -13,7 +13,7 @@
 mod advertise;
 mod args;
 mod describe;
-pub mod discovery;
+pub(crate) mod discovery;
 mod document;
 mod flag;
 mod gates;
@@ -36,10 +36,10 @@ use std::io;
 use std::path::PathBuf;
 
 pub use describe::DescribedValue;
-pub use gates::{GATES, GateStage, Gates};
+pub use gates::Gates;
 pub use group::{Founder, InitialCluster};
 pub use tls::{Pair, Tls, TlsVersion};
-pub use token::{SignedTokens, TokenConfig};
+pub use token::TokenConfig;
 pub use url::{Resolve, Scheme, Url};
 
 use args::GivenSettings;

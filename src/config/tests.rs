@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use serde_json::Value as Json;
 
 use super::*;
+use crate::base::MemberId;
 
 fn load_with(
     args: &[&str],
@@ -48,7 +49,7 @@ fn the_table_holds_each_name_once_and_defaults_that_read() {
         }
     }
     for (_, gate) in table::EXPERIMENTAL_GATES {
-        assert!(GATES.iter().any(|(known, _)| *known == gate), "{gate}");
+        assert!(gates::GATES.iter().any(|(known, _)| *known == gate), "{gate}");
     }
 }
 
@@ -66,7 +67,10 @@ fn nothing_said_gives_etcds_defaults() {
     assert_eq!(config.cors, None);
     assert_eq!(config.log, LogConfig::default());
     assert_eq!(config.listen_client[0].as_str(), "http://localhost:2379");
-    assert_eq!(config.group.ids(&|_| None), Ok((0x8e9e_05c5_2164_694d, 0xcdf8_1819_4e3a_8c32)));
+    assert_eq!(
+        config.group.ids(&|_| None),
+        Ok((MemberId(0x8e9e_05c5_2164_694d), 0xcdf8_1819_4e3a_8c32))
+    );
     assert_eq!(warnings.len(), 2, "{warnings:?}");
 }
 
@@ -87,7 +91,7 @@ fn tokens_are_simple_or_signed() {
     assert_eq!(config(&["--auth-token-ttl=7"]).tokens, TokenConfig::Simple { ttl_s: 7 });
     let signed = |method: &str, public: Option<&str>, private: Option<&str>, ttl_s| {
         let (public_key, private_key) = (public.map(PathBuf::from), private.map(PathBuf::from));
-        TokenConfig::Signed(SignedTokens {
+        TokenConfig::Signed(token::SignedTokens {
             method: method.to_owned(),
             public_key,
             private_key,

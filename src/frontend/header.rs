@@ -25,7 +25,7 @@ impl Header {
     /// The header of this member in `term`.
     #[must_use]
     pub fn new(settings: &FrontendSettings, term: Term) -> Header {
-        Header { cluster_id: settings.cluster_id, member_id: settings.member_id, term }
+        Header { cluster_id: settings.cluster_id, member_id: settings.member_id.0, term }
     }
 
     /// The header at `revision`; 0 leaves it out.

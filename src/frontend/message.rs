@@ -7,9 +7,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use prost::encoding::{encode_varint, encoded_len_varint};
 
 use crate::base::limits::BULK_SLICE_BYTES;
-use crate::base::record::{Record, put_bytes_field, put_int_field, put_varint, varint_len};
+use crate::base::record::{Record, put_bytes_field, put_int_field};
 
 /// Bytes before each message.
 pub const PREFIX_BYTES: usize = 5;
@@ -149,13 +150,13 @@ impl Records {
 /// Bytes of a field of `len` bytes with its tag and length.
 #[must_use]
 pub fn field_len(len: usize) -> usize {
-    1 + varint_len(len as u64) + len
+    1 + encoded_len_varint(len as u64) + len
 }
 
 /// Bytes of an integer field; zero is left out.
 #[must_use]
 pub fn int_len(value: u64) -> usize {
-    if value == 0 { 0 } else { 1 + varint_len(value) }
+    if value == 0 { 0 } else { 1 + encoded_len_varint(value) }
 }
 
 /// Bytes of a bytes field; empty is left out.
@@ -172,7 +173,7 @@ pub fn records_len(records: &[Arc<Record>]) -> usize {
 
 fn put_head(out: &mut BytesMut, field: u8, len: usize) {
     out.put_u8((field << 3) | 2);
-    put_varint(out, len as u64);
+    encode_varint(len as u64, out);
 }
 
 /// Writes one message whose length is known.

@@ -10,21 +10,21 @@
 //!
 //! Tests: at the end of each file; tests.rs runs whole connections over an in-memory pipe.
 
-pub mod gateway;
+pub(crate) mod gateway;
 pub mod grpc;
 mod header;
 pub mod http;
-pub mod http_call;
+pub(crate) mod http_call;
 pub mod machine;
 pub mod message;
 pub mod meters;
 pub mod methods;
 pub mod port;
-pub mod services;
+pub(crate) mod services;
 pub mod settings;
 pub mod slow;
-pub mod sniff;
-pub mod status;
+pub(crate) mod sniff;
+pub(crate) mod status;
 
 /// The etcd release whose contract is kept.
 pub const ETCD_VERSION: &str = "3.7.3";

@@ -1,5 +1,6 @@
 //! What a member is and allows, as its connections see it.
 
+use crate::base::MemberId;
 use crate::base::kube_key::KUBERNETES_PREFIX;
 use crate::base::limits;
 
@@ -20,7 +21,7 @@ pub struct FrontendSettings {
     /// For headers.
     pub cluster_id: u64,
     /// For headers.
-    pub member_id: u64,
+    pub member_id: MemberId,
     /// --max-request-bytes.
     pub request_bytes_max: usize,
     /// --max-txn-ops.
@@ -51,7 +52,7 @@ impl Default for FrontendSettings {
     fn default() -> FrontendSettings {
         FrontendSettings {
             cluster_id: 0,
-            member_id: 0,
+            member_id: MemberId(0),
             request_bytes_max: limits::REQUEST_BYTES_MAX,
             txn_ops_max: limits::TXN_OPS_MAX,
             streams_max: limits::STREAMS_PER_CONNECTION,

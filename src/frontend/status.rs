@@ -12,7 +12,6 @@ use crate::wire::client::hpack::unescaped;
 /// A gRPC status code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
-#[expect(missing_docs, reason = "the names of the gRPC specification")]
 pub enum Code {
     Ok = 0,
     Canceled = 1,

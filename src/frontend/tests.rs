@@ -27,6 +27,7 @@ use super::port::{Delivery, FrontendContext, Port, Sleep};
 use super::settings::FrontendSettings;
 use super::slow::SlowCall;
 use super::{Pings, serve};
+use crate::base::MemberId;
 use crate::base::record::{PutFields, Record};
 use crate::base::shared::Shared;
 use crate::base::{LeaseId, Revision, Sub, Term, Tick};
@@ -103,7 +104,11 @@ struct Rig {
 impl Rig {
     fn new(policy: impl Fn(&Request) -> Option<Reply> + 'static) -> Rig {
         Rig::with(
-            FrontendSettings { cluster_id: 1, member_id: 2, ..FrontendSettings::default() },
+            FrontendSettings {
+                cluster_id: 1,
+                member_id: MemberId(2),
+                ..FrontendSettings::default()
+            },
             policy,
         )
     }

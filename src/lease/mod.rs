@@ -14,7 +14,6 @@ mod table;
 
 use crate::base::limits::LEASE_TTL_MAX_S;
 use crate::base::metrics::{Counter, Histogram};
-use crate::base::reject::Reject;
 
 pub use shared_deadline::SharedDeadline;
 pub use table::LeaseTable;
@@ -74,17 +73,6 @@ pub fn min_ttl_s(election_ticks: usize, heartbeat_ms: u64) -> i64 {
     i64::try_from(ms.div_ceil(1_000)).unwrap_or(LEASE_TTL_MAX_S)
 }
 
-/// The TTL that a grant of `asked_s` seconds is given.
-///
-/// # Errors
-/// [`Reject::LeaseTtlTooLarge`] above the largest TTL.
-pub fn ttl_in_force_s(asked_s: i64, min_s: i64) -> Result<i64, Reject> {
-    if asked_s > LEASE_TTL_MAX_S {
-        return Err(Reject::LeaseTtlTooLarge);
-    }
-    Ok(asked_s.max(min_s))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -95,21 +83,6 @@ mod tests {
             [(10, 100, 2), (10, 500, 8), (3, 100, 1), (100, 100, 15), (11, 1_000, 16)]
         {
             assert_eq!(min_ttl_s(ticks, heartbeat_ms), expect, "{ticks} of {heartbeat_ms} ms");
-        }
-    }
-
-    #[test]
-    fn a_ttl_is_raised_to_the_least_and_refused_above_the_largest() {
-        let cases = [
-            (-5, Ok(2)),
-            (0, Ok(2)),
-            (2, Ok(2)),
-            (60, Ok(60)),
-            (LEASE_TTL_MAX_S, Ok(LEASE_TTL_MAX_S)),
-            (LEASE_TTL_MAX_S + 1, Err(Reject::LeaseTtlTooLarge)),
-        ];
-        for (asked_s, expect) in cases {
-            assert_eq!(ttl_in_force_s(asked_s, 2), expect, "{asked_s}");
         }
     }
 }

@@ -194,34 +194,10 @@ impl LeaseTable {
         true
     }
 
-    /// The lease does not end after all.
-    pub fn mark_staying(&mut self, id: LeaseId) {
-        if let Some(lease) = self.leases.get_mut(&id) {
-            let Some((_, deadline)) = lease.going.take() else { return };
-            lease.line.set(deadline);
-            lease.queued = deadline;
-            self.deadlines.extend(deadline.map(|deadline| (deadline, id)));
-        }
-    }
-
-    // --- questions ------------------------------------------------------------------------
-
     /// Whether the lease exists.
     #[must_use]
     pub fn contains(&self, id: LeaseId) -> bool {
         self.leases.contains_key(&id)
-    }
-
-    /// How many leases there are.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.leases.len()
-    }
-
-    /// Whether there is none.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.leases.is_empty()
     }
 
     /// The TTL as granted, in seconds.

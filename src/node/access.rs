@@ -19,7 +19,7 @@ use crate::base::limits::PASSWORD_BYTES_MAX;
 use crate::base::reject::{AuthReject, Reject};
 use crate::base::secret::Secret;
 use crate::wire::auth::{AuthAnswer, AuthRequest, Caller, Login, Password};
-use crate::wire::call::{Answer, CallId, Reply, Request};
+use crate::wire::call::{Answer, CallId, Reply, ReplyTo, Request};
 
 impl StepContext {
     /// Whether what let a call in still stands.
@@ -88,14 +88,14 @@ impl Core {
         out: &mut Outbox,
     ) {
         let access = self.ctx.shared.access();
-        let mut origin = Origin { core: self.ctx.core, call, access };
+        let mut origin = Origin { reply_to: ReplyTo::Client { core: self.ctx.core, call }, access };
         if access == 0 && !matches!(request, Request::Auth(_)) {
-            return self.route(origin, request, out);
+            return self.route(call, origin, request, out);
         }
         origin.access = self.policy().directory().word();
         match (self.policy.admit(&caller, &request), request) {
-            (Ok(_), Request::Auth(request)) => self.auth(origin, caller, request, out),
-            (Ok(Permit::Free), request) => self.route(origin, request, out),
+            (Ok(_), Request::Auth(request)) => self.auth(call, origin, caller, request, out),
+            (Ok(Permit::Free), request) => self.route(call, origin, request, out),
             (Ok(Permit::Leased(rights)), request) => {
                 self.submit(Submission::Guarded(origin, rights, request), out);
             }
@@ -109,7 +109,14 @@ impl Core {
     }
 
     /// Takes a request of the Auth service that was let in.
-    fn auth(&mut self, origin: Origin, caller: Caller, request: AuthRequest, out: &mut Outbox) {
+    fn auth(
+        &mut self,
+        call: CallId,
+        origin: Origin,
+        caller: Caller,
+        request: AuthRequest,
+        out: &mut Outbox,
+    ) {
         let plain = match &request {
             AuthRequest::Authenticate { name, login } => match self.login(name, login) {
                 Ok(LoginStep::Token(token, revision)) if self.ctx.config.shares_tokens => {
@@ -120,13 +127,13 @@ impl Core {
                 Ok(LoginStep::Token(token, _)) => {
                     let (revision, answer) =
                         (self.ctx.shared.committed().0, AuthAnswer::Token(token));
-                    return out.replies.push((origin.call, Ok(Answer::Auth { revision, answer })));
+                    return out.replies.push((call, Ok(Answer::Auth { revision, answer })));
                 }
                 Ok(LoginStep::Against(hash, revision)) => {
-                    let (call, against) = (origin.call, Some((hash, revision)));
+                    let against = Some((hash, revision));
                     return out.passwords.push(PasswordWork { call, caller, request, against });
                 }
-                Err(reject) => return out.replies.push((origin.call, Err(reject.into()))),
+                Err(reject) => return out.replies.push((call, Err(reject.into()))),
             },
             AuthRequest::UserAdd { password: Password::Plain(plain), .. }
             | AuthRequest::UserChangePassword { password: Password::Plain(plain), .. } => plain,
@@ -137,9 +144,9 @@ impl Core {
         };
         if plain.reveal().len() > PASSWORD_BYTES_MAX {
             let reply: Reply = Err(AuthReject::PasswordTooLong.into());
-            return out.replies.push((origin.call, reply));
+            return out.replies.push((call, reply));
         }
-        out.passwords.push(PasswordWork { call: origin.call, caller, request, against: None });
+        out.passwords.push(PasswordWork { call, caller, request, against: None });
     }
 
     fn login(&mut self, name: &str, login: &Login) -> Result<LoginStep, AuthReject> {

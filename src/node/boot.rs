@@ -13,7 +13,7 @@ use crate::base::effect::{AlarmKind, Effect};
 use crate::base::log::Entry as LogEntry;
 use crate::base::members::MemberChange;
 use crate::base::record::Malformed;
-use crate::base::{LeaseId, RaftIndex, ShardId};
+use crate::base::{LeaseId, MemberId, RaftIndex, ShardId};
 use crate::shard::disk::{DiskFault, NO_START, REMEDY};
 use crate::shard::pages::{
     self, Codec, Extent, FileId, FileIdentity, HEAD_BYTES, PageFileRefusal, PageMedium, PageOwner,
@@ -33,7 +33,7 @@ pub struct Ownership {
     /// The cluster.
     pub cluster: u64,
     /// The member.
-    pub member: u64,
+    pub member: MemberId,
     /// Shards of the member.
     pub shards: u16,
     /// Seed of the hash that places keys on shards.
@@ -115,7 +115,7 @@ impl ShardStart {
     }
 
     /// Alarms in force.
-    pub fn alarms(&self) -> impl Iterator<Item = (u64, AlarmKind)> {
+    pub fn alarms(&self) -> impl Iterator<Item = (MemberId, AlarmKind)> {
         self.meta.iter().filter_map(|entry| match entry {
             MetaEntry::Alarm { member, kind } => Some((*member, *kind)),
             _ => None,

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::base::access::Directory;
 use crate::base::effect::AlarmKind;
-use crate::base::{RaftIndex, Revision, Sub, Term};
+use crate::base::{MemberId, RaftIndex, Revision, Sub, Term};
 use crate::frontend::ETCD_STORAGE_VERSION;
 use crate::node::etcd_access;
 use crate::node::member_state::SnapshotMeta;
@@ -131,12 +131,12 @@ fn leases(kept: &SnapshotMeta) -> Vec<(Bytes, Bytes)> {
 }
 
 /// An alarm is its own key.
-fn alarm((member_id, kind): &(u64, AlarmKind)) -> (Bytes, Bytes) {
+fn alarm((member_id, kind): &(MemberId, AlarmKind)) -> (Bytes, Bytes) {
     let alarm = match kind {
         AlarmKind::NoSpace => pb::AlarmType::Nospace,
         AlarmKind::Corrupt => pb::AlarmType::Corrupt,
     };
-    let alarm = pb::AlarmMember { member_id: *member_id, alarm: alarm.into() };
+    let alarm = pb::AlarmMember { member_id: member_id.0, alarm: alarm.into() };
     (alarm.encode_to_vec().into(), Bytes::new())
 }
 
@@ -181,7 +181,7 @@ mod tests {
         };
         let kept = SnapshotMeta {
             leases: vec![(LeaseId(0x390d_a284_af5d_4d04), 100), (LeaseId(5), 9)],
-            alarms: vec![(id, AlarmKind::NoSpace)],
+            alarms: vec![(MemberId(id), AlarmKind::NoSpace)],
             applied: (RaftIndex(9), Term(2)),
         };
         let directory = Arc::new(Directory::new());

@@ -1,5 +1,6 @@
 //! The settings of a member, as its cores see them.
 
+use crate::base::MemberId;
 use crate::base::format::StorageFormat;
 use crate::base::members::Members;
 use crate::config::Membership;
@@ -9,7 +10,7 @@ use crate::shard::store;
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     /// This member's ID.
-    pub member: u64,
+    pub member: MemberId,
     /// The members of the group, this member among them, until the log names the members.
     pub founders: Members,
     /// Where this member's flags say that others reach it.

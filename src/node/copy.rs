@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use super::marks::StoreCopy;
 use crate::base::limits::SHARDS_MAX;
-use crate::base::{RaftIndex, ShardId};
+use crate::base::{MemberId, RaftIndex, ShardId};
 use crate::shard::pages::{
     Codec, Extent, FileIdentity, PageOwner, PageRef, SUPERBLOCK_UNITS, Superblock,
 };
@@ -27,7 +27,7 @@ const ROOM_LEFT_BYTES: u64 = 32 << 20;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyOrder {
     /// The member that lends it.
-    pub source: u64,
+    pub source: MemberId,
     /// Where that member is reached.
     pub peer_urls: Vec<String>,
     /// The store has to cover this entry.

@@ -25,7 +25,9 @@ use crate::shard::mvcc::run::{ShardAsk, ShardRun};
 use crate::shard::pages::HeldPages;
 use crate::shard::wal::ChainPoint;
 use crate::wire::auth::Caller;
-use crate::wire::call::{CallId, Reply, Request, SnapshotPart, SnapshotTicket};
+use crate::wire::call::{
+    CallId, InternalCall, PeerCall, Reply, ReplyTo, Request, SnapshotPart, SnapshotTicket,
+};
 
 /// Rights that a call's leases have to be held against, if any.
 pub(super) type Guard = Option<Arc<Rights>>;
@@ -33,13 +35,11 @@ pub(super) type Guard = Option<Arc<Rights>>;
 /// What came of work on a snapshot: a part, if one was asked for.
 pub type Saved = Result<Option<SnapshotPart>, Reject>;
 
-/// A call and the core that took it.
+/// Where a call comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Origin {
-    /// The core.
-    pub core: CoreId,
-    /// The call on it.
-    pub call: CallId,
+    /// Who gets the answer.
+    pub reply_to: ReplyTo,
     /// The auth revision that let it in; 0: no permission was needed.
     pub access: u64,
 }
@@ -48,7 +48,16 @@ impl Origin {
     /// An answer that waits until what it rests on is visible.
     #[must_use]
     pub fn prepared(self, reply: Reply) -> Prepared {
-        Prepared { core: self.core, call: self.call, reply, pruned: None }
+        Prepared { reply_to: self.reply_to, reply, pruned: None }
+    }
+
+    /// The call, if a client has made it on this core.
+    #[must_use]
+    pub fn call_on(self, core: CoreId) -> Option<CallId> {
+        match self.reply_to {
+            ReplyTo::Client { core: taker, call } if taker == core => Some(call),
+            _ => None,
+        }
     }
 }
 
@@ -206,17 +215,6 @@ impl Submission {
             | Submission::Access(origin, ..) => *origin,
         }
     }
-
-    /// The same call, answered to another origin.
-    #[must_use]
-    pub fn with_origin(self, origin: Origin) -> Submission {
-        match self {
-            Submission::Write(_, shard, request) => Submission::Write(origin, shard, request),
-            Submission::Coordinate(_, request) => Submission::Coordinate(origin, request),
-            Submission::Guarded(_, rights, request) => Submission::Guarded(origin, rights, request),
-            Submission::Access(_, caller, request) => Submission::Access(origin, caller, request),
-        }
-    }
 }
 
 /// A message from one core to another, or to itself, by its receiver.
@@ -263,14 +261,14 @@ pub enum ToOrderer {
     Submit(Submission),
     /// Say when a round that begins from now on has ended: the core, and its own number.
     Confirm(CoreId, u64),
-    /// Answers to calls of other members.
-    AnswerMembers(Vec<(CallId, Reply)>),
-    /// Answers to calls of this member itself.
-    AnswerItself(Vec<(CallId, Reply)>),
+    /// The answer to a call that another member has forwarded.
+    AnswerPeer(PeerCall, Reply),
+    /// The answer to a call of this member itself.
+    AnswerInternal(InternalCall, Reply),
     /// Give the token of a login to the other members, then to its client.
     ShareToken(Origin, SharedToken),
     /// A call of another member was not evaluated before the term ended.
-    ReturnToMember(CallId),
+    ReturnToPeer(PeerCall),
     /// Answer a question that any member can answer by itself.
     Ask(Origin, Request),
     /// An evaluated operation.
@@ -286,8 +284,15 @@ pub enum ToOrderer {
     ReadersReleased(CoreId, Revision),
     /// The shard has forgotten what only reads below this revision could see.
     Pruned(ShardId, Revision),
-    /// The shard needs the log only after this entry. Bytes of the pages that it wrote for that.
-    Checkpointed(ShardId, RaftIndex, u64),
+    /// A shard has ended a checkpoint.
+    Checkpointed {
+        /// The shard.
+        shard: ShardId,
+        /// The shard needs the log only after this entry.
+        index: RaftIndex,
+        /// Bytes of the pages that it wrote.
+        written_bytes: u64,
+    },
     /// That checkpoint is held, with these pages.
     Holds(Box<HeldPages>),
     /// A checkpoint is due, however little was written. A shard's memory is full, or its file much
@@ -336,7 +341,7 @@ pub enum ToCore {
     SharedDeadline(LeaseId, Arc<SharedDeadline>),
     /// Answer with the HashKV at a revision.
     Hash(Origin, Revision),
-    /// The words that cores share have moved.
+    /// Wakes the core, so that it reads the committed and the visible position again.
     Ring,
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::base::members::Members;
-use crate::base::{RaftIndex, ShardId, Term};
+use crate::base::{MemberId, RaftIndex, ShardId, Term};
 use crate::shard::pages::{PageRef, Superblock};
 
 /// Whether the member may have forgotten what it voted for or acknowledged.
@@ -51,7 +51,7 @@ pub enum Mark {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreCopy {
     /// The member that has lent it.
-    pub source: u64,
+    pub source: MemberId,
     /// The source's superblocks, by shard. All cover the same entry.
     pub superblocks: Vec<Superblock>,
     /// Bytes of all pages.

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
-use crate::base::Tick;
 use crate::base::batch::Placed;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::metrics::{Counter, Gauge, Histogram};
 use crate::base::reject::Reject;
+use crate::base::{MemberId, Tick};
 use crate::orderer::Prepared;
 use crate::wire::call::Answer;
 
@@ -44,7 +44,7 @@ pub struct MemberMetrics {
     pub promotions: Counter,
     /// Promotions that it refused, by [`MemberMetrics::PROMOTION_REFUSALS`].
     pub refused_promotions: [Counter; 3],
-    alarms: Mutex<Vec<(u64, AlarmKind)>>,
+    alarms: Mutex<Vec<(MemberId, AlarmKind)>>,
 }
 
 impl Default for MemberMetrics {
@@ -90,7 +90,7 @@ impl MemberMetrics {
     }
 
     /// Counters of a start at which these alarms are in force.
-    pub(super) fn starting_with(alarms: &BTreeSet<(u64, AlarmKind)>) -> MemberMetrics {
+    pub(super) fn starting_with(alarms: &BTreeSet<(MemberId, AlarmKind)>) -> MemberMetrics {
         let metrics = MemberMetrics::default();
         metrics.set_alarms(alarms);
         metrics
@@ -98,12 +98,12 @@ impl MemberMetrics {
 
     /// Alarms in force, by member.
     #[must_use]
-    pub fn alarms(&self) -> Vec<(u64, AlarmKind)> {
+    pub fn alarms(&self) -> Vec<(MemberId, AlarmKind)> {
         self.alarms.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Notes which alarms are in force. They change rarely.
-    pub(super) fn set_alarms(&self, alarms: &BTreeSet<(u64, AlarmKind)>) {
+    pub(super) fn set_alarms(&self, alarms: &BTreeSet<(MemberId, AlarmKind)>) {
         let mut known = self.alarms.lock().unwrap_or_else(PoisonError::into_inner);
         *known = alarms.iter().copied().collect();
     }

@@ -11,7 +11,7 @@ use crate::base::canary::{Canary, is_planted};
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::format::StorageFormat;
 use crate::base::members::{MemberChange, Members};
-use crate::base::{LeaseId, RaftIndex, Revision, Term, Tick};
+use crate::base::{LeaseId, MemberId, RaftIndex, Revision, Term, Tick};
 use crate::lease::{LeaseMetrics, LeaseTable};
 
 /// Election timeouts under a leader after which a removed member is told so in any case.
@@ -22,7 +22,7 @@ const LEAVING_TIMEOUTS: usize = 4;
 pub(super) struct MemberState {
     /// Leases. They have deadlines while this member leads.
     pub(super) leases: LeaseTable,
-    pub(super) alarms: BTreeSet<(u64, AlarmKind)>,
+    pub(super) alarms: BTreeSet<(MemberId, AlarmKind)>,
     /// Users and roles.
     pub(super) directory: Arc<Directory>,
     /// The directory has changed since all cores were told.
@@ -32,21 +32,21 @@ pub(super) struct MemberState {
     has_new_members: bool,
     /// Removed members that are not told so yet. Each has an entry that has to be committed first,
     /// and the ticks that have passed with a leader.
-    leaving: BTreeMap<u64, (RaftIndex, usize)>,
+    leaving: BTreeMap<MemberId, (RaftIndex, usize)>,
     /// With `--force-new-cluster`: members that the start found, which have to go.
-    pub(super) forced_out: BTreeSet<u64>,
+    pub(super) forced_out: BTreeSet<MemberId>,
     /// The last entry that may name them.
     forced_upto: RaftIndex,
     /// This member's ID.
-    pub(super) own: u64,
+    pub(super) own: MemberId,
     /// Members by ID, and since when this one has a connection to each.
-    pub(super) connected: BTreeMap<u64, Tick>,
+    pub(super) connected: BTreeMap<MemberId, Tick>,
     /// Name and client URLs that members say they have, this one too.
-    pub(super) introduced: BTreeMap<u64, (String, Vec<String>)>,
+    pub(super) introduced: BTreeMap<MemberId, (String, Vec<String>)>,
     /// Members that have nearly all of the log, while this one leads.
-    pub(super) in_sync: BTreeSet<u64>,
+    pub(super) in_sync: BTreeSet<MemberId>,
     /// Members without a vote that this leader has admitted and hears.
-    pub(super) present: BTreeSet<u64>,
+    pub(super) present: BTreeSet<MemberId>,
     /// The cluster's history ID; 0: not known.
     pub(super) history: u64,
     /// The last entry that `members` covers. `None`: a member without a store knows only addresses.
@@ -54,7 +54,7 @@ pub(super) struct MemberState {
     pub(super) compact: Revision,
     pub(super) format: StorageFormat,
     /// Other members whose release reads the newest storage format.
-    pub(super) upgradable: BTreeSet<u64>,
+    pub(super) upgradable: BTreeSet<MemberId>,
     /// The first entry of the log is of a term of this process, so the cluster is new.
     pub(super) has_founded: bool,
     /// A member of an earlier release has greeted this process. It has to be able to come back.
@@ -71,7 +71,7 @@ pub(super) struct SnapshotMeta {
     /// Leases and their TTLs.
     pub(super) leases: Vec<(LeaseId, i64)>,
     /// Alarms by member.
-    pub(super) alarms: Vec<(u64, AlarmKind)>,
+    pub(super) alarms: Vec<(MemberId, AlarmKind)>,
     /// The entry as of which this is.
     pub(super) applied: (RaftIndex, Term),
 }
@@ -211,14 +211,14 @@ impl MemberState {
     }
 
     /// Whether a member is this one, or connected to it.
-    pub(super) fn reaches(&self, member: u64) -> bool {
+    pub(super) fn reaches(&self, member: MemberId) -> bool {
         member == self.own || self.connected.contains_key(&member)
     }
 
     /// The members that are not connected, or whose release does not read the newest format.
-    pub(super) fn unready_for_upgrade(&self) -> impl Iterator<Item = u64> {
+    pub(super) fn unready_for_upgrade(&self) -> impl Iterator<Item = MemberId> {
         let is_ready =
-            |id: &u64| *id == self.own || self.reaches(*id) && self.upgradable.contains(id);
+            |id: &MemberId| *id == self.own || self.reaches(*id) && self.upgradable.contains(id);
         self.members.iter().map(|(id, _)| id).filter(move |id| !is_ready(id))
     }
 

@@ -18,9 +18,10 @@ mod boot;
 mod buckets;
 mod config;
 mod confirmations;
-pub mod copy;
+pub(crate) mod copy;
 mod downgrade;
 mod etcd_access;
+mod forwarding;
 pub mod import;
 mod leadership;
 mod mail;
@@ -31,13 +32,13 @@ mod members;
 mod node_metrics;
 mod notice;
 pub mod offline;
-pub mod offline_snapshot;
+pub(crate) mod offline_snapshot;
 mod page_waits;
 mod peer_message;
 mod reader;
 mod renewer;
 mod replica;
-pub mod reshard;
+pub(crate) mod reshard;
 mod shards;
 mod snapshot;
 mod startup;
@@ -54,16 +55,17 @@ use std::sync::Arc;
 use crate::auth::Policy;
 use crate::base::reject::Reject;
 use crate::base::shared::Shared;
-use crate::base::{CoreId, LeaseId, ShardId, Tick};
+use crate::base::{CoreId, LeaseId, MemberId, ShardId, Tick};
 use crate::shard::store;
 use crate::watch::{
     AskId, Compacted, DetachedWatches, Hub, HubOutput, HubSettings, Interest, More, WatchMetrics,
 };
-use crate::wire::call::{Answer, MemberRequest, Reply, Request};
+use crate::wire::call::{Answer, CallId, MemberRequest, Reply, Request};
 
 pub use boot::{Boot, Covered, Ownership, Refused, ShardStart, StoreState};
 pub use buckets::{Bucket, Contents};
 pub use config::{HashCheckSettings, NodeConfig};
+pub use forwarding::{ForwardedCall, Warrant};
 pub use mail::{Mail, Origin, Saved, SharedToken, Submission, ToCore, ToOrderer, ToShard};
 pub use marks::{Damage, Loss, Mark, Marks, Roster, StoreCopy};
 pub use member_metrics::{Applied, MemberMetrics};
@@ -172,7 +174,7 @@ impl Core {
 
     /// This member's ID.
     #[must_use]
-    pub fn member(&self) -> u64 {
+    pub fn member(&self) -> MemberId {
         self.ctx.config.member
     }
 
@@ -180,12 +182,6 @@ impl Core {
     #[must_use]
     pub fn replica(&self) -> Option<&Replica> {
         self.replica.as_deref()
-    }
-
-    /// How many calls of this core wait for a leader.
-    #[must_use]
-    pub fn awaits_leader(&self) -> usize {
-        self.submissions.waiting()
     }
 
     /// This member gives up its lead, if it has it. Another election follows.
@@ -331,31 +327,17 @@ impl Core {
         }
     }
 
-    /// Sends a call on its way, once it is let in.
-    fn route(&mut self, origin: Origin, request: Request, out: &mut Outbox) {
-        let call = origin.call;
-        let topology = Arc::clone(&self.ctx.topology);
-        let router = topology.router();
+    /// Sends a client's call on its way, once it is let in.
+    fn route(&mut self, call: CallId, origin: Origin, request: Request, out: &mut Outbox) {
+        if matches!(request, Request::Txn(_)) {
+            self.ctx.metrics.txns.one();
+        }
+        let is_read_only = confirmations::is_read_only(&request);
         match request {
-            Request::Put(ref put) => {
-                let shard = router.shard_of(&put.key);
-                self.submit(Submission::Write(origin, shard, request), out);
-            }
-            Request::DeleteRange(_) | Request::Txn(_) => {
-                if matches!(request, Request::Txn(_)) {
-                    self.ctx.metrics.txns.one();
-                }
-                let named = shards::shards_named(&request, router);
-                if confirmations::is_read_only(&request) {
-                    let Request::Txn(txn) = request else { unreachable!("only a Txn reads only") };
-                    self.reader.txn(&mut self.ctx, origin, txn, out);
-                } else if named.len() <= 1 {
-                    // One that names no key at all, of empty transactions, is anyone's.
-                    let shard = named.iter().next().unwrap_or(ShardId(0));
-                    self.submit(Submission::Write(origin, shard, request), out);
-                } else {
-                    self.submit(Submission::Coordinate(origin, request), out);
-                }
+            Request::Txn(txn) if is_read_only => self.reader.txn(&mut self.ctx, origin, txn, out),
+            Request::Put(_) | Request::DeleteRange(_) | Request::Txn(_) => {
+                let write = shards::route_write(origin, request, self.ctx.topology.router());
+                self.submit(write, out);
             }
             Request::Range(range) => {
                 self.ctx.metrics.ranges.one();
@@ -403,7 +385,7 @@ impl Core {
                 let request = Request::ChangeMembers(request);
                 self.submit(Submission::Coordinate(origin, request), out);
             }
-            Err(reject) => out.replies.push((origin.call, Err(reject))),
+            Err(reject) => self.ctx.answer(origin, Err(reject), out),
         }
     }
 
@@ -433,25 +415,11 @@ impl Core {
     }
 
     /// Takes what another member says.
-    fn receive(&mut self, member: u64, message: PeerMessage, out: &mut Outbox) {
+    fn receive(&mut self, member: MemberId, message: PeerMessage, out: &mut Outbox) {
         let replica = self.replica.as_mut().expect("only the first core has a log");
-        let call = replica.receive(&mut self.ctx, member, message, out);
-        let Some(call) = call else { return };
-        // Members place keys on shards of their own.
-        let call = match call {
-            Submission::Write(origin, _, request) => {
-                let named = shards::shards_named(&request, self.ctx.topology.router());
-                match named.len() {
-                    0 | 1 => {
-                        let shard = named.iter().next().unwrap_or(ShardId(0));
-                        Submission::Write(origin, shard, request)
-                    }
-                    _ => Submission::Coordinate(origin, request),
-                }
-            }
-            call => call,
-        };
-        self.submit(call, out);
+        if let Some(forwarded) = replica.receive(&mut self.ctx, member, message, out) {
+            self.submit(forwarded, out);
+        }
     }
 
     fn shard(&mut self, shard: ShardId) -> (&mut Applier, &mut StepContext) {

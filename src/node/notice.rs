@@ -1,15 +1,15 @@
 //! Events that an operator wants to read in the log.
 
 use crate::base::format::StorageFormat;
-use crate::base::{RaftIndex, Revision, ShardId, Term};
+use crate::base::{MemberId, RaftIndex, Revision, ShardId, Term};
 
 /// One event. The runtime puts it into words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notice {
     /// This member knows the leader of a term.
-    Elected(u64, Term),
+    Elected(MemberId, Term),
     /// It no longer hears that leader.
-    LeaderLost(u64, Term),
+    LeaderLost(MemberId, Term),
     /// No read sees the history below this revision any more. The next checkpoint frees its space.
     Compacted(Revision),
     /// Its disk is full, or has space again.
@@ -17,9 +17,9 @@ pub enum Notice {
     /// It has compared its hash at a revision with so many other members.
     HashesCompared(HashCheck, Revision, usize),
     /// The store of a member differs from most others at a revision. 0: no majority agrees.
-    HashDiffers(u64, Revision),
+    HashDiffers(MemberId, Revision),
     /// It begins to copy the store of this member.
-    CopyBegins(u64),
+    CopyBegins(MemberId),
     /// The log has reached it again, so it gives up the copy.
     CopyUnneeded,
     /// It cannot apply what the cluster commits, or can again.
@@ -31,7 +31,7 @@ pub enum Notice {
     /// The frame of this entry cannot be read from the log's files.
     EntryUnreadable(RaftIndex),
     /// A leader has admitted it.
-    Admitted(u64),
+    Admitted(MemberId),
     /// The cluster has this storage format from now on.
     Upgraded(StorageFormat),
     /// A shard begins to convert its pages to that format, or has ended.

@@ -1,11 +1,12 @@
 //! What members say to each other, as plain values.
 
 use super::copy::CopyOrder;
-use super::mail::{SharedToken, Submission};
+use super::forwarding::ForwardedCall;
+use super::mail::SharedToken;
 use crate::base::format::StorageFormat;
 use crate::base::kv_hashes::KvHash;
 use crate::base::secret::Secret;
-use crate::base::{RaftIndex, Revision, Term};
+use crate::base::{MemberId, RaftIndex, Revision, Term};
 use crate::orderer::Message;
 use crate::wire::call::Reply;
 
@@ -15,9 +16,16 @@ pub enum PeerMessage {
     /// A message of raft.
     Raft(Message),
     /// Evaluate this call of mine.
-    Call(u32, Submission),
-    /// The answer to that. It holds once the entry of this index is applied.
-    Answer(u32, Reply, RaftIndex),
+    Call(ForwardedCall),
+    /// The leader's answer to a forwarded call.
+    Answer {
+        /// The call's number.
+        call: u32,
+        /// The answer for the client.
+        reply: Reply,
+        /// The receiver passes the answer on after it has applied this entry.
+        applied: RaftIndex,
+    },
     /// This member does not lead, and has not evaluated the call.
     Unevaluated(u32),
     /// This member has no log, and others have one. May it take part?
@@ -70,8 +78,8 @@ pub struct FollowerReport {
     pub is_starved: bool,
     /// The voters that it is connected to, with itself and without the leader.
     pub reached: u32,
-    /// The member from which its copy fails again and again; 0: none.
-    pub failed_source: u64,
+    /// The member from which its copy fails again and again.
+    pub failed_source: Option<MemberId>,
 }
 
 /// What a running member says of itself in a handshake.
@@ -96,7 +104,7 @@ impl PeerMessage {
     pub(super) fn is_for_one_life(&self) -> bool {
         matches!(
             self,
-            Self::Answer(..)
+            Self::Answer { .. }
                 | Self::Unevaluated(_)
                 | Self::Admitted(..)
                 | Self::Leader(_)
@@ -109,7 +117,7 @@ impl PeerMessage {
 #[derive(Clone, Debug, Default)]
 pub struct Greeting {
     /// Its ID.
-    pub member: u64,
+    pub member: MemberId,
     /// Random, another one for each of its starts.
     pub life: u64,
     /// Its name.

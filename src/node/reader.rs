@@ -115,7 +115,7 @@ impl Reader {
         let router = ctx.topology.router();
         let shards = router.shards_of(&eval::request_range(&request));
         if !request.range_end.is_empty() {
-            self.gone.insert(origin.call, Arc::default());
+            self.gone.extend(origin.call_on(ctx.core).map(|call| (call, Arc::default())));
         }
         let known = self.remaining.of(at, &request);
         let gather = RangeGather::new(request, AsOf::At(at), usize::from(router.shards()));
@@ -141,7 +141,7 @@ impl Reader {
         let (at, position) = ctx.shared.committed();
         let compact = ctx.shared.compact_revision();
         let held = oldest_read(&txn, compact).unwrap_or(at).min(at);
-        self.gone.insert(origin.call, Arc::default());
+        self.gone.extend(origin.call_on(ctx.core).map(|call| (call, Arc::default())));
         let kind = ReadKind::Txn(txn, ReadSet::new());
         let begun = ctx.now;
         let reading = OpenRead { origin, kind, at, position, compact, held, awaited: 0, begun };
@@ -326,8 +326,8 @@ impl Reader {
         let id = ReadId { core: ctx.core, number };
         for (shard, what) in asks {
             reading.awaited += 1;
-            let is_own = reading.origin.core == ctx.core;
-            let is_gone = self.gone.get(&reading.origin.call).filter(|_| is_own).cloned();
+            let call = reading.origin.call_on(ctx.core);
+            let is_gone = call.and_then(|call| self.gone.get(&call)).cloned();
             let ask = ReadAsk { id, position: reading.position, at: reading.at, what, is_gone };
             ctx.send_shard(shard, ToShard::Read(ask), out);
         }
@@ -415,8 +415,8 @@ impl Reader {
     }
 
     fn let_go(&mut self, ctx: &mut StepContext, reading: &OpenRead, out: &mut Outbox) {
-        if reading.origin.core == ctx.core {
-            self.gone.remove(&reading.origin.call);
+        if let Some(call) = reading.origin.call_on(ctx.core) {
+            self.gone.remove(&call);
         }
         self.release(ctx, reading.held, out);
     }

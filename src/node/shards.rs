@@ -1,5 +1,7 @@
 //! Which shards a request concerns.
 
+use super::mail::{Origin, Submission};
+use crate::base::ShardId;
 use crate::base::batch::ShardSet;
 use crate::base::range::KeyRange;
 use crate::router::Router;
@@ -15,6 +17,16 @@ pub(super) fn shards_of_ask(ask: &ReadKey, router: Router) -> ShardSet {
         ReadKey::Range(ask) => router.shards_of(&ask.range),
         ReadKey::LeaseKeys(_) | ReadKey::LeaseRecords(_) => router.all(),
     }
+}
+
+/// Routes a put, a delete or a transaction to its shard, or to the coordinator if it names several.
+pub(super) fn route_write(origin: Origin, request: Request, router: Router) -> Submission {
+    let named = shards_named(&request, router);
+    if named.len() > 1 {
+        return Submission::Coordinate(origin, request);
+    }
+    // Any shard can evaluate a transaction that names no key.
+    Submission::Write(origin, named.iter().next().unwrap_or(ShardId(0)), request)
 }
 
 /// The shards that a write may touch, in whichever branch.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::config::NodeConfig;
 use super::copy::CopyOp;
-use super::mail::{Mail, Origin, SharedToken, ToCore, ToOrderer, ToShard};
+use super::mail::{Mail, Origin, SharedToken, Submission, ToCore, ToOrderer, ToShard};
 use super::marks::Mark;
 use super::member_metrics::Applied;
 use super::node_metrics::NodeMetrics;
@@ -18,12 +18,12 @@ use super::topology::Topology;
 use super::work::{PasswordWork, SaveOp};
 use crate::base::members::Members;
 use crate::base::shared::Shared;
-use crate::base::{CoreId, RaftIndex, ShardId, Tick};
+use crate::base::{CopyId, CoreId, MemberId, RaftIndex, ShardId, Term, Tick};
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::pages::{self, HeldPages};
 use crate::shard::wal::{LogOp, LogSpan};
 use crate::wire::auth::Caller;
-use crate::wire::call::{CallId, Reply, Request, WatchMessage};
+use crate::wire::call::{CallId, Reply, ReplyTo, Request, WatchMessage};
 
 /// What reaches a core.
 #[derive(Debug)]
@@ -37,24 +37,24 @@ pub enum Input {
     /// Mail from a core.
     Mail(CoreId, Mail),
     /// What another member says; only the first core takes any.
-    Peer(u64, PeerMessage),
+    Peer(MemberId, PeerMessage),
     /// A member says who it is; only the first core hears of it, and of the next two.
     Greeted(Greeting),
     /// A connection to a member is made.
-    Connected(u64),
+    Connected(MemberId),
     /// The connection to a member broke. What was sent on it may be lost.
-    Disconnected(u64),
+    Disconnected(MemberId),
     /// A part of a large message has come from a member.
-    Receiving(u64),
+    Receiving(MemberId),
     /// Another member wants to copy the store.
     Lend {
         /// That member.
-        member: u64,
+        member: MemberId,
         /// The number of the copy.
-        copy: u64,
+        copy: CopyId,
     },
     /// That copy has ended, or was given up.
-    TakeBack(u64),
+    TakeBack(CopyId),
     /// An operation of the log has ended.
     Disk(u64, Result<(), DiskFault>),
     /// A read of the log's files has ended: the bytes of each span.
@@ -77,7 +77,7 @@ pub struct LogRead {
 /// Entries that a member lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct WantedEntries {
-    pub(super) member: u64,
+    pub(super) member: MemberId,
     pub(super) after: RaftIndex,
     pub(super) upto: RaftIndex,
 }
@@ -94,7 +94,7 @@ pub struct Outbox {
     /// Mail to other cores, in order.
     pub mail: Vec<(CoreId, Mail)>,
     /// Messages to other members; only the orderer's core has any.
-    pub peers: Vec<(u64, PeerMessage)>,
+    pub peers: Vec<(MemberId, PeerMessage)>,
     /// Operations of the log; only the orderer's core has any.
     pub disk: Vec<LogOp>,
     /// Reads of the log's files; only the orderer's core has any.
@@ -106,7 +106,7 @@ pub struct Outbox {
     /// Batches that became visible in this step; only the orderer's core has any.
     pub applied: Vec<Applied>,
     /// What members may copy, by the number of the copy. `None`: not now.
-    pub lent: Vec<(u64, Option<Vec<HeldPages>>)>,
+    pub lent: Vec<(CopyId, Option<Vec<HeldPages>>)>,
     /// The members of the group, if that has changed: whom to connect to.
     pub members: Option<Arc<Members>>,
     /// Changes to the data directory. The runtime makes them durable in order, and reports each.
@@ -116,7 +116,7 @@ pub struct Outbox {
     /// The member cannot stay as it is.
     pub stop: Option<Stop>,
     /// Members that get all simple tokens which this member knows.
-    pub token_receivers: Vec<u64>,
+    pub token_receivers: Vec<MemberId>,
     /// Tokens of logins at other members. They have to count before any message leaves.
     pub tokens: Vec<SharedToken>,
     /// Events for the log.
@@ -154,34 +154,10 @@ pub(crate) struct StepContext {
 impl StepContext {
     /// Sends mail, to this core too.
     pub(crate) fn send(&mut self, to: CoreId, mail: Mail, out: &mut Outbox) {
-        if to == Topology::MEMBERS {
-            return self.send_member(mail, out);
-        }
-        if to == Topology::ITSELF {
-            // A call of its own that found no leader is dropped.
-            if let Mail::Core(ToCore::Answers(replies)) = mail {
-                self.send_orderer(ToOrderer::AnswerItself(replies), out);
-            }
-            return;
-        }
         if to == self.core {
             self.own.push_back(mail);
         } else {
             out.mail.push((to, mail));
-        }
-    }
-
-    /// Sends mail that is meant for the core of a client, where that is another member's.
-    fn send_member(&mut self, mail: Mail, out: &mut Outbox) {
-        match mail {
-            Mail::Core(ToCore::Answers(replies)) => {
-                self.send_orderer(ToOrderer::AnswerMembers(replies), out);
-            }
-            Mail::Core(ToCore::Returned(_, submission)) => {
-                let call = submission.origin().call;
-                self.send_orderer(ToOrderer::ReturnToMember(call), out);
-            }
-            other => unreachable!("{other:?} is for a core of this member"),
         }
     }
 
@@ -235,10 +211,38 @@ impl StepContext {
 
     /// Answers a call, wherever it was taken.
     pub(crate) fn answer(&mut self, origin: Origin, reply: Reply, out: &mut Outbox) {
-        if origin.core == self.core {
-            out.replies.push((origin.call, reply));
-        } else {
-            self.send_core(origin.core, ToCore::Answers(vec![(origin.call, reply)]), out);
+        self.reply(origin.reply_to, reply, out);
+    }
+
+    /// Sends an answer to a client, to another member, or to this member's replica.
+    pub(crate) fn reply(&mut self, to: ReplyTo, reply: Reply, out: &mut Outbox) {
+        match to {
+            ReplyTo::Client { core, call } if core == self.core => out.replies.push((call, reply)),
+            ReplyTo::Client { core, call } => {
+                self.send_core(core, ToCore::Answers(vec![(call, reply)]), out);
+            }
+            ReplyTo::Peer(call) => self.send_orderer(ToOrderer::AnswerPeer(call, reply), out),
+            ReplyTo::Internal(call) => {
+                self.send_orderer(ToOrderer::AnswerInternal(call, reply), out);
+            }
+        }
+    }
+
+    /// Returns a call that was not evaluated, so that its sender can try the next leader. `ended`
+    /// is the term of this member that has ended, if one has.
+    pub(crate) fn send_back(
+        &mut self,
+        ended: Option<Term>,
+        submission: Submission,
+        out: &mut Outbox,
+    ) {
+        match submission.origin().reply_to {
+            ReplyTo::Client { core, .. } => {
+                self.send_core(core, ToCore::Returned(ended, submission), out);
+            }
+            ReplyTo::Peer(call) => self.send_orderer(ToOrderer::ReturnToPeer(call), out),
+            // The next comparison of hashes makes the call again.
+            ReplyTo::Internal(_) => {}
         }
     }
 }

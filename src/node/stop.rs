@@ -1,7 +1,7 @@
 //! Why a member ends its present run.
 
 use super::marks::{Damage, StoreCopy};
-use crate::base::Revision;
+use crate::base::{MemberId, Revision};
 
 /// One reason. The runtime carries it out.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub enum Stop {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejoin {
     /// A member of that cluster.
-    pub member: u64,
+    pub member: MemberId,
     /// Where that member is reached.
     pub peer_urls: Vec<String>,
     /// Names the snapshot that the cluster was restored from; 0: none.

@@ -15,10 +15,6 @@ pub struct Topology {
 impl Topology {
     /// Core of the orderer, the coordinator and the lease table.
     pub const ORDERER: CoreId = CoreId(0);
-    /// Stands for other members, whose calls this one evaluates.
-    pub const MEMBERS: CoreId = CoreId(u16::MAX);
-    /// Stands for this member, where it makes a call of its own.
-    pub const ITSELF: CoreId = CoreId(u16::MAX - 1);
 
     /// Places `router`'s shards on `cores` cores. Up to 15 cores the orderer's core owns shards
     /// too; from 16 on it owns none.
@@ -28,12 +24,6 @@ impl Topology {
         let first = u16::from(cores >= 16);
         let homes = (0..router.shards()).map(|shard| CoreId(first + shard % (cores - first)));
         Topology { cores, router, homes: homes.collect() }
-    }
-
-    /// The shards that a data dir made on this machine gets by default.
-    #[must_use]
-    pub fn default_shards(cores: u16) -> u16 {
-        (cores / 4).clamp(1, crate::base::limits::SHARDS_MAX)
     }
 
     /// How many cores there are.
@@ -83,7 +73,7 @@ mod tests {
     #[test]
     fn shards_are_few_and_leave_a_large_machines_orderer_alone() {
         for (cores, shards) in [(1, 1), (2, 1), (4, 1), (8, 2), (16, 4), (64, 16), (256, 16)] {
-            assert_eq!(Topology::default_shards(cores), shards, "{cores} cores");
+            assert_eq!(crate::config::shards_by_rule(cores), shards, "{cores} cores");
             let topology = Topology::new(cores, Router::new(1, shards));
             let homes: Vec<CoreId> =
                 topology.router().all().iter().map(|s| topology.home(s)).collect();

@@ -96,6 +96,9 @@ pub(super) struct EvalView<'a> {
     ranged: Cell<bool>,
     /// How often a single key was read.
     keys_read: Cell<usize>,
+    /// `newest_head` may leave out a value, and whether it has.
+    may_omit_values: bool,
+    has_omitted_value: Cell<bool>,
 }
 
 impl<'a> EvalView<'a> {
@@ -115,7 +118,19 @@ impl<'a> EvalView<'a> {
             stop: RefCell::new(None),
             ranged: Cell::new(false),
             keys_read: Cell::new(0),
+            may_omit_values: false,
+            has_omitted_value: Cell::new(false),
         }
+    }
+
+    /// Lets a write replace a large value without reading it from disk.
+    pub(super) fn omitting_values(self, may_omit_values: bool) -> EvalView<'a> {
+        EvalView { may_omit_values, ..self }
+    }
+
+    /// Whether a version that this view has returned lacks its value.
+    pub(super) fn has_omitted_value(&self) -> bool {
+        self.has_omitted_value.get()
     }
 
     pub(super) fn rests(&self) -> DependsOn {
@@ -249,6 +264,22 @@ impl View for EvalView<'_> {
         let found = self.noted(self.overlaid().newest(key))?;
         keys.insert(key.clone(), found.clone());
         Ok(found)
+    }
+
+    fn newest_head(&self, key: &Bytes) -> Result<Option<Arc<Record>>, Missing> {
+        // The read cache holds only whole versions.
+        let uses_cache = self.read_cache.borrow().keys.is_some();
+        if !self.may_omit_values || uses_cache || self.overlay.records.contains_key(key) {
+            return self.newest(key);
+        }
+        self.keys_read.set(self.keys_read.get() + 1);
+        self.noted(match self.store.newest(key) {
+            Err(ReadStop::Wanted(_)) => {
+                self.has_omitted_value.set(true);
+                self.store.newest_head(key)
+            }
+            whole => whole,
+        })
     }
 
     fn range(&self, ask: &ShardAsk) -> Result<ShardRun, Missing> {

@@ -24,7 +24,7 @@ use super::message::{Message, MessageKind};
 use super::tail::{Tail, TailEntry};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::log::{Entry, HardState};
-use crate::base::{RaftIndex, Term};
+use crate::base::{MemberId, RaftIndex, Term};
 
 /// Entries of one append. Payloads are large, so each travels alone.
 const APPEND_BYTES_MAX: u64 = 0;
@@ -41,17 +41,17 @@ const IN_SYNC_ENTRIES_MAX: u64 = 500;
 struct RaftLog {
     tail: Tail,
     hard_state: RaftHardState,
-    voters: BTreeSet<u64>,
-    learners: BTreeSet<u64>,
+    voters: BTreeSet<MemberId>,
+    learners: BTreeSet<MemberId>,
     /// Members that raft wants to send a snapshot, because the tail does not reach back to them.
-    out_of_reach: RefCell<BTreeSet<u64>>,
+    out_of_reach: RefCell<BTreeSet<MemberId>>,
 }
 
 impl Storage for RaftLog {
     fn initial_state(&self) -> raft::Result<RaftState> {
         let conf_state = ConfState {
-            voters: self.voters.iter().copied().collect(),
-            learners: self.learners.iter().copied().collect(),
+            voters: self.voters.iter().map(|id| id.0).collect(),
+            learners: self.learners.iter().map(|id| id.0).collect(),
             ..ConfState::default()
         };
         Ok(RaftState { hard_state: self.hard_state.clone(), conf_state })
@@ -105,7 +105,7 @@ impl Storage for RaftLog {
     }
 
     fn snapshot(&self, _request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        self.out_of_reach.borrow_mut().insert(to);
+        self.out_of_reach.borrow_mut().insert(MemberId(to));
         Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable))
     }
 }
@@ -134,7 +134,7 @@ pub(super) struct Fetched {
     pub(super) replaced: Vec<TailEntry>,
     pub(super) messages: Vec<Message>,
     pub(super) confirmed: Vec<(u64, RaftIndex)>,
-    pub(super) out_of_reach: Vec<u64>,
+    pub(super) out_of_reach: Vec<MemberId>,
 }
 
 /// The raft node.
@@ -179,7 +179,7 @@ impl Driver {
             out_of_reach: RefCell::default(),
         };
         let raft_config = raft::Config {
-            id: config.member,
+            id: config.member.0,
             election_tick: config.election_ticks,
             min_election_tick: NEVER,
             max_election_tick: NEVER + 1,
@@ -258,7 +258,7 @@ impl Driver {
         // Two members that ask at the same moment would split the vote. The lower ID gives way.
         let raft = &mut self.raft.raft;
         if (message.kind, raft.state) == (MessageKind::PreVote, StateRole::PreCandidate)
-            && message.from > raft.id
+            && message.from.0 > raft.id
             && raft.msgs.get(sent).is_some_and(|answer| !answer.reject)
         {
             raft.become_follower(raft.term, 0);
@@ -280,14 +280,14 @@ impl Driver {
 
     /// Says to the leader that this member holds the log up to a committed entry.
     pub(super) fn acknowledgement(&self, index: RaftIndex) -> Message {
-        let (to, term) = (self.leader(), self.term().0);
+        let (to, term) = (MemberId::to_field(self.leader()), self.term().0);
         let raft = RaftMessage { to, term, index: index.0, commit: index.0, ..Default::default() };
         self.plain(MessageKind::AppendResponse, &raft, Bytes::new(), Vec::new())
     }
 
     /// The leader sends a member no more entries until it answers.
-    pub(super) fn unreachable(&mut self, member: u64) {
-        self.raft.report_unreachable(member);
+    pub(super) fn unreachable(&mut self, member: MemberId) {
+        self.raft.report_unreachable(member.0);
     }
 
     /// Asks what the leader has committed while it leads. The context is never used again, by any
@@ -312,59 +312,65 @@ impl Driver {
     }
 
     /// Hands the lead to the one of these members that has most of the log.
-    pub(super) fn hand_over(&mut self, candidates: &[u64]) {
+    pub(super) fn hand_over(&mut self, candidates: &[MemberId]) {
         if let Some(target) = self.successor(candidates) {
-            self.raft.transfer_leader(target);
+            self.raft.transfer_leader(target.0);
         }
     }
 
     /// Tells that member to take over, without waiting until it has the whole log.
-    pub(super) fn timeout_now(&self, candidates: &[u64]) -> Option<Message> {
+    pub(super) fn timeout_now(&self, candidates: &[MemberId]) -> Option<Message> {
         let raft = RaftMessage {
-            to: self.successor(candidates)?,
+            to: self.successor(candidates)?.0,
             term: self.term().0,
             ..Default::default()
         };
         Some(self.plain(MessageKind::TimeoutNow, &raft, Bytes::new(), Vec::new()))
     }
 
-    fn successor(&self, candidates: &[u64]) -> Option<u64> {
-        let able = self.raft.raft.prs().iter().filter(|(id, _)| candidates.contains(id));
+    fn successor(&self, candidates: &[MemberId]) -> Option<MemberId> {
+        let able =
+            self.raft.raft.prs().iter().filter(|(id, _)| candidates.contains(&MemberId(**id)));
         let best = able.max_by_key(|(id, one)| (one.matched, one.recent_active, **id));
-        best.map(|(id, _)| *id).filter(|_| self.leading().is_some())
+        best.map(|(id, _)| MemberId(*id)).filter(|_| self.leading().is_some())
     }
 
-    pub(super) fn matched(&self, member: u64) -> Option<RaftIndex> {
-        self.raft.raft.prs().get(member).map(|progress| RaftIndex(progress.matched))
+    pub(super) fn matched(&self, member: MemberId) -> Option<RaftIndex> {
+        self.raft.raft.prs().get(member.0).map(|progress| RaftIndex(progress.matched))
     }
 
     /// An append with entries that the tail no longer has.
-    pub(super) fn append(&self, to: u64, after: (RaftIndex, Term), entries: Vec<Entry>) -> Message {
+    pub(super) fn append(
+        &self,
+        to: MemberId,
+        after: (RaftIndex, Term),
+        entries: Vec<Entry>,
+    ) -> Message {
         let (RaftIndex(index), Term(log_term)) = after;
         let (term, commit) = (self.term().0, self.committed_index().0);
-        let raft = RaftMessage { to, term, index, log_term, commit, ..Default::default() };
+        let raft = RaftMessage { to: to.0, term, index, log_term, commit, ..Default::default() };
         self.plain(MessageKind::Append, &raft, Bytes::new(), entries)
     }
 
     /// Forgets what a member has acknowledged.
-    pub(super) fn forget(&mut self, member: u64) {
+    pub(super) fn forget(&mut self, member: MemberId) {
         self.sync_floor = self.last_index().0 + 1;
-        if let Some(progress) = self.raft.raft.mut_prs().get_mut(member) {
+        if let Some(progress) = self.raft.raft.mut_prs().get_mut(member.0) {
             (progress.matched, progress.pending_snapshot) = (0, 0);
             progress.become_probe();
         }
     }
 
     /// Raft sends a member no entries, and still counts its acknowledgements.
-    pub(super) fn pause_appends(&mut self, member: u64) {
-        if let Some(progress) = self.raft.raft.mut_prs().get_mut(member) {
+    pub(super) fn pause_appends(&mut self, member: MemberId) {
+        if let Some(progress) = self.raft.raft.mut_prs().get_mut(member.0) {
             progress.become_snapshot(NEVER as u64);
         }
     }
 
     /// Ends that pause. Entries up to `sent` are on their way; `None`: raft has to probe.
-    pub(super) fn resume_appends(&mut self, member: u64, sent: Option<RaftIndex>) {
-        let progress = self.raft.raft.mut_prs().get_mut(member);
+    pub(super) fn resume_appends(&mut self, member: MemberId, sent: Option<RaftIndex>) {
+        let progress = self.raft.raft.mut_prs().get_mut(member.0);
         let Some(progress) = progress.filter(|one| one.state == ProgressState::Snapshot) else {
             return;
         };
@@ -374,21 +380,21 @@ impl Driver {
             progress.become_replicate();
             progress.optimistic_update(sent.0.max(progress.matched));
         }
-        self.raft.raft.send_append(member);
+        self.raft.raft.send_append(member.0);
     }
 
     /// Sets voters and learners, as of the newest committed change.
-    pub(super) fn set_members(&mut self, voters: BTreeSet<u64>, learners: BTreeSet<u64>) {
+    pub(super) fn set_members(&mut self, voters: BTreeSet<MemberId>, learners: BTreeSet<MemberId>) {
         let log = self.raft.store();
-        let known: BTreeSet<u64> = log.voters.union(&log.learners).copied().collect();
+        let known: BTreeSet<MemberId> = log.voters.union(&log.learners).copied().collect();
         let gone = known.iter().filter(|id| !voters.contains(id) && !learners.contains(id));
         let new_learners = learners.difference(&log.learners);
         let new_voters = voters.difference(&log.voters);
         // The crate refuses a group without a voter, so new voters come first.
         let changes: Vec<(ConfChangeType, u64)> = new_voters
-            .map(|id| (ConfChangeType::AddNode, *id))
-            .chain(new_learners.map(|id| (ConfChangeType::AddLearnerNode, *id)))
-            .chain(gone.map(|id| (ConfChangeType::RemoveNode, *id)))
+            .map(|id| (ConfChangeType::AddNode, id.0))
+            .chain(new_learners.map(|id| (ConfChangeType::AddLearnerNode, id.0)))
+            .chain(gone.map(|id| (ConfChangeType::RemoveNode, id.0)))
             .collect();
         for (kind, node_id) in changes {
             let mut change = ConfChange { node_id, ..ConfChange::default() };
@@ -405,22 +411,22 @@ impl Driver {
     }
 
     /// Whether this member leads and another one has nearly all of its log.
-    pub(super) fn is_in_sync(&self, member: u64) -> bool {
+    pub(super) fn is_in_sync(&self, member: MemberId) -> bool {
         let raft = &self.raft.raft;
         let least =
             raft.raft_log.committed.saturating_sub(IN_SYNC_ENTRIES_MAX).max(self.sync_floor);
         raft.state == StateRole::Leader
-            && raft.prs().get(member).is_some_and(|one| one.matched >= least)
+            && raft.prs().get(member.0).is_some_and(|one| one.matched >= least)
     }
 
     /// Follows a leader, with its vote given to it.
-    pub(super) fn join(&mut self, term: Term, leader: u64) {
+    pub(super) fn join(&mut self, term: Term, leader: MemberId) {
         let raft = &mut self.raft.raft;
         if raft.term < term.0 {
-            raft.become_follower(term.0, leader);
+            raft.become_follower(term.0, leader.0);
         }
         if raft.term == term.0 && raft.vote == 0 {
-            raft.vote = leader;
+            raft.vote = leader.0;
         }
         self.set_election();
     }
@@ -449,8 +455,8 @@ impl Driver {
         Term(self.raft.raft.term)
     }
 
-    pub(super) fn leader(&self) -> u64 {
-        self.raft.raft.leader_id
+    pub(super) fn leader(&self) -> Option<MemberId> {
+        MemberId::from_field(self.raft.raft.leader_id)
     }
 
     pub(super) fn leading(&self) -> Option<Term> {
@@ -473,7 +479,7 @@ impl Driver {
     /// Whether this member is the only voter.
     pub(super) fn is_lone(&self) -> bool {
         let voters = &self.raft.store().voters;
-        voters.len() == 1 && voters.contains(&self.raft.raft.id)
+        voters.len() == 1 && voters.contains(&MemberId(self.raft.raft.id))
     }
 
     /// The log is on disk up to `index`, and this hard state is. Tells raft which of its Readys are
@@ -608,8 +614,8 @@ impl Driver {
     ) -> Message {
         Message {
             kind,
-            from: self.raft.raft.id,
-            to: message.to,
+            from: MemberId(self.raft.raft.id),
+            to: MemberId(message.to),
             term: Term(message.term),
             log_term: Term(message.log_term),
             index: RaftIndex(message.index),
@@ -663,8 +669,8 @@ fn to_raft(message: &Message) -> RaftMessage {
         raft
     };
     let mut raft = RaftMessage {
-        from: message.from,
-        to: message.to,
+        from: message.from.0,
+        to: message.to.0,
         term: message.term.0,
         log_term: message.log_term.0,
         index: message.index.0,

@@ -51,7 +51,8 @@ impl Driver {
             let known = self.tail().term(entry.index);
             entry.index <= committed && known.is_some_and(|term| term != entry.term)
         };
-        let is_rival = message.term == self.term() && ![0, message.from].contains(&self.leader());
+        let is_rival = message.term == self.term()
+            && self.leader().is_some_and(|leader| leader != message.from);
         match message.kind {
             MessageKind::Heartbeat | MessageKind::Append if is_rival => {
                 Some(Contradiction::Diverged("two members lead one term"))

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::base::log::Entry;
-use crate::base::{RaftIndex, Term};
+use crate::base::{MemberId, RaftIndex, Term};
 
 /// The kinds of messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,9 +38,9 @@ pub struct Message {
     /// What it is.
     pub kind: MessageKind,
     /// The member that sends it.
-    pub from: u64,
+    pub from: MemberId,
     /// The member that it is for.
-    pub to: u64,
+    pub to: MemberId,
     /// The sender's term.
     pub term: Term,
     /// Term of the entry at `index`.

@@ -34,8 +34,8 @@ use crate::base::log::{Entry, HardState, Unwritten};
 use crate::base::members::Members;
 use crate::base::record::Malformed;
 use crate::base::reject::Reject;
-use crate::base::{CoreId, RaftIndex, Revision, ShardId, Term};
-use crate::wire::call::{CallId, Reply};
+use crate::base::{MemberId, RaftIndex, Revision, ShardId, Term};
+use crate::wire::call::{Reply, ReplyTo};
 
 pub use descriptor::Descriptor;
 pub use message::{Message, MessageKind};
@@ -56,11 +56,9 @@ const UNPUBLISHED_MAX: usize = 1_024;
 /// An answer that leaves when everything before it is visible.
 #[derive(Debug)]
 pub struct Prepared {
-    /// Core that took the call.
-    pub core: CoreId,
-    /// The call.
-    pub call: CallId,
-    /// What it is told.
+    /// Who gets it.
+    pub reply_to: ReplyTo,
+    /// The answer.
     pub reply: Reply,
     /// It waits further, until every shard has pruned its history up to here.
     pub pruned: Option<Revision>,
@@ -95,7 +93,7 @@ pub struct OrdererOutput {
     /// This member has acknowledged entries that its log no longer holds.
     pub has_forgotten: bool,
     /// Members that lack entries which the tail no longer has.
-    pub out_of_reach: Vec<u64>,
+    pub out_of_reach: Vec<MemberId>,
 }
 
 impl OrdererOutput {
@@ -129,11 +127,11 @@ impl Default for EntrySizes {
 #[derive(Clone, Debug)]
 pub struct GroupConfig {
     /// This member's ID; not 0.
-    pub member: u64,
+    pub member: MemberId,
     /// All voters, this member among them.
-    pub voters: Vec<u64>,
+    pub voters: Vec<MemberId>,
     /// Members that follow without a vote.
-    pub learners: Vec<u64>,
+    pub learners: Vec<MemberId>,
     /// Ticks without a leader until an election.
     pub election_ticks: usize,
     /// Ticks between heartbeats.
@@ -245,7 +243,7 @@ impl Orderer {
 
     /// Whether this member leads and another one has nearly all of its log.
     #[must_use]
-    pub fn is_in_sync(&self, member: u64) -> bool {
+    pub fn is_in_sync(&self, member: MemberId) -> bool {
         self.driver.is_in_sync(member)
     }
 
@@ -272,7 +270,7 @@ impl Orderer {
     /// `is_leader_gone`: no connection to the leader is left, so the timeout need not pass.
     pub fn campaign_if_due(&mut self, is_leader_gone: bool, out: &mut OrdererOutput) {
         // Until it has applied what is committed, this member does not know who votes.
-        let has_applied = out.committed.is_empty() && self.committed == self.indexes().1;
+        let has_applied = out.committed.is_empty() && self.committed == self.commit_index();
         if has_applied && self.driver.campaign_if_due(is_leader_gone) {
             self.fetch(None, out);
         }
@@ -292,7 +290,7 @@ impl Orderer {
 
     /// The last entry that a member has acknowledged to this leader. `None`: it is no member.
     #[must_use]
-    pub fn matched(&self, member: u64) -> Option<RaftIndex> {
+    pub fn matched(&self, member: MemberId) -> Option<RaftIndex> {
         self.driver.matched(member)
     }
 
@@ -304,20 +302,20 @@ impl Orderer {
 
     /// An append of this leader that raft has not made: committed entries after this one.
     #[must_use]
-    pub fn append(&self, to: u64, after: (RaftIndex, Term), entries: Vec<Entry>) -> Message {
+    pub fn append(&self, to: MemberId, after: (RaftIndex, Term), entries: Vec<Entry>) -> Message {
         self.driver.append(to, after, entries)
     }
 
     /// Raft sends a member no entries while it gets such appends. Raft would send all that it has
     /// at once, which is more than a link queues.
-    pub fn pause_appends(&mut self, member: u64) {
+    pub fn pause_appends(&mut self, member: MemberId) {
         self.driver.pause_appends(member);
     }
 
     /// Ends that pause. Entries up to `sent` are on their way; `None`: that is not known.
     pub fn resume_appends(
         &mut self,
-        member: u64,
+        member: MemberId,
         sent: Option<RaftIndex>,
         out: &mut OrdererOutput,
     ) {
@@ -327,13 +325,13 @@ impl Orderer {
 
     /// Tells the one of these members that has most of the log to ask for votes, and gives up the
     /// lead. Entries that the member lacks may be lost.
-    pub fn abdicate(&mut self, candidates: &[u64], out: &mut OrdererOutput) {
+    pub fn abdicate(&mut self, candidates: &[MemberId], out: &mut OrdererOutput) {
         out.messages.extend(self.driver.timeout_now(candidates));
         self.step_down(out);
     }
 
     /// What was sent to a member may be lost.
-    pub fn unreachable(&mut self, member: u64) {
+    pub fn unreachable(&mut self, member: MemberId) {
         self.driver.unreachable(member);
     }
 
@@ -355,7 +353,7 @@ impl Orderer {
     }
 
     /// Lets the one of these members take over that has most of the log.
-    pub fn hand_over(&mut self, candidates: &[u64], out: &mut OrdererOutput) {
+    pub fn hand_over(&mut self, candidates: &[MemberId], out: &mut OrdererOutput) {
         self.driver.hand_over(candidates);
         self.fetch(None, out);
     }
@@ -375,12 +373,12 @@ impl Orderer {
     }
 
     /// Forgets what another member has acknowledged: it may have lost it.
-    pub fn forget(&mut self, member: u64) {
+    pub fn forget(&mut self, member: MemberId) {
         self.driver.forget(member);
     }
 
     /// Takes part from a leader's term on, as if this member had voted for it.
-    pub fn join(&mut self, term: Term, leader: u64, out: &mut OrdererOutput) {
+    pub fn join(&mut self, term: Term, leader: MemberId, out: &mut OrdererOutput) {
         self.driver.join(term, leader);
         self.fetch(None, out);
     }
@@ -406,9 +404,9 @@ impl Orderer {
         self.driver.term()
     }
 
-    /// The leader's ID, 0 if none is known.
+    /// The leader, if one is known.
     #[must_use]
-    pub fn leader(&self) -> u64 {
+    pub fn leader(&self) -> Option<MemberId> {
         self.driver.leader()
     }
 
@@ -424,10 +422,16 @@ impl Orderer {
         self.driver.is_lone()
     }
 
-    /// The newest index in the log, and the newest that is committed.
+    /// The newest index in the log.
     #[must_use]
-    pub fn indexes(&self) -> (RaftIndex, RaftIndex) {
-        (self.driver.last_index(), self.driver.committed_index())
+    pub fn last_index(&self) -> RaftIndex {
+        self.driver.last_index()
+    }
+
+    /// The newest index that raft knows to be committed.
+    #[must_use]
+    pub fn commit_index(&self) -> RaftIndex {
+        self.driver.committed_index()
     }
 
     /// What has to be durable beside the entries.

@@ -4,13 +4,15 @@
 mod group;
 
 use super::*;
+use crate::base::CoreId;
 use crate::base::record::Record;
 use crate::base::{LeaseId, Sub};
+use crate::wire::call::CallId;
 
 fn config() -> GroupConfig {
     GroupConfig {
-        member: 7,
-        voters: vec![7],
+        member: MemberId(7),
+        voters: vec![MemberId(7)],
         learners: Vec::new(),
         election_ticks: 10,
         heartbeat_ticks: 1,
@@ -88,7 +90,11 @@ fn put(revision: i64, key: &[u8]) -> Proposal {
 
 fn answer(call: u32) -> Prepared {
     let call = CallId { connection: 0, call };
-    Prepared { core: CoreId(0), call, reply: Err(Reject::KeyNotFound), pruned: None }
+    Prepared {
+        reply_to: ReplyTo::Client { core: CoreId(0), call },
+        reply: Err(Reject::KeyNotFound),
+        pruned: None,
+    }
 }
 
 fn barrier(call: u32) -> Proposal {
@@ -96,7 +102,11 @@ fn barrier(call: u32) -> Proposal {
 }
 
 fn calls(answers: &[Prepared]) -> Vec<u32> {
-    answers.iter().map(|prepared| prepared.call.call).collect()
+    let number = |prepared: &Prepared| match prepared.reply_to {
+        ReplyTo::Client { call, .. } => call.call,
+        other => panic!("{other:?} is no client"),
+    };
+    answers.iter().map(number).collect()
 }
 
 #[test]

@@ -11,7 +11,8 @@ use crate::base::access::Permission;
 use crate::base::effect::AlarmKind;
 use crate::base::record::{Malformed, Record};
 use crate::base::reject::Reject;
-use crate::base::{LeaseId, RaftIndex, Revision};
+use crate::base::{LeaseId, MemberId, RaftIndex, Revision};
+use crate::node::PeerMessage;
 use crate::wire::auth::AuthAnswer;
 use crate::wire::call::{
     Answer, DeleteRangeAnswer, EncodedKeys, OpAnswer, PutAnswer, RangeAnswer, Reply, TxnAnswer,
@@ -35,13 +36,13 @@ pub(super) fn encode(number: u32, reply: Reply, index: RaftIndex, bytes_max: usi
     pb::Answer { answer: Some(given), ..answer }
 }
 
-pub(super) fn decode(answer: pb::Answer) -> Result<(u32, Reply, RaftIndex), Malformed> {
+pub(super) fn decode(answer: pb::Answer) -> Result<PeerMessage, Malformed> {
     let pb::Answer { number, index, revision, answer } = answer;
     let reply = match needed(answer)? {
         Given::Refusal(refusal) => Err(needed(refusal_of(refusal))?),
         given => Ok(answer_of(Revision(revision), given)?),
     };
-    Ok((number, reply, RaftIndex(index)))
+    Ok(PeerMessage::Answer { call: number, reply, applied: RaftIndex(index) })
 }
 
 fn given_by(answer: Answer) -> (Revision, Given) {
@@ -70,7 +71,7 @@ fn given_by(answer: Answer) -> (Revision, Given) {
         }
         Answer::Alarm { revision, alarms } => {
             let kinds = alarms.iter().map(|(_, kind)| u32::from(kind.tag())).collect();
-            let members = alarms.into_iter().map(|(member, _)| member).collect();
+            let members = alarms.into_iter().map(|(member, _)| member.0).collect();
             (revision, Given::Alarms(pb::Alarms { members, kinds }))
         }
         Answer::Auth { revision, answer } => {
@@ -79,7 +80,7 @@ fn given_by(answer: Answer) -> (Revision, Given) {
         }
         Answer::MemberList(members) => (Revision(0), Given::Members(changed(None, members))),
         Answer::MemberAdded(id, members) => {
-            (Revision(0), Given::Members(changed(Some(id), members)))
+            (Revision(0), Given::Members(changed(Some(id.0), members)))
         }
         other => unreachable!("no member asks another for {other:?}"),
     }
@@ -116,11 +117,11 @@ fn answer_of(revision: Revision, given: Given) -> Result<Answer, Malformed> {
         Given::Alarms(pb::Alarms { members, kinds }) => {
             let kind = |kind| needed(u8::try_from(kind).ok().and_then(AlarmKind::of_tag));
             let alarms = members.into_iter().zip(kinds);
-            let alarms = alarms.map(|(member, tag)| Ok((member, kind(tag)?)));
+            let alarms = alarms.map(|(member, tag)| Ok((MemberId(member), kind(tag)?)));
             Answer::Alarm { revision, alarms: alarms.collect::<Result<_, Malformed>>()? }
         }
         Given::Members(etcdserverpb::MemberAddResponse { member, members, .. }) => match member {
-            Some(member) => Answer::MemberAdded(member.id, members),
+            Some(member) => Answer::MemberAdded(MemberId(member.id), members),
             None => Answer::MemberList(members),
         },
         Given::Access(pb::Access { answer }) => {

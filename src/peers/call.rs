@@ -10,28 +10,23 @@ use crate::auth::{KeySpan, Rights};
 use crate::base::access::Permission;
 use crate::base::record::Malformed;
 use crate::base::secret::Secret;
-use crate::base::{LeaseId, ShardId};
-use crate::node::{Origin, Submission, Topology};
+use crate::base::{LeaseId, MemberId};
+use crate::node::{ForwardedCall, Warrant};
 use crate::wire::auth::{AuthRequest, Caller, Password, Proof};
-use crate::wire::call::{CallId, MemberRequest, Request};
+use crate::wire::call::{MemberRequest, Request};
 use crate::wire::{authpb, etcdserverpb, peer as pb};
+use pb::auth::Method;
 use pb::call::Request as Asked;
+use pb::caller::Kind;
 
-pub(super) fn encode(number: u32, submission: Submission) -> pb::Call {
-    let access = submission.origin().access;
-    let (rights, asked) = match submission {
-        Submission::Write(_, _, request) | Submission::Coordinate(_, request) => {
-            (None, asked_by(request))
-        }
-        Submission::Guarded(_, rights, request) => {
-            (Some(encode_rights(&rights)), asked_by(request))
-        }
-        Submission::Access(_, caller, Request::Auth(request)) => {
+pub(super) fn encode(call: ForwardedCall) -> pb::Call {
+    let ForwardedCall { number, access, warrant, request } = call;
+    let (rights, asked) = match (warrant, request) {
+        (Warrant::Caller(caller), Request::Auth(request)) => {
             (None, Asked::Auth(encode_auth(caller, request)))
         }
-        Submission::Access(_, _, request) => {
-            unreachable!("{request:?} is not about who may do what")
-        }
+        (Warrant::Rights(rights), request) => (Some(encode_rights(&rights)), asked_by(request)),
+        (_, request) => (None, asked_by(request)),
     };
     pb::Call { number, access, rights, request: Some(asked) }
 }
@@ -56,11 +51,10 @@ fn asked_by(request: Request) -> Asked {
     }
 }
 
-/// The number of a call, and the call. Its origin is as little as is known here.
-pub(super) fn decode(call: pb::Call) -> Result<(u32, Submission), Malformed> {
+pub(super) fn decode(call: pb::Call) -> Result<ForwardedCall, Malformed> {
     let pb::Call { number, access, rights, request } = call;
-    let id = CallId { connection: 0, call: number };
-    let origin = Origin { core: Topology::MEMBERS, call: id, access };
+    let mut warrant =
+        rights.map_or(Warrant::None, |rights| Warrant::Rights(Arc::new(decode_rights(rights))));
     let request = match needed(request)? {
         Asked::Put(request) => Request::Put(request),
         Asked::DeleteRange(request) => Request::DeleteRange(request),
@@ -78,18 +72,11 @@ pub(super) fn decode(call: pb::Call) -> Result<(u32, Submission), Malformed> {
         Asked::Members(request) => Request::ChangeMembers(decode_members(request)?),
         Asked::Auth(request) => {
             let (caller, request) = decode_auth(request)?;
-            return Ok((number, Submission::Access(origin, caller, Request::Auth(request))));
+            warrant = Warrant::Caller(caller);
+            Request::Auth(request)
         }
     };
-    let submission = match (rights, &request) {
-        (Some(rights), _) => Submission::Guarded(origin, Arc::new(decode_rights(rights)), request),
-        (None, Request::Put(_) | Request::DeleteRange(_) | Request::Txn(_)) => {
-            // The member that evaluates it places its keys.
-            Submission::Write(origin, ShardId(0), request)
-        }
-        (None, _) => Submission::Coordinate(origin, request),
-    };
-    Ok((number, submission))
+    Ok(ForwardedCall { number, access, warrant, request })
 }
 
 // --- rights -------------------------------------------------------------------------------------
@@ -116,32 +103,26 @@ fn decode_rights(rights: pb::Rights) -> Rights {
 
 // --- the Auth service ---------------------------------------------------------------------------
 
-const ANONYMOUS: u32 = 0;
-const IMPOSTOR: u32 = 1;
-const CERTIFICATE: u32 = 2;
-const TOKEN: u32 = 3;
-const SIGNED: u32 = 4;
-
 fn encode_caller(caller: Caller) -> pb::Caller {
     let (kind, name, revision) = match caller {
-        Caller::Anonymous => (ANONYMOUS, String::new(), 0),
-        Caller::Impostor => (IMPOSTOR, String::new(), 0),
-        Caller::User(name, Proof::Certificate) => (CERTIFICATE, name.to_string(), 0),
-        Caller::User(name, Proof::Token(revision)) => (TOKEN, name.to_string(), revision),
-        Caller::User(name, Proof::Signed(revision)) => (SIGNED, name.to_string(), revision),
+        Caller::Anonymous => (Kind::Anonymous, String::new(), 0),
+        Caller::Impostor => (Kind::Impostor, String::new(), 0),
+        Caller::User(name, Proof::Certificate) => (Kind::Certificate, name.to_string(), 0),
+        Caller::User(name, Proof::Token(revision)) => (Kind::Token, name.to_string(), revision),
+        Caller::User(name, Proof::Signed(revision)) => (Kind::Signed, name.to_string(), revision),
         Caller::Member => unreachable!("a member's own probes change no rights"),
     };
-    pb::Caller { kind, name, revision }
+    pb::Caller { kind: kind.into(), name, revision }
 }
 
 fn decode_caller(caller: pb::Caller) -> Result<Caller, Malformed> {
-    let proof = match caller.kind {
-        ANONYMOUS => return Ok(Caller::Anonymous),
-        IMPOSTOR => return Ok(Caller::Impostor),
-        CERTIFICATE => Proof::Certificate,
-        TOKEN => Proof::Token(caller.revision),
-        SIGNED => Proof::Signed(caller.revision),
-        _ => return Err(Malformed("a caller of a kind that there is not")),
+    let unknown = Malformed("a caller of an unknown kind");
+    let proof = match Kind::try_from(caller.kind).map_err(|_| unknown)? {
+        Kind::Anonymous => return Ok(Caller::Anonymous),
+        Kind::Impostor => return Ok(Caller::Impostor),
+        Kind::Certificate => Proof::Certificate,
+        Kind::Token => Proof::Token(caller.revision),
+        Kind::Signed => Proof::Signed(caller.revision),
     };
     Ok(Caller::User(caller.name.into(), proof))
 }
@@ -154,14 +135,14 @@ fn encode_members(request: MemberRequest) -> pb::Members {
             members.add = Some(add);
         }
         MemberRequest::Update { id, peer_urls } => {
-            let update = etcdserverpb::MemberUpdateRequest { id, peer_ur_ls: peer_urls };
+            let update = etcdserverpb::MemberUpdateRequest { id: id.0, peer_ur_ls: peer_urls };
             members.update = Some(update);
         }
         MemberRequest::Remove(id) => {
-            members.remove = Some(etcdserverpb::MemberRemoveRequest { id });
+            members.remove = Some(etcdserverpb::MemberRemoveRequest { id: id.0 });
         }
         MemberRequest::Promote(id) => {
-            members.promote = Some(etcdserverpb::MemberPromoteRequest { id });
+            members.promote = Some(etcdserverpb::MemberPromoteRequest { id: id.0 });
         }
     }
     members
@@ -173,10 +154,10 @@ fn decode_members(members: pb::Members) -> Result<MemberRequest, Malformed> {
         return Ok(MemberRequest::Add { peer_urls: peer_ur_ls, is_learner });
     }
     if let Some(etcdserverpb::MemberUpdateRequest { id, peer_ur_ls }) = update {
-        return Ok(MemberRequest::Update { id, peer_urls: peer_ur_ls });
+        return Ok(MemberRequest::Update { id: MemberId(id), peer_urls: peer_ur_ls });
     }
-    let remove = remove.map(|remove| MemberRequest::Remove(remove.id));
-    needed(remove.or(promote.map(|promote| MemberRequest::Promote(promote.id))))
+    let remove = remove.map(|remove| MemberRequest::Remove(MemberId(remove.id)));
+    needed(remove.or(promote.map(|promote| MemberRequest::Promote(MemberId(promote.id)))))
 }
 
 fn encode_auth(caller: Caller, request: AuthRequest) -> pb::Auth {
@@ -186,61 +167,61 @@ fn encode_auth(caller: Caller, request: AuthRequest) -> pb::Auth {
         Password::None => None,
         Password::Plain(_) => unreachable!("a password is hashed before its call is sent on"),
     };
-    auth.method = match request {
-        AuthRequest::Enable => 1,
-        AuthRequest::Disable => 2,
-        AuthRequest::Status => 3,
+    let method = match request {
+        AuthRequest::Enable => Method::Enable,
+        AuthRequest::Disable => Method::Disable,
+        AuthRequest::Status => Method::Status,
         AuthRequest::UserAdd { name, password } => {
             (auth.name, auth.password) = (name, hash(password));
-            4
+            Method::UserAdd
         }
         AuthRequest::UserGet { name } => {
             auth.name = name;
-            5
+            Method::UserGet
         }
-        AuthRequest::UserList => 6,
+        AuthRequest::UserList => Method::UserList,
         AuthRequest::UserDelete { name } => {
             auth.name = name;
-            7
+            Method::UserDelete
         }
         AuthRequest::UserChangePassword { name, password } => {
             (auth.name, auth.password) = (name, hash(password));
-            8
+            Method::UserChangePassword
         }
         AuthRequest::UserGrantRole { user, role } => {
             (auth.name, auth.role) = (user, role);
-            9
+            Method::UserGrantRole
         }
         AuthRequest::UserRevokeRole { user, role } => {
             (auth.name, auth.role) = (user, role);
-            10
+            Method::UserRevokeRole
         }
         AuthRequest::RoleAdd { name } => {
             auth.name = name;
-            11
+            Method::RoleAdd
         }
         AuthRequest::RoleGet { name } => {
             auth.name = name;
-            12
+            Method::RoleGet
         }
-        AuthRequest::RoleList => 13,
+        AuthRequest::RoleList => Method::RoleList,
         AuthRequest::RoleDelete { name } => {
             auth.name = name;
-            14
+            Method::RoleDelete
         }
         AuthRequest::RoleGrantPermission { role, permission } => {
             auth.name = role;
             auth.permission = permission.as_ref().map(authpb::Permission::from);
-            15
+            Method::RoleGrantPermission
         }
         AuthRequest::RoleRevokePermission { role, permission } => {
             auth.name = role;
             auth.permission = Some(authpb::Permission::from(&permission));
-            16
+            Method::RoleRevokePermission
         }
         AuthRequest::Authenticate { .. } => unreachable!("each member lets its clients log in"),
     };
-    auth
+    pb::Auth { method: method.into(), ..auth }
 }
 
 fn decode_auth(auth: pb::Auth) -> Result<(Caller, AuthRequest), Malformed> {
@@ -249,27 +230,27 @@ fn decode_auth(auth: pb::Auth) -> Result<(Caller, AuthRequest), Malformed> {
     let permission = permission.map(Permission::try_from).transpose();
     let permission =
         permission.map_err(|_| Malformed("a permission of a kind that there is not"))?;
-    let request = match method {
-        1 => AuthRequest::Enable,
-        2 => AuthRequest::Disable,
-        3 => AuthRequest::Status,
-        4 => AuthRequest::UserAdd { name, password },
-        5 => AuthRequest::UserGet { name },
-        6 => AuthRequest::UserList,
-        7 => AuthRequest::UserDelete { name },
-        8 => AuthRequest::UserChangePassword { name, password },
-        9 => AuthRequest::UserGrantRole { user: name, role },
-        10 => AuthRequest::UserRevokeRole { user: name, role },
-        11 => AuthRequest::RoleAdd { name },
-        12 => AuthRequest::RoleGet { name },
-        13 => AuthRequest::RoleList,
-        14 => AuthRequest::RoleDelete { name },
-        15 => AuthRequest::RoleGrantPermission { role: name, permission },
-        16 => {
+    let request = match Method::try_from(method).unwrap_or_default() {
+        Method::Enable => AuthRequest::Enable,
+        Method::Disable => AuthRequest::Disable,
+        Method::Status => AuthRequest::Status,
+        Method::UserAdd => AuthRequest::UserAdd { name, password },
+        Method::UserGet => AuthRequest::UserGet { name },
+        Method::UserList => AuthRequest::UserList,
+        Method::UserDelete => AuthRequest::UserDelete { name },
+        Method::UserChangePassword => AuthRequest::UserChangePassword { name, password },
+        Method::UserGrantRole => AuthRequest::UserGrantRole { user: name, role },
+        Method::UserRevokeRole => AuthRequest::UserRevokeRole { user: name, role },
+        Method::RoleAdd => AuthRequest::RoleAdd { name },
+        Method::RoleGet => AuthRequest::RoleGet { name },
+        Method::RoleList => AuthRequest::RoleList,
+        Method::RoleDelete => AuthRequest::RoleDelete { name },
+        Method::RoleGrantPermission => AuthRequest::RoleGrantPermission { role: name, permission },
+        Method::RoleRevokePermission => {
             let permission = needed(permission)?;
             AuthRequest::RoleRevokePermission { role: name, permission }
         }
-        _ => return Err(Malformed("a method of the Auth service that there is not")),
+        Method::Unspecified => return Err(Malformed("an unknown method of the Auth service")),
     };
     Ok((decode_caller(needed(caller)?)?, request))
 }

@@ -9,7 +9,7 @@ use crate::base::limits::PEER_FRAME_BYTES_MAX;
 use crate::base::log::Entry;
 use crate::base::record::Malformed;
 use crate::base::secret::Secret;
-use crate::base::{RaftIndex, Revision, ShardId, Term};
+use crate::base::{MemberId, RaftIndex, Revision, ShardId, Term};
 use crate::node::{PeerMessage, SharedToken};
 use crate::shard::pages::Extent;
 use crate::wire::peer as pb;
@@ -81,9 +81,9 @@ fn encode_message(message: PeerMessage, entries: &mut Vec<Entry>) -> Message {
             *entries = payload;
             Message::Raft(message)
         }
-        PeerMessage::Call(number, submission) => Message::Call(call::encode(number, submission)),
-        PeerMessage::Answer(number, reply, index) => {
-            Message::Answer(answer::encode(number, reply, index, PEER_FRAME_BYTES_MAX))
+        PeerMessage::Call(call) => Message::Call(call::encode(call)),
+        PeerMessage::Answer { call, reply, applied } => {
+            Message::Answer(answer::encode(call, reply, applied, PEER_FRAME_BYTES_MAX))
         }
         PeerMessage::Unevaluated(number) => Message::Unevaluated(number),
         PeerMessage::Admit => Message::Admit(true),
@@ -120,14 +120,14 @@ pub(super) fn length(len: usize) -> u32 {
 #[derive(Debug)]
 pub struct FrameDecoder {
     /// The member that sends, and this one.
-    members: (u64, u64),
+    members: (MemberId, MemberId),
     received: BytesMut,
 }
 
 impl FrameDecoder {
     /// The frames of one connection between two members: sender, receiver.
     #[must_use]
-    pub fn new(from: u64, to: u64) -> FrameDecoder {
+    pub fn new(from: MemberId, to: MemberId) -> FrameDecoder {
         FrameDecoder { members: (from, to), received: BytesMut::new() }
     }
 
@@ -188,14 +188,8 @@ impl FrameDecoder {
                 let body = Bytes::copy_from_slice(&body);
                 PeerMessage::Raft(log::decode(message, body, self.members)?)
             }
-            Message::Call(message) => {
-                let (number, submission) = call::decode(message)?;
-                PeerMessage::Call(number, submission)
-            }
-            Message::Answer(message) => {
-                let (number, reply, index) = answer::decode(message)?;
-                PeerMessage::Answer(number, reply, index)
-            }
+            Message::Call(message) => PeerMessage::Call(call::decode(message)?),
+            Message::Answer(message) => answer::decode(message)?,
             Message::Unevaluated(number) => PeerMessage::Unevaluated(number),
             Message::Admit(_) => PeerMessage::Admit,
             Message::Admitted(pb::Admitted { term, barrier }) => {

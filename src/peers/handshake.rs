@@ -13,6 +13,7 @@
 
 use super::Hello;
 use super::hello::VERSIONS;
+use crate::base::MemberId;
 use crate::base::format::StorageFormat;
 use crate::base::members::{Members, histories_differ};
 use crate::config::Url;
@@ -45,12 +46,12 @@ pub struct Handshake<'a> {
 impl Handshake<'_> {
     /// How this member describes itself to another one.
     #[must_use]
-    pub fn hello(&self, to: u64) -> Hello {
+    pub fn hello(&self, to: MemberId) -> Hello {
         let Introduction { has_entries, has_leader, history, .. } = self.own;
-        let recorded = self.members.get(self.fixed.from).map(|own| &own.peer_urls);
+        let recorded = self.members.get(self.fixed.sender()).map(|own| &own.peer_urls);
         let recorded = recorded.filter(|urls| !urls.is_empty());
         Hello {
-            to,
+            to: to.0,
             version: VERSIONS.1.into(),
             newest_format: StorageFormat::NEWEST as u32,
             has_entries,
@@ -68,7 +69,7 @@ impl Handshake<'_> {
         if theirs.asks_members {
             return Verdict::Accept;
         }
-        let (own, from) = (self.fixed.from, theirs.from);
+        let (own, from) = (self.fixed.sender(), theirs.sender());
         let is_welcome =
             self.members.get(from).is_some() || self.own.takes_strangers && !theirs.copies_store;
         match self.judge(from, theirs) {
@@ -82,16 +83,21 @@ impl Handshake<'_> {
     /// The answer to a member that calls.
     #[must_use]
     pub fn answer(&self, theirs: &Hello, verdict: &Verdict) -> Hello {
-        let refusal = verdict.refusal(theirs.from).unwrap_or_default();
+        let refusal = verdict.refusal(theirs.sender()).unwrap_or_default();
         let is_listed = refusal.is_empty() && (theirs.asks_members || theirs.copies_store);
         let members = if is_listed { described(self.members) } else { Vec::new() };
-        Hello { removed: *verdict == Verdict::Dismiss, refusal, members, ..self.hello(theirs.from) }
+        Hello {
+            removed: *verdict == Verdict::Dismiss,
+            refusal,
+            members,
+            ..self.hello(theirs.sender())
+        }
     }
 
     /// Judges the hello of the member `expected`.
     #[must_use]
-    pub fn judge(&self, expected: u64, theirs: &Hello) -> Verdict {
-        let (own, from) = (self.hello(expected), theirs.from);
+    pub fn judge(&self, expected: MemberId, theirs: &Hello) -> Verdict {
+        let (own, from) = (self.hello(expected), theirs.sender());
         if let Err(why) = check_ids(&own, theirs) {
             return Verdict::Refuse(why);
         }
@@ -127,7 +133,7 @@ impl Handshake<'_> {
 impl Verdict {
     /// Why this member does not talk to `other`, if it does not.
     #[must_use]
-    pub fn refusal(&self, other: u64) -> Option<String> {
+    pub fn refusal(&self, other: MemberId) -> Option<String> {
         match self {
             Verdict::Accept => None,
             Verdict::Refuse(why) => Some(why.clone()),
@@ -152,7 +158,7 @@ pub fn check_source(own: &Hello, theirs: &Hello) -> Result<(), String> {
 #[must_use]
 pub fn greeting(hello: &Hello) -> Greeting {
     Greeting {
-        member: hello.from,
+        member: hello.sender(),
         life: hello.life,
         name: hello.name.clone(),
         client_urls: hello.client_urls.clone(),
@@ -251,8 +257,8 @@ mod tests {
 
     /// The verdict of member 1, which knows member 2 and has removed member 3.
     fn judged(own: Introduction, theirs: &Hello) -> Verdict {
-        let mut members = Members::founding([1, 2].map(|id| (id, Member::default())));
-        members.apply(&MemberChange { id: 3, member: None });
+        let mut members = Members::founding([1, 2].map(|id| (MemberId(id), Member::default())));
+        members.apply(&MemberChange { id: MemberId(3), member: None });
         let fixed = Hello { cluster: 9, from: 1, ..Hello::default() };
         Handshake { fixed: &fixed, own, members: &members }.judge_caller(theirs)
     }

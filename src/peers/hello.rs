@@ -3,6 +3,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message as _;
 
+use crate::base::MemberId;
 use crate::base::record::Malformed;
 use crate::frontend::sniff::MEMBER;
 pub use crate::wire::peer::Hello;
@@ -16,6 +17,20 @@ pub(super) const VERSIONS: (u16, u16) = (1, 2);
 /// Ends every hello: field 19,000, which protobuf lets no message define, with a line feed as its
 /// value. A member skips it. An HTTP server such as etcd answers only when a line has ended.
 const LINE_END: [u8; 4] = [0xc0, 0xa3, 0x09, b'\n'];
+
+impl Hello {
+    /// The member that says this.
+    #[must_use]
+    pub fn sender(&self) -> MemberId {
+        MemberId(self.from)
+    }
+
+    /// The member that the sender expects at the other end.
+    #[must_use]
+    pub fn receiver(&self) -> MemberId {
+        MemberId(self.to)
+    }
+}
 
 /// What precedes a [`Hello`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use super::needed;
 use super::numbers::{kind_of, number_of_kind};
 use crate::base::log::Entry;
 use crate::base::record::Malformed;
-use crate::base::{RaftIndex, Term};
+use crate::base::{MemberId, RaftIndex, Term};
 use crate::orderer::Message;
 use crate::wire::peer as pb;
 
@@ -36,7 +36,7 @@ pub(super) fn encode(message: Message) -> (pb::Raft, Vec<Entry>) {
 pub(super) fn decode(
     raft: pb::Raft,
     mut body: Bytes,
-    (from, to): (u64, u64),
+    (from, to): (MemberId, MemberId),
 ) -> Result<Message, Malformed> {
     let mut entries = Vec::with_capacity(raft.entries.len());
     for pb::Entry { index, term, lengths, checksums } in raft.entries {

@@ -1,13 +1,13 @@
 //! The reports of leaders and followers.
 
-use crate::base::RaftIndex;
+use crate::base::{MemberId, RaftIndex};
 use crate::node::copy::CopyOrder;
 use crate::node::{FollowerReport, LeaderReport};
 use crate::wire::peer as pb;
 
 pub(super) fn encode_leader(report: LeaderReport) -> pb::LeaderReport {
     let order = |CopyOrder { source, peer_urls, least, has_spare }| pb::CopyOrder {
-        source,
+        source: source.0,
         peer_urls,
         least: least.0,
         has_spare,
@@ -18,7 +18,7 @@ pub(super) fn encode_leader(report: LeaderReport) -> pb::LeaderReport {
 
 pub(super) fn decode_leader(report: pb::LeaderReport) -> LeaderReport {
     let order = |pb::CopyOrder { source, peer_urls, least, has_spare }| CopyOrder {
-        source,
+        source: MemberId(source),
         peer_urls,
         least: RaftIndex(least),
         has_spare,
@@ -44,7 +44,7 @@ pub(super) fn encode_follower(report: FollowerReport) -> pb::FollowerReport {
         was_stalled,
         is_starved,
         reached,
-        failed_source,
+        failed_source: MemberId::to_field(failed_source),
     }
 }
 
@@ -65,6 +65,6 @@ pub(super) fn decode_follower(report: pb::FollowerReport) -> FollowerReport {
         was_stalled,
         is_starved,
         reached,
-        failed_source,
+        failed_source: MemberId::from_field(failed_source),
     }
 }

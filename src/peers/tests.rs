@@ -12,22 +12,21 @@ use crate::base::prng::Prng;
 use crate::base::record::{PutFields, Record};
 use crate::base::reject::{AuthReject, Reject};
 use crate::base::secret::Secret;
-use crate::base::{LeaseId, RaftIndex, Revision, ShardId, Sub, Term};
+use crate::base::{LeaseId, MemberId, RaftIndex, Revision, ShardId, Sub, Term};
 use crate::frontend::sniff::{Protocol, sniff};
 use crate::node::copy::CopyOrder;
 use crate::node::{FollowerReport, LeaderReport};
-use crate::node::{Origin, PeerMessage, SharedToken, Submission, Topology};
+use crate::node::{ForwardedCall, PeerMessage, SharedToken, Warrant};
 use crate::orderer::{Descriptor, Message, MessageKind};
 use crate::shard::pages::Extent;
 use crate::wire::auth::{AuthAnswer, AuthRequest, Caller, Password, Proof};
 use crate::wire::call::{
-    Answer, CallId, DeleteRangeAnswer, EncodedKeys, OpAnswer, PutAnswer, RangeAnswer, Request,
-    TxnAnswer,
+    Answer, DeleteRangeAnswer, EncodedKeys, OpAnswer, PutAnswer, RangeAnswer, Request, TxnAnswer,
 };
 use crate::wire::etcdserverpb as pb;
 
-const FROM: u64 = 7;
-const TO: u64 = 9;
+const FROM: MemberId = MemberId(7);
+const TO: MemberId = MemberId(9);
 
 fn record(key: &str) -> Arc<Record> {
     Arc::new(Record::put(PutFields {
@@ -65,11 +64,8 @@ fn append() -> PeerMessage {
 }
 
 fn calls() -> Vec<PeerMessage> {
-    let origin =
-        Origin { core: Topology::MEMBERS, call: CallId { connection: 0, call: 1 }, access: 6 };
     let key = || Bytes::from_static(b"key");
-    let write = |request| Submission::Write(origin, ShardId(0), request);
-    let coordinate = |request| Submission::Coordinate(origin, request);
+    let plain = |request| (Warrant::None, request);
     let permission =
         |writes| Permission { reads: true, writes, key: key(), range_end: Bytes::new() };
     let rights = Rights::of([&vec![
@@ -105,22 +101,23 @@ fn calls() -> Vec<PeerMessage> {
         Caller::User("ada".into(), Proof::Signed(5)),
     ];
     let mut calls = vec![
-        write(Request::Put(pb::PutRequest { key: key(), lease: 4, ..Default::default() })),
-        write(Request::DeleteRange(pb::DeleteRangeRequest { key: key(), ..Default::default() })),
-        write(Request::Txn(pb::TxnRequest::default())),
-        coordinate(Request::Compact(pb::CompactionRequest { revision: 4, physical: true })),
-        coordinate(Request::LeaseGrant(pb::LeaseGrantRequest { ttl: 4, id: 5 })),
-        coordinate(Request::LeaseRevoke(LeaseId(5))),
-        coordinate(Request::LeaseKeepAlive(LeaseId(5))),
-        coordinate(Request::LeaseTimeToLive { id: LeaseId(5), keys: true }),
-        coordinate(Request::Alarm(pb::AlarmRequest::default())),
-        Submission::Guarded(origin, Arc::new(rights), Request::LeaseLeases),
+        plain(Request::Put(pb::PutRequest { key: key(), lease: 4, ..Default::default() })),
+        plain(Request::DeleteRange(pb::DeleteRangeRequest { key: key(), ..Default::default() })),
+        plain(Request::Txn(pb::TxnRequest::default())),
+        plain(Request::Compact(pb::CompactionRequest { revision: 4, physical: true })),
+        plain(Request::LeaseGrant(pb::LeaseGrantRequest { ttl: 4, id: 5 })),
+        plain(Request::LeaseRevoke(LeaseId(5))),
+        plain(Request::LeaseKeepAlive(LeaseId(5))),
+        plain(Request::LeaseTimeToLive { id: LeaseId(5), keys: true }),
+        plain(Request::Alarm(pb::AlarmRequest::default())),
+        (Warrant::Rights(Arc::new(rights)), Request::LeaseLeases),
     ];
     for (at, request) in requests.into_iter().enumerate() {
         let caller = callers[at % callers.len()].clone();
-        calls.push(Submission::Access(origin, caller, Request::Auth(request)));
+        calls.push((Warrant::Caller(caller), Request::Auth(request)));
     }
-    calls.into_iter().map(|call| PeerMessage::Call(1, call)).collect()
+    let call = |(warrant, request)| ForwardedCall { number: 1, access: 6, warrant, request };
+    calls.into_iter().map(call).map(PeerMessage::Call).collect()
 }
 
 fn answers() -> Vec<PeerMessage> {
@@ -165,7 +162,10 @@ fn answers() -> Vec<PeerMessage> {
         Ok(Answer::Alarm { revision, alarms: vec![(TO, AlarmKind::Corrupt)] }),
     ];
     replies.extend(access.map(|answer| Ok(Answer::Auth { revision, answer })));
-    replies.into_iter().map(|reply| PeerMessage::Answer(1, reply, RaftIndex(77))).collect()
+    replies
+        .into_iter()
+        .map(|reply| PeerMessage::Answer { call: 1, reply, applied: RaftIndex(77) })
+        .collect()
 }
 
 fn all() -> Vec<PeerFrame> {
@@ -193,7 +193,7 @@ fn all() -> Vec<PeerFrame> {
             commit: RaftIndex(8),
             unneeded: RaftIndex(7),
             copy: Some(CopyOrder {
-                source: 2,
+                source: MemberId(2),
                 peer_urls: vec!["http://a:1".to_owned()],
                 least: RaftIndex(6),
                 has_spare: true,
@@ -202,7 +202,7 @@ fn all() -> Vec<PeerFrame> {
         PeerMessage::Follower(FollowerReport {
             lacks_store: true,
             is_stalled: true,
-            failed_source: 2,
+            failed_source: Some(FROM),
             ..Default::default()
         }),
         PeerMessage::Follower(FollowerReport {
@@ -275,7 +275,7 @@ fn entries_that_do_not_follow_one_another_are_refused() {
 fn an_answer_that_is_too_large_is_refused() {
     let answer = Answer::LeaseLeases { revision: Revision(1), ids: vec![LeaseId(1 << 50); 100] };
     let answer = answer::encode(1, Ok(answer), RaftIndex(1), 500);
-    let (_, reply, _) = answer::decode(answer).expect("an answer");
+    let Ok(PeerMessage::Answer { reply, .. }) = answer::decode(answer) else { panic!("no answer") };
     assert_eq!(reply.expect_err("too large"), Reject::NoRoom);
 }
 

@@ -21,6 +21,8 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use self::rotation::RotatingFile;
+use time::UtcDateTime;
+
 use crate::config::{DescribedValue, LogConfig, LogFormat, LogLevel, LogOutput, go};
 
 /// Bytes of one value in a line of the log. A longer one is cut.
@@ -335,28 +337,19 @@ pub fn duration(ns: u64) -> String {
 
 /// Appends the time since 1970 as `2006-01-02T15:04:05.000000Z`, always in UTC.
 pub fn put_time(out: &mut String, at: Duration) {
-    let seconds = at.as_secs();
-    let (year, month, day) = date(seconds / 86_400);
-    let (hour, minute, second) = (seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60);
+    let time = utc(at);
+    let (year, month, day) = (time.year(), u8::from(time.month()), time.day());
+    let (hour, minute, second) = time.as_hms();
     let micros = at.subsec_micros();
     // Writing into a string cannot fail.
     let _ =
         write!(out, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{micros:06}Z");
 }
 
-/// The civil date, `days` after 1970-01-01: years begin in March here, so that a leap day is the
-/// last of its year (Hinnant, "chrono-compatible low-level date algorithms").
-pub(in crate::runtime) fn date(days: u64) -> (u64, u64, u64) {
-    let days = days + 719_468;
-    let era = days / 146_097;
-    let day_of_era = days % 146_097;
-    let year_of_era =
-        (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
-    (year_of_era + era * 400 + u64::from(month <= 2), month, day)
+/// The date and time of day in UTC, `at` after 1970. The calendar ends with the year 9999.
+pub(in crate::runtime) fn utc(at: Duration) -> UtcDateTime {
+    let seconds = i64::try_from(at.as_secs()).unwrap_or(i64::MAX);
+    UtcDateTime::from_unix_timestamp(seconds).unwrap_or(UtcDateTime::MAX)
 }
 
 /// Makes a broken invariant a line of the log, so that nothing else reaches standard error.
@@ -466,22 +459,6 @@ mod tests {
         let line = text(LogFormat::Json, &long, &[]);
         assert!(line.len() < LOG_FIELD_BYTES_MAX + 200);
         assert!(line.ends_with("\u{e4}...\"}\n"));
-    }
-
-    #[test]
-    fn dates_are_civil() {
-        let cases = [
-            (0, (1970, 1, 1)),
-            (59, (1970, 3, 1)),
-            (11_016, (2000, 2, 29)),
-            (11_017, (2000, 3, 1)),
-            (20_454, (2026, 1, 1)),
-            (47_540, (2100, 2, 28)),
-            (47_541, (2100, 3, 1)),
-        ];
-        for (days, expect) in cases {
-            assert_eq!(date(days), expect, "{days}");
-        }
     }
 
     #[test]

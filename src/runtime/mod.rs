@@ -11,15 +11,15 @@
 
 mod auth;
 pub mod client;
-pub mod clock;
+pub(crate) mod clock;
 mod core;
 pub mod endpoint;
 pub mod log;
-pub mod names;
-pub mod net;
-pub mod offline;
-pub mod peers;
+pub(crate) mod names;
+pub(crate) mod net;
+pub(crate) mod offline;
+pub(crate) mod peers;
 pub mod process;
-pub mod routes;
+pub(crate) mod routes;
 pub mod serve;
-pub mod storage;
+pub(crate) mod storage;

@@ -26,7 +26,7 @@ use super::clock::SimClock;
 use super::machine::MachinePlan;
 use crate::base::members::{self, Members};
 use crate::base::prng::Prng;
-use crate::base::{CoreId, Revision, ShardId, Tick};
+use crate::base::{CoreId, MemberId, Revision, ShardId, Tick};
 use crate::node::{Input, PeerMessage};
 use crate::peers::Channel;
 use crate::shard::disk::Token;
@@ -157,7 +157,7 @@ struct Group {
     /// Clients change the members, and keep at least so many voters.
     voters_min: Option<usize>,
     /// Members that a client has asked to remove.
-    dismissed: BTreeSet<u64>,
+    dismissed: BTreeSet<MemberId>,
     ledger: Ledger,
     report: GroupReport,
     sink: Option<fn(&str)>,
@@ -188,9 +188,10 @@ fn founders(count: u64, prng: &mut Prng) -> Vec<MachinePlan> {
     let plan = |id| {
         let mut plan = MachinePlan::new(1, 1, prng.next_u64());
         plan.ring = 1_024;
-        plan.node.member = id;
+        plan.node.member = MemberId(id);
         plan.node.founders = Members::founding(
-            (1..=count).map(|id| (id, member_at(id, &format!("http://m{id}:2380")))),
+            (1..=count)
+                .map(|id| (MemberId(id), member_at(MemberId(id), &format!("http://m{id}:2380")))),
         );
         plan.node.membership.is_strict = false;
         plan.node.entry_sizes.entry_effects_max = 2;
@@ -200,7 +201,7 @@ fn founders(count: u64, prng: &mut Prng) -> Vec<MachinePlan> {
 }
 
 /// A member as its flags describe it.
-fn member_at(id: u64, address: &str) -> members::Member {
+fn member_at(MemberId(id): MemberId, address: &str) -> members::Member {
     let (peer_urls, client_urls) = (vec![address.to_owned()], vec![format!("http://m{id}:2379")]);
     members::Member { name: format!("m{id}"), peer_urls, client_urls, ..Default::default() }
 }
@@ -335,7 +336,7 @@ impl Group {
         leaders.max().map(|(_, at)| at)
     }
 
-    fn place_of(&self, id: u64) -> Option<usize> {
+    fn place_of(&self, id: MemberId) -> Option<usize> {
         self.members.iter().position(|member| member.id() == id)
     }
 
@@ -501,7 +502,7 @@ impl Group {
         self.prng.below(if is_slow { longest_ns } else { MS })
     }
 
-    fn send(&mut self, from: usize, to: u64, message: PeerMessage) {
+    fn send(&mut self, from: usize, to: MemberId, message: PeerMessage) {
         self.see_departure(from, &message);
         let Some(to) = self.place_of(to).filter(|to| self.members[*to].runs()) else { return };
         let route = (from, to, Channel::of(&message));

@@ -11,7 +11,7 @@ use crate::base::limits;
 use crate::base::members::{Member, Members};
 use crate::base::prng::Prng;
 use crate::base::shared::Shared;
-use crate::base::{CoreId, RaftIndex, ShardId, Tick};
+use crate::base::{CoreId, MemberId, RaftIndex, ShardId, Tick};
 use crate::compactor::Mode;
 use crate::node::{
     Boot, Core, Input, Mail, NodeConfig, Outbox, Ownership, PeerMessage, Refused, Replica, SaveOp,
@@ -63,8 +63,8 @@ impl MachinePlan {
             page_no_space_percent: 0,
 
             node: NodeConfig {
-                member: 1,
-                founders: Members::founding([(1, Member::default())]),
+                member: MemberId(1),
+                founders: Members::founding([(MemberId(1), Member::default())]),
                 peer_urls: Vec::new(),
                 log_retention_bytes: 4 << 30,
                 membership: crate::config::Membership::default(),
@@ -248,7 +248,7 @@ pub struct Machine {
     /// Work for the keeper of snapshots.
     pub saves: Vec<SaveOp>,
     /// Messages to other members.
-    pub peers: Vec<(u64, PeerMessage)>,
+    pub peers: Vec<(MemberId, PeerMessage)>,
     /// Answers given.
     pub replies: Vec<(CoreId, CallId, Reply)>,
     /// Messages to watch streams.

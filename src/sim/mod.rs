@@ -12,16 +12,19 @@
 //! Tests: tests/sim/member.rs and tests/sim/group.rs (seeds); tests/sim/write_path.rs (interleavings by hand).
 
 pub mod checker;
-pub mod clock;
+pub(crate) mod clock;
 pub mod disk;
 pub mod group;
 pub mod machine;
-pub mod mail;
+pub(crate) mod mail;
 pub mod model;
 pub mod page_disk;
-pub mod requests;
-pub mod reshard;
+pub(crate) mod requests;
+pub(crate) mod reshard;
 pub mod rig;
-pub mod watched;
+mod skip;
+pub(crate) mod watched;
 pub mod workload;
 pub mod world;
+
+pub use skip::not_checked;

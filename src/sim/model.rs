@@ -26,7 +26,7 @@ use crate::base::limits::{LEASE_TTL_MAX_S, TXN_OPS_MAX};
 use crate::base::range::KeyRange;
 use crate::base::record::{PutFields, Record};
 use crate::base::reject::Reject;
-use crate::base::{LeaseId, Revision, Sub};
+use crate::base::{LeaseId, MemberId, Revision, Sub};
 use crate::wire::call::{
     Answer, DeleteRangeAnswer, OpAnswer, PutAnswer, RangeAnswer, Reply, Request, TxnAnswer,
 };
@@ -63,7 +63,7 @@ pub struct Model {
     compact: i64,
     /// Lease to TTL in seconds.
     leases: BTreeMap<i64, i64>,
-    alarms: BTreeSet<(u64, AlarmKind)>,
+    alarms: BTreeSet<(MemberId, AlarmKind)>,
     accounts: Accounts,
     /// Changes that the request under way has made.
     changes: u32,
@@ -80,7 +80,7 @@ pub struct Moment {
     revision: i64,
     compact: i64,
     leases: BTreeMap<i64, i64>,
-    alarms: BTreeSet<(u64, AlarmKind)>,
+    alarms: BTreeSet<(MemberId, AlarmKind)>,
     accounts: Accounts,
 }
 
@@ -142,7 +142,7 @@ impl Model {
 
     /// The alarms in force.
     #[must_use]
-    pub fn alarms(&self) -> Vec<(u64, AlarmKind)> {
+    pub fn alarms(&self) -> Vec<(MemberId, AlarmKind)> {
         self.alarms.iter().copied().collect()
     }
 
@@ -575,10 +575,11 @@ impl Model {
             pb::AlarmType::Nospace => Some(AlarmKind::NoSpace),
             pb::AlarmType::Corrupt => Some(AlarmKind::Corrupt),
         };
-        let named = kind.map(|kind| (request.member_id, kind));
+        let named = kind.map(|kind| (MemberId(request.member_id), kind));
         let alarms = match (request.action(), named) {
             (AlarmAction::Get, _) => {
-                let asked = |alarm: &&(u64, AlarmKind)| kind.is_none_or(|kind| alarm.1 == kind);
+                let asked =
+                    |alarm: &&(MemberId, AlarmKind)| kind.is_none_or(|kind| alarm.1 == kind);
                 self.alarms.iter().filter(asked).copied().collect()
             }
             (AlarmAction::Activate, Some(alarm)) => {

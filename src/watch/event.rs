@@ -2,10 +2,11 @@
 //! that messages are made by standing events one after the other.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use prost::encoding::{encode_varint, encoded_len_varint};
 
 use crate::base::Revision;
 use crate::base::batch::Placed;
-use crate::base::record::{Record, put_bytes_field, put_varint, varint_len};
+use crate::base::record::{Record, put_bytes_field};
 
 /// Tag of `WatchResponse.events`: field 11, length-delimited.
 const EVENTS_TAG: u8 = (11 << 3) | 2;
@@ -24,9 +25,9 @@ pub(super) fn encode(record: &Record, previous: Option<&Record>) -> Bytes {
     let kv_len = field_len(record.kv());
     let previous_len = previous.map_or(0, |previous| field_len(previous.kv()));
     let len = type_len + kv_len + previous_len;
-    let mut out = BytesMut::with_capacity(1 + varint_len(len as u64) + len);
+    let mut out = BytesMut::with_capacity(1 + encoded_len_varint(len as u64) + len);
     out.put_u8(EVENTS_TAG);
-    put_varint(&mut out, len as u64);
+    encode_varint(len as u64, &mut out);
     if record.is_tombstone() {
         out.put_u8(TYPE_TAG);
         out.put_u8(TYPE_DELETE);
@@ -57,7 +58,7 @@ pub(super) fn shared(
 }
 
 fn field_len(kv: &[u8]) -> usize {
-    1 + varint_len(kv.len() as u64) + kv.len()
+    1 + encoded_len_varint(kv.len() as u64) + kv.len()
 }
 
 #[cfg(test)]

@@ -34,6 +34,9 @@ pub struct Hub {
     pub(super) revision: Revision,
     pub(super) streams: WatchStreams,
     pub(super) watchers: Slab<Watcher>,
+    /// Watchers that want previous versions: now, and as the other cores were last told.
+    pub(super) previous_watchers: usize,
+    told_previous_watchers: usize,
     pub(super) watchers_made: u64,
     pub(super) index: WatcherIndex,
     /// Requests that wait until the hub is where K was, in the order of their positions.
@@ -69,6 +72,8 @@ impl Hub {
             offset: 0,
             revision,
             watchers: Slab::new(),
+            previous_watchers: 0,
+            told_previous_watchers: 0,
             watchers_made: 0,
             waiting: VecDeque::new(),
             ticks: BTreeSet::new(),
@@ -149,22 +154,11 @@ impl Hub {
         self.wake_stalled(slot);
     }
 
-    /// The whole store was replaced by one that stands at `revision` when the ring was at
-    /// `position`. Every watcher goes on from its own next revision.
-    pub fn on_restored(&mut self, position: RingIndex, revision: Revision) {
-        assert!(
-            position >= self.position && revision >= self.revision,
-            "a hub does not go back to an older state"
-        );
-        self.demote_all();
-        self.position = position;
-        self.offset = 0;
-        self.revision = revision;
-    }
-
     /// Matches what became visible, answers requests whose turn has come, sends progress, lets
     /// watchers that are behind go on. Work per call is bounded.
     pub fn advance(&mut self, now: Tick, shared: &Shared, out: &mut HubOutput) -> More {
+        let told = std::mem::replace(&mut self.told_previous_watchers, self.previous_watchers);
+        shared.count_previous_watchers(told, self.previous_watchers);
         let unmatched = self.match_visible(now, shared, out);
         self.send_progress(now, out);
         let behind = self.take_turns(shared, out);
@@ -239,6 +233,7 @@ impl Hub {
         stream.unpark(watcher.start);
         self.windows.forget(slot);
         self.metrics.watchers.add(-1);
+        self.previous_watchers -= usize::from(watcher.with_previous);
         watcher
     }
 

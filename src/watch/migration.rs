@@ -91,6 +91,7 @@ impl Hub {
         stream.watchers.insert(id, slot);
         stream.unsynced += 1;
         stream.park(start);
+        self.previous_watchers += usize::from(self.watchers[slot].with_previous);
         self.metrics.watchers.add(1);
         if standing == WatcherState::Compacted {
             return;

@@ -8,15 +8,16 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
+use prost::encoding::encoded_len_varint;
 
 use super::auth::{AuthAnswer, AuthRequest};
 use super::etcdserverpb as pb;
 use crate::base::effect::AlarmKind;
 use crate::base::format::StorageFormat;
 use crate::base::kube_key::KeyFlow;
-use crate::base::record::{Record, put_bytes_field, varint_len};
+use crate::base::record::{Record, put_bytes_field};
 use crate::base::reject::{AuthReject, Reject};
-use crate::base::{LeaseId, RaftIndex, Revision, Term};
+use crate::base::{CoreId, LeaseId, MemberId, RaftIndex, Revision, Term};
 
 /// Names a call on the core that took it: the connection's slot and the call's on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -25,6 +26,42 @@ pub struct CallId {
     pub connection: u32,
     /// Number of the call on its connection, never used twice.
     pub call: u32,
+}
+
+/// Who gets the answer to a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ReplyTo {
+    /// A client of this member.
+    Client {
+        /// The core that took the call.
+        core: CoreId,
+        /// The call on that core.
+        call: CallId,
+    },
+    /// Another member, which has forwarded the call of its client.
+    Peer(PeerCall),
+    /// This member itself.
+    Internal(InternalCall),
+}
+
+/// Names a call that another member has forwarded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PeerCall {
+    /// That member.
+    pub member: MemberId,
+    /// The start of that member which sent the call. Each start numbers its calls from 1.
+    pub incarnation: u64,
+    /// The call's number.
+    pub number: u32,
+}
+
+/// The calls that a member makes while it compares its hash with the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum InternalCall {
+    /// Computes this member's HashKV.
+    Hash,
+    /// Raises the CORRUPT alarm.
+    Alarm,
 }
 
 /// What a client asks, checked as far as the request alone allows.
@@ -71,7 +108,7 @@ pub enum Request {
     /// Make the page files as short as they can be.
     Defragment,
     /// Let the member of this ID lead.
-    MoveLeader(u64),
+    MoveLeader(MemberId),
     /// Change who belongs to the group.
     ChangeMembers(MemberRequest),
     /// Prepare the group for an older release, or stop preparing.
@@ -125,16 +162,16 @@ pub enum MemberRequest {
         is_learner: bool,
     },
     /// The member of this ID does not belong to the group any more.
-    Remove(u64),
+    Remove(MemberId),
     /// A member is reached elsewhere.
     Update {
         /// Its ID.
-        id: u64,
+        id: MemberId,
         /// Where.
         peer_urls: Vec<String>,
     },
     /// A learner votes from now on.
-    Promote(u64),
+    Promote(MemberId),
 }
 
 /// Names a snapshot, for as long as a client wants it: when the last copy is gone, so is what was
@@ -160,7 +197,7 @@ pub enum Answer {
     /// To `MoveLeader`: it leads.
     LeaderMoved,
     /// To a change that adds a member: its ID, and all members.
-    MemberAdded(u64, Vec<pb::Member>),
+    MemberAdded(MemberId, Vec<pb::Member>),
     /// To `Downgrade`: nothing is prepared.
     Downgrade(Revision),
     /// To `LeaseGrant`.
@@ -208,7 +245,7 @@ pub enum Answer {
         /// For the header.
         revision: Revision,
         /// The alarms listed, raised or cleared.
-        alarms: Vec<(u64, AlarmKind)>,
+        alarms: Vec<(MemberId, AlarmKind)>,
     },
     /// To `Status`.
     Status(StatusAnswer),
@@ -251,7 +288,7 @@ pub struct FormatAnswer {
     /// The format in force.
     pub format: StorageFormat,
     /// Members that keep the cluster from an upgrade.
-    pub unready: Vec<u64>,
+    pub unready: Vec<MemberId>,
 }
 
 /// A part of a snapshot: of the file, or at last its digest.
@@ -305,7 +342,7 @@ impl EncodedKeys {
         self.keys += records.len();
         let field_len = |record: &Arc<Record>| {
             let len = record.kv().len();
-            1 + varint_len(len as u64) + len
+            1 + encoded_len_varint(len as u64) + len
         };
         let mut fields = BytesMut::with_capacity(records.iter().map(field_len).sum());
         for record in records {
@@ -383,7 +420,7 @@ pub struct StatusAnswer {
     /// The quota in force; 0 if there is none.
     pub quota_bytes: i64,
     /// The leader's member ID, 0 if none is known.
-    pub leader: u64,
+    pub leader: Option<MemberId>,
     /// Newest committed index.
     pub index: RaftIndex,
     /// Newest applied index.
@@ -391,7 +428,7 @@ pub struct StatusAnswer {
     /// Current term.
     pub term: Term,
     /// Alarms in force.
-    pub alarms: Vec<(u64, AlarmKind)>,
+    pub alarms: Vec<(MemberId, AlarmKind)>,
     /// Whether the member has no vote yet.
     pub is_learner: bool,
     /// Whether this member of a cluster has no space for what the leader sends.

@@ -10,9 +10,9 @@
 
 pub mod auth;
 pub mod call;
-pub mod client;
-pub mod descriptors;
-pub mod json;
+pub(crate) mod client;
+pub(crate) mod descriptors;
+pub(crate) mod json;
 mod secrets;
 
 /// `authpb`: users and roles.

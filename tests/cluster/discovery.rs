@@ -4,7 +4,6 @@
 //! it the test says so and passes.
 
 use std::fs;
-use std::io::Write as _;
 use std::net::UdpSocket;
 use std::process::Command;
 
@@ -144,7 +143,7 @@ fn a_service_may_ask_for_a_certificate_and_a_password() {
 
 /// Whether this process has a network and a resolver of its own. If not, it runs the test in one
 /// that has.
-fn is_isolated(test: &str) -> bool {
+fn is_isolated() -> bool {
     const MARK: &str = "RINGBOLT_TEST_IS_ISOLATED";
     const SETUP: &str = "ip link set lo up && mount --bind resolv /etc/resolv.conf && \
                          mount --bind switch /etc/nsswitch.conf && exec \"$@\"";
@@ -162,10 +161,11 @@ fn is_isolated(test: &str) -> bool {
     };
     let tried = isolated().arg("true").output();
     if !tried.as_ref().is_ok_and(|output| output.status.success()) {
-        let said = format!("\n!!! {test}: NOT CHECKED: there are no namespaces: {tried:?}\n");
-        std::io::stderr().write_all(said.as_bytes()).expect("standard error");
+        ringbolt::sim::not_checked(format!("there are no namespaces: {tried:?}"));
         return false;
     }
+    let thread = std::thread::current();
+    let test = thread.name().expect("the harness names a thread after its test");
     let program = std::env::current_exe().expect("this program");
     let output = isolated().arg(program).args(["--exact", test]).output().expect("it ran before");
     let said = String::from_utf8_lossy(&output.stdout);
@@ -206,7 +206,7 @@ fn serve_names(records: &[(&str, &String)]) {
 
 #[test]
 fn members_and_clients_follow_srv_records() {
-    if !is_isolated("members_and_clients_follow_srv_records") {
+    if !is_isolated() {
         return;
     }
     let [a, b, c, stranger] = ["a", "b", "c", "stranger"].map(Place::new);
@@ -234,7 +234,7 @@ fn members_and_clients_follow_srv_records() {
 
 #[test]
 fn certificates_of_public_authorities_must_name_the_domain() {
-    if !is_isolated("certificates_of_public_authorities_must_name_the_domain") {
+    if !is_isolated() {
         return;
     }
     // The certificates name the domain localhost, and not the host of the records.

@@ -3,12 +3,12 @@
 //! `cargo test --test fuzz` takes a few seconds, always with the same inputs. More of them:
 //!
 //! ```text
-//! FUZZ_SECONDS=600 SEED=7 cargo test --test fuzz           each target for so long
-//! FUZZ_INPUT=shard:FILE cargo test --test fuzz -- replay   one input, such as libFuzzer found
-//! FUZZ_SEEDS=DIR cargo test --test fuzz -- seeds           the valid inputs as files
+//! FUZZ_SECONDS=600 SEED=7 cargo test --test fuzz                     each target for so long
+//! FUZZ_INPUT=shard:FILE cargo test --test fuzz -- --ignored replay   one input
+//! FUZZ_SEEDS=DIR cargo test --test fuzz -- --ignored seeds           the valid inputs as files
 //! ```
 //!
-//! `tests/fuzz` runs the same targets under libFuzzer.
+//! `tests/fuzz/run` runs the same targets under libFuzzer.
 
 #![allow(clippy::disallowed_methods, reason = "a longer run ends by the clock")]
 #![allow(clippy::print_stderr, reason = "the test reports failures and counts")]
@@ -215,8 +215,9 @@ fn a_planted_fault_is_found() {
 }
 
 #[test]
+#[ignore = "a tool: replays the input in FUZZ_INPUT"]
 fn replay() {
-    let Ok(which) = std::env::var("FUZZ_INPUT") else { return };
+    let which = std::env::var("FUZZ_INPUT").expect("FUZZ_INPUT=TARGET:FILE");
     let (name, file) = which.split_once(':').expect("FUZZ_INPUT=TARGET:FILE");
     let target = TARGETS.iter().find(|target| target.name == name).expect("a target");
     let data = std::fs::read(file).expect("a file");
@@ -225,8 +226,9 @@ fn replay() {
 }
 
 #[test]
+#[ignore = "a tool: writes the valid inputs to the folder FUZZ_SEEDS"]
 fn seeds() {
-    let Some(folder) = std::env::var_os("FUZZ_SEEDS").map(PathBuf::from) else { return };
+    let folder = PathBuf::from(std::env::var_os("FUZZ_SEEDS").expect("FUZZ_SEEDS=DIR"));
     for target in TARGETS {
         let folder = folder.join(target.name);
         std::fs::create_dir_all(&folder).expect("a folder");

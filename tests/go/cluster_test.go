@@ -14,7 +14,7 @@ import (
 func startCluster(t *testing.T, n int, flags ...string) []*server {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("clusters are left out of short runs")
+		notChecked(t, "clusters are left out of short runs")
 	}
 	return runCluster(t, newCluster(t, n, flags...))
 }

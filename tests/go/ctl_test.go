@@ -309,7 +309,7 @@ func ctlClients(t *testing.T) []*ctlClient {
 	theirs, err := filepath.Abs(envOr("ETCDCTL_BIN", "bin/etcdctl"))
 	must(t, err)
 	if _, err := os.Stat(theirs); err != nil {
-		t.Skip("there is no etcdctl to compare with: ", err)
+		notChecked(t, "there is no etcdctl to compare with: ", err)
 	}
 	ours, err := filepath.Abs(envOr("RINGBOLT_BIN", "../../target/release/ringbolt"))
 	must(t, err)

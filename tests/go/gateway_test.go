@@ -72,7 +72,7 @@ func TestGatewayTwins(t *testing.T) {
 	reference, err := filepath.Abs(envOr("ETCD_BIN", "bin/etcd"))
 	must(t, err)
 	if _, err := os.Stat(reference); err != nil {
-		t.Skip("there is no etcd to compare with: ", err)
+		notChecked(t, "there is no etcd to compare with: ", err)
 	}
 	judged, twin := start(t), startBinary(t, reference)
 	own := []string{"cluster_id", "member_id", "raft_term", "leader", "raftIndex", "raftTerm", "raftAppliedIndex",

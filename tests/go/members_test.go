@@ -108,7 +108,7 @@ func listed(t *testing.T, members []*server, scheme string) string {
 func TestMembersOnIPv6(t *testing.T) {
 	listener, err := net.Listen("tcp", "[::1]:0")
 	if err != nil {
-		t.Skip("no IPv6: ", err)
+		notChecked(t, "no IPv6: ", err)
 	}
 	must(t, listener.Close())
 	members := newCluster(t, 3)
@@ -175,7 +175,7 @@ func TestMembersShareTokens(t *testing.T) {
 // TestClusterRollingRestart: clients that know all members do not notice an upgrade.
 func TestClusterRollingRestart(t *testing.T) {
 	if judge != "ringbolt" {
-		t.Skip("etcd drops writes while it hands over")
+		notChecked(t, "etcd drops writes while it hands over")
 	}
 	members := startCluster(t, 3, patient)
 	var written atomic.Int64

@@ -144,7 +144,7 @@ func TestAlerts(t *testing.T) {
 // TestDashboard: every figure that our dashboard shows is there.
 func TestDashboard(t *testing.T) {
 	if judge != "ringbolt" {
-		t.Skip("the dashboard is Ringbolt's")
+		notChecked(t, "the dashboard is Ringbolt's")
 	}
 	text, err := os.ReadFile("../../docs/deploy/dashboard.json")
 	must(t, err)

@@ -194,12 +194,12 @@ func TestProcess(t *testing.T) {
 func under(t *testing.T, path string) string {
 	t.Helper()
 	if judge != "ringbolt" {
-		t.Skip("the profile is Ringbolt's")
+		notChecked(t, "the profile is Ringbolt's")
 	}
 	runner, err := filepath.Abs("../seccomp/run")
 	must(t, err)
 	if out, err := exec.Command(runner, "/bin/true").CombinedOutput(); err != nil {
-		t.Skipf("no profile can be loaded here: %v %s", err, out)
+		notChecked(t, "no profile can be loaded here: ", err, " ", string(out))
 	}
 	// The wrapper takes the program as its first argument; a server is started by its path alone.
 	script := filepath.Join(t.TempDir(), "server")
@@ -238,7 +238,7 @@ func TestSeccomp(t *testing.T) {
 func TestFirstMistakes(t *testing.T) {
 	s := start(t)
 	if judge != "ringbolt" {
-		t.Skip("the sentences are Ringbolt's")
+		notChecked(t, "the sentences are Ringbolt's")
 	}
 	folder := t.TempDir()
 	file := filepath.Join(folder, "file")

@@ -25,7 +25,7 @@ func TestRestore(t *testing.T) {
 	reference, err := filepath.Abs(envOr("ETCD_BIN", "bin/etcd"))
 	must(t, err)
 	if _, err := os.Stat(reference); err != nil || judge == "etcd" {
-		t.Skip("this needs ringbolt to judge, and an etcd beside it: ", err)
+		notChecked(t, "this needs ringbolt to judge, and an etcd beside it: ", err)
 	}
 	t.Parallel()
 	etcd := startBinary(t, reference, "--quota-backend-bytes=1073741824")

@@ -38,7 +38,7 @@ func restored(t *testing.T, path string) *server {
 	reference, err := filepath.Abs(envOr("ETCD_BIN", "bin/etcd"))
 	must(t, err)
 	if _, err := os.Stat(reference); err != nil {
-		t.Skip("there is no etcd to start from the snapshot: ", err)
+		notChecked(t, "there is no etcd to start from the snapshot: ", err)
 	}
 	s := newServer(t, reference, "restored", nil)
 	s.cluster = "restored=http://" + s.peer
@@ -213,7 +213,7 @@ func TestSnapshotUnderWrites(t *testing.T) {
 // TestSnapshotsBusy: two at a time, and one that its client has abandoned makes room.
 func TestSnapshotsBusy(t *testing.T) {
 	if judge != "ringbolt" {
-		t.Skip("etcd takes as many as are asked for")
+		notChecked(t, "etcd takes as many as are asked for")
 	}
 	s := start(t)
 	kv, maintenance := pb.NewKVClient(s.conn), pb.NewMaintenanceClient(s.conn)

@@ -20,7 +20,7 @@ func TestTwins(t *testing.T) {
 	reference, err := filepath.Abs(envOr("ETCD_BIN", "bin/etcd"))
 	must(t, err)
 	if _, err := os.Stat(reference); err != nil {
-		t.Skip("there is no etcd to compare with: ", err)
+		notChecked(t, "there is no etcd to compare with: ", err)
 	}
 	first, last := 1, 3
 	if seed := os.Getenv("SEED"); seed != "" {

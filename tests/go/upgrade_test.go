@@ -26,7 +26,7 @@ type upgrade struct {
 // While one member differs from both others, its copies can only come from the other binary.
 func TestUpgrade(t *testing.T) {
 	if *upgradeFrom == "" {
-		t.Skip("tests/upgrade runs this test")
+		notChecked(t, "tests/upgrade runs this test")
 	}
 	old, err := filepath.Abs(*upgradeFrom)
 	must(t, err)

@@ -39,7 +39,7 @@ func TestUtl(t *testing.T) {
 	theirs, err := filepath.Abs(envOr("ETCDUTL_BIN", "bin/etcdutl"))
 	must(t, err)
 	if _, err := os.Stat(theirs); err != nil {
-		t.Skip("there is no etcdutl to compare with: ", err)
+		notChecked(t, "there is no etcdutl to compare with: ", err)
 	}
 	ours, err := filepath.Abs(envOr("RINGBOLT_BIN", "../../target/release/ringbolt"))
 	must(t, err)

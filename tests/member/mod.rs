@@ -133,12 +133,14 @@ pub fn command(folder: &Path, ports: &Ports, flags: &[&str]) -> (Command, PathBu
 /// The backend of the next start in a folder; `None`: the default. `TEST_IO` sets it for all tests.
 /// Without it, tests of faults change the backend with each start.
 fn backend(folder: &Path) -> Option<String> {
-    let takes_turns = ["cluster", "crash", "full_disk", "operator", "power_cut", "repair"];
+    let takes_turns = ["faults", "crash", "full_disk", "operator", "power_cut", "repair"];
     let name = folder.file_name().and_then(|name| name.as_encoded_bytes().first().copied());
     let files = fs::read_dir(folder).into_iter().flatten().flatten();
     let starts =
         files.filter(|file| file.file_name().to_string_lossy().starts_with("log-")).count();
-    let is_epoll = takes_turns.contains(&env!("CARGO_CRATE_NAME"))
+    let thread = std::thread::current();
+    let module = thread.name().and_then(|test| test.split("::").next());
+    let is_epoll = module.is_some_and(|module| takes_turns.contains(&module))
         && (starts + usize::from(name.unwrap_or(0))) % 2 == 1;
     std::env::var("TEST_IO").ok().or_else(|| is_epoll.then(|| "epoll".to_owned()))
 }

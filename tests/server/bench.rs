@@ -139,7 +139,8 @@ fn users_log_in_and_sockets_may_be_files() {
     let folder = Folder::new("bench");
     let ports = Ports::free();
     // The name of a socket is short.
-    let file = std::env::temp_dir().join(format!("ringbolt-bench-{}", std::process::id()));
+    let scratch = tempfile::tempdir().expect("a folder");
+    let file = scratch.path().join("socket");
     let socket = format!("unix://{}", file.display());
     let urls = format!("--listen-client-urls=http://{},{socket}", ports.client);
     let member = Member::start(&folder.path, &ports, &[&urls, "--bcrypt-cost=4"]);
@@ -169,7 +170,6 @@ fn users_log_in_and_sockets_may_be_files() {
     let (code, text) = by_socket(&["--user=root:wrong"]);
     let expect = format!("ringbolt bench: cannot log in at {socket}: ");
     assert!(code == Some(1) && text.starts_with(&expect), "{text}");
-    std::fs::remove_file(file).expect("the member's socket");
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! The real process under SIGKILL, damaged logs, a second process, a kernel that denies io_uring,
 //! and a real etcd on the same directory.
 //!
-//! `CRASH_CYCLES=300 cargo test --test server crash::` kills more often than the default. A test that needs
+//! `CRASH_CYCLES=300 cargo test --test server crash::` kills more often. A test that needs
 //! a real etcd takes `ETCD_BIN` or `tests/go/bin/etcd`, and says so when there is neither.
 
-#![allow(clippy::print_stderr, reason = "the test reports skips and counts")]
+#![allow(clippy::print_stderr, reason = "the test reports its counts")]
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -615,7 +615,7 @@ fn etcd() -> Option<PathBuf> {
     if found.exists() {
         return Some(found);
     }
-    eprintln!("!!! SKIPPED: no real etcd: set ETCD_BIN or build tests/go/bin/etcd");
+    ringbolt::sim::not_checked("there is no real etcd: set ETCD_BIN or build tests/go/bin/etcd");
     None
 }
 

@@ -54,10 +54,7 @@ impl Disk {
         let made = call(make.0, make.1, &[&image]);
         let mounted = made.and_then(|()| call("mount", &["-o", "loop"], &[&image, &at]));
         if let Err(why) = mounted {
-            // Past the test's own output, which is hidden for a test that passes.
-            let said =
-                format!("\n!!! {name}: NOT CHECKED: a disk image cannot be mounted: {why}\n");
-            std::io::stderr().write_all(said.as_bytes()).expect("standard error");
+            ringbolt::sim::not_checked(format!("a disk image cannot be mounted: {why}"));
             return None;
         }
         let disk = Disk { folder };

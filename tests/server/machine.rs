@@ -5,12 +5,13 @@
 //! where the test runs as root. What takes root or a mount is skipped elsewhere, which is said.
 
 use std::fs;
-use std::io::Write;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
+
+use ringbolt::sim::not_checked;
 
 use crate::member;
 use crate::member::{Folder, Member, Ports, STOP_LIMIT, get, put, run};
@@ -39,12 +40,6 @@ impl Limits {
 
 fn is_root() -> bool {
     fs::metadata("/proc/self").is_ok_and(|own| own.uid() == 0)
-}
-
-/// Past the test's own output, of which nothing is seen if it passes.
-fn skip(name: &str, why: &str) {
-    let said = format!("\n!!! {name}: NOT CHECKED: {why}\n");
-    std::io::stderr().write_all(said.as_bytes()).expect("standard error");
 }
 
 /// Starts a member under limits, as the user `user` if that can be.
@@ -118,7 +113,7 @@ fn every_core_serves_whatever_memory_may_be_locked() {
 #[test]
 fn far_more_cores_than_processors_serve() {
     if !is_root() {
-        return skip("64 cores", "only root may lock the memory that they take");
+        return not_checked("only root may lock the memory that they take");
     }
     let folder = Folder::new("cores");
     let member = Member::start(&folder.path, &Ports::free(), &["--cores=64"]);
@@ -129,7 +124,7 @@ fn far_more_cores_than_processors_serve() {
 #[test]
 fn too_little_locked_memory_is_a_sentence_with_the_remedy() {
     if !is_root() {
-        return skip("locked memory", "only root can become a user whose limit is known");
+        return not_checked("only root can become a user whose limit is known");
     }
     let cases: [(&[&str], u64, &str); 3] = [
         (&["--cores=64"], 8 * MIB, "or run on fewer --cores"),
@@ -156,7 +151,7 @@ fn too_little_locked_memory_is_a_sentence_with_the_remedy() {
 #[test]
 fn members_of_a_user_share_what_may_be_locked() {
     if !is_root() {
-        return skip("one user's members", "only root can become a user whose limit is known");
+        return not_checked("only root can become a user whose limit is known");
     }
     let limits = Limits::new(MIB);
     let start = |name, cores| {
@@ -198,7 +193,7 @@ fn too_few_open_files_are_a_sentence_with_the_remedy() {
 #[test]
 fn too_few_threads_are_a_sentence_with_the_remedy() {
     if !is_root() {
-        return skip("threads", "only root can become a user whose threads are known");
+        return not_checked("only root can become a user whose threads are known");
     }
     let folder = Folder::new("threads");
     let limits = Limits { threads: 30, ..Limits::new(8 * MIB) };
@@ -219,11 +214,28 @@ fn signals_that_go_passes_over_do_not_end_the_member() {
     check_every_connection(&member, 4);
 }
 
+/// Starts a member that does not inherit an ignored SIGHUP, as it would under `nohup`.
+fn start_with_hangup(folder: &Folder) -> Member {
+    let ports = Ports::free();
+    let (mut command, log) = member::command(&folder.path, &ports, &[]);
+    // SAFETY: the closure makes one system call with numbers.
+    #[expect(unsafe_code, reason = "std sets no signal's disposition")]
+    unsafe {
+        command.pre_exec(|| {
+            libc::signal(libc::SIGHUP, libc::SIG_DFL);
+            Ok(())
+        });
+    }
+    let member = Member { child: command.spawn().expect("the binary runs"), ports, log };
+    member.wait_logged(member::READY);
+    member
+}
+
 #[test]
 fn signals_that_end_a_program_in_go_end_the_member() {
     let folder = Folder::new("ends");
     let ends = |name: &str| {
-        let mut member = Member::start(&folder.path, &Ports::free(), &[]);
+        let mut member = start_with_hangup(&folder);
         member.signal(name);
         let status = member.wait(STOP_LIMIT);
         (status.code(), status.signal(), member.log_text())
@@ -310,7 +322,7 @@ fn a_groups_memory_bounds_the_caches() {
     let bytes = (512 * MIB).to_string();
     let limits = [("memory.limit_in_bytes", &*bytes), ("memory.max", &bytes)];
     let Some(group) = Group::new("memory", &limits) else {
-        return skip("a group's memory", "no control group can be made");
+        return not_checked("no control group can be made");
     };
     let folder = Folder::new("memory");
     let member = group.start(&folder);
@@ -327,7 +339,7 @@ fn a_groups_quota_bounds_the_cores() {
         ("cpu.max", "150000 100000"),
     ];
     let Some(group) = Group::new("cpu", &limits) else {
-        return skip("a group's quota", "no control group can be made");
+        return not_checked("no control group can be made");
     };
     let folder = Folder::new("quota");
     let member = group.start(&folder);
@@ -346,7 +358,7 @@ fn a_filesystem_without_direct_writes_serves_with_a_warning() {
         ended.is_ok_and(|ended| ended.status.success())
     };
     if !mount("mount", &["-t", "ramfs", "none"]) {
-        return skip("ramfs", "it cannot be mounted");
+        return not_checked("it cannot be mounted");
     }
     let logs = Folder::new("ramfs-logs");
     std::os::unix::fs::symlink(&folder.path, logs.path.join("data")).expect("a link");

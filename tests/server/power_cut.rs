@@ -10,7 +10,6 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::Write as _;
 use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::pin::pin;
 use std::process::Command;
@@ -49,8 +48,7 @@ impl Disk {
         fs::create_dir(path.join("disk")).expect("a place to mount it");
         if let Err(why) = disk.call("mkfs.ext4 -q -J size=8 image").and_then(|()| disk.call(MOUNT))
         {
-            let said = format!("\n!!! power cuts: NOT CHECKED: no image can be mounted: {why}\n");
-            std::io::stderr().write_all(said.as_bytes()).expect("standard error");
+            ringbolt::sim::not_checked(format!("a disk image cannot be mounted: {why}"));
             return None;
         }
         fs::create_dir(path.join("disk/data")).expect("a folder");

@@ -324,7 +324,8 @@ fn clients_that_do_not_shake_hands_delay_no_other() {
 #[test]
 fn one_port_and_unix_sockets_serve_what_their_urls_say() {
     let site = Site::new("tls-mixed");
-    let path = std::env::temp_dir().join(format!("ringbolt-{}.sock", std::process::id()));
+    let scratch = tempfile::tempdir().expect("a folder");
+    let path = scratch.path().join("plain.sock");
     let secure = path.with_extension("tls");
     let (http_port, address) = (Ports::free().client, &site.ports.client);
     let listen = format!(

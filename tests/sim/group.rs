@@ -1,8 +1,10 @@
 //! Random lives of groups of members, each from a seed.
 //!
-//! `cargo test --test sim group::` runs the seeds of every commit. `SEEDS=1000..2000` runs others,
-//! `SEED=7 cargo test --test sim group:: -- --nocapture` one of them with its whole trace. Many are run
-//! with optimisations: `SEEDS=1..10001 cargo test --profile seeds --test sim group:: -- --nocapture`.
+//! ```text
+//! cargo test --test sim group::                                  the seeds of every commit
+//! SEED=7 cargo test --test sim group::seeds -- --nocapture       one seed, with its trace
+//! SEEDS=1..10001 cargo test --profile seeds --test sim group::   many seeds, optimised
+//! ```
 
 #![expect(clippy::print_stdout, reason = "what the seeds reached, and the trace of one")]
 
@@ -18,7 +20,7 @@ use crate::seeds;
 const SEEDS: Range<u64> = 1..201;
 
 #[test]
-fn members_agree_whatever_fails() {
+fn seeds_keep_members_in_agreement() {
     if let Ok(seed) = std::env::var("SEED") {
         let report = group::run(seed.parse().expect("a number"), Some(|line| println!("{line}")));
         println!("{report:?}");

@@ -1,10 +1,10 @@
 //! Random lives of a member, each from a seed.
 //!
-//! `cargo test --test sim member::` runs the seeds of every commit. `SEEDS=1000..2000` runs others,
-//! `SEED=7 cargo test --test sim member:: -- --nocapture` one of them with its whole trace. Many are run
-//! with optimisations, and with the planted bugs of `sim/canaries.rs` still there:
-//!
-//! `SEEDS=1..10001 cargo test --profile seeds --test sim member:: -- --nocapture`
+//! ```text
+//! cargo test --test sim member::                                  the seeds of every commit
+//! SEED=7 cargo test --test sim member::seeds -- --nocapture       one seed, with its trace
+//! SEEDS=1..10001 cargo test --profile seeds --test sim member::   many seeds, optimised
+//! ```
 
 #![expect(clippy::print_stdout, reason = "the line that replays a failing seed")]
 
@@ -18,7 +18,7 @@ use crate::seeds;
 const SEEDS: Range<u64> = 1..121;
 
 #[test]
-fn every_answer_of_every_seed_has_its_place() {
+fn seeds_give_the_answers_of_the_model() {
     if let Ok(seed) = std::env::var("SEED") {
         let report = world::run(seed.parse().expect("a number"), Some(|line| println!("{line}")));
         println!("{report:?}");

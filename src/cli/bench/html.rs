@@ -150,16 +150,14 @@ fn operation(out: &mut String, runs: &[BenchRun], names: &[String], name: &str) 
     out.push_str("<div class=\"pair\">\n");
     let strokes = "solid: p50, dashed: p99, dotted: max";
     figure(out, "Latency over time", strokes, &latency_over_time(&found, names));
-    let rate = |point: &Point| per_second(point.done, point.length_ms);
-    let rates = over_time(&found, names, "answers per second", rate);
+    let rates = over_time(runs, &found, names, "answers per second", |point| point.done);
     figure(out, "Rate over time", "", &rates);
     out.push_str("</div>\n");
     if found.iter().all(|(_, series)| series.errors.is_empty()) {
         out.push_str("<p class=\"key\">No errors.</p>\n");
         return;
     }
-    let rate = |point: &Point| per_second(point.errors, point.length_ms);
-    let errors = over_time(&found, names, "errors per second", rate);
+    let errors = over_time(runs, &found, names, "errors per second", |point| point.errors);
     out.push_str("<div class=\"pair\">\n");
     figure(out, "Errors over time", "", &errors);
     out.push_str("</div>\n");
@@ -245,15 +243,21 @@ fn latency_over_time(found: &[(usize, &Series)], names: &[String]) -> Chart {
     Chart { title: "Latency over time".to_owned(), x, y, lines, width, height }
 }
 
+/// The chart of a rate. It ends with the window, since no load is sent during the drain.
 fn over_time(
+    runs: &[BenchRun],
     found: &[(usize, &Series)],
     names: &[String],
     title: &str,
-    value: impl Fn(&Point) -> Option<f64>,
+    count: fn(&Point) -> u64,
 ) -> Chart {
     let line = |(run, series): &(usize, &Series)| {
-        let place =
-            |point: &Point| Some((end_seconds(point.at_ms, point.length_ms), value(point)?));
+        let place = |point: &Point| {
+            let rate = per_second(count(point), point.length_ms)?;
+            let is_drain =
+                end_seconds(point.at_ms, point.length_ms / 2) > runs[*run].measured_seconds;
+            (!is_drain).then_some((end_seconds(point.at_ms, point.length_ms), rate))
+        };
         ChartLine {
             name: names[*run].clone(),
             run: *run,
@@ -349,6 +353,15 @@ mod tests {
             assert_eq!(lines, [7, 1, 1], "{colour}");
         }
         assert!(!found.contains("range</h2>"), "nothing happened to it");
+    }
+
+    #[test]
+    fn the_rate_leaves_out_the_drain() {
+        let mut run = samples::run("a", 1);
+        run.series[0].points.push(Point { at_ms: 5_000, length_ms: 1_000, ..Point::default() });
+        let (runs, names) = ([run], ["a".to_owned()]);
+        let chart = over_time(&runs, &[(0, &runs[0].series[0])], &names, "", |point| point.done);
+        assert_eq!(chart.lines[0].points.last(), Some(&(5.0, 1_000.0)));
     }
 
     #[test]

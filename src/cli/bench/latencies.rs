@@ -84,14 +84,6 @@ impl Latencies {
         self.0.mean()
     }
 
-    /// Each latency that occurred with how many did not exceed it, in ascending order.
-    pub fn cumulative(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
-        self.0.iter_recorded().scan(0, |sum, at| {
-            *sum += at.count_since_last_iteration();
-            Some((at.value_iterated_to(), *sum))
-        })
-    }
-
     /// The histogram itself, for writers of its formats.
     #[must_use]
     pub fn histogram(&self) -> &Histogram<u64> {
@@ -221,16 +213,6 @@ mod tests {
         assert_eq!(other.max_ns(), max, "a merge grows too");
         other.clear();
         assert_eq!((other.count(), other.max_ns()), (0, 0));
-    }
-
-    #[test]
-    fn cumulative_counts_end_at_all() {
-        let mut latencies = Latencies::default();
-        for ns in [10, 10, 20, 500] {
-            latencies.record(ns);
-        }
-        let found: Vec<(u64, u64)> = latencies.cumulative().collect();
-        assert_eq!(found, [(10, 2), (20, 3), (500, 4)]);
     }
 
     #[test]

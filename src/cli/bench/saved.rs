@@ -129,10 +129,8 @@ mod tests {
 
     #[test]
     fn files_are_shown_beside_each_other() {
-        let name = |what: &str| {
-            let name = format!("ringbolt-saved-{}-{what}", std::process::id());
-            std::env::temp_dir().join(name).display().to_string()
-        };
+        let scratch = tempfile::tempdir().expect("a folder");
+        let name = |what: &str| scratch.path().join(what).display().to_string();
         let (a, b, page) = (name("a"), name("b"), name("page"));
         file::write(&a, &json::write(&[samples::run("ours", 1)])).expect("room");
         file::write(&b, &json::write(&[samples::run("theirs", 3)])).expect("room");
@@ -145,9 +143,6 @@ mod tests {
         let (code, out, err) = shown(&[&a, &b]);
         assert_eq!((code, &*out), (1, ""));
         assert!(err.contains(&format!("cannot show {b}: this is no result")), "{err}");
-        for path in [a, b, page] {
-            std::fs::remove_file(path).expect("own file");
-        }
     }
 
     #[test]

@@ -90,7 +90,8 @@ mod tests {
 
     #[test]
     fn what_makes_no_sense_is_refused_before_anything_is_touched() {
-        let dir = std::env::temp_dir().join(format!("ringbolt-utl-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a folder");
+        let dir = scratch.path().join("data");
         let dir = dir.to_str().expect("text");
         let see = "(see etcdutl reshard --help)";
         let cases: [(&[&str], i32, String); 6] = [

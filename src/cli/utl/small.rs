@@ -141,6 +141,7 @@ mod tests {
     use super::super::print::{fields, json, simple};
     use super::super::tests::called;
     use super::*;
+    use crate::base::MemberId;
     use crate::runtime::storage::datadir::NewMember;
 
     #[test]
@@ -164,11 +165,12 @@ mod tests {
         let words = ["migrate", "--data-dir=/nosuch/one", "--target-version=3.6"];
         let (code, _, err) = called(&words);
         assert_eq!((code, &*err), (1, "Error: /nosuch/one holds no store\n"));
-        let dir = std::env::temp_dir().join(format!("ringbolt-migrate-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a folder");
+        let dir = scratch.path().join("data");
         let (peer_urls, founders) = (Vec::new(), Vec::new());
         let member = NewMember {
             cluster_id: 1,
-            member_id: 2,
+            member_id: MemberId(2),
             peer_urls,
             shards: 1,
             founders,
@@ -179,7 +181,6 @@ mod tests {
         assert_eq!(called(&["migrate", &data, "--target-version=3.7"]).0, 0);
         let (code, _, err) = called(&["migrate", &data, "--target-version=3.6"]);
         assert!(code == 1 && err.contains("snapshot save"), "{err}");
-        std::fs::remove_dir_all(&dir).expect("own folder");
         let (code, out, _) = called(&["completion", "bash"]);
         assert!(code == 0 && out.ends_with("complete -o default -F _etcdutl etcdutl\n"), "{out}");
         assert_eq!(called(&["completion", "tcsh"]).0, 1);

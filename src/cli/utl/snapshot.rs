@@ -203,7 +203,7 @@ fn member(args: &Args) -> Result<NewMember, String> {
             Exit::Refuse { message, .. } => message,
             Exit::Print { text, .. } => text.trim_end().to_owned(),
         })?;
-    new_member(&config, crate::cli::available_cores())
+    new_member::from_flags(&config, crate::cli::available_cores())
 }
 
 fn line(first: &str, done: OfflineProgress, ns: u64) -> String {
@@ -296,7 +296,8 @@ mod tests {
 
     #[test]
     fn what_makes_no_sense_is_refused_before_anything_is_touched() {
-        let dir = std::env::temp_dir().join(format!("ringbolt-restore-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a folder");
+        let dir = scratch.path().join("data");
         let dir = dir.to_str().expect("text");
         let file = format!("{dir}.db");
         let see = "(see etcdutl snapshot restore --help)";

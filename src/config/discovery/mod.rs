@@ -8,7 +8,7 @@
 //!
 //! Tests: in its files; tests/cluster/discovery.rs.
 
-pub mod dns;
+pub(crate) mod dns;
 mod registry;
 mod srv;
 
@@ -16,7 +16,7 @@ use std::fmt;
 use std::time::Duration;
 
 pub use registry::{FoundingState, Registration};
-pub use srv::{Domain, Lookup};
+pub use srv::Domain;
 
 use super::Config;
 use super::args::GivenSettings;

@@ -7,7 +7,7 @@
 
 pub(super) mod authority;
 pub(super) mod connection;
-pub mod encoding;
+pub(crate) mod encoding;
 pub(super) mod flood_guard;
 pub mod frame;
 pub(super) mod intake;

@@ -8,10 +8,10 @@
 //! Tests: http/tests.rs (routes, probes, connections over an in-memory pipe), metrics/tests.rs.
 
 mod bridge;
-pub mod conn;
+pub(crate) mod conn;
 mod head;
 mod members;
-pub mod metrics;
+pub(crate) mod metrics;
 mod probe;
 mod query;
 mod reply;

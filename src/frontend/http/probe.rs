@@ -194,7 +194,7 @@ impl Probe {
         match alarm {
             Some((_, AlarmKind::NoSpace)) => Some("ALARM NOSPACE"),
             Some((_, AlarmKind::Corrupt)) => Some("ALARM CORRUPT"),
-            None if status.leader == 0 && !is_serializable => Some("RAFT NO LEADER"),
+            None if status.leader.is_none() && !is_serializable => Some("RAFT NO LEADER"),
             None => None,
         }
     }

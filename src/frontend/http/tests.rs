@@ -4,6 +4,7 @@ use http::Response;
 
 use super::metrics::Sample;
 use super::*;
+use crate::base::MemberId;
 use crate::base::effect::AlarmKind;
 use crate::base::reject::Reject;
 use crate::frontend::methods::METHODS;
@@ -14,21 +15,29 @@ struct Still;
 
 impl MetricsSource for Still {
     fn sample(&self) -> Sample {
-        Sample { member_id: 0xab, command_line: vec!["a\"b".to_owned()], ..Sample::default() }
+        Sample {
+            member_id: MemberId(0xab),
+            command_line: vec!["a\"b".to_owned()],
+            ..Sample::default()
+        }
     }
 }
 
 /// A node in some state.
 #[derive(Clone)]
 struct Node {
-    alarms: Vec<(u64, AlarmKind)>,
-    leader: u64,
+    alarms: Vec<(MemberId, AlarmKind)>,
+    leader: Option<MemberId>,
     serializable: Result<(), Reject>,
     linearizable: Result<(), Reject>,
 }
 
-const FINE: Node =
-    Node { alarms: Vec::new(), leader: 1, serializable: Ok(()), linearizable: Ok(()) };
+const FINE: Node = Node {
+    alarms: Vec::new(),
+    leader: Some(MemberId(1)),
+    serializable: Ok(()),
+    linearizable: Ok(()),
+};
 
 impl Node {
     fn answer(&self, request: &NodeRequest) -> NodeReply {
@@ -86,9 +95,9 @@ fn get(path: &str, node: &Node) -> (u16, String) {
 
 #[test]
 fn probes_answer_as_etcd_does() {
-    let no_space = Node { alarms: vec![(7, AlarmKind::NoSpace)], ..FINE };
-    let corrupt = Node { alarms: vec![(7, AlarmKind::Corrupt)], ..FINE };
-    let leaderless = Node { leader: 0, linearizable: Err(Reject::NoLeader), ..FINE };
+    let no_space = Node { alarms: vec![(MemberId(7), AlarmKind::NoSpace)], ..FINE };
+    let corrupt = Node { alarms: vec![(MemberId(7), AlarmKind::Corrupt)], ..FINE };
+    let leaderless = Node { leader: None, linearizable: Err(Reject::NoLeader), ..FINE };
     let slow = Node { linearizable: Err(Reject::Timeout), ..FINE };
     let stopped = Node { serializable: Err(Reject::Stopped), ..FINE };
     let fine = "{\"health\":\"true\",\"reason\":\"\"}";

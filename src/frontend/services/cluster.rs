@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::request::decode;
-use crate::base::Revision;
+use crate::base::{MemberId, Revision};
 use crate::frontend::header::Header;
 use crate::frontend::message::{GrpcMessage, generated};
 use crate::frontend::settings::FrontendSettings;
@@ -33,7 +33,7 @@ pub(in crate::frontend) fn member_remove(
     _: &FrontendSettings,
 ) -> Result<Request, Status> {
     let request: pb::MemberRemoveRequest = decode(message)?;
-    Ok(Request::ChangeMembers(MemberRequest::Remove(request.id)))
+    Ok(Request::ChangeMembers(MemberRequest::Remove(MemberId(request.id))))
 }
 
 pub(in crate::frontend) fn member_update(
@@ -41,7 +41,7 @@ pub(in crate::frontend) fn member_update(
     _: &FrontendSettings,
 ) -> Result<Request, Status> {
     let pb::MemberUpdateRequest { id, peer_ur_ls } = decode(message)?;
-    Ok(Request::ChangeMembers(MemberRequest::Update { id, peer_urls: peer_ur_ls }))
+    Ok(Request::ChangeMembers(MemberRequest::Update { id: MemberId(id), peer_urls: peer_ur_ls }))
 }
 
 pub(in crate::frontend) fn member_promote(
@@ -49,13 +49,13 @@ pub(in crate::frontend) fn member_promote(
     _: &FrontendSettings,
 ) -> Result<Request, Status> {
     let request: pb::MemberPromoteRequest = decode(message)?;
-    Ok(Request::ChangeMembers(MemberRequest::Promote(request.id)))
+    Ok(Request::ChangeMembers(MemberRequest::Promote(MemberId(request.id))))
 }
 
 /// A MemberAddResponse; its header has no revision either.
 #[must_use]
-pub fn member_add_response(header: &Header, id: u64, members: Vec<pb::Member>) -> GrpcMessage {
-    let member = members.iter().find(|member| member.id == id).cloned();
+pub fn member_add_response(header: &Header, id: MemberId, members: Vec<pb::Member>) -> GrpcMessage {
+    let member = members.iter().find(|member| member.id == id.0).cloned();
     generated(&pb::MemberAddResponse { header: header.message(Revision(0)), member, members })
 }
 

@@ -161,6 +161,7 @@ impl CallMachine for KeepAlive {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::MemberId;
     use crate::base::Term;
     use crate::base::reject::Reject;
     use crate::frontend::machine::MachineAction;
@@ -168,8 +169,11 @@ mod tests {
     use prost::Message as _;
 
     fn header() -> Header {
-        let settings =
-            FrontendSettings { cluster_id: 11, member_id: 22, ..FrontendSettings::default() };
+        let settings = FrontendSettings {
+            cluster_id: 11,
+            member_id: MemberId(22),
+            ..FrontendSettings::default()
+        };
         Header::new(&settings, Term(3))
     }
 

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::request::decode;
-use crate::base::Revision;
 use crate::base::effect::AlarmKind;
+use crate::base::{MemberId, Revision};
 use crate::frontend::ETCD_STORAGE_VERSION;
 use crate::frontend::ETCD_VERSION;
 use crate::frontend::header::Header;
@@ -52,7 +52,7 @@ pub(in crate::frontend) fn move_leader(
     _: &FrontendSettings,
 ) -> Result<Request, Status> {
     let request: pb::MoveLeaderRequest = decode(message)?;
-    Ok(Request::MoveLeader(request.target_id))
+    Ok(Request::MoveLeader(MemberId(request.target_id)))
 }
 
 pub(in crate::frontend) fn hash(message: Bytes, _: &FrontendSettings) -> Result<Request, Status> {
@@ -80,12 +80,12 @@ fn alarm_type(kind: AlarmKind) -> pb::AlarmType {
 pub fn alarm_response(
     header: &Header,
     revision: Revision,
-    list: &[(u64, AlarmKind)],
+    list: &[(MemberId, AlarmKind)],
 ) -> GrpcMessage {
     let alarms = list
         .iter()
         .map(|(member_id, kind)| pb::AlarmMember {
-            member_id: *member_id,
+            member_id: member_id.0,
             alarm: alarm_type(*kind).into(),
         })
         .collect();
@@ -96,18 +96,18 @@ pub fn alarm_response(
 #[must_use]
 pub fn status_response(header: &Header, answer: &StatusAnswer) -> GrpcMessage {
     let mut errors = Vec::new();
-    if answer.leader == 0 {
+    if answer.leader.is_none() {
         errors.push("etcdserver: no leader".to_owned());
     }
     for (member, kind) in &answer.alarms {
         let name = alarm_type(*kind).as_str_name();
-        errors.push(format!("memberID:{member} alarm:{name} "));
+        errors.push(format!("memberID:{} alarm:{name} ", member.0));
     }
     generated(&pb::StatusResponse {
         header: header.message(answer.revision),
         version: ETCD_VERSION.to_owned(),
         db_size: signed(answer.db_bytes),
-        leader: answer.leader,
+        leader: MemberId::to_field(answer.leader),
         raft_index: answer.index.0,
         raft_term: answer.term.0,
         raft_applied_index: answer.applied.0,
@@ -179,7 +179,7 @@ mod tests {
         let answer = StatusAnswer {
             revision: Revision(4),
             db_bytes: u64::MAX,
-            alarms: vec![(10, AlarmKind::NoSpace), (11, AlarmKind::Corrupt)],
+            alarms: vec![(MemberId(10), AlarmKind::NoSpace), (MemberId(11), AlarmKind::Corrupt)],
             ..StatusAnswer::default()
         };
         let body = status_response(&header, &answer).take(usize::MAX).slice(5..);

@@ -8,9 +8,9 @@
 
 pub(super) mod answer;
 pub(super) mod auth;
-pub mod check;
+pub(crate) mod check;
 pub(super) mod cluster;
-pub mod concurrency;
+pub(crate) mod concurrency;
 pub(super) mod health;
 pub(super) mod kv;
 pub(super) mod large_range;

@@ -27,6 +27,6 @@ pub(in crate::frontend) fn format_response(header: &Header, answer: FormatAnswer
         header: header.message(answer.revision),
         format: answer.format as u32,
         newest: StorageFormat::NEWEST as u32,
-        unready: answer.unready,
+        unready: answer.unready.iter().map(|member| member.0).collect(),
     })
 }

@@ -117,8 +117,9 @@ pub fn watch_response(header: &Header, message: WatchMessage) -> GrpcMessage {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::MemberId;
     use crate::base::Term;
-    use crate::base::record::{Record, put_varint};
+    use crate::base::record::Record;
     use crate::base::reject::AuthReject;
     use crate::base::{Revision, Sub};
     use crate::frontend::settings::FrontendSettings;
@@ -128,8 +129,11 @@ mod tests {
     use prost::Message as _;
 
     fn header() -> Header {
-        let settings =
-            FrontendSettings { cluster_id: 11, member_id: 22, ..FrontendSettings::default() };
+        let settings = FrontendSettings {
+            cluster_id: 11,
+            member_id: MemberId(22),
+            ..FrontendSettings::default()
+        };
         Header::new(&settings, Term(3))
     }
 
@@ -140,7 +144,7 @@ mod tests {
         let body = event.encode_to_vec();
         let mut field = BytesMut::new();
         field.put_u8(11 << 3 | 2);
-        put_varint(&mut field, body.len() as u64);
+        prost::encoding::encode_varint(body.len() as u64, &mut field);
         field.put_slice(&body);
         (event, field.freeze())
     }

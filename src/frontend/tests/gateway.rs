@@ -5,6 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 use super::*;
+use crate::base::MemberId;
 use crate::base::limits::JSON_REQUESTS_MAX;
 use crate::frontend::http::websocket::{self, Opcode};
 use crate::frontend::http::{GatewayAccess, Scope, Site, conn};
@@ -22,7 +23,8 @@ fn site() -> Rc<dyn HttpHandler> {
 }
 
 fn rig(policy: impl Fn(&Request) -> Option<Reply> + 'static) -> Rig {
-    let settings = FrontendSettings { cluster_id: 1, member_id: 2, ..FrontendSettings::default() };
+    let settings =
+        FrontendSettings { cluster_id: 1, member_id: MemberId(2), ..FrontendSettings::default() };
     Rig::with_http(settings, policy, Some(site()))
 }
 

@@ -3,6 +3,7 @@
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 use super::*;
+use crate::base::MemberId;
 use crate::base::limits::{HTTP1_HEAD_TIMEOUT_MS, HTTP1_IDLE_TIMEOUT_MS};
 use crate::frontend::http::metrics::{MetricsSource, Sample};
 use crate::frontend::http::{GatewayAccess, Scope, Site, conn};
@@ -19,9 +20,10 @@ impl MetricsSource for Still {
 
 fn probed_node(request: &Request) -> Option<Reply> {
     match request {
-        Request::Status => {
-            Some(Ok(Answer::Status(StatusAnswer { leader: 1, ..Default::default() })))
-        }
+        Request::Status => Some(Ok(Answer::Status(StatusAnswer {
+            leader: Some(MemberId(1)),
+            ..Default::default()
+        }))),
         Request::Range(_) => Some(Ok(Answer::Range(RangeAnswer::default()))),
         _ => None,
     }

@@ -71,9 +71,6 @@ fn another_core_renews_and_meets_the_end() {
     assert_eq!(table.next_deadline(), Some(at_ms(10_000)));
     assert!(table.mark_going(A, Cause::Expired, at_ms(10_000)));
     assert_eq!(line.renew(at_ms(10_000)), Renewal::Going);
-    table.mark_staying(A);
-    assert_eq!(line.renew(at_ms(10_000)), Renewal::Renewed(5));
-    assert!(table.mark_going(A, Cause::Revoked, at_ms(10_000)));
     table.revoke(A);
     table.grant(A, 9, at_ms(10_000));
     assert_eq!(line.renew(at_ms(10_000)), Renewal::Going, "the next of its name is another");
@@ -112,15 +109,12 @@ fn a_lease_that_is_ending_waits_for_the_outcome() {
     assert!(table.mark_going(A, Cause::Expired, at_ms(10_000)));
     assert_eq!(table.renew(A, at_ms(6_000)), Renewal::Going);
     assert_eq!(table.due(at_ms(99_000), 10), [B]);
-    table.mark_staying(A);
-    assert_eq!(table.due(at_ms(99_000), 10), [B, A]);
-    assert!(table.mark_going(A, Cause::Expired, at_ms(99_000)));
     assert!(table.mark_going(B, Cause::Revoked, at_ms(99_000)));
     assert_eq!(table.next_deadline(), None);
     assert_eq!(table.by_expiry(), [B, A]);
     table.revoke(A);
     table.revoke(B);
-    assert!(table.is_empty());
+    assert!(table.by_expiry().is_empty());
     assert_eq!(table.renew(A, at_ms(6_000)), Renewal::Missing);
     // The next of its name may be on its way: a client can end it, an expiry was not for it.
     assert!(!table.mark_going(A, Cause::Expired, at_ms(99_000)));
@@ -209,10 +203,6 @@ fn agrees_with_a_plain_list_on_random_steps() {
                     assert_eq!(table.mark_going(id, cause, now), goes, "{context}");
                     plain[at].3 = goes;
                 }
-                (5..8, Some(at)) if leading => {
-                    table.mark_staying(id);
-                    plain[at].3 = false;
-                }
                 (8..16, _) => {
                     let expect = match found.map(|at| &mut plain[at]) {
                         _ if !leading => Renewal::NotLeading,
@@ -260,7 +250,7 @@ fn check(table: &mut LeaseTable, plain: &Plain, now: Tick, context: &str) {
     let next = next.map(|(deadline, ..)| *deadline);
     assert_eq!(table.next_deadline().is_some(), next.is_some(), "{context}");
     assert!(table.next_deadline() <= next, "{context}: looked at in time");
-    assert_eq!(table.len(), plain.len(), "{context}");
+    assert_eq!(table.by_expiry().len(), plain.len(), "{context}");
     assert!(table.deadlines.len() <= plain.len(), "{context}: an entry for each at most");
     for (id, ttl_s, deadline, _) in plain {
         assert_eq!(table.granted_s(*id), Some(*ttl_s), "{context}");

@@ -129,7 +129,10 @@ impl Applier {
                     let held = Box::new(self.shard.store.hold_pages());
                     ctx.send_orderer(ToOrderer::Holds(held), out);
                 }
-                ctx.send_orderer(ToOrderer::Checkpointed(id, index, written), out);
+                ctx.send_orderer(
+                    ToOrderer::Checkpointed { shard: id, index, written_bytes: written },
+                    out,
+                );
                 if let Some(below) = self.work.pruned.take() {
                     self.work.pruning = self.work.pruning.filter(|pruning| *pruning > below);
                     ctx.send_orderer(ToOrderer::Pruned(id, below), out);

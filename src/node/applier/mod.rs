@@ -19,7 +19,7 @@ mod reads;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::mail::{Mail, OperationId, Origin, Release, Submission, ToCore, ToShard};
+use super::mail::{OperationId, Origin, Release, Submission, ToShard};
 use super::{Covered, Outbox, ShardStart, StepContext};
 use crate::base::batch::Batch;
 use crate::base::effect::{AlarmKind, Effect};
@@ -27,7 +27,7 @@ use crate::base::limits::OPERATIONS_MAX;
 use crate::base::record::Record;
 use crate::base::reject::Reject;
 use crate::base::shared::RingIndex;
-use crate::base::{Revision, ShardId, Term};
+use crate::base::{MemberId, Revision, ShardId, Term};
 use crate::shard::eval::ReadKey;
 use crate::shard::pages::PageRef;
 use crate::shard::store::{Store, StoreSettings};
@@ -52,7 +52,7 @@ fn is_due(awaited: Awaited, read: Awaited) -> bool {
 struct ShardState {
     id: ShardId,
     store: Store,
-    alarms: BTreeSet<(u64, AlarmKind)>,
+    alarms: BTreeSet<(MemberId, AlarmKind)>,
     /// Consumed up to here.
     position: RingIndex,
     /// Store revision at `position`.
@@ -163,8 +163,7 @@ impl Applier {
 
     fn send_back(&self, ctx: &mut StepContext, origin: Origin, request: Request, out: &mut Outbox) {
         let submission = Submission::Write(origin, self.shard.id, request);
-        let mail = Mail::Core(ToCore::Returned(Some(self.closed), submission));
-        ctx.send(origin.core, mail, out);
+        ctx.send_back(Some(self.closed), submission, out);
     }
 
     /// Takes a write that concerns this shard alone.
@@ -260,7 +259,7 @@ impl Applier {
             match &placed.effect {
                 Effect::Record(record) => {
                     if is_new && !placed.knows_previous() {
-                        // Another member has evaluated it. No page is waited for.
+                        // Another member has evaluated it, or the value was on disk. No page is waited for.
                         let before = store.at(record.key(), record.revision.before());
                         before.into_iter().for_each(|before| drop(placed.previous.set(before)));
                     }
@@ -289,8 +288,8 @@ impl Applier {
 
 /// Raises or clears an alarm.
 pub(super) fn set_alarm(
-    alarms: &mut BTreeSet<(u64, AlarmKind)>,
-    alarm: (u64, AlarmKind),
+    alarms: &mut BTreeSet<(MemberId, AlarmKind)>,
+    alarm: (MemberId, AlarmKind),
     is_raised: bool,
 ) {
     if is_raised {

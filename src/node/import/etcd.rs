@@ -27,7 +27,7 @@ use crate::base::limits::{
     REQUEST_BYTES_CEILING,
 };
 use crate::base::record::{PutFields, Record};
-use crate::base::{ChangeId, LeaseId, Revision, Sub};
+use crate::base::{ChangeId, LeaseId, MemberId, Revision, Sub};
 use crate::bolt::read::{BoltEntry, BoltReader, BoltSource, BucketCursor};
 use crate::node::etcd_access;
 use crate::wire::etcdserverpb::{AlarmMember, AlarmType};
@@ -175,7 +175,7 @@ impl<S: BoltSource> EtcdFile<S> {
                 AlarmType::Corrupt => AlarmKind::Corrupt,
                 AlarmType::None => return Err(wrong("an alarm of no kind")),
             };
-            found.push(Effect::Alarm { member: alarm.member_id, kind, raised: true });
+            found.push(Effect::Alarm { member: MemberId(alarm.member_id), kind, raised: true });
         }
         Ok(found)
     }

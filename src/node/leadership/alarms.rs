@@ -2,6 +2,7 @@
 
 use super::coordinator::{AlarmChange, OperationKind};
 use super::{Leadership, Outbox};
+use crate::base::MemberId;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::limits::OPERATIONS_MAX;
 use crate::base::reject::Reject;
@@ -28,12 +29,13 @@ impl Leadership {
             pb::AlarmType::Nospace => Some(AlarmKind::NoSpace),
             pb::AlarmType::Corrupt => Some(AlarmKind::Corrupt),
         };
-        let member = request.member_id;
+        let member = MemberId(request.member_id);
         let change = match (request.action(), kind) {
             (AlarmAction::Activate, Some(kind)) => AlarmChange::Raise(member, kind),
             (AlarmAction::Deactivate, Some(kind)) => AlarmChange::Clear(member, kind),
             (AlarmAction::Get, _) => {
-                let wanted = |(_, held): &&(u64, AlarmKind)| kind.is_none_or(|kind| kind == *held);
+                let wanted =
+                    |(_, held): &&(MemberId, AlarmKind)| kind.is_none_or(|kind| kind == *held);
                 let alarms = self.alarms.iter().filter(wanted).copied().collect();
                 if self.alarms != state.alarms {
                     // It waits for what it lists, and shows the revision that this stands after.
@@ -88,7 +90,7 @@ impl Leadership {
     pub(in crate::node) fn raise_for_space(
         &mut self,
         ctx: &mut StepContext,
-        member: u64,
+        member: MemberId,
         out: &mut Outbox,
     ) {
         let kind = AlarmKind::NoSpace;
@@ -117,7 +119,7 @@ impl Leadership {
     pub(super) fn change_alarms(
         &mut self,
         change: AlarmChange,
-    ) -> (Vec<Effect>, Vec<(u64, AlarmKind)>) {
+    ) -> (Vec<Effect>, Vec<(MemberId, AlarmKind)>) {
         let (member, kind, raised) = match change {
             AlarmChange::Raise(member, kind) => (member, kind, true),
             AlarmChange::Clear(member, kind) => (member, kind, false),

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use super::Outbox;
 use crate::base::batch::ShardSet;
 use crate::base::effect::AlarmKind;
-use crate::base::{LeaseId, Revision, ShardId};
+use crate::base::{LeaseId, MemberId, Revision, ShardId};
 use crate::node::StepContext;
 use crate::node::mail::{DependsOn, Guard, OperationId, Origin, Submission, ToShard};
 use crate::node::shards::shards_of_ask;
@@ -48,8 +48,8 @@ pub(super) enum OperationKind {
 /// A change of alarms.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum AlarmChange {
-    Raise(u64, AlarmKind),
-    Clear(u64, AlarmKind),
+    Raise(MemberId, AlarmKind),
+    Clear(MemberId, AlarmKind),
 }
 
 impl OperationKind {
@@ -104,7 +104,7 @@ impl AlarmChange {
             AlarmKind::NoSpace => pb::AlarmType::Nospace,
             AlarmKind::Corrupt => pb::AlarmType::Corrupt,
         };
-        pb::AlarmRequest { action: action.into(), member_id, alarm: alarm.into() }
+        pb::AlarmRequest { action: action.into(), member_id: member_id.0, alarm: alarm.into() }
     }
 }
 

@@ -10,12 +10,12 @@ use crate::base::prng::Prng;
 use crate::base::reject::Reject;
 use crate::base::{LeaseId, Revision, ShardId, Tick};
 use crate::lease::{Cause, Renewal};
+use crate::node::StepContext;
 use crate::node::mail::{DependsOn, Guard, LeaseAsk, LeaseLeft, Origin, Submission, ToCore};
 use crate::node::member_state::MemberState;
-use crate::node::{StepContext, Topology};
 use crate::orderer::{LogOrder, Proposal, placed};
 use crate::shard::eval::ReadKey;
-use crate::wire::call::{Answer, Request};
+use crate::wire::call::{Answer, ReplyTo, Request};
 use crate::wire::etcdserverpb as pb;
 
 /// Leases whose expiry one pass under a latch may carry out.
@@ -220,10 +220,11 @@ impl Leadership {
             Renewal::Renewed(ttl_s) => {
                 ctx.metrics.renewals.one();
                 // With other members each renewal needs a round, so no core renews by itself.
-                let is_own = ctx.is_alone() && origin.core != Topology::MEMBERS;
-                let deadline = state.leases.shared_deadline(id).filter(|_| is_own);
-                if let Some(deadline) = deadline {
-                    ctx.send_core(origin.core, ToCore::SharedDeadline(id, deadline), out);
+                if ctx.is_alone()
+                    && let ReplyTo::Client { core, .. } = origin.reply_to
+                    && let Some(deadline) = state.leases.shared_deadline(id)
+                {
+                    ctx.send_core(core, ToCore::SharedDeadline(id, deadline), out);
                 }
                 self.answer_renewal(ctx, origin, (id, ttl_s), out);
             }

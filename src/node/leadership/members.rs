@@ -10,6 +10,7 @@ use std::sync::Arc;
 use sha1::{Digest, Sha1};
 
 use super::{Leadership, Outbox};
+use crate::base::MemberId;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::effect::Effect;
 use crate::base::members::{Member, MemberChange, MemberRole, Members};
@@ -213,9 +214,10 @@ fn promotion(state: &MemberState) -> Option<MemberChange> {
 
 /// Takes the vote from a member that has never started, if no quorum could admit it after the
 /// removal of another one.
-fn demotion(members: &Members, removed: u64) -> Option<MemberChange> {
+fn demotion(members: &Members, removed: MemberId) -> Option<MemberChange> {
     let rest = || members.voters().filter(|id| *id != removed);
-    let has_started = |id: &u64| members.get(*id).is_some_and(|member| !member.name.is_empty());
+    let has_started =
+        |id: &MemberId| members.get(*id).is_some_and(|member| !member.name.is_empty());
     let started = rest().filter(has_started).count();
     let is_short = members.is_recorded() && started > 0 && started <= rest().count() / 2;
     let id = rest().find(|id| is_short && !has_started(id))?;
@@ -242,11 +244,11 @@ fn decide(
     let rules = ctx.config.membership;
     let quorum = |voters: usize| voters / 2 + 1;
     let votes = |member: &Member| member.role != MemberRole::Learner;
-    let voters: Vec<u64> =
+    let voters: Vec<MemberId> =
         members.iter().filter(|(_, member)| votes(member)).map(|(id, _)| id).collect();
-    let is_started = |id: &u64| members.get(*id).is_some_and(|member| !member.name.is_empty());
-    let started = voters.iter().copied().filter(is_started).collect::<BTreeSet<u64>>();
-    let is_connected = |id: u64| {
+    let is_started = |id: &MemberId| members.get(*id).is_some_and(|member| !member.name.is_empty());
+    let started = voters.iter().copied().filter(is_started).collect::<BTreeSet<MemberId>>();
+    let is_connected = |id: MemberId| {
         let since = state.connected.get(&id);
         id == ctx.config.member || since.is_some_and(|since| since.plus_ms(CONNECTED_MS) <= ctx.now)
     };
@@ -323,7 +325,11 @@ fn decide(
 }
 
 /// No two members are reached at one address.
-fn refuse_taken(members: &Members, own: Option<u64>, peer_urls: &[String]) -> Result<(), Reject> {
+fn refuse_taken(
+    members: &Members,
+    own: Option<MemberId>,
+    peer_urls: &[String],
+) -> Result<(), Reject> {
     let mut others = members.iter().filter(|(id, _)| Some(*id) != own);
     let is_taken =
         others.any(|(_, member)| member.peer_urls.iter().any(|url| peer_urls.contains(url)));
@@ -331,10 +337,10 @@ fn refuse_taken(members: &Members, own: Option<u64>, peer_urls: &[String]) -> Re
 }
 
 /// An ID that no member has had: of the addresses and the time, as etcd makes it.
-fn new_id(ctx: &StepContext, peer_urls: &[String]) -> u64 {
+fn new_id(ctx: &StepContext, peer_urls: &[String]) -> MemberId {
     let mut hash = Sha1::new();
     peer_urls.iter().for_each(|url| hash.update(url));
     hash.update((ctx.config.seed ^ ctx.now.0).to_be_bytes());
     let sum = hash.finalize();
-    u64::from_be_bytes(sum[..8].try_into().expect("a sum of 20 bytes")) | 1
+    MemberId(u64::from_be_bytes(sum[..8].try_into().expect("a sum of 20 bytes")) | 1)
 }

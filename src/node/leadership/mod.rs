@@ -23,7 +23,7 @@ mod members;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::mail::{DependsOn, OperationId, Origin, Submission, ToCore};
+use super::mail::{DependsOn, OperationId, Origin, Submission};
 use super::member_state::MemberState;
 use super::{Outbox, StepContext};
 use crate::base::access::Directory;
@@ -31,7 +31,7 @@ use crate::base::effect::{AlarmKind, Effect};
 use crate::base::format::StorageFormat;
 use crate::base::limits::OPERATIONS_MAX;
 use crate::base::reject::Reject;
-use crate::base::{Revision, Term, Tick};
+use crate::base::{MemberId, Revision, Term, Tick};
 use crate::compactor::Compactor;
 use crate::orderer::{OrdererOutput, Proposal, Proposals};
 use crate::shard::eval::{Conditions, ReadKey, ReadValue};
@@ -51,7 +51,7 @@ pub(super) struct Leadership {
     leases: LeaseDecisions,
     members: MemberDecisions,
     // As decided. The member's own state has what of it is committed.
-    alarms: BTreeSet<(u64, AlarmKind)>,
+    alarms: BTreeSet<(MemberId, AlarmKind)>,
     directory: Arc<Directory>,
     compact: Revision,
     format: StorageFormat,
@@ -127,8 +127,7 @@ impl Leadership {
         group.refuse(self.no_space.into_iter().map(lost));
         let unevaluated = self.coordinator.abandon().chain(self.leases.abandon());
         for submission in unevaluated.chain(self.members.abandon()) {
-            let core = submission.origin().core;
-            ctx.send_core(core, ToCore::Returned(Some(self.term), submission), out);
+            ctx.send_back(Some(self.term), submission, out);
         }
         self.proposals
     }

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 
 use super::log::MemberLog;
 use crate::base::canary::{Canary, is_planted};
-use crate::base::{RaftIndex, Term};
+use crate::base::{MemberId, RaftIndex, Term};
 use crate::config::Membership;
 use crate::node::{Boot, Greeting, Loss, Mark, Outbox, PeerMessage, StoreState};
 use crate::orderer::{Message, MessageKind};
@@ -41,7 +41,7 @@ pub(super) struct Admission {
     saved: Loss,
     saving: Loss,
     /// Members that ask this one, each with the entry that a quorum of the others has to have.
-    asking: BTreeMap<u64, RaftIndex>,
+    asking: BTreeMap<MemberId, RaftIndex>,
 }
 
 impl Admission {
@@ -167,7 +167,7 @@ impl Admission {
 
     /// A member asks, while the log ends at `last`. True if it needs a new barrier entry: a member
     /// repeats its request until it is answered.
-    pub(super) fn asked(&mut self, member: u64, last: RaftIndex) -> bool {
+    pub(super) fn asked(&mut self, member: MemberId, last: RaftIndex) -> bool {
         let is_planted = is_planted(Canary::AdmittedWithoutBarrier);
         let is_new = !self.asking.contains_key(&member);
         self.asking.entry(member).or_insert(if is_planted { RaftIndex(0) } else { last.next() });
@@ -181,7 +181,7 @@ impl Admission {
     }
 
     /// The member is gone, and with it what it asked.
-    pub(super) fn disconnected(&mut self, member: u64) {
+    pub(super) fn disconnected(&mut self, member: MemberId) {
         self.asking.remove(&member);
     }
 

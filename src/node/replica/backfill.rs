@@ -17,7 +17,7 @@ use bytes::Bytes;
 use super::log::MemberLog;
 use super::peers::PeerTable;
 use crate::base::log::Entry;
-use crate::base::{RaftIndex, Term, Tick};
+use crate::base::{MemberId, RaftIndex, Term, Tick};
 use crate::node::member_metrics::MemberMetrics;
 use crate::node::step::WantedEntries;
 use crate::node::{LogRead, Notice, Outbox, PeerMessage};
@@ -56,25 +56,25 @@ struct Window {
 /// The members that raft does not reach, while this member leads.
 #[derive(Debug, Default)]
 pub(super) struct Backfills {
-    members: BTreeMap<u64, Stage>,
+    members: BTreeMap<MemberId, Stage>,
     /// Members to which raft sends nothing meanwhile.
-    paused: BTreeSet<u64>,
+    paused: BTreeSet<MemberId>,
     /// A segment is being read for the index.
     is_indexing: bool,
     /// Members that copy a store or get the entries after it, and until when they are waited for.
-    copying: BTreeMap<u64, Tick>,
+    copying: BTreeMap<MemberId, Tick>,
     /// The commit index at the last tick.
     committed: RaftIndex,
 }
 
 impl Backfills {
     /// Whether the log does not reach back to a member.
-    pub(super) fn needs_store(&self, member: u64) -> bool {
+    pub(super) fn needs_store(&self, member: MemberId) -> bool {
         matches!(self.members.get(&member), Some(Stage::NeedsStore))
     }
 
     /// Whether a member gets no entries for a reason other than its link.
-    pub(super) fn withholds(&self, member: u64) -> bool {
+    pub(super) fn withholds(&self, member: MemberId) -> bool {
         self.members.get(&member).is_some_and(|stage| match stage {
             Stage::Sends(window) => window.in_flight.is_empty(),
             Stage::Probes(_) => false,
@@ -83,7 +83,7 @@ impl Backfills {
     }
 
     /// Forgets what was found out about a member. Raft names it again.
-    pub(super) fn forget(&mut self, member: u64) {
+    pub(super) fn forget(&mut self, member: MemberId) {
         self.members.remove(&member);
     }
 
@@ -100,7 +100,7 @@ impl Backfills {
     }
 
     /// With each tick: what a member does that answers heartbeats and has a working disk.
-    pub(super) fn note_progress(&mut self, member: u64, copies: bool, now: Tick) {
+    pub(super) fn note_progress(&mut self, member: MemberId, copies: bool, now: Tick) {
         if copies || self.copying.contains_key(&member) {
             self.copying.insert(member, now.plus_ms(SWITCH_MS));
         }
@@ -113,7 +113,7 @@ impl Backfills {
     }
 
     /// The log is no longer held for the copy of this member.
-    pub(super) fn has_caught_up(&mut self, member: u64) {
+    pub(super) fn has_caught_up(&mut self, member: MemberId) {
         self.copying.remove(&member);
     }
 
@@ -198,7 +198,7 @@ impl Backfills {
 
     /// Keeps raft from sending to the members that get entries from here, and to no others.
     fn pause_raft(&mut self, log: &mut MemberLog) {
-        let is_fed = |member: &u64| matches!(self.members.get(member), Some(Stage::Sends(_)));
+        let is_fed = |member: &MemberId| matches!(self.members.get(member), Some(Stage::Sends(_)));
         for member in self.paused.extract_if(.., |member| !is_fed(member)) {
             log.orderer.resume_appends(member, None, &mut log.group);
         }
@@ -258,7 +258,7 @@ impl Window {
     /// `None` if the files no longer have the next one.
     fn go_on(
         &mut self,
-        member: u64,
+        member: MemberId,
         matched: RaftIndex,
         log: &MemberLog,
         out: &mut Outbox,
@@ -281,6 +281,12 @@ fn point(log: &MemberLog, index: RaftIndex) -> Option<(RaftIndex, Term)> {
     Some((index, log.orderer.term_of(index).or_else(|| log.wal.frames().term(index))?))
 }
 
-fn send(to: u64, after: (RaftIndex, Term), entries: Vec<Entry>, log: &MemberLog, out: &mut Outbox) {
+fn send(
+    to: MemberId,
+    after: (RaftIndex, Term),
+    entries: Vec<Entry>,
+    log: &MemberLog,
+    out: &mut Outbox,
+) {
     out.peers.push((to, PeerMessage::Raft(log.orderer.append(to, after, entries))));
 }

@@ -45,8 +45,9 @@ impl Replica {
         }
         if self.role.term().is_none() && !self.is_stopping && self.may_lead(ctx) {
             // Members tick at different moments, so they do not split the vote.
-            let is_leader_gone =
-                due.is_some() && self.log.orderer.leader() != 0 && self.role.followed().is_none();
+            let is_leader_gone = due.is_some()
+                && self.log.orderer.leader().is_some()
+                && self.role.followed().is_none();
             self.log.orderer.campaign_if_due(is_leader_gone, &mut self.log.group);
         }
         let mut moved = self.log.group.committed.len() != before;
@@ -86,7 +87,7 @@ impl Replica {
             self.follow_term(ctx, out);
         }
         let leader = self.log.orderer.leader();
-        self.state.tick(leader != 0);
+        self.state.tick(leader.is_some());
         self.full_disks.tick(ctx.now, &self.state, &self.log.wal, out);
         self.act_on_full_disks(ctx, out);
         self.defragmenting.answer(ctx, out);
@@ -114,12 +115,15 @@ impl Replica {
         let (leader, election_ms) = (self.log.orderer.leader(), ctx.config.election_ms());
         if !self.has_store()
             && self.follows()
-            && self.peers.get(leader).is_heard(ctx.now, election_ms)
+            && leader.is_some_and(|leader| self.peers.get(leader).is_heard(ctx.now, election_ms))
         {
             // It leads only if no member with a store wins an election.
             self.campaigns_at = ctx.now.plus_ms(election_ms / 2);
         }
-        if leader != 0 && !self.admission.is_silent() && !self.peers.get(leader).has_reports {
+        if let Some(leader) = leader
+            && !self.admission.is_silent()
+            && !self.peers.get(leader).has_reports
+        {
             // A leader of version 1 holds no log, and names no source.
             self.unneeded = self.unneeded.max(self.log.orderer.handed_out());
             if !self.has_store() && !self.copying.has_order() {

@@ -9,7 +9,7 @@
 //! The pages of another source would be others. So a pass that gets pages goes on when the leader
 //! changes. `node/copy.rs` has the pass, and `node/startup.rs` the switch.
 
-use crate::base::{RaftIndex, Tick};
+use crate::base::{MemberId, RaftIndex, Tick};
 use crate::node::copy::{CopyError, CopyEvent, CopyOp, CopyOrder};
 use crate::node::{Boot, Notice, Outbox, Stop, StoreState};
 
@@ -28,7 +28,7 @@ const FAILURES_MAX: u32 = 3;
 #[derive(Debug)]
 struct Pass {
     number: u64,
-    source: u64,
+    source: MemberId,
     /// When it began or last got pages.
     moved: Tick,
     has_pages: bool,
@@ -38,7 +38,7 @@ struct Pass {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CopyingState {
     /// The member that leads; 0: none is known.
-    pub(super) leader: u64,
+    pub(super) leader: Option<MemberId>,
     /// The last entry of the log.
     pub(super) last: RaftIndex,
     /// The last entry that the own store has applied.
@@ -56,11 +56,11 @@ pub(super) struct Copying {
     /// The last entry that the own page files cover, even if they are damaged.
     covered: RaftIndex,
     /// The newest order, and the leader that gave it.
-    order: Option<(u64, CopyOrder)>,
+    order: Option<(MemberId, CopyOrder)>,
     pass: Option<Pass>,
     passes: u64,
     /// The source of the passes that have failed last, and their number.
-    failures: (u64, u32),
+    failures: (MemberId, u32),
     retry_at: Tick,
     /// The same, if writes go on in the cluster.
     busy_retry_at: Tick,
@@ -77,7 +77,7 @@ impl Copying {
             order: None,
             pass: None,
             passes: 0,
-            failures: (0, 0),
+            failures: (MemberId(0), 0),
             retry_at: Tick(0),
             busy_retry_at: Tick(0),
             began_at: None,
@@ -91,8 +91,8 @@ impl Copying {
     }
 
     /// The source whose store does not arrive, perhaps since it has a damaged page; 0: none.
-    pub(super) fn failed_source(&self) -> u64 {
-        if self.failures.1 >= FAILURES_MAX { self.failures.0 } else { 0 }
+    pub(super) fn failed_source(&self) -> Option<MemberId> {
+        (self.failures.1 >= FAILURES_MAX).then_some(self.failures.0)
     }
 
     /// Whether the leader has named a source.
@@ -101,7 +101,7 @@ impl Copying {
     }
 
     /// The leader names a source, or none.
-    pub(super) fn ordered(&mut self, leader: u64, order: Option<CopyOrder>) {
+    pub(super) fn ordered(&mut self, leader: MemberId, order: Option<CopyOrder>) {
         self.order = order.map(|order| (leader, order));
     }
 
@@ -113,7 +113,7 @@ impl Copying {
         own: CopyingState,
         out: &mut Outbox,
     ) {
-        self.order.take_if(|(leader, _)| *leader != own.leader);
+        self.order.take_if(|(leader, _)| Some(*leader) != own.leader);
         if self.has_store && self.began_at.take_if(|began_at| own.last > *began_at).is_some() {
             (self.order, self.pass) = (None, None);
             out.copy.push(CopyOp::Cancel);

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use crate::base::members::Members;
-use crate::base::{RaftIndex, Tick};
+use crate::base::{MemberId, RaftIndex, Tick};
 use crate::node::member_state::MemberState;
 use crate::node::{Notice, Outbox, PeerMessage};
 use crate::shard::wal::{Retention, Wal};
@@ -27,7 +27,7 @@ const UNHELD_MS: u64 = 600_000;
 #[derive(Debug, Default)]
 pub(super) struct FullDisks {
     /// Members whose disks are full, this one included, and until when each counts as full.
-    until: BTreeMap<u64, Tick>,
+    until: BTreeMap<MemberId, Tick>,
     releases_until: Tick,
     unheld_until: Tick,
     /// How many voters there were last, and when the alarm may follow the removal of one.
@@ -36,12 +36,12 @@ pub(super) struct FullDisks {
 }
 
 impl FullDisks {
-    pub(super) fn contains(&self, member: u64) -> bool {
+    pub(super) fn contains(&self, member: MemberId) -> bool {
         self.until.contains_key(&member)
     }
 
     /// Counts a member as full until a time. True if it was not full before.
-    pub(super) fn insert(&mut self, member: u64, until: Tick) -> bool {
+    pub(super) fn insert(&mut self, member: MemberId, until: Tick) -> bool {
         self.until.insert(member, until).is_none()
     }
 
@@ -92,7 +92,7 @@ impl FullDisks {
         members: &Members,
         now: Tick,
         election_ms: u64,
-    ) -> Option<u64> {
+    ) -> Option<MemberId> {
         let voters = members.voters().count();
         if std::mem::replace(&mut self.voters, voters) > voters {
             // A disk with space again counts as full for a while, and the alarm would last.

@@ -8,6 +8,7 @@
 
 use super::Replica;
 use super::role::TermRole;
+use crate::base::MemberId;
 use crate::base::reject::Reject;
 use crate::node::mail::Origin;
 use crate::node::{Outbox, StepContext};
@@ -19,13 +20,13 @@ pub(super) struct HandOver {
     /// It begins with this step.
     pub(super) is_wanted: bool,
     /// The member that clients want to lead, and their calls.
-    target: Option<u64>,
+    target: Option<MemberId>,
     origins: Vec<Origin>,
 }
 
 impl HandOver {
     /// A new term has its leader: is it the one that clients wanted?
-    pub(super) fn answer(&mut self, ctx: &mut StepContext, leader: u64, out: &mut Outbox) {
+    pub(super) fn answer(&mut self, ctx: &mut StepContext, leader: MemberId, out: &mut Outbox) {
         let is_it = self.target.take() == Some(leader);
         for origin in self.origins.drain(..) {
             let reply = if is_it { Ok(Answer::LeaderMoved) } else { Err(Reject::Timeout) };
@@ -40,7 +41,7 @@ impl Replica {
         &mut self,
         ctx: &mut StepContext,
         origin: Origin,
-        target: u64,
+        target: MemberId,
         out: &mut Outbox,
     ) {
         let reply = if self.role.term().is_none() {
@@ -64,21 +65,21 @@ impl Replica {
     }
 
     /// Whether another member has space and a store.
-    pub(super) fn could_lead(&self, member: u64) -> bool {
+    pub(super) fn could_lead(&self, member: MemberId) -> bool {
         !self.full_disks.contains(member)
             && !self.peers.get(member).report().lacks_store
             && !self.backfills.needs_store(member)
     }
 
     /// The connected voters that could take over best.
-    pub(super) fn successors(&self) -> Vec<u64> {
+    pub(super) fn successors(&self) -> Vec<MemberId> {
         self.fittest(self.state.members.voters().filter(|id| self.state.connected.contains_key(id)))
     }
 
     /// Those of these members that could lead. One that is stalled, or that reaches no quorum,
     /// counts only if all are like that.
-    pub(super) fn fittest(&self, members: impl Iterator<Item = u64>) -> Vec<u64> {
-        let (weak, well): (Vec<u64>, Vec<u64>) =
+    pub(super) fn fittest(&self, members: impl Iterator<Item = MemberId>) -> Vec<MemberId> {
+        let (weak, well): (Vec<MemberId>, Vec<MemberId>) =
             members.filter(|id| self.could_lead(*id)).partition(|id| {
                 self.peers.get(*id).report.is_some_and(|report| {
                     report.is_stalled || (report.reached as usize) < self.state.members.quorum()

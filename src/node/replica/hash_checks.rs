@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::kv_hashes::KvHash;
-use crate::base::{Revision, Tick};
+use crate::base::{MemberId, Revision, Tick};
 use crate::node::PeerMessage;
 use crate::node::mail::{Origin, Submission, ToCore};
 use crate::node::member_state::MemberState;
 use crate::node::notice::{HashCheck, Notice};
-use crate::node::{HashCheckSettings, Outbox, StepContext, Stop, Topology};
-use crate::wire::call::{Answer, CallId, Reply, Request};
+use crate::node::{HashCheckSettings, Outbox, StepContext, Stop};
+use crate::wire::call::{Answer, InternalCall, Reply, ReplyTo, Request};
 use crate::wire::etcdserverpb as pb;
 
 /// A starting member serves after this time, and goes on comparing.
@@ -29,8 +29,8 @@ struct Comparison {
     kind: HashCheck,
     revision: Revision,
     begun: Tick,
-    awaited: BTreeSet<u64>,
-    hashes: BTreeMap<u64, KvHash>,
+    awaited: BTreeSet<MemberId>,
+    hashes: BTreeMap<MemberId, KvHash>,
 }
 
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ pub(super) struct HashChecks {
     /// When the leader last looked for a compaction, and the compact revision that it compared.
     last_compaction: (Tick, Revision),
     /// The newest question of each member, and when it came.
-    asked: BTreeMap<u64, (Revision, Tick)>,
+    asked: BTreeMap<MemberId, (Revision, Tick)>,
     /// The revision that this member hashes. It hashes one at a time.
     hashing: Option<Revision>,
 }
@@ -72,7 +72,7 @@ impl HashChecks {
             && let Some(kind) = self.due(ctx, state, leads, takes_part)
         {
             let revision = ctx.shared.visible_revision();
-            let mut awaited: BTreeSet<u64> = state.connected.keys().copied().collect();
+            let mut awaited: BTreeSet<MemberId> = state.connected.keys().copied().collect();
             out.peers.extend(awaited.iter().map(|to| (*to, PeerMessage::AskHash(revision))));
             awaited.insert(ctx.config.member);
             self.asked.insert(ctx.config.member, (revision, ctx.now));
@@ -132,9 +132,9 @@ impl HashChecks {
         let own = ctx.config.member;
         let compact = hashes.get(&own).map(|hash| hash.compact);
         let comparable = hashes.iter().filter(|(_, hash)| Some(hash.compact) == compact);
-        let hashes: Vec<(u64, u32)> = comparable.map(|(id, hash)| (*id, hash.hash)).collect();
+        let hashes: Vec<(MemberId, u32)> = comparable.map(|(id, hash)| (*id, hash.hash)).collect();
         let differing = differing(&hashes);
-        if self.holds_start && differing.iter().any(|id| [0, own].contains(id)) {
+        if self.holds_start && differing.iter().any(|id| [MemberId(0), own].contains(id)) {
             self.has_failed_start = true;
             out.stop(Stop::Differs(*revision));
             return Vec::new();
@@ -145,17 +145,17 @@ impl HashChecks {
             out.notices.push(Notice::HashDiffers(member_id, *revision));
             let request = Request::Alarm(pb::AlarmRequest {
                 action: pb::alarm_request::AlarmAction::Activate.into(),
-                member_id,
+                member_id: member_id.0,
                 alarm: pb::AlarmType::Corrupt.into(),
             });
-            alarms.push(Submission::Coordinate(own_call(ctx, ALARM), request));
+            alarms.push(Submission::Coordinate(own_call(ctx, InternalCall::Alarm), request));
         }
         out.notices.push(Notice::HashesCompared(*kind, *revision, hashes.len().saturating_sub(1)));
         alarms
     }
 
     /// Another member asks for the hash at a revision.
-    pub(super) fn asked(&mut self, member: u64, revision: Revision, now: Tick) {
+    pub(super) fn asked(&mut self, member: MemberId, revision: Revision, now: Tick) {
         self.asked.insert(member, (revision, now));
     }
 
@@ -168,14 +168,24 @@ impl HashChecks {
             && let Some((revision, _)) = self.asked.values().find(is_due)
         {
             self.hashing = Some(*revision);
-            ctx.send_core(ctx.core, ToCore::Hash(own_call(ctx, HASH), *revision), out);
+            ctx.send_core(
+                ctx.core,
+                ToCore::Hash(own_call(ctx, InternalCall::Hash), *revision),
+                out,
+            );
         }
     }
 
     /// A call of this member itself is answered.
-    pub(super) fn answered(&mut self, own: u64, call: CallId, reply: Reply, out: &mut Outbox) {
+    pub(super) fn answered(
+        &mut self,
+        own: MemberId,
+        call: InternalCall,
+        reply: Reply,
+        out: &mut Outbox,
+    ) {
         // If an alarm is not raised, the next comparison raises it.
-        let Some(revision) = self.hashing.take_if(|_| call == HASH) else { return };
+        let Some(revision) = self.hashing.take_if(|_| call == InternalCall::Hash) else { return };
         let hash = match reply {
             Ok(Answer::HashKv { hash, compact, .. }) => Some(KvHash { revision, compact, hash }),
             _ => None,
@@ -190,7 +200,7 @@ impl HashChecks {
     }
 
     /// A member tells its hash, or that it has none at this revision.
-    pub(super) fn hashed(&mut self, member: u64, revision: Revision, hash: Option<KvHash>) {
+    pub(super) fn hashed(&mut self, member: MemberId, revision: Revision, hash: Option<KvHash>) {
         if let Some(comparison) = &mut self.comparison
             && comparison.revision == revision
             && comparison.awaited.remove(&member)
@@ -200,30 +210,32 @@ impl HashChecks {
     }
 }
 
-const HASH: CallId = CallId { connection: 0, call: 0 };
-const ALARM: CallId = CallId { connection: 0, call: 1 };
-
-fn own_call(ctx: &StepContext, call: CallId) -> Origin {
-    Origin { core: Topology::ITSELF, call, access: ctx.shared.access() }
+fn own_call(ctx: &StepContext, call: InternalCall) -> Origin {
+    Origin { reply_to: ReplyTo::Internal(call), access: ctx.shared.access() }
 }
 
 /// The members whose hash is not that of most. Member 0 stands for all if no majority agrees.
-fn differing(hashes: &[(u64, u32)]) -> Vec<u64> {
+fn differing(hashes: &[(MemberId, u32)]) -> Vec<MemberId> {
     let count = |hash: u32| hashes.iter().filter(|(_, other)| *other == hash).count();
     let odd = hashes.iter().filter(|(_, hash)| 2 * count(*hash) <= hashes.len());
-    let odd: Vec<u64> = odd.map(|(member, _)| *member).collect();
-    if !odd.is_empty() && odd.len() == hashes.len() { vec![0] } else { odd }
+    let odd: Vec<MemberId> = odd.map(|(member, _)| *member).collect();
+    if !odd.is_empty() && odd.len() == hashes.len() { vec![MemberId(0)] } else { odd }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::differing;
+    use crate::base::MemberId;
+
+    fn differing(hashes: &[u32]) -> Vec<u64> {
+        let hashes: Vec<_> = (1..).map(MemberId).zip(hashes.iter().copied()).collect();
+        super::differing(&hashes).iter().map(|member| member.0).collect()
+    }
 
     #[test]
     fn the_minority_is_named() {
-        assert!(differing(&[]).is_empty() && differing(&[(1, 7), (2, 7)]).is_empty());
-        assert_eq!(differing(&[(1, 8), (2, 7), (3, 7)]), [1]);
-        assert_eq!(differing(&[(1, 7), (2, 8)]), [0]);
-        assert_eq!(differing(&[(1, 7), (2, 8), (3, 9)]), [0]);
+        assert!(differing(&[]).is_empty() && differing(&[7, 7]).is_empty());
+        assert_eq!(differing(&[8, 7, 7]), [1]);
+        assert_eq!(differing(&[7, 8]), [0]);
+        assert_eq!(differing(&[7, 8, 9]), [0]);
     }
 }

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use super::Replica;
 use super::health::VoterCounts;
 use super::role::TermRole;
-use crate::base::RaftIndex;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::members::{Member, MemberRole};
+use crate::base::{MemberId, RaftIndex};
 use crate::node::copy::CopyOrder;
 use crate::node::{LeaderReport, Notice, Obstacle, Outbox, PeerMessage, StepContext};
 
@@ -19,7 +19,7 @@ impl Replica {
     /// With each tick of a leader.
     pub(super) fn lead(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
         // A member that was added and has never started will copy a newer store anyway.
-        let needs_log = |(id, member): &(u64, &Member)| {
+        let needs_log = |(id, member): &(MemberId, &Member)| {
             *id == self.state.own || self.state.reaches(*id) || !member.name.is_empty()
         };
         let members = self.state.members.iter().filter(needs_log);
@@ -79,10 +79,10 @@ impl Replica {
     }
 
     /// Names the source of a copy: this member, or a fit follower if this one cannot lend.
-    fn copy_order(&self, member: u64, ctx: &StepContext) -> Option<CopyOrder> {
+    fn copy_order(&self, member: MemberId, ctx: &StepContext) -> Option<CopyOrder> {
         let own = Some(self.state.own).filter(|_| self.has_store());
         let is_free = self.lending.borrower().is_none_or(|borrower| borrower == member);
-        let is_fit = |id: &u64| {
+        let is_fit = |id: &MemberId| {
             let peer = self.peers.get(*id);
             *id != member
                 && peer.is_heard(ctx.now, ctx.config.election_ms() / 2)
@@ -90,10 +90,10 @@ impl Replica {
                 && self.could_lead(*id)
                 && self.log.orderer.is_in_sync(*id)
         };
-        let fit: Vec<u64> = self.state.members.voters().filter(is_fit).collect();
+        let fit: Vec<MemberId> = self.state.members.voters().filter(is_fit).collect();
         let failed = self.peers.get(member).report().failed_source;
         let mut sources = own.filter(|_| is_free).into_iter().chain(fit.iter().copied());
-        let source = sources.find(|id| *id != failed).or(own).or(fit.first().copied())?;
+        let source = sources.find(|id| Some(*id) != failed).or(own).or(fit.first().copied())?;
         let has_spare = fit.len() + usize::from(own.is_some()) > 1;
         let mut peer_urls = self.state.members.get(source)?.peer_urls.clone();
         if source == self.state.own {
@@ -130,7 +130,7 @@ impl Replica {
     }
 
     fn has_all_reports(&self, ctx: &StepContext) -> bool {
-        let has_reported = |id: u64| {
+        let has_reported = |id: MemberId| {
             let peer = self.peers.get(id);
             peer.report.is_some() || !peer.has_reports
         };
@@ -138,7 +138,7 @@ impl Replica {
     }
 
     /// The other voters that answer heartbeats.
-    fn heard_voters(&self, ctx: &StepContext) -> impl Iterator<Item = u64> {
+    fn heard_voters(&self, ctx: &StepContext) -> impl Iterator<Item = MemberId> {
         let (now, ms) = (ctx.now, (ctx.config.election_ms() / 2).max(2 * ctx.config.tick_ms));
         self.state.members.voters().filter(move |id| self.peers.get(*id).is_heard(now, ms))
     }
@@ -191,10 +191,10 @@ impl Replica {
     /// Notes which members without a vote could get one.
     pub(super) fn look_at_learners(&mut self) {
         let learners = || self.state.members.learners().filter(|id| self.state.reaches(*id));
-        let has_caught_up = |id: &u64| {
+        let has_caught_up = |id: &MemberId| {
             self.log.orderer.is_in_sync(*id) && !self.peers.get(*id).report().lacks_store
         };
-        let in_sync: BTreeSet<u64> = learners().filter(has_caught_up).collect();
+        let in_sync: BTreeSet<MemberId> = learners().filter(has_caught_up).collect();
         // A member reports only after its admission is durable.
         let present = learners().filter(|id| self.peers.get(*id).report.is_some()).collect();
         if (&self.state.in_sync, &self.state.present) != (&in_sync, &present) {

@@ -7,6 +7,7 @@
 //! Meanwhile this member works as ever. The pages that later checkpoints replace take space until
 //! the copy has ended.
 
+use crate::base::{CopyId, MemberId};
 use crate::node::mail::ToShard;
 use crate::node::{Outbox, StepContext};
 use crate::shard::pages::HeldPages;
@@ -22,8 +23,8 @@ enum LoanStage {
 
 #[derive(Debug)]
 struct Loan {
-    member: u64,
-    copy: u64,
+    member: MemberId,
+    copy: CopyId,
     stage: LoanStage,
 }
 
@@ -33,7 +34,7 @@ pub(super) struct Lending(Option<Loan>);
 
 impl Lending {
     /// The member that copies the store.
-    pub(super) fn borrower(&self) -> Option<u64> {
+    pub(super) fn borrower(&self) -> Option<MemberId> {
         self.0.as_ref().map(|loan| loan.member)
     }
 
@@ -42,8 +43,8 @@ impl Lending {
     pub(super) fn ask(
         &mut self,
         ctx: &mut StepContext,
-        member: u64,
-        copy: u64,
+        member: MemberId,
+        copy: CopyId,
         out: &mut Outbox,
     ) -> bool {
         if let Some(earlier) = self.0.as_ref().filter(|loan| loan.member == member) {
@@ -88,7 +89,7 @@ impl Lending {
     }
 
     /// The copy has ended, or the member that made it is gone.
-    pub(super) fn take_back(&mut self, ctx: &mut StepContext, copy: u64, out: &mut Outbox) {
+    pub(super) fn take_back(&mut self, ctx: &mut StepContext, copy: CopyId, out: &mut Outbox) {
         if self.0.take_if(|loan| loan.copy == copy).is_some() {
             for shard in ctx.topology.router().all().iter() {
                 ctx.send_shard(shard, ToShard::LetPagesGo, out);

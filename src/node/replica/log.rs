@@ -14,11 +14,12 @@ use crate::base::members::Members;
 use crate::base::record::Malformed;
 use crate::base::shared::RingIndex;
 use crate::base::{CoreId, RaftIndex, Term};
-use crate::node::mail::{Mail, Origin, ToCore};
+use crate::node::mail::{Mail, ToCore};
 use crate::node::member_metrics::{Applied, MemberMetrics};
 use crate::node::{Boot, NodeConfig, Outbox, StepContext, Topology};
 use crate::orderer::{Base, Committed, GroupConfig, Orderer, OrdererOutput, Prepared, Proposals};
 use crate::shard::wal::{ChainPoint, Wal};
+use crate::wire::call::ReplyTo;
 
 /// A committed batch whose answers wait until it is visible.
 #[derive(Debug)]
@@ -95,12 +96,12 @@ impl MemberLog {
 
     /// The last entry, stored or not.
     pub(super) fn last(&self) -> RaftIndex {
-        self.orderer.indexes().0
+        self.orderer.last_index()
     }
 
     /// The last entry that raft knows to be committed.
     pub(super) fn committed(&self) -> RaftIndex {
-        self.orderer.indexes().1
+        self.orderer.commit_index()
     }
 
     /// Whether this member's disk has a committed entry, or a checkpoint that covers it.
@@ -272,11 +273,11 @@ impl MemberLog {
                     await_pruning(prepared);
                     continue;
                 }
-                let Prepared { core, call, reply, .. } = prepared;
-                if core == ctx.core {
-                    out.replies.push((call, reply));
-                } else {
-                    elsewhere.entry(core).or_default().push((call, reply));
+                match prepared.reply_to {
+                    ReplyTo::Client { core, call } if core != ctx.core => {
+                        elsewhere.entry(core).or_default().push((call, prepared.reply));
+                    }
+                    _ => answer(ctx, prepared, out),
                 }
             }
         }
@@ -301,6 +302,5 @@ impl MemberLog {
 
 /// Gives an answer that has nothing more to wait for.
 pub(super) fn answer(ctx: &mut StepContext, prepared: Prepared, out: &mut Outbox) {
-    let Prepared { core, call, reply, .. } = prepared;
-    ctx.answer(Origin { core, call, access: 0 }, reply, out);
+    ctx.reply(prepared.reply_to, prepared.reply, out);
 }

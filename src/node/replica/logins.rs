@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::Tick;
 use crate::base::secret::Secret;
+use crate::base::{MemberId, Tick};
 use crate::node::mail::{Origin, SharedToken};
 use crate::node::member_state::MemberState;
 use crate::node::{Outbox, PeerMessage, StepContext};
@@ -21,7 +21,7 @@ const CONFIRM_MS: u64 = 500;
 struct SharedLogin {
     origin: Origin,
     token: Secret,
-    awaited: BTreeSet<u64>,
+    awaited: BTreeSet<MemberId>,
     until: Tick,
 }
 
@@ -29,7 +29,7 @@ struct SharedLogin {
 pub(super) struct SharedLogins {
     waiting: Vec<SharedLogin>,
     /// Connected members that have been sent all earlier tokens.
-    receivers: BTreeSet<u64>,
+    receivers: BTreeSet<MemberId>,
 }
 
 impl SharedLogins {
@@ -40,8 +40,9 @@ impl SharedLogins {
         state: &MemberState,
         out: &mut Outbox,
     ) {
-        let is_named = |id: &u64| ctx.config.shares_tokens && state.members.get(*id).is_some();
-        let receivers: BTreeSet<u64> = state.connected.keys().copied().filter(is_named).collect();
+        let is_named = |id: &MemberId| ctx.config.shares_tokens && state.members.get(*id).is_some();
+        let receivers: BTreeSet<MemberId> =
+            state.connected.keys().copied().filter(is_named).collect();
         out.token_receivers.extend(receivers.difference(&self.receivers));
         self.receivers = receivers;
     }
@@ -58,7 +59,7 @@ impl SharedLogins {
         self.waiting.push(SharedLogin { origin, token: shared.token, awaited, until });
     }
 
-    pub(super) fn confirmed(&mut self, member: u64, token: &Secret) {
+    pub(super) fn confirmed(&mut self, member: MemberId, token: &Secret) {
         if let Some(login) = self.waiting.iter_mut().find(|login| login.token == *token) {
             login.awaited.remove(&member);
         }

@@ -2,10 +2,10 @@
 
 use super::Replica;
 use crate::base::reject::Reject;
-use crate::node::mail::{Origin, Submission, ToCore, ToOrderer};
-use crate::node::{Mark, Outbox, PeerMessage, StepContext, Stop, Topology};
+use crate::node::mail::{Origin, Submission, ToOrderer};
+use crate::node::{Mark, Outbox, StepContext, Stop};
 use crate::orderer::Proposal;
-use crate::wire::call::{Answer, FormatAnswer, Request, StatusAnswer};
+use crate::wire::call::{Answer, FormatAnswer, ReplyTo, Request, StatusAnswer};
 
 impl Replica {
     /// Takes mail.
@@ -18,19 +18,10 @@ impl Replica {
         match mail {
             ToOrderer::Submit(submission) => self.submit(ctx, submission, out),
             ToOrderer::Confirm(core, number) => self.rounds.wait(core, number, self.is_open()),
-            ToOrderer::AnswerMembers(replies) => {
-                let index = ctx.shared.visible_index();
-                for (call, reply) in replies {
-                    self.callers.send(call, PeerMessage::Answer(call.call, reply, index), out);
-                }
-            }
-            ToOrderer::ReturnToMember(call) => {
-                self.callers.send(call, PeerMessage::Unevaluated(call.call), out);
-            }
-            ToOrderer::AnswerItself(replies) => {
-                for (call, reply) in replies {
-                    self.hash_checks.answered(self.state.own, call, reply, out);
-                }
+            ToOrderer::AnswerPeer(call, reply) => self.callers.answer(ctx, call, reply, out),
+            ToOrderer::ReturnToPeer(call) => self.callers.send_back(call, out),
+            ToOrderer::AnswerInternal(call, reply) => {
+                self.hash_checks.answered(self.state.own, call, reply, out);
             }
             ToOrderer::ShareToken(origin, token) => self.logins.share(origin, token, ctx.now, out),
             ToOrderer::Ask(origin, request) => self.ask(ctx, origin, &request, out),
@@ -59,8 +50,8 @@ impl Replica {
             ToOrderer::Defragment(origin) => self.defragmenting.begin(ctx, origin, out),
             ToOrderer::Defragmented(shard) => self.defragmenting.ended(ctx, shard, out),
             ToOrderer::Holds(pages) => self.lending.holds(ctx, *pages, out),
-            ToOrderer::Checkpointed(shard, index, written) => {
-                if self.log.checkpoints.ended(shard, written) {
+            ToOrderer::Checkpointed { shard, index, written_bytes } => {
+                if self.log.checkpoints.ended(shard, written_bytes) {
                     self.log.wal.release(index, &mut out.disk);
                     self.state.metrics.checkpoints.one();
                 }
@@ -87,13 +78,13 @@ impl Replica {
         submission: Submission,
         out: &mut Outbox,
     ) {
-        let core = submission.origin().core;
+        let is_forwarded = matches!(submission.origin().reply_to, ReplyTo::Peer(_));
         // A core may send a write here before it hears that this member leads.
         let is_write = matches!(submission, Submission::Write(..));
         if let Some(leadership) = self.role.leadership_mut().filter(|_| !is_write) {
             return leadership.submit(&mut self.state, ctx, submission, out);
         }
-        if let Some(leader) = self.role.followed().filter(|_| core != Topology::MEMBERS) {
+        if let Some(leader) = self.role.followed().filter(|_| !is_forwarded) {
             // An earlier release would hang up on this call.
             if matches!(submission, Submission::Coordinate(_, Request::UpgradeFormat))
                 && !self.state.upgradable.contains(&leader)
@@ -102,7 +93,7 @@ impl Replica {
             }
             return self.forwarded.forward(ctx, leader, submission, out);
         }
-        ctx.send_core(core, ToCore::Returned(Some(self.terms.closed), submission), out);
+        ctx.send_back(Some(self.terms.closed), submission, out);
     }
 
     /// Takes an evaluated operation. One of a term that has ended never takes effect.

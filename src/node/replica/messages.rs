@@ -4,10 +4,10 @@ use bytes::Bytes;
 
 use super::Replica;
 use super::role::TermRole;
-use crate::base::RaftIndex;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::limits::CHECKPOINT_LOG_BYTES;
 use crate::base::members::histories_differ;
+use crate::base::{MemberId, RaftIndex};
 use crate::node::copy::CopyOrder;
 use crate::node::mail::Submission;
 use crate::node::{
@@ -31,7 +31,9 @@ impl Replica {
                 self.logins.update_receivers(ctx, &self.state, out);
             }
             Input::Disconnected(member) => self.disconnected(ctx, member, out),
-            Input::Receiving(member) if member == self.log.orderer.leader() => self.health.fed(),
+            Input::Receiving(member) if Some(member) == self.log.orderer.leader() => {
+                self.health.fed()
+            }
             Input::Receiving(_) => {}
             Input::Lend { member, copy } => {
                 // It takes no quorum: members of version 1 do not vote while they copy.
@@ -65,7 +67,7 @@ impl Replica {
         self.role.leadership_mut().into_iter().for_each(|term| term.look_at_members());
     }
 
-    fn disconnected(&mut self, ctx: &mut StepContext, member: u64, out: &mut Outbox) {
+    fn disconnected(&mut self, ctx: &mut StepContext, member: MemberId, out: &mut Outbox) {
         self.state.connected.remove(&member);
         self.logins.update_receivers(ctx, &self.state, out);
         self.admission.disconnected(member);
@@ -80,7 +82,7 @@ impl Replica {
     pub(in crate::node) fn receive(
         &mut self,
         ctx: &mut StepContext,
-        member: u64,
+        member: MemberId,
         message: PeerMessage,
         out: &mut Outbox,
     ) -> Option<Submission> {
@@ -101,15 +103,14 @@ impl Replica {
                 }
             }
             PeerMessage::OutOfReach(gone) => self.out_of_reach(member, gone),
-            PeerMessage::Call(number, submission) if self.evaluates_for(member) => {
-                let origin = self.callers.origin_of(member, number, submission.origin().access)?;
-                return Some(submission.with_origin(origin));
+            PeerMessage::Call(call) if self.evaluates_for(member) => {
+                return self.callers.accept(member, call, ctx.topology.router());
             }
-            PeerMessage::Call(number, _) => {
-                out.peers.push((member, PeerMessage::Unevaluated(number)));
+            PeerMessage::Call(call) => {
+                out.peers.push((member, PeerMessage::Unevaluated(call.number)))
             }
-            PeerMessage::Answer(number, reply, index) => {
-                self.forwarded.answered(ctx, member, (number, reply, index), out);
+            PeerMessage::Answer { call, reply, applied } => {
+                self.forwarded.answered(ctx, member, call, reply, applied, out);
             }
             PeerMessage::Unevaluated(number) => {
                 self.forwarded.unevaluated(member, number);
@@ -138,7 +139,7 @@ impl Replica {
     }
 
     /// Whether this member evaluates the calls of another one, now or when its term opens.
-    fn evaluates_for(&self, member: u64) -> bool {
+    fn evaluates_for(&self, member: MemberId) -> bool {
         matches!(self.role, TermRole::Elected { .. } | TermRole::Leader(_))
             && self.has_store()
             && self.state.members.get(member).is_some()
@@ -189,11 +190,11 @@ impl Replica {
     fn leader_reported(
         &mut self,
         ctx: &StepContext,
-        leader: u64,
+        leader: MemberId,
         mut report: LeaderReport,
         out: &mut Outbox,
     ) {
-        if self.admission.is_silent() || self.log.orderer.leader() != leader {
+        if self.admission.is_silent() || self.log.orderer.leader() != Some(leader) {
             return;
         }
         self.unneeded = self.unneeded.max(report.unneeded);
@@ -215,8 +216,8 @@ impl Replica {
 
     /// A leader of version 1 no longer keeps entries up to `gone`, and believes that this member
     /// lacks some.
-    fn out_of_reach(&mut self, leader: u64, gone: RaftIndex) {
-        if self.admission.is_silent() || self.log.orderer.leader() != leader {
+    fn out_of_reach(&mut self, leader: MemberId, gone: RaftIndex) {
+        if self.admission.is_silent() || self.log.orderer.leader() != Some(leader) {
             return;
         }
         if self.log.committed() >= gone {
@@ -227,7 +228,7 @@ impl Replica {
     }
 
     /// A leader of version 1 names no source.
-    pub(super) fn copy_from_leader(&mut self, source: u64, least: RaftIndex) {
+    pub(super) fn copy_from_leader(&mut self, source: MemberId, least: RaftIndex) {
         let peer_urls = self.state.members.get(source).map(|member| member.peer_urls.clone());
         let order =
             CopyOrder { source, peer_urls: peer_urls.unwrap_or_default(), least, has_spare: false };
@@ -235,7 +236,7 @@ impl Replica {
     }
 
     /// A lost member asks this one, which answers if it leads.
-    fn asked_admission(&mut self, member: u64) {
+    fn asked_admission(&mut self, member: MemberId) {
         let Some(leadership) = self.role.leadership_mut() else { return };
         if self.admission.asked(member, self.log.last()) {
             self.log.orderer.forget(member);

@@ -50,12 +50,12 @@ use std::sync::Arc;
 use crate::base::batch::Batch;
 use crate::base::effect::Effect;
 use crate::base::record::Malformed;
-use crate::base::{RaftIndex, Term, Tick};
+use crate::base::{MemberId, RaftIndex, Term, Tick};
 use crate::lease::LeaseMetrics;
+use crate::node::forwarding::{ForwardedCalls, PeerCallers};
 use crate::node::leadership::Leadership;
 use crate::node::member_metrics::MemberMetrics;
 use crate::node::member_state::{MemberState, SnapshotMeta};
-use crate::node::members::{ForwardedCalls, PeerCallers};
 use crate::node::{
     Boot, Introduction, Mark, NodeConfig, Notice, Outbox, PeerMessage, Roster, StepContext, Stop,
     StoreState, Topology,
@@ -454,7 +454,7 @@ impl Replica {
 
     /// The member that leads, as far as this one knows, and the term; 0: no leader is known.
     #[must_use]
-    pub fn leader(&self) -> (u64, Term) {
+    pub fn leader(&self) -> (Option<MemberId>, Term) {
         (self.log.orderer.leader(), self.log.orderer.term())
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::{RaftIndex, Tick};
+use crate::base::{MemberId, RaftIndex, Tick};
 use crate::node::{FollowerReport, Greeting};
 use crate::orderer::{Message, MessageKind};
 
@@ -34,10 +34,10 @@ impl Peer {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct PeerTable(BTreeMap<u64, Peer>);
+pub(super) struct PeerTable(BTreeMap<MemberId, Peer>);
 
 impl PeerTable {
-    pub(super) fn get(&self, member: u64) -> Peer {
+    pub(super) fn get(&self, member: MemberId) -> Peer {
         self.0.get(&member).copied().unwrap_or_default()
     }
 
@@ -58,12 +58,12 @@ impl PeerTable {
         }
     }
 
-    pub(super) fn reported(&mut self, member: u64, report: FollowerReport) {
+    pub(super) fn reported(&mut self, member: MemberId, report: FollowerReport) {
         self.0.entry(member).and_modify(|peer| peer.report = Some(report));
     }
 
     /// The member is lost, and silent until it is admitted.
-    pub(super) fn forget(&mut self, member: u64) {
+    pub(super) fn forget(&mut self, member: MemberId) {
         if let Some(peer) = self.0.get_mut(&member) {
             (peer.heard, peer.commit, peer.report) = (None, RaftIndex(0), None);
         }

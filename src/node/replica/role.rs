@@ -8,7 +8,7 @@
 //! ```
 
 use crate::base::shared::RingIndex;
-use crate::base::{Term, Tick};
+use crate::base::{MemberId, Term, Tick};
 use crate::node::leadership::Leadership;
 use crate::orderer::Proposals;
 
@@ -17,7 +17,7 @@ pub(super) enum TermRole {
     /// Another member leads, or none does.
     Follower {
         /// The leader, if this member is connected to it.
-        leader: Option<u64>,
+        leader: Option<MemberId>,
     },
     /// This member leads, and evaluates nothing yet.
     Elected {
@@ -47,7 +47,7 @@ impl TermRole {
     }
 
     /// The other member that leads, if this one is connected to it.
-    pub(super) fn followed(&self) -> Option<u64> {
+    pub(super) fn followed(&self) -> Option<MemberId> {
         match self {
             TermRole::Follower { leader } => *leader,
             _ => None,

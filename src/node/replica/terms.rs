@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 
 use super::Replica;
 use super::role::TermRole;
-use crate::base::{CoreId, Term, Tick};
+use crate::base::{CoreId, MemberId, Term, Tick};
 use crate::node::leadership::Leadership;
 use crate::node::mail::ToCore;
 use crate::node::notice::Notice;
@@ -27,7 +27,7 @@ use crate::node::{Outbox, StepContext};
 #[derive(Debug, Default)]
 pub(super) struct Terms {
     /// Leader and term as raft last named them, and the newest term whose leader was known.
-    known_leader: (u64, Term),
+    known_leader: (Option<MemberId>, Term),
     led_term: Term,
     /// Until then clients are told that there is a leader.
     leader_expected_until: Tick,
@@ -69,7 +69,7 @@ impl Replica {
             }
         }
         if let TermRole::Follower { leader } = &mut self.role {
-            *leader = Some(self.log.orderer.leader());
+            *leader = self.log.orderer.leader();
             leader.take_if(|leader| !self.state.connected.contains_key(leader));
         }
         if self.role.followed() != followed {
@@ -89,17 +89,19 @@ impl Replica {
         let (before, term_before) = std::mem::replace(&mut self.terms.known_leader, (leader, term));
         if (before, term_before) != (leader, term) {
             self.health.leader_changed();
-            if before != 0 {
+            if let Some(before) = before {
                 out.notices.push(Notice::LeaderLost(before, term));
             }
-            if leader != 0 && std::mem::replace(&mut self.terms.led_term, term) < term {
+            if let Some(leader) = leader
+                && std::mem::replace(&mut self.terms.led_term, term) < term
+            {
                 self.state.metrics.leader_changes.one();
                 out.notices.push(Notice::Elected(leader, term));
                 self.hand_over.answer(ctx, leader, out);
             }
         }
         // Calls that require a leader wait through a hand-over or a quick election.
-        if leader != 0 {
+        if leader.is_some() {
             self.terms.leader_expected_until = ctx.now.plus_ms(ctx.config.election_ms() / 2);
         }
         let state = (term, ctx.now < self.terms.leader_expected_until);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::base::batch::Batch;
 use crate::base::log::HardState;
-use crate::base::{RaftIndex, Revision, ShardId};
+use crate::base::{MemberId, RaftIndex, Revision, ShardId};
 use crate::node::boot::{Boot, Covered};
 use crate::node::offline::OfflineShard;
 use crate::orderer::{Base, Committed, GroupConfig, Orderer, OrdererOutput};
@@ -43,7 +43,7 @@ pub(super) struct Settle {
 impl Settle {
     pub(super) fn new(
         boot: Boot,
-        member: u64,
+        member: MemberId,
         router: Router,
         settings: StoreSettings,
     ) -> Result<Settle, ReshardError> {
@@ -184,7 +184,7 @@ impl ReplayedShard {
 /// [`ReshardError`]: its entries are no effects of this format.
 pub fn log_end(
     boot: Boot,
-    member: u64,
+    member: MemberId,
     router: Router,
 ) -> Result<VecDeque<Arc<Batch>>, ReshardError> {
     let ChainPoint { index, term, .. } = boot.oldest().state.applied;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use super::super::*;
 use super::{answer, calls, put};
+use crate::base::MemberId;
 
 /// A member with its disk.
 struct Member {
@@ -26,8 +27,8 @@ impl Group {
         let voters: Vec<u64> = (1..=count).collect();
         let member = |id: u64| {
             let config = GroupConfig {
-                member: id,
-                voters: voters.clone(),
+                member: MemberId(id),
+                voters: voters.iter().copied().map(MemberId).collect(),
                 learners: Vec::new(),
                 tail_bytes: 1 << 20,
                 seed: id,
@@ -94,7 +95,7 @@ impl Group {
     fn deliver(&mut self, from: u64, to: u64) -> usize {
         let mut sent = Vec::new();
         self.member(from).out.messages.retain(|message| {
-            let is_for = message.to == to;
+            let is_for = message.to == MemberId(to);
             sent.extend(is_for.then(|| message.clone()));
             !is_for
         });
@@ -179,7 +180,7 @@ impl Group {
 fn an_acknowledgement_does_not_overtake_its_entry() {
     let mut group = Group::new(3);
     group.write(1, 3);
-    let last = group.member(1).orderer.indexes().0;
+    let last = group.member(1).orderer.last_index();
     group.deliver(1, 2);
     group.begin_write(2);
     // While the second member writes, a heartbeat and the leader's next look at it arrive.
@@ -237,7 +238,11 @@ fn a_replaced_write_is_refused_once_another_one_stands_in_its_place() {
     group.elect(2, &[2, 3]);
     group.lead(2, &[1, 2, 3]);
     assert_eq!((group.answered(1), group.refused(1)), (vec![], vec![3]));
-    assert_eq!(group.member(1).orderer.indexes(), group.member(2).orderer.indexes());
+    let [one, two] = [1, 2].map(|id| {
+        let orderer = &group.member(id).orderer;
+        (orderer.last_index(), orderer.commit_index())
+    });
+    assert_eq!(one, two);
 }
 
 #[test]

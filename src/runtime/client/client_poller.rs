@@ -414,7 +414,8 @@ mod tests {
 
     #[test]
     fn unix_sockets_carry_bytes_too() {
-        let path = std::env::temp_dir().join(format!("ringbolt-poller-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a folder");
+        let path = scratch.path().join("socket");
         let listener = std::os::unix::net::UnixListener::bind(&path).expect("a socket");
         let server = std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().expect("a client");
@@ -430,7 +431,6 @@ mod tests {
             .expect("polls");
         assert_eq!((echo.received, echo.lost.len()), (1 << 20, 0));
         server.join().expect("a server");
-        std::fs::remove_file(&path).expect("own file");
     }
 
     #[test]

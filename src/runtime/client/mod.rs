@@ -6,10 +6,10 @@
 //!
 //! Tests: in its files; tests/server/bench.rs.
 
-pub mod child;
-pub mod client_poller;
+pub(crate) mod child;
+pub(crate) mod client_poller;
 pub mod scrape;
-pub mod terminal;
+pub(crate) mod terminal;
 
 use std::collections::BTreeMap;
 use std::fmt;

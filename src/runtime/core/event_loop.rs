@@ -1,7 +1,7 @@
 //! One executor's node and what drives it: input is collected from mail, disk and connections,
 //! one step is taken, and what it leaves to do is handed out.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::rc::{Rc, Weak};
@@ -14,31 +14,42 @@ use crate::base::{CoreId, Tick};
 use crate::frontend::port::{Delivery, FrontendContext, Port, Sleep};
 use crate::frontend::slow::SlowCall;
 use crate::log;
-use crate::node::{Core, Input, Mail, Outbox, PeerMessage, Stop, Topology};
+use crate::node::{Core, Input, Mail, Outbox, Topology};
 use crate::runtime::auth::logins::Passwords;
 use crate::runtime::clock::Clock;
 use crate::runtime::core::mailbox::{Arrival, Mailboxes, MovingConnection, Transfer};
 use crate::runtime::core::notices;
+use crate::runtime::core::orderer_io::OrdererIo;
 use crate::runtime::core::placement::{LoadWindow, Placement};
 use crate::runtime::core::processors::Mover;
-use crate::runtime::core::reactor::Reactor;
+use crate::runtime::core::reactor::{self, Reactor};
+use crate::runtime::core::supervisor::Supervisor;
+use crate::runtime::core::tasks::Task;
 use crate::runtime::log::{duration, time_before};
 use crate::runtime::peers::Links;
 use crate::runtime::process::metrics::ApplyMetrics;
-use crate::runtime::storage::disk::LogDisk;
-use crate::runtime::storage::mark_writer::MarkWriter;
 use crate::runtime::storage::page_disk::PageDisk;
-use crate::runtime::storage::snapshot_writer::SnapshotWriter;
 use crate::wire::auth::{Caller, Credentials};
 use crate::wire::call::{CallId, Reply, Request};
 
 /// Steps of a node before the connections of its core have their turn.
 const STEPS_PER_TURN: usize = 4;
 
-/// The threads that work on the data directory for the orderer's core.
-pub(in crate::runtime) struct Writers {
-    pub(in crate::runtime) snapshots: SnapshotWriter,
-    pub(in crate::runtime) marks: MarkWriter,
+/// What an event loop is made of, besides the I/O of the orderer's core.
+pub(in crate::runtime) struct CoreParts {
+    pub(in crate::runtime) id: CoreId,
+    pub(in crate::runtime) core: Core,
+    /// The work that the start of the node has left.
+    pub(in crate::runtime) out: Outbox,
+    pub(in crate::runtime) mailboxes: Arc<Mailboxes>,
+    pub(in crate::runtime) shared: Arc<Shared>,
+    pub(in crate::runtime) clock: Clock,
+    pub(in crate::runtime) applies: Arc<ApplyMetrics>,
+    pub(in crate::runtime) passwords: Passwords,
+    /// The disk of the page files, if the core has shards.
+    pub(in crate::runtime) pages: Option<PageDisk>,
+    /// Moves the core away from a busy processor, if it is pinned.
+    pub(in crate::runtime) mover: Option<Mover>,
 }
 
 /// Serves the connections that come to a core.
@@ -61,13 +72,10 @@ pub(in crate::runtime) struct EventLoop {
     pub(in crate::runtime) shared: Arc<Shared>,
     clock: Clock,
     applies: Arc<ApplyMetrics>,
-    disk: RefCell<Option<LogDisk>>,
-    pages: RefCell<Option<PageDisk>>,
-    /// On the orderer's core.
-    writers: RefCell<Option<Writers>>,
-    frontend: RefCell<Weak<FrontendContext>>,
-    /// Connections to other members, on the orderer's core, if there are any members.
-    links: RefCell<Option<Rc<Links>>>,
+    pages: Option<RefCell<PageDisk>>,
+    orderer: Option<OrdererIo>,
+    /// The frontend owns this event loop, so `start` sets it.
+    frontend: OnceCell<Weak<FrontendContext>>,
     passwords: Passwords,
     itself: Weak<EventLoop>,
     waker: RefCell<Option<Waker>>,
@@ -75,81 +83,48 @@ pub(in crate::runtime) struct EventLoop {
     reactor: Rc<Reactor>,
     wake_at: Cell<Option<Tick>>,
     load: RefCell<LoadWindow>,
-    mover: RefCell<Option<Mover>>,
-    /// Why the member cannot stay as it is.
-    stop: RefCell<Option<Stop>>,
-    /// There may be something for the core's keeper to look at.
-    noticed: Cell<bool>,
-    keeper: RefCell<Option<Waker>>,
+    mover: Option<RefCell<Mover>>,
+    pub(in crate::runtime) supervisor: Supervisor,
 }
 
 impl EventLoop {
+    /// `orderer` returns the I/O of the orderer's core, which reports to this event loop.
     pub(in crate::runtime) fn new(
-        id: CoreId,
-        (core, out): (Core, Outbox),
-        mailboxes: Arc<Mailboxes>,
-        shared: Arc<Shared>,
-        clock: Clock,
-        applies: Arc<ApplyMetrics>,
-        passwords: Passwords,
+        parts: CoreParts,
+        orderer: impl FnOnce(&Weak<EventLoop>) -> Option<OrdererIo>,
     ) -> Rc<EventLoop> {
         Rc::new_cyclic(|itself| EventLoop {
-            id,
-            core: RefCell::new(core),
+            id: parts.id,
+            core: RefCell::new(parts.core),
             inputs: RefCell::default(),
-            out: RefCell::new(out),
+            out: RefCell::new(parts.out),
             unsent: RefCell::default(),
-            mailboxes,
-            shared,
-            clock,
-            applies,
-            disk: RefCell::new(None),
-            pages: RefCell::new(None),
-            writers: RefCell::new(None),
-            frontend: RefCell::new(Weak::new()),
-            links: RefCell::new(None),
-            passwords,
+            mailboxes: parts.mailboxes,
+            shared: parts.shared,
+            clock: parts.clock,
+            applies: parts.applies,
+            pages: parts.pages.map(RefCell::new),
+            orderer: orderer(itself),
+            frontend: OnceCell::new(),
+            passwords: parts.passwords,
             itself: Weak::clone(itself),
             waker: RefCell::new(None),
             woken: Cell::new(true),
             reactor: Reactor::current(),
             wake_at: Cell::new(Some(Tick(0))),
             load: RefCell::default(),
-            mover: RefCell::default(),
-            stop: RefCell::new(None),
-            noticed: Cell::new(false),
-            keeper: RefCell::new(None),
+            mover: parts.mover.map(RefCell::new),
+            supervisor: Supervisor::default(),
         })
     }
 
-    /// The log's disk, on the orderer's core.
-    pub(in crate::runtime) fn set_disk(&self, disk: LogDisk) {
-        *self.disk.borrow_mut() = Some(disk);
+    /// The connections to other members, if this core has them.
+    pub(in crate::runtime) fn links(&self) -> Option<Rc<Links>> {
+        self.orderer.as_ref()?.links.clone()
     }
 
-    /// The disk of its page files, on a core that has shards.
-    pub(in crate::runtime) fn set_pages(&self, pages: PageDisk) {
-        *self.pages.borrow_mut() = Some(pages);
-    }
-
-    /// Sets the threads that work for the orderer's core.
-    pub(in crate::runtime) fn set_writers(&self, writers: Writers) {
-        *self.writers.borrow_mut() = Some(writers);
-    }
-
-    /// The connections to other members, on the orderer's core.
-    pub(in crate::runtime) fn set_links(&self, links: Rc<Links>) {
-        *self.links.borrow_mut() = Some(links);
-    }
-
-    /// Lets this core move away from a busy processor.
-    pub(in crate::runtime) fn set_mover(&self, mover: Option<Mover>) {
-        *self.mover.borrow_mut() = mover;
-    }
-
-    /// The connections that this core's answers go to.
-    pub(in crate::runtime) fn set_frontend(&self, frontend: &Rc<FrontendContext>) {
-        *self.frontend.borrow_mut() = Rc::downgrade(frontend);
+    fn frontend(&self) -> Option<Rc<FrontendContext>> {
+        self.frontend.get()?.upgrade()
     }
 
     /// The node, read-only.
@@ -166,43 +141,9 @@ impl EventLoop {
 
     /// Ends this core's connections.
     pub(in crate::runtime) fn stop_frontend(&self) {
-        if let Some(frontend) = self.frontend.borrow().upgrade() {
+        if let Some(frontend) = self.frontend() {
             frontend.stop();
         }
-    }
-
-    /// Why the member cannot stay as it is, once it cannot.
-    pub(in crate::runtime) fn stop_reason(&self) -> Option<Stop> {
-        self.stop.borrow().clone()
-    }
-
-    /// Whether the member has a fault, and answers no call any more.
-    pub(in crate::runtime) fn is_halted(&self) -> bool {
-        self.stop.borrow().as_ref().is_some_and(|stop| stop.fault().is_some())
-    }
-
-    /// Makes the core's keeper end the member's present run.
-    pub(in crate::runtime) fn stop(&self, why: Stop) {
-        why.add_to(&mut self.stop.borrow_mut());
-        self.notice();
-    }
-
-    /// Makes the core's keeper look: the member halts, stops, or was signaled.
-    pub(in crate::runtime) fn notice(&self) {
-        if !self.noticed.replace(true)
-            && let Some(waker) = self.keeper.borrow().as_ref()
-        {
-            waker.wake_by_ref();
-        }
-    }
-
-    /// Until there may be something to look at. For one keeper.
-    pub(in crate::runtime) async fn noticed(&self) {
-        let look = |cx: &mut Context<'_>| {
-            *self.keeper.borrow_mut() = Some(cx.waker().clone());
-            if self.noticed.replace(false) { Poll::Ready(()) } else { Poll::Pending }
-        };
-        poll_fn(look).await;
     }
 
     /// Makes the drive take another turn.
@@ -252,15 +193,20 @@ impl EventLoop {
         }
     }
 
-    /// Steps the node until the member halts.
-    pub(in crate::runtime) async fn drive(self: Rc<EventLoop>, sink: impl ConnectionSink) {
+    /// Starts the task that steps the node until the member halts. Answers go to `frontend`.
+    pub(in crate::runtime) fn start(
+        self: Rc<EventLoop>,
+        frontend: &Rc<FrontendContext>,
+        sink: impl ConnectionSink + 'static,
+    ) -> Task {
+        self.frontend.set(Rc::downgrade(frontend)).expect("an event loop starts once");
         let itself = Weak::clone(&self.itself);
         self.reactor.set_driver(Rc::new(move || {
             if let Some(event_loop) = itself.upgrade() {
                 event_loop.wake();
             }
         }));
-        poll_fn(|cx| self.turn(cx, &sink)).await;
+        reactor::spawn(poll_fn(move |cx| self.turn(cx, &sink)))
     }
 
     fn turn(&self, cx: &mut Context<'_>, sink: &impl ConnectionSink) -> Poll<()> {
@@ -272,8 +218,8 @@ impl EventLoop {
         if self.id == Topology::ORDERER {
             self.placement().decide(now, &mut self.load.borrow_mut());
         }
-        if self.mover.borrow_mut().as_mut().is_some_and(|mover| mover.look(now)) {
-            self.frontend.borrow().upgrade().inspect(|frontend| frontend.meters.core_moves.one());
+        if self.mover.as_ref().is_some_and(|mover| mover.borrow_mut().look(now)) {
+            self.frontend().inspect(|frontend| frontend.meters.core_moves.one());
         }
         for step in 0..STEPS_PER_TURN {
             self.collect();
@@ -284,7 +230,7 @@ impl EventLoop {
                 break;
             }
             self.step();
-            if self.is_halted() {
+            if self.supervisor.is_halted() {
                 return Poll::Ready(());
             }
         }
@@ -305,11 +251,14 @@ impl EventLoop {
         while let Some((from, mail)) = self.mailboxes.take(self.id) {
             inputs.push_back(Input::Mail(from, mail));
         }
-        if let Some(disk) = self.disk.borrow_mut().as_mut() {
-            disk.take_done(|token, result| inputs.push_back(Input::Disk(token, result)));
+        if let Some(orderer) = &self.orderer {
+            orderer
+                .disk
+                .borrow_mut()
+                .take_done(|token, result| inputs.push_back(Input::Disk(token, result)));
         }
-        if let Some(pages) = self.pages.borrow_mut().as_mut() {
-            pages.take_done(|answer| inputs.push_back(answer));
+        if let Some(pages) = &self.pages {
+            pages.borrow_mut().take_done(|answer| inputs.push_back(answer));
         }
     }
 
@@ -330,8 +279,7 @@ impl EventLoop {
     }
 
     fn hand_out(&self, out: &mut Outbox) {
-        if let Some(disk) = self.disk.borrow_mut().as_mut().filter(|_| !out.disk.is_empty()) {
-            out.disk.drain(..).for_each(|op| disk.begin(op));
+        if self.orderer.as_ref().is_some_and(|orderer| orderer.write(out)) {
             // Work that follows on this core must not hold up the log.
             if out.more || !out.replies.is_empty() || !out.watch.is_empty() {
                 self.reactor.submit();
@@ -339,25 +287,23 @@ impl EventLoop {
                 self.reactor.submit_soon();
             }
         }
-        if let Some(pages) = self.pages.borrow_mut().as_mut() {
+        if let Some(pages) = &self.pages {
             for (shard, op) in out.pages.drain(..) {
-                pages.begin(shard, op);
+                pages.borrow_mut().begin(shard, op);
             }
         }
-        if let Some(writers) = self.writers.borrow().as_ref() {
-            out.saves.drain(..).for_each(|op| writers.snapshots.begin(op));
-            out.marks.drain(..).for_each(|mark| writers.marks.begin(mark));
-        }
         if let Some(why) = out.stop.take() {
-            self.stop(why);
+            self.supervisor.stop(why);
             // A member that cannot write its log answers no call any more.
-            if self.is_halted() {
+            if self.supervisor.is_halted() {
                 return;
             }
         }
         out.notices.drain(..).for_each(|notice| notices::log(self.core.borrow().member(), notice));
-        self.hand_out_to_members(out);
-        let frontend = self.frontend.borrow().upgrade();
+        if let Some(orderer) = &self.orderer {
+            orderer.send(out, self.passwords.logins(), &self.itself);
+        }
+        let frontend = self.frontend();
         if let Some(frontend) = frontend.filter(|_| out.replies.len() + out.watch.len() > 0) {
             for (call, reply) in out.replies.drain(..) {
                 self.deliver(&frontend, call, reply);
@@ -373,31 +319,6 @@ impl EventLoop {
         self.post(&mut out.mail);
     }
 
-    /// Hands out what concerns other members.
-    fn hand_out_to_members(&self, out: &mut Outbox) {
-        out.tokens.drain(..).for_each(|token| self.passwords.logins().learn(token));
-        let links = self.links.borrow();
-        // A member whose peer port cannot be served has no peer.
-        let Some(links) = links.as_ref() else { return out.peers.clear() };
-        for member in out.token_receivers.drain(..) {
-            let tokens = self.passwords.logins().live().into_iter();
-            tokens.for_each(|token| links.send(member, PeerMessage::Token(token)));
-        }
-        out.peers.drain(..).for_each(|(member, message)| links.send(member, message));
-        out.lent.drain(..).for_each(|(copy, pages)| links.lent(copy, pages));
-        out.members.take().iter().for_each(|members| links.set_members(members));
-        out.copy.drain(..).for_each(|op| links.copy(op));
-        for read in out.log_reads.drain(..) {
-            let itself = Weak::clone(&self.itself);
-            let done = move |input| {
-                if let Some(own) = itself.upgrade() {
-                    own.take(input);
-                }
-            };
-            self.disk.borrow().as_ref().expect("the orderer's core has the log").read(read, done);
-        }
-    }
-
     /// The newest index that is applied everywhere.
     pub(in crate::runtime) fn index(&self) -> u64 {
         self.shared.visible_index().0
@@ -411,7 +332,7 @@ impl EventLoop {
 
     /// Answers a call that the node does not hear of any more.
     pub(in crate::runtime) fn answer(&self, call: CallId, reply: Reply) {
-        if let Some(frontend) = self.frontend.borrow().upgrade() {
+        if let Some(frontend) = self.frontend() {
             self.deliver(&frontend, call, reply);
             frontend.ring();
         }
@@ -460,7 +381,7 @@ impl EventLoop {
             || !self.inputs.borrow().is_empty()
             || !self.unsent.borrow().is_empty();
         if self.mailboxes.is_stopping() {
-            self.notice();
+            self.supervisor.notify();
         }
         if busy {
             // Connections have their turn first.

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crossbeam::queue::{ArrayQueue, SegQueue};
 
-use crate::base::CoreId;
 use crate::base::limits::MAIL_MAX;
+use crate::base::{CoreId, MemberId};
 use crate::frontend::grpc::task::DetachedConnection;
 use crate::node::{Input, Mail};
 use crate::peers::Channel;
@@ -72,7 +72,7 @@ pub(in crate::runtime) enum Serves {
     /// Other members, and HTTP about the cluster.
     Peers,
     /// A member that this one has dialed: its ID, and which of the connections to it.
-    Dialed(u64, Channel),
+    Dialed(MemberId, Channel),
 }
 
 impl Serves {

@@ -9,12 +9,13 @@ pub(in crate::runtime) mod backend;
 pub(in crate::runtime) mod bell;
 pub(in crate::runtime) mod event_loop;
 pub(in crate::runtime) mod executor;
-
 pub(in crate::runtime) mod mailbox;
 mod notices;
+pub(in crate::runtime) mod orderer_io;
 pub(in crate::runtime) mod placement;
 pub(in crate::runtime) mod processors;
 pub(in crate::runtime) mod reactor;
+pub(in crate::runtime) mod supervisor;
 pub(in crate::runtime) mod tasks;
 pub(in crate::runtime) mod timerfd;
 pub(in crate::runtime) mod timers;

@@ -1,9 +1,10 @@
 //! Puts events of the node into words. Tools and log alerts match most of these texts.
 
+use crate::base::MemberId;
 use crate::log;
 use crate::node::{HashCheck, Notice, Obstacle};
 
-pub(super) fn log(own: u64, notice: Notice) {
+pub(super) fn log(own: MemberId, notice: Notice) {
     match notice {
         Notice::Elected(leader, term) => {
             if leader == own {

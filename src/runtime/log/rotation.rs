@@ -131,7 +131,8 @@ mod tests {
 
     #[test]
     fn a_full_file_is_replaced_and_old_ones_go_by_number_and_age() {
-        let folder = std::env::temp_dir().join(format!("ringbolt-rotation-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a folder");
+        let folder = scratch.path().join("logs");
         let day = |number: u64| Duration::from_secs(86_400 * number);
         let keep = LogRotation { maxsize: 1, ..LogRotation::default() };
         let mut file = RotatingFile::open(&folder.join("server.log"), keep).expect("a file");
@@ -152,6 +153,5 @@ mod tests {
         flate2::read::GzDecoder::new(packed).read_to_end(&mut bytes).expect("gzip");
         assert!(bytes == [3; 600_000] && folder.join("server-other.log").exists());
         assert!(fs::read(folder.join("server.log")).expect("a file") == [4; 600_000]);
-        fs::remove_dir_all(&folder).expect("own folder");
     }
 }

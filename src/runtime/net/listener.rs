@@ -228,7 +228,7 @@ mod tests {
     #[test]
     fn addresses_that_are_named_one_by_one_have_their_own_sockets() {
         if TcpListener::bind("[::1]:0").is_err() {
-            return;
+            return crate::sim::not_checked("there is no IPv6");
         }
         let port = opened("http://127.0.0.1:0", false).expect("a free port").1;
         let urls = format!("http://0.0.0.0:{port},http://[::1]:{port}");

@@ -10,4 +10,4 @@ pub(in crate::runtime) mod connection;
 pub(in crate::runtime) mod listener;
 pub(in crate::runtime) mod pipe;
 pub(in crate::runtime) mod socket;
-pub mod tls;
+pub(crate) mod tls;

@@ -5,9 +5,9 @@
 //!
 //! Tests: tests/server/reshard.rs.
 
-pub mod import;
-pub mod reshard;
-pub mod save;
+pub(crate) mod import;
+pub(crate) mod reshard;
+pub(crate) mod save;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

@@ -139,7 +139,7 @@ impl CopyWorker {
     }
 
     fn pass(&self, number: u64, order: &CopyOrder, hello: Hello) -> Result<StoreCopy, CopyError> {
-        let own_hello = Hello { to: order.source, copies_store: true, ..hello };
+        let own_hello = Hello { to: order.source.0, copies_store: true, ..hello };
         let address = self.setup.address(order.source, &order.peer_urls).map_err(theirs)?;
         let note_socket = |socket: &TcpStream| match &mut *lock(&self.wanted) {
             wanted if wanted.number == Some(number) => wanted.socket = socket.try_clone().ok(),
@@ -151,7 +151,7 @@ impl CopyWorker {
             worker: self,
             number,
             pipe,
-            frames: FrameDecoder::new(order.source, own_hello.from),
+            frames: FrameDecoder::new(order.source, own_hello.sender()),
             folder: CopyFolder::open(&self.setup.data_dir).map_err(own)?,
             files: BTreeMap::new(),
             reported: Tick(0),

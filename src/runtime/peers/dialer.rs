@@ -13,6 +13,7 @@ use rustls::ClientConnection;
 use rustls::pki_types::ServerName;
 use socket2::{SockAddr, Socket, Type};
 
+use crate::base::MemberId;
 use crate::base::limits::PEER_GREETING_MS;
 use crate::config::{Config, Tls, Url};
 use crate::log;
@@ -29,7 +30,7 @@ const PEER_REDIAL_MS: (u64, u64) = (50, 1_000);
 
 /// A member, where it is reached, and how.
 pub(super) struct PeerAddress {
-    pub(super) member: u64,
+    pub(super) member: MemberId,
     pub(super) urls: Vec<Url>,
     pub(super) tls: Option<Tls>,
     pub(super) data_dir: PathBuf,

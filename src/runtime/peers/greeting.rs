@@ -8,6 +8,7 @@ use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::dialer::PeerAddress;
+use crate::base::MemberId;
 use crate::config::{Tls, Url};
 use crate::peers::{Hello, Preamble};
 use crate::runtime::net::pipe::SocketPipe;
@@ -31,7 +32,7 @@ pub(in crate::runtime) struct Setup {
 
 impl Setup {
     /// How a member is dialed.
-    pub(super) fn address(&self, member: u64, urls: &[String]) -> Result<PeerAddress, String> {
+    pub(super) fn address(&self, member: MemberId, urls: &[String]) -> Result<PeerAddress, String> {
         let urls = urls.iter().map(|url| Url::parse(url)).collect::<Result<_, _>>()?;
         Ok(PeerAddress {
             member,

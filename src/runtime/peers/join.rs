@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::call::{blocking, call, read_hello};
 use super::dialer::{PeerAddress, local_address};
+use crate::base::MemberId;
 use crate::config::{Config, Founder, Url};
 use crate::log;
 use crate::peers::Hello;
@@ -72,7 +73,7 @@ fn rejoined(config: &Config, caller: &Hello) -> Option<NewMember> {
          "cluster-id" => format!("{:x}", caller.cluster));
     let texts = |urls: &[Url]| urls.iter().map(|url| url.as_str().to_owned()).collect();
     let mut founders =
-        vec![Founder { id: caller.from, peer_urls: texts(&urls), name: String::new() }];
+        vec![Founder { id: caller.sender(), peer_urls: texts(&urls), name: String::new() }];
     // If the caller does not answer, the other members still call this one.
     if let Ok(answer) = ask_members(config, urls)
         && answer.cluster == caller.cluster
@@ -82,7 +83,7 @@ fn rejoined(config: &Config, caller: &Hello) -> Option<NewMember> {
     }
     Some(NewMember {
         cluster_id: caller.cluster,
-        member_id: caller.to,
+        member_id: caller.receiver(),
         peer_urls: texts(&config.group.advertise_peer),
         shards: 1,
         founders,
@@ -100,12 +101,17 @@ fn ask_members(config: &Config, urls: Vec<Url>) -> Result<Hello, String> {
         ..Hello::default()
     };
     let (tls, data_dir) = (config.peer_tls.clone(), config.data_dir.clone());
-    let address = PeerAddress { member: 0, urls, tls, data_dir, local: local_address(config) };
+    let address =
+        PeerAddress { member: MemberId(0), urls, tls, data_dir, local: local_address(config) };
     call(&address, &hello, |_| ()).map(|(answer, _)| answer)
 }
 
 fn founder(member: &Member) -> Founder {
-    Founder { id: member.id, peer_urls: member.peer_ur_ls.clone(), name: member.name.clone() }
+    Founder {
+        id: MemberId(member.id),
+        peer_urls: member.peer_ur_ls.clone(),
+        name: member.name.clone(),
+    }
 }
 
 /// Asks the members that `--initial-cluster` names.
@@ -164,7 +170,7 @@ fn found(config: &Config, cluster_id: u64, members: &[Member]) -> Result<NewMemb
     }
     Ok(NewMember {
         cluster_id,
-        member_id: me.id,
+        member_id: MemberId(me.id),
         peer_urls: me.peer_ur_ls.clone(),
         // The store that it copies says how many there are.
         shards: 1,

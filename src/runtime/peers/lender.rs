@@ -10,8 +10,8 @@ use bytes::{Bytes, BytesMut};
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::base::ShardId;
 use crate::base::shared::Shared;
+use crate::base::{CopyId, ShardId};
 use crate::frontend::http::metrics::PeerMeters;
 use crate::log;
 use crate::node::Input;
@@ -45,7 +45,7 @@ pub(super) struct Lender {
     shared: Arc<Shared>,
     newest: Cell<u64>,
     /// Those that wait for a checkpoint.
-    waiting: RefCell<BTreeMap<u64, Arc<Promise<HeldCheckpoint>>>>,
+    waiting: RefCell<BTreeMap<CopyId, Arc<Promise<HeldCheckpoint>>>>,
 }
 
 impl Lender {
@@ -54,7 +54,7 @@ impl Lender {
     }
 
     /// The member holds a checkpoint, or does not lend any now.
-    pub(super) fn lent(&self, copy: u64, held: HeldCheckpoint) {
+    pub(super) fn lent(&self, copy: CopyId, held: HeldCheckpoint) {
         if let Some(waiting) = self.waiting.borrow_mut().remove(&copy) {
             waiting.give(held);
         }
@@ -68,16 +68,17 @@ impl Lender {
         meters: &PeerMeters,
         tell: impl Fn(Input),
     ) {
-        let copy = self.newest.get() + 1;
-        self.newest.set(copy);
+        let copy = CopyId(self.newest.get() + 1);
+        self.newest.set(copy.0);
         let answer = Promise::new(Reactor::current().bell());
         self.waiting.borrow_mut().insert(copy, Arc::clone(&answer));
-        tell(Input::Lend { member: hello.from, copy });
+        tell(Input::Lend { member: hello.sender(), copy });
         let Some(held) = answer.given().await else { return };
-        let (to, began) = (format!("{:x}", hello.from), self.clock.now());
+        let (to, began) = (format!("{:x}", hello.sender()), self.clock.now());
         log!(Info, "sending the store to a member", "remote-peer-id" => to.as_str());
         meters.copies_sent.under_way.add(1);
-        let sent = self.serve(&held, FrameDecoder::new(hello.from, hello.to), &mut pipe).await;
+        let sent =
+            self.serve(&held, FrameDecoder::new(hello.sender(), hello.receiver()), &mut pipe).await;
         meters.copies_sent.under_way.add(-1);
         meters.copies_sent.end(sent.is_ok().then(|| self.clock.now().since(began)));
         match sent {

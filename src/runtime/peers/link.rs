@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::select;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf, split};
 
-use crate::base::Tick;
+use crate::base::{MemberId, Tick};
 use crate::frontend::http::metrics::PeerMeters;
 use crate::log;
 use crate::node::Input;
@@ -25,7 +25,7 @@ pub(super) const WAITING_BYTES_MAX: usize = 16 << 20;
 #[derive(Debug)]
 pub(super) struct Link {
     /// The other member, and this one.
-    members: (u64, u64),
+    members: (MemberId, MemberId),
     /// The start of the other member that it belongs to.
     pub(super) life: u64,
     /// The other member's history ID.
@@ -53,7 +53,7 @@ impl Link {
         clock: Clock,
     ) -> Link {
         Link {
-            members: (hello.from, hello.to),
+            members: (hello.sender(), hello.receiver()),
             life: hello.life,
             history: hello.history,
             channel,

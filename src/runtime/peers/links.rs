@@ -13,6 +13,8 @@ use super::lender::Lender;
 use super::link::{Link, WAITING_BYTES_MAX};
 use crate::base::limits::{PEER_FRAME_BYTES_MAX, PEER_GREETING_MS};
 use crate::base::members::{Members, histories_differ};
+use crate::base::shared::Shared;
+use crate::base::{CopyId, MemberId};
 use crate::frontend::http::metrics::PeerMeters;
 use crate::log;
 use crate::node::copy::CopyOp;
@@ -84,7 +86,7 @@ pub(in crate::runtime) struct Links {
     setup: Setup,
     mailboxes: Arc<Mailboxes>,
     members: RefCell<Arc<Members>>,
-    others: RefCell<BTreeMap<u64, Rc<Other>>>,
+    others: RefCell<BTreeMap<MemberId, Rc<Other>>>,
     lender: Lender,
     copier: Copier,
 }
@@ -94,17 +96,18 @@ impl Links {
     pub(super) fn new(
         setup: Setup,
         copier: Copier,
-        event_loop: &Rc<EventLoop>,
+        event_loop: &Weak<EventLoop>,
+        shared: Arc<Shared>,
         clock: Clock,
         mailboxes: &Arc<Mailboxes>,
     ) -> Rc<Links> {
         let links = Rc::new(Links {
-            event_loop: Rc::downgrade(event_loop),
+            event_loop: Weak::clone(event_loop),
             clock,
             mailboxes: Arc::clone(mailboxes),
             members: RefCell::default(),
             others: RefCell::default(),
-            lender: Lender::new(setup.shards.clone(), clock, Arc::clone(&event_loop.shared)),
+            lender: Lender::new(setup.shards.clone(), clock, shared),
             copier,
             setup,
         });
@@ -116,7 +119,7 @@ impl Links {
     /// that were removed. A member that the log does not name yet may lead already, so it stays
     /// for now.
     pub(in crate::runtime) fn set_members(self: &Rc<Links>, members: &Arc<Members>) {
-        let own = self.setup.hello.from;
+        let own = self.setup.hello.sender();
         for (id, member) in members.iter().filter(|(id, _)| *id != own) {
             if let Err(why) = self.dial(id, &member.peer_urls) {
                 log!(Error, "cannot dial a member", "error" => why,
@@ -146,11 +149,11 @@ impl Links {
                 known.into_iter().filter(|url| !order.peer_urls.contains(url)).collect();
             order.peer_urls.extend(more);
         }
-        self.copier.begin(op, self.handshake(|handshake| handshake.hello(0)));
+        self.copier.begin(op, self.handshake(|handshake| handshake.hello(MemberId(0))));
     }
 
     /// Dials a member at these addresses from now on. Connections that stand go on.
-    fn dial(&self, member: u64, urls: &[String]) -> Result<Rc<Other>, String> {
+    fn dial(&self, member: MemberId, urls: &[String]) -> Result<Rc<Other>, String> {
         let known = self.other(member);
         if let Some(other) = known.as_ref().filter(|other| other.dialing.borrow().urls == urls) {
             return Ok(Rc::clone(other));
@@ -174,13 +177,13 @@ impl Links {
         Ok(other)
     }
 
-    fn other(&self, member: u64) -> Option<Rc<Other>> {
+    fn other(&self, member: MemberId) -> Option<Rc<Other>> {
         self.others.borrow().get(&member).map(Rc::clone)
     }
 
     /// Sends a message, if there is a connection. Raft sends again what is lost; a client that
     /// waits for the answer to a call hears that the member is disconnected.
-    pub(in crate::runtime) fn send(&self, to: u64, message: PeerMessage) {
+    pub(in crate::runtime) fn send(&self, to: MemberId, message: PeerMessage) {
         let Some(other) = self.other(to) else { return };
         let is_repeated = matches!(message, PeerMessage::Raft(_));
         match other.route(Channel::of(&message)) {
@@ -194,7 +197,7 @@ impl Links {
     }
 
     /// The member lends the pages of a checkpoint, or does not now.
-    pub(in crate::runtime) fn lent(&self, copy: u64, held: Option<Vec<HeldPages>>) {
+    pub(in crate::runtime) fn lent(&self, copy: CopyId, held: Option<Vec<HeldPages>>) {
         self.lender.lent(copy, held);
     }
 
@@ -218,10 +221,10 @@ impl Links {
     }
 
     /// Acts on the verdict about a member. Fails if the two do not talk.
-    fn obey(&self, verdict: Verdict, member: u64) -> Result<(), String> {
+    fn obey(&self, verdict: Verdict, member: MemberId) -> Result<(), String> {
         let refusal = verdict.refusal(member);
         if let (Verdict::Stop(why), Some(event_loop)) = (verdict, self.event_loop.upgrade()) {
-            event_loop.stop(why);
+            event_loop.supervisor.stop(why);
         }
         refusal.map_or(Ok(()), Err)
     }
@@ -266,7 +269,7 @@ impl Links {
     /// A connection that this member has dialed is made.
     pub(in crate::runtime) fn dialed(
         self: &Rc<Links>,
-        member: u64,
+        member: MemberId,
         channel: Channel,
         arrival: Arrival,
     ) {
@@ -295,7 +298,7 @@ impl Links {
     async fn greet(
         &self,
         pipe: &mut SocketPipe,
-        member: u64,
+        member: MemberId,
         channel: Channel,
     ) -> Result<Hello, String> {
         let own = self.handshake(|handshake| handshake.hello(member));
@@ -319,7 +322,7 @@ impl Links {
             _ => return,
         };
         if hello.copies_store {
-            let meters = self.setup.metrics.of(hello.from);
+            let meters = self.setup.metrics.of(hello.sender());
             return self.lender.lend(&hello, pipe, &meters, |input| self.tell(input)).await;
         }
         let channel = if hello.is_talk { Channel::Talk } else { Channel::Load };
@@ -334,14 +337,14 @@ impl Links {
             verdict = self.make_room_for(&hello).map_or_else(Verdict::Refuse, |()| verdict);
         }
         let answer = self.handshake(|handshake| handshake.answer(&hello, &verdict));
-        let accepted = self.obey(verdict, hello.from);
+        let accepted = self.obey(verdict, hello.sender());
         write_hello(pipe, &answer).await?;
         accepted.map(|()| hello)
     }
 
     /// Checks the limits for one more connection of a member, and dials it if it is a stranger.
     fn make_room_for(&self, hello: &Hello) -> Result<(), String> {
-        let from = hello.from;
+        let from = hello.sender();
         let other = match self.other(from) {
             Some(other) => other,
             // It was added while this member was away, and may lead. Each one takes a thread.
@@ -362,9 +365,9 @@ impl Links {
 
     /// Uses a connection until it ends.
     async fn carry(&self, hello: Hello, kind: (Channel, bool), pipe: SocketPipe) {
-        let Some(other) = self.other(hello.from) else { return };
+        let Some(other) = self.other(hello.sender()) else { return };
         let link = Rc::new(Link::new(&hello, kind, &other.meters, self.clock));
-        let (member, life) = (hello.from, hello.life);
+        let (member, life) = (hello.sender(), hello.life);
         other.links.borrow().iter().filter(|old| old.life != life).for_each(|old| old.end());
         other.links.borrow_mut().push(Rc::clone(&link));
         self.tell(Input::Greeted(greeting(&hello)));
@@ -379,7 +382,7 @@ impl Links {
     }
 
     /// Tells the node, the metrics and the log whether calls reach a member.
-    fn note_reach(&self, member: u64, other: &Other) {
+    fn note_reach(&self, member: MemberId, other: &Other) {
         let is_active = other.route(Channel::Load).is_some();
         if is_active {
             self.tell(Input::Connected(member));

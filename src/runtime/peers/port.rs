@@ -1,12 +1,13 @@
 //! Where a member meets the others: who they are, and the port where it lets them in.
 
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use super::Links;
 use super::copier::Copier;
 use super::dialer::local_address;
 use super::greeting::Setup;
+use crate::base::shared::Shared;
 use crate::config::Config;
 use crate::node::Topology;
 use crate::peers::Hello;
@@ -49,7 +50,7 @@ pub(in crate::runtime) fn peer_setup(
     }
     let hello = Hello {
         cluster: member.cluster_id,
-        from: member.member_id,
+        from: member.member_id.0,
         life: signals::random_seed(),
         release: env!("CARGO_PKG_VERSION").to_owned(),
         name: config.name.clone(),
@@ -87,12 +88,12 @@ impl PeerPort {
     /// Dials the other members and lets them in.
     pub(in crate::runtime) fn open(
         self,
-        event_loop: &Rc<EventLoop>,
+        event_loop: &Weak<EventLoop>,
+        shared: Arc<Shared>,
         clock: Clock,
         mailboxes: &Arc<Mailboxes>,
     ) -> (Rc<Links>, Acceptor) {
-        let links = Links::new(self.setup, self.copier, event_loop, clock, mailboxes);
-        event_loop.set_links(Rc::clone(&links));
+        let links = Links::new(self.setup, self.copier, event_loop, shared, clock, mailboxes);
         self.acceptor.open();
         (links, self.acceptor)
     }

@@ -113,14 +113,13 @@ mod tests {
     use super::*;
 
     /// Hierarchies as folders: `first/memory` and `first/cpu` of version 1, `second` of version 2.
-    struct Machine(PathBuf);
+    struct Machine(tempfile::TempDir);
 
     impl Machine {
-        fn new(name: &str, files: &[(&str, &str)]) -> Machine {
-            let name = format!("ringbolt-cgroup-{name}-{}", std::process::id());
-            let root = std::env::temp_dir().join(name);
+        fn new(files: &[(&str, &str)]) -> Machine {
+            let root = tempfile::tempdir().expect("a folder");
             for (path, text) in files {
-                let path = root.join(path);
+                let path = root.path().join(path);
                 fs::create_dir_all(path.parent().expect("a folder")).expect("a folder");
                 fs::write(path, text).expect("a file");
             }
@@ -129,7 +128,7 @@ mod tests {
 
         /// Memory and processors that a process in `groups` has, with `root` mounted.
         fn limits(&self, groups: &str, root: &str) -> (Option<u64>, Option<u64>) {
-            let at = self.0.display();
+            let at = self.0.path().display();
             let mounts = format!(
                 "1 0 8:1 / / rw - ext4 /dev/vda rw\n\
                  2 1 0:2 {root} {at}/first/memory rw master:1 - cgroup cgroup rw,memory\n\
@@ -141,43 +140,31 @@ mod tests {
         }
     }
 
-    impl Drop for Machine {
-        fn drop(&mut self) {
-            let _ = fs::remove_dir_all(&self.0);
-        }
-    }
-
     const FIRST: &str = "9:name=systemd:/\n4:memory:/pods/a\n2:cpu,cpuacct:/pods/a\n0::/\n";
 
     #[test]
     fn limits_of_the_first_version_count() {
-        let machine = Machine::new(
-            "first",
-            &[
-                ("first/memory/memory.limit_in_bytes", "9223372036854771712\n"),
-                ("first/memory/pods/memory.limit_in_bytes", "700\n"),
-                ("first/memory/pods/a/memory.limit_in_bytes", "900\n"),
-                ("first/cpu/pods/a/cpu.cfs_quota_us", "250000\n"),
-                ("first/cpu/pods/a/cpu.cfs_period_us", "100000\n"),
-                ("first/cpu/pods/cpu.cfs_quota_us", "-1\n"),
-                ("first/cpu/pods/cpu.cfs_period_us", "100000\n"),
-            ],
-        );
+        let machine = Machine::new(&[
+            ("first/memory/memory.limit_in_bytes", "9223372036854771712\n"),
+            ("first/memory/pods/memory.limit_in_bytes", "700\n"),
+            ("first/memory/pods/a/memory.limit_in_bytes", "900\n"),
+            ("first/cpu/pods/a/cpu.cfs_quota_us", "250000\n"),
+            ("first/cpu/pods/a/cpu.cfs_period_us", "100000\n"),
+            ("first/cpu/pods/cpu.cfs_quota_us", "-1\n"),
+            ("first/cpu/pods/cpu.cfs_period_us", "100000\n"),
+        ]);
         assert_eq!(machine.limits(FIRST, "/"), (Some(700), Some(2)));
     }
 
     #[test]
     fn a_container_sees_its_group_where_it_is_mounted() {
-        let machine = Machine::new(
-            "container",
-            &[
-                ("first/memory/memory.limit_in_bytes", "900\n"),
-                ("first/memory/memory.stat", "cache 1\nhierarchical_memory_limit 800\n"),
-                ("first/cpu/cpu.cfs_quota_us", "50000\n"),
-                ("first/cpu/cpu.cfs_period_us", "100000\n"),
-                ("second/memory.max", "600\n"),
-            ],
-        );
+        let machine = Machine::new(&[
+            ("first/memory/memory.limit_in_bytes", "900\n"),
+            ("first/memory/memory.stat", "cache 1\nhierarchical_memory_limit 800\n"),
+            ("first/cpu/cpu.cfs_quota_us", "50000\n"),
+            ("first/cpu/cpu.cfs_period_us", "100000\n"),
+            ("second/memory.max", "600\n"),
+        ]);
         for root in ["/pods/a", "/", "/other", "/.."] {
             assert_eq!(machine.limits(FIRST, root), (Some(600), Some(1)), "{root}");
         }
@@ -186,16 +173,13 @@ mod tests {
 
     #[test]
     fn limits_of_the_second_version_count() {
-        let machine = Machine::new(
-            "second",
-            &[
-                ("second/a/memory.max", "max\n"),
-                ("second/a/memory.high", "500\n"),
-                ("second/a/b/memory.max", "600\n"),
-                ("second/a/b/cpu.max", "max 100000\n"),
-                ("second/a/cpu.max", "300000 100000\n"),
-            ],
-        );
+        let machine = Machine::new(&[
+            ("second/a/memory.max", "max\n"),
+            ("second/a/memory.high", "500\n"),
+            ("second/a/b/memory.max", "600\n"),
+            ("second/a/b/cpu.max", "max 100000\n"),
+            ("second/a/cpu.max", "300000 100000\n"),
+        ]);
         assert_eq!(machine.limits("0::/a/b\n", "/"), (Some(500), Some(3)));
         assert_eq!(machine.limits("0::/\n", "/"), (None, None));
         assert_eq!(machine.limits("", "/"), (None, None));

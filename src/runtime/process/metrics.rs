@@ -6,10 +6,10 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::base::Tick;
 use crate::base::kube_key::Class;
 use crate::base::metrics::{Counter, Histogram};
 use crate::base::shared::Shared;
+use crate::base::{MemberId, Tick};
 use crate::config::Gates;
 use crate::frontend::http::HealthMeters;
 use crate::frontend::http::metrics::{
@@ -94,14 +94,14 @@ impl ApplyMetrics {
 
 /// What is counted about each other member.
 #[derive(Clone, Debug, Default)]
-pub(in crate::runtime) struct PeerMetrics(Arc<Mutex<BTreeMap<u64, Arc<PeerMeters>>>>);
+pub(in crate::runtime) struct PeerMetrics(Arc<Mutex<BTreeMap<MemberId, Arc<PeerMeters>>>>);
 
 impl PeerMetrics {
-    pub(in crate::runtime) fn of(&self, member: u64) -> Arc<PeerMeters> {
+    pub(in crate::runtime) fn of(&self, member: MemberId) -> Arc<PeerMeters> {
         Arc::clone(self.all().entry(member).or_default())
     }
 
-    fn all(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<PeerMeters>>> {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<MemberId, Arc<PeerMeters>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -116,7 +116,7 @@ pub(in crate::runtime) struct ProcessMetrics {
     pub(in crate::runtime) applies: Arc<ApplyMetrics>,
     pub(in crate::runtime) health: Arc<HealthMeters>,
     pub(in crate::runtime) peers: PeerMetrics,
-    pub(in crate::runtime) member: u64,
+    pub(in crate::runtime) member: MemberId,
     /// The backend, and why it is that one.
     pub(in crate::runtime) io: (&'static str, &'static str),
     pub(in crate::runtime) quota_bytes: u64,

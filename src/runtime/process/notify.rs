@@ -51,7 +51,8 @@ mod tests {
         ready(Some(OsStr::new(&format!("@{name}")))).expect("sent");
         assert_eq!(received(&socket), b"READY=1");
 
-        let path = std::env::temp_dir().join(&name);
+        let scratch = tempfile::tempdir().expect("a folder");
+        let path = scratch.path().join("socket");
         let socket = UnixDatagram::bind(&path).expect("a socket");
         ready(Some(path.as_os_str())).expect("sent");
         assert_eq!(received(&socket), b"READY=1");

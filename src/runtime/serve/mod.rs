@@ -6,17 +6,17 @@
 //!
 //! Tests: tests/server/machine.rs, tests/server/crash.rs.
 
-mod lead;
 mod set_up;
 mod settings;
 mod store;
+mod supervise;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use self::lead::Ports;
 use self::set_up::run_core;
 use self::settings::start;
+use self::supervise::Ports;
 use crate::base::CoreId;
 use crate::base::shared::Shared;
 use crate::config::Config;
@@ -28,7 +28,6 @@ use crate::router::Router;
 use crate::runtime::auth::logins::{Logins, PasswordHasher};
 use crate::runtime::auth::tokens::TokenProvider;
 use crate::runtime::clock::Clock;
-use crate::runtime::core::event_loop::Writers;
 use crate::runtime::core::executor::{self, Executor, Starting};
 use crate::runtime::core::mailbox::{Arrival, Mailboxes, Serves};
 use crate::runtime::core::processors::Processors;
@@ -67,13 +66,14 @@ struct ServerContext {
     passwords: Arc<PasswordHasher>,
 }
 
-/// What the orderer's core gets beside it.
-struct First {
+/// What the orderer's core starts with, besides the [`ServerContext`].
+struct OrdererStart {
     boot: Boot,
     wal_dir: PathBuf,
     ports: Ports,
     config: Config,
-    writers: Writers,
+    snapshot_writer: SnapshotWriter,
+    mark_writer: MarkWriter,
     peers: Option<PeerPort>,
 }
 
@@ -114,7 +114,7 @@ pub fn serve(
         .map_err(|error| format!("cannot start the threads that hash passwords: {error}"))?;
     let made = (clock, passwords, grant);
     let start = Arc::new(start(&config, data_dir, topology, &boot, connections, made));
-    let writers = writers(&start, data_dir)?;
+    let (snapshot_writer, mark_writer) = writers(&start, data_dir)?;
     let [clients, metrics, peers] = listeners;
     let [client_tls, metrics_tls, peer_tls] = credentials;
     let metrics = (!metrics.is_empty()).then(|| accept(&start, metrics, metrics_tls, give(&start)));
@@ -132,9 +132,11 @@ pub fn serve(
         Err(why) if boot.marks.has_peers => return Err(why),
         Err(_) => (None, peers),
     };
-    let first = First { boot, wal_dir: data_dir.wal(), ports, config, writers, peers };
+    let wal_dir = data_dir.wal();
+    let orderer =
+        OrdererStart { boot, wal_dir, ports, config, snapshot_writer, mark_writer, peers };
     let mut end = signals::ProcessEnd::Code(0);
-    for thread in start_cores(&start, first, grant, &processors)? {
+    for thread in start_cores(&start, orderer, grant, &processors)? {
         let one = thread.join().map_err(|_| "an executor has failed")?;
         end = end.worse(one);
     }
@@ -144,29 +146,32 @@ pub fn serve(
 
 /// Starts the threads that work on the data directory. A thread of a core's thread would stay on
 /// that core's processor.
-fn writers(start: &ServerContext, data_dir: &DataDir) -> Result<Writers, String> {
+fn writers(
+    start: &ServerContext,
+    data_dir: &DataDir,
+) -> Result<(SnapshotWriter, MarkWriter), String> {
     let mailboxes = || Arc::clone(&start.mailboxes);
     let snapshots = SnapshotWriter::start(data_dir.scratch(), mailboxes())
         .map_err(|error| format!("cannot start the thread that saves snapshots: {error}"))?;
     let marks = MarkWriter::start(data_dir.root.clone(), start.node.member, mailboxes())
         .map_err(|error| format!("cannot start the thread that writes marks: {error}"))?;
-    Ok(Writers { snapshots, marks })
+    Ok((snapshots, marks))
 }
 
 /// Starts the executors of all cores. The orderer's is the last, since it lets clients in: a member
 /// serves on all of its cores or not at all.
 fn start_cores(
     start: &Arc<ServerContext>,
-    first: First,
+    orderer: OrdererStart,
     grant: &Grant,
     processors: &Processors,
 ) -> Result<Vec<Executor>, String> {
-    let begin = |core: CoreId, first: Option<First>| {
+    let begin = |core: CoreId, orderer: Option<OrdererStart>| {
         let start = Arc::clone(start);
         let own = (start.clock, Arc::clone(start.mailboxes.bell(core)));
         let pin = processors.of(core);
         executor::start(core, grant.io, pin, own, move |told| {
-            run_core((core, pin), start, first, told)
+            run_core(core, pin, start, orderer, told)
         })
     };
     // All at once: each finds out about the machine's processors, which takes a while.
@@ -174,7 +179,7 @@ fn start_cores(
     let mut started: Vec<_> =
         others.into_iter().map(|core| core.and_then(Starting::wait)).collect();
     if started.iter().all(Result::is_ok) {
-        started.push(begin(Topology::ORDERER, Some(first)).and_then(Starting::wait));
+        started.push(begin(Topology::ORDERER, Some(orderer)).and_then(Starting::wait));
     }
     if started.iter().any(Result::is_err) {
         start.mailboxes.end();

@@ -1,120 +1,157 @@
 //! Makes a core: its node, its connections, its disks.
 
-use std::io;
-use std::path::PathBuf;
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::lead::{Ports, follow, lead};
-use super::{First, ServerContext};
+use super::supervise::{self, Ports};
+use super::{OrdererStart, ServerContext};
 use crate::base::CoreId;
-use crate::config::{Config, WalSync};
+use crate::config::Config;
 use crate::frontend::http::{PeerSite, Scope, Site};
 use crate::frontend::port::FrontendContext;
-use crate::node::{Core, Outbox, Replica};
+use crate::node::{Core, Outbox, Replica, Topology};
 use crate::runtime::auth::logins::{Passwords, Peers};
-use crate::runtime::core::event_loop::EventLoop;
+use crate::runtime::core::event_loop::{CoreParts, EventLoop};
 use crate::runtime::core::executor::{ReadySender, not_started};
+use crate::runtime::core::orderer_io::OrdererIo;
 use crate::runtime::core::processors::{Mover, Pin};
-use crate::runtime::core::reactor;
 use crate::runtime::core::tasks::Task;
 use crate::runtime::log::time_before;
 use crate::runtime::net::acceptor::Acceptor;
 use crate::runtime::net::connection::{ConnectionServer, Sites};
 use crate::runtime::process::metrics::Scraper;
-use crate::runtime::process::signals;
+use crate::runtime::process::signals::ProcessEnd;
 use crate::runtime::storage::disk::LogDisk;
 use crate::runtime::storage::page_disk::PageDisk;
 
-/// One executor's whole life. `told` hears when it is ready, or why it is not.
+/// Runs one executor from its start to its end. `told` hears when it is ready, or why it is not.
 pub(super) async fn run_core(
-    (core, pin): (CoreId, Option<Pin>),
+    core: CoreId,
+    pin: Option<Pin>,
     start: Arc<ServerContext>,
-    first: Option<First>,
+    orderer: Option<OrdererStart>,
     told: ReadySender,
-) -> signals::ProcessEnd {
-    let running = match set_up(core, &start, first) {
-        Ok(running) => running,
-        Err(why) => {
-            let _ = told.send(Err(why));
-            return signals::ProcessEnd::Code(1);
-        }
+) -> ProcessEnd {
+    let run = async {
+        let Some(orderer) = orderer else {
+            let (parts, addresses) = core_parts(core, pin, &start, None, Outbox::default())?;
+            let running =
+                RunningCore::start(core, &start, EventLoop::new(parts, |_| None), addresses);
+            let _ = told.send(Ok(()));
+            return Ok(supervise::other_core(&start, &running.event_loop).await);
+        };
+        let OrdererCore { running, ports, config, peers } = set_up_orderer(pin, &start, orderer)?;
+        let _ = told.send(Ok(()));
+        let end = supervise::orderer_core(&start, &running.event_loop, ports, &config).await;
+        drop(peers);
+        Ok(end)
     };
-    // The main thread waits for it.
-    let _ = told.send(Ok(()));
-    let RunningCore { event_loop, frontend, drive, leads, peers } = running;
-    event_loop.set_mover(pin.and_then(Mover::new));
-    let end = match leads {
-        Some((ports, config)) => lead(&start, &event_loop, ports, &config).await,
-        None => follow(&start, &event_loop).await,
-    };
-    drop(peers);
-    frontend.stop();
-    drop(drive);
-    end
+    run.await.unwrap_or_else(|why| {
+        let _ = told.send(Err(why));
+        ProcessEnd::Code(1)
+    })
 }
 
-/// A core that runs.
+/// A core that runs. Dropping it ends its connections, and then its event loop.
 struct RunningCore {
     event_loop: Rc<EventLoop>,
     frontend: Rc<FrontendContext>,
-    drive: Task,
-    /// On the orderer's core: the acceptors of clients, and the configuration.
-    leads: Option<(Ports, Config)>,
-    /// On the orderer's core: the acceptor of other members.
+    _drive: Task,
+}
+
+impl RunningCore {
+    fn start(
+        core: CoreId,
+        start: &ServerContext,
+        event_loop: Rc<EventLoop>,
+        addresses: Peers,
+    ) -> RunningCore {
+        let meters = Arc::clone(&start.metrics.cores[usize::from(core.0)].frontend);
+        let port: Rc<EventLoop> = Rc::clone(&event_loop);
+        let frontend = Rc::new(FrontendContext::new(port, start.settings.clone(), meters));
+        publish_metrics(start, core, &event_loop);
+        let server = ConnectionServer {
+            core,
+            event_loop: Rc::clone(&event_loop),
+            frontend: Rc::clone(&frontend),
+            sites: sites(start),
+            links: event_loop.links(),
+            addresses,
+        };
+        let drive = Rc::clone(&event_loop).start(&frontend, Rc::new(server));
+        RunningCore { event_loop, frontend, _drive: drive }
+    }
+}
+
+impl Drop for RunningCore {
+    fn drop(&mut self) {
+        self.frontend.stop();
+    }
+}
+
+/// The orderer's core, before it lets clients in.
+struct OrdererCore {
+    running: RunningCore,
+    ports: Ports,
+    config: Config,
+    /// The acceptor of other members.
     peers: Option<Acceptor>,
 }
 
-/// Makes everything that a core works with, and starts it.
-fn set_up(
-    core: CoreId,
-    start: &Arc<ServerContext>,
-    first: Option<First>,
-) -> Result<RunningCore, String> {
-    let mut out = Outbox::default();
-    let (mut replica, mut log, mut leads) = (None, None, None);
-    let (mut writers, mut peer_port) = (None, None);
-    if let Some(first) = first {
-        let now = start.clock.now();
-        let booted = Replica::boot(first.boot, &start.node, &start.topology, now, &mut out);
-        let booted = booted.map_err(|error| format!("cannot start from the log: {error}"))?;
-        replica = Some(booted);
-        log = Some((first.wal_dir, first.config.wal_sync));
-        (writers, peer_port) = (Some(first.writers), first.peers);
-        leads = Some((first.ports, first.config));
-    }
+fn set_up_orderer(
+    pin: Option<Pin>,
+    start: &ServerContext,
+    orderer: OrdererStart,
+) -> Result<OrdererCore, String> {
+    let OrdererStart { boot, wal_dir, ports, config, snapshot_writer, mark_writer, peers: port } =
+        orderer;
+    let (core, mut out) = (Topology::ORDERER, Outbox::default());
+    let replica = Replica::boot(boot, &start.node, &start.topology, start.clock.now(), &mut out)
+        .map_err(|error| format!("cannot start from the log: {error}"))?;
+    let disk = LogDisk::new(wal_dir, config.wal_sync, start.clock, Arc::clone(&start.metrics.disk))
+        .map_err(|error| not_started(core, error))?;
+    let (parts, addresses) = core_parts(core, pin, start, Some(replica), out)?;
+    let mut peers = None;
+    let event_loop = EventLoop::new(parts, |event_loop| {
+        let shared = Arc::clone(&start.shared);
+        let links;
+        (links, peers) =
+            port.map(|port| port.open(event_loop, shared, start.clock, &start.mailboxes)).unzip();
+        Some(OrdererIo { disk: RefCell::new(disk), snapshot_writer, mark_writer, links })
+    });
+    let running = RunningCore::start(core, start, event_loop, addresses);
+    Ok(OrdererCore { running, ports, config, peers })
+}
+
+/// Makes the parts that every core has, and the table of its clients' addresses.
+fn core_parts(
+    id: CoreId,
+    pin: Option<Pin>,
+    start: &ServerContext,
+    replica: Option<Replica>,
+    out: Outbox,
+) -> Result<(CoreParts, Peers), String> {
+    let shards = start.topology.shards_on(id);
+    let pages = start.shards_dir.as_ref().filter(|_| !shards.is_empty()).map(|dir| {
+        let metrics = Arc::clone(&start.metrics.cores[usize::from(id.0)].pages);
+        PageDisk::new(dir, shards.iter(), start.clock, metrics)
+    });
     let (topology, shared) = (Arc::clone(&start.topology), Arc::clone(&start.shared));
-    let config = Arc::clone(&start.node);
-    let node = Core::new(core, topology, Arc::clone(&shared), config, &start.starts, replica);
     let addresses = Peers::default();
-    let event_loop = EventLoop::new(
-        core,
-        (node, out),
-        Arc::clone(&start.mailboxes),
-        shared,
-        start.clock,
-        Arc::clone(&start.metrics.applies),
-        Passwords::new(Arc::clone(&start.passwords), Rc::clone(&addresses)),
-    );
-    let meters = Arc::clone(&start.metrics.cores[usize::from(core.0)].frontend);
-    let port: Rc<EventLoop> = Rc::clone(&event_loop);
-    let frontend = Rc::new(FrontendContext::new(port, start.settings.clone(), meters));
-    event_loop.set_frontend(&frontend);
-    writers.into_iter().for_each(|writers| event_loop.set_writers(writers));
-    publish_metrics(start, core, &event_loop);
-    let opened = peer_port.map(|port| port.open(&event_loop, start.clock, &start.mailboxes));
-    let (links, peers) = opened.unzip();
-    let server = ConnectionServer {
-        core,
-        event_loop: Rc::clone(&event_loop),
-        frontend: Rc::clone(&frontend),
-        sites: sites(start),
-        links,
-        addresses,
+    let parts = CoreParts {
+        id,
+        core: Core::new(id, topology, shared, Arc::clone(&start.node), &start.starts, replica),
+        out,
+        mailboxes: Arc::clone(&start.mailboxes),
+        shared: Arc::clone(&start.shared),
+        clock: start.clock,
+        applies: Arc::clone(&start.metrics.applies),
+        passwords: Passwords::new(Arc::clone(&start.passwords), Rc::clone(&addresses)),
+        pages: pages.transpose().map_err(|error| not_started(id, error))?,
+        mover: pin.and_then(Mover::new),
     };
-    let drive = reactor::spawn(Rc::clone(&event_loop).drive(Rc::new(server)));
-    attach_disks(&event_loop, core, start, log).map_err(|error| not_started(core, error))?;
-    Ok(RunningCore { event_loop, frontend, drive, leads, peers })
+    Ok((parts, addresses))
 }
 
 /// Lets scrapes see what a core counts.
@@ -149,25 +186,4 @@ fn sites(start: &ServerContext) -> Sites {
             now: || time_before(0),
         })),
     }
-}
-
-/// Gives a core the disks that it works with: of its shards' page files, and of the log.
-fn attach_disks(
-    event_loop: &Rc<EventLoop>,
-    core: CoreId,
-    start: &ServerContext,
-    log: Option<(PathBuf, WalSync)>,
-) -> io::Result<()> {
-    if let Some((dir, sync)) = log {
-        let metrics = Arc::clone(&start.metrics.disk);
-        event_loop.set_disk(LogDisk::new(dir, sync, start.clock, metrics)?);
-    }
-    let shards = start.topology.shards_on(core);
-    if let Some(dir) = start.shards_dir.as_ref().filter(|_| !shards.is_empty()) {
-        let metrics = Arc::clone(&start.metrics.cores[usize::from(core.0)].pages);
-
-        event_loop.set_pages(PageDisk::new(dir, shards.iter(), start.clock, metrics)?);
-    }
-    event_loop.wake();
-    Ok(())
 }

@@ -112,7 +112,8 @@ mod tests {
 
     #[test]
     fn what_is_read_in_pieces_is_what_stands_there() {
-        let path = std::env::temp_dir().join(format!("ringbolt-direct-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a folder");
+        let path = scratch.path().join("file");
         let mut prng = Prng::new(3);
         let blocks = 5 * PIECE_BYTES / 2 / BLOCK_BYTES;
         let bytes: Vec<u8> =
@@ -127,6 +128,5 @@ mod tests {
             let read = read(&file, from as u64, len).expect("a good disk");
             assert!(read.as_ref() == expected, "{len} B from {from}");
         }
-        std::fs::remove_file(path).expect("own file");
     }
 }

@@ -169,8 +169,8 @@ mod tests {
 
     #[test]
     fn what_cannot_be_written_is_said() {
-        let folder = std::env::temp_dir().join(format!("ringbolt-file-{}", std::process::id()));
-        fs::create_dir(&folder).expect("a folder");
+        let scratch = tempfile::tempdir().expect("a folder");
+        let folder = scratch.path().to_owned();
         let path = folder.join("result").display().to_string();
         assert_eq!(check_writable(&path), Ok(()));
         write(&path, "text").expect("a file");
@@ -199,13 +199,12 @@ mod tests {
         fs::write(&path, vec![1; 5 << 20]).expect("a long file");
         empty(&File::options().write(true).open(&path).expect("a file")).expect("emptied");
         assert_eq!(fs::metadata(&path).expect("a file").len(), 0);
-        fs::remove_dir_all(&folder).expect("own folder");
     }
 
     #[test]
     fn only_plain_files_are_replaced() {
-        let folder = std::env::temp_dir().join(format!("ringbolt-draft-{}", std::process::id()));
-        fs::create_dir(&folder).expect("a folder");
+        let scratch = tempfile::tempdir().expect("a folder");
+        let folder = scratch.path().to_owned();
         let at = |name: &str| folder.join(name).display().to_string();
         let pipe = std::process::Command::new("mkfifo").arg(at("pipe")).status();
         assert!(pipe.expect("mkfifo").success());
@@ -226,6 +225,5 @@ mod tests {
         }
         assert_eq!(read(&at("target")), Ok("kept".to_owned()));
         assert!(fs::symlink_metadata(at("link")).expect("a link").is_symlink());
-        fs::remove_dir_all(&folder).expect("own folder");
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::thread;
 
+use crate::base::MemberId;
 use crate::log;
 use crate::node::{Mark, ToOrderer};
 use crate::runtime::clock::Clock;
@@ -20,7 +21,7 @@ impl MarkWriter {
     /// Starts the thread for the directory of the member `own`.
     pub(in crate::runtime) fn start(
         root: PathBuf,
-        own: u64,
+        own: MemberId,
         mailboxes: Arc<Mailboxes>,
     ) -> io::Result<MarkWriter> {
         let (sender, marks) = channel();

@@ -7,10 +7,10 @@
 //!
 //! Tests: in its files; tests/server/crash.rs, tests/server/full_disk.rs.
 
-pub mod datadir;
+pub(crate) mod datadir;
 pub(in crate::runtime) mod direct;
 pub(in crate::runtime) mod disk;
-pub mod file;
+pub(crate) mod file;
 pub(in crate::runtime) mod mark_writer;
 pub(in crate::runtime) mod page_disk;
 pub(in crate::runtime) mod page_files;

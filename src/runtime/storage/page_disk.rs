@@ -398,15 +398,14 @@ mod tests {
     }
 
     fn lives_on(io: IoBackend) {
-        let dir = std::env::temp_dir().join(format!("ringbolt-pages-{}", std::process::id()));
-        std::fs::create_dir(&dir).expect("a folder");
+        let scratch = tempfile::tempdir().expect("a folder");
+        let dir = scratch.path().to_owned();
         for shard in [0, 3] {
             std::fs::write(dir.join(FileId(ShardId(shard)).file_name()), b"").expect("a file");
         }
         let folder = dir.clone();
         executor::run_alone(Clock::new(), io, async move { live(&folder).await })
             .expect("an executor");
-        std::fs::remove_dir_all(dir).expect("the folder");
     }
 
     #[test]

@@ -127,8 +127,8 @@ mod tests {
 
     #[test]
     fn what_was_read_ahead_is_what_stands_there() {
-        let path = std::env::temp_dir().join(format!("ringbolt-segments-{}", std::process::id()));
-        std::fs::create_dir_all(&path).expect("a folder");
+        let scratch = tempfile::tempdir().expect("a folder");
+        let path = scratch.path().to_owned();
         let id = |sequence| SegmentId { lane: 0, sequence };
         // The last one is shorter.
         let lens = [3 * READ_AHEAD_BYTES, 3 * READ_AHEAD_BYTES, READ_AHEAD_BYTES];
@@ -149,6 +149,5 @@ mod tests {
             assert_eq!(read.len(), len.min(lens[at as usize] - offset), "{segment} from {offset}");
         }
         assert!(were_ahead > 10, "{were_ahead} reads were there already");
-        std::fs::remove_dir_all(path).expect("own folder");
     }
 }

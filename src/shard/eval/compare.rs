@@ -14,7 +14,10 @@ use crate::wire::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUni
 /// for its value, for which no compare holds.
 pub(super) fn holds(view: &impl View, compare: &Compare) -> Result<bool, Missing> {
     if compare.range_end.is_empty() {
-        let newest = view.newest(&compare.key)?;
+        let newest = match compare.target() {
+            CompareTarget::Value => view.newest(&compare.key)?,
+            _ => view.newest_head(&compare.key)?,
+        };
         return Ok(one_holds(newest.as_deref(), compare));
     }
     let range = KeyRange::from_request(compare.key.clone(), compare.range_end.clone());

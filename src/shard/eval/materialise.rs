@@ -90,7 +90,7 @@ impl<V: View> Materialiser<'_, V> {
     }
 
     fn put(&mut self, request: &PutRequest) -> PutAnswer {
-        let previous = self.live(&request.key);
+        let previous = self.replaced_by(request);
         let (create, version) = match &previous {
             Some(record) => (record.create, record.version + 1),
             None => (self.revision, 1),
@@ -146,10 +146,10 @@ impl<V: View> Materialiser<'_, V> {
         self.changes.push(Change { record, previous });
     }
 
-    fn live(&self, key: &Bytes) -> Option<Arc<Record>> {
-        match self.newest.get(key) {
+    fn replaced_by(&self, put: &PutRequest) -> Option<Arc<Record>> {
+        match self.newest.get(&put.key) {
             Some((own, _)) => Some(Arc::clone(own)).filter(|own| !own.is_tombstone()),
-            None => found(self.view.newest(key)),
+            None => found(super::replaced_by(self.view, put)),
         }
     }
 

@@ -46,6 +46,15 @@ pub trait View {
     /// [`Missing`] when the view has to be given more first; so for all of these.
     fn newest(&self, key: &Bytes) -> Result<Option<Arc<Record>>, Missing>;
 
+    /// The same, for a caller that does not read the value. A view may leave out a value that it
+    /// would have to read from disk. Its owner must then discard the previous versions of changes.
+    ///
+    /// # Errors
+    /// [`Missing`].
+    fn newest_head(&self, key: &Bytes) -> Result<Option<Arc<Record>>, Missing> {
+        self.newest(key)
+    }
+
     /// The live versions of a range, as of the newest state or an older revision.
     ///
     /// # Errors
@@ -230,7 +239,7 @@ impl<V: View> WriteCheck<'_, V> {
         let lease = LeaseId(put.lease);
         let no_lease =
             lease != LeaseId::NONE && self.noted(self.view.lease_exists(lease)) == Some(false);
-        let newest = self.noted(self.view.newest(&put.key));
+        let newest = self.noted(replaced_by(self.view, put));
         let keeps = put.ignore_value || put.ignore_lease;
         // What the transaction itself has deleted is not there to be kept.
         let deleted = || self.deleted.iter().any(|range| range.contains(&put.key));
@@ -248,6 +257,11 @@ impl<V: View> WriteCheck<'_, V> {
         self.missing |= found.is_err();
         found.ok()
     }
+}
+
+/// The version that a put replaces, with its value if the put needs that.
+fn replaced_by(view: &impl View, put: &PutRequest) -> Result<Option<Arc<Record>>, Missing> {
+    if put.prev_kv || put.ignore_value { view.newest(&put.key) } else { view.newest_head(&put.key) }
 }
 
 /// The range that a Range request names.

@@ -9,10 +9,10 @@
 //!
 //! Tests: tests.rs compares with the naive model of `sim`.
 
-pub mod cursor;
+pub(crate) mod cursor;
 pub mod hash;
-pub mod range;
-pub mod remaining;
+pub(crate) mod range;
+pub(crate) mod remaining;
 pub mod run;
 pub mod source;
 

@@ -514,8 +514,8 @@ fn case(seed: u64) -> u64 {
 
 #[test]
 fn every_read_is_the_models() {
-    let pages: u64 = seeds(1200).map(case).sum();
-    assert!(pages > 80 || std::env::var("SEED").is_ok(), "{pages} pages");
+    let pages: u64 = seeds(3000).map(case).sum();
+    assert!(pages > 200 || std::env::var("SEED").is_ok(), "{pages} pages");
 }
 
 /// Creates a key.

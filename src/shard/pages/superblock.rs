@@ -40,7 +40,7 @@ use bytes::Buf;
 use crate::base::block::{BLOCK_BYTES, Blocks};
 use crate::base::format::StorageFormat;
 use crate::base::limits::COUNT_MAX;
-use crate::base::{RaftIndex, Revision, ShardId, Term};
+use crate::base::{MemberId, RaftIndex, Revision, ShardId, Term};
 use crate::shard::disk::{NO_START, REMEDY};
 use crate::shard::wal::ChainPoint;
 
@@ -66,7 +66,7 @@ pub struct FileIdentity {
     /// The cluster.
     pub cluster: u64,
     /// The member.
-    pub member: u64,
+    pub member: MemberId,
     /// The shard.
     pub shard: ShardId,
     /// How many shards the member has.
@@ -217,7 +217,7 @@ impl Superblock {
         out.extend_from_slice(&[0; 4]);
         out.extend_from_slice(&identity.data_dir.to_le_bytes());
         out.extend_from_slice(&identity.cluster.to_le_bytes());
-        out.extend_from_slice(&identity.member.to_le_bytes());
+        out.extend_from_slice(&identity.member.0.to_le_bytes());
         out.extend_from_slice(&identity.shard.0.to_le_bytes());
         out.extend_from_slice(&identity.shards.to_le_bytes());
         out.extend_from_slice(&file_units.to_le_bytes());
@@ -312,7 +312,8 @@ fn fields(mut rest: &[u8], format: StorageFormat) -> Option<Superblock> {
     let counts =
         [sequence, applied.index.0, applied.term.0, applied.sequence, separation.next_number];
     let separation = (format == StorageFormat::Separated).then_some(separation);
-    let identity = FileIdentity { data_dir, cluster, member, shard, shards, hash_seed };
+    let identity =
+        FileIdentity { data_dir, cluster, member: MemberId(member), shard, shards, hash_seed };
     let roots = Roots { current, undo, leased, meta, values, separation };
     let state = CheckpointState { applied, revision, compact_revision, roots };
     let is_possible = sequence > 0

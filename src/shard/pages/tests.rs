@@ -13,6 +13,7 @@ mod writes;
 use bytes::{Buf, Bytes};
 
 use super::*;
+use crate::base::MemberId;
 use crate::base::block::Blocks;
 use crate::base::prng::Prng;
 use crate::base::{RaftIndex, Revision, ShardId, Term, Tick};
@@ -26,7 +27,7 @@ const UNIT: usize = UNIT_BYTES as usize;
 const IDENTITY: FileIdentity = FileIdentity {
     data_dir: 0x00c0_ffee_0000_0000_dead_0000_0000_beef,
     cluster: 0xc1,
-    member: 0x3e,
+    member: MemberId(0x3e),
     shard: ShardId(2),
     shards: 4,
     hash_seed: 99,

@@ -11,11 +11,11 @@
 
 use bytes::Bytes;
 
-use crate::base::LeaseId;
 use crate::base::access::AccessChange;
 use crate::base::effect::AlarmKind;
 use crate::base::members::MemberChange;
 use crate::base::record::Malformed;
+use crate::base::{LeaseId, MemberId};
 
 const LEASE: u8 = 1;
 const ALARM: u8 = 2;
@@ -33,7 +33,7 @@ pub enum MetaEntry {
     /// An alarm in force.
     Alarm {
         /// The member that it is about.
-        member: u64,
+        member: MemberId,
         /// Its kind.
         kind: AlarmKind,
     },
@@ -59,9 +59,9 @@ pub fn lease_value(ttl_s: i64) -> Bytes {
 
 /// The key of an alarm. It has no value.
 #[must_use]
-pub fn alarm_key(member: u64, kind: AlarmKind) -> Bytes {
+pub fn alarm_key(member: MemberId, kind: AlarmKind) -> Bytes {
     let mut key = vec![ALARM];
-    key.extend_from_slice(&member.to_be_bytes());
+    key.extend_from_slice(&member.0.to_be_bytes());
     key.push(kind.tag());
     key.into()
 }
@@ -89,7 +89,7 @@ pub fn decode(key: &[u8], value: &[u8]) -> Result<MetaEntry, Malformed> {
             };
             let member = member.map_err(|_| Malformed("an alarm without its member"))?;
             let kind = AlarmKind::of_tag(kind).ok_or(Malformed("an alarm of unknown kind"))?;
-            Ok(MetaEntry::Alarm { member: u64::from_be_bytes(member), kind })
+            Ok(MetaEntry::Alarm { member: MemberId(u64::from_be_bytes(member)), kind })
         }
         key if AccessChange::is_key(key) => {
             Ok(MetaEntry::Access(AccessChange::decode(key, Some(value))?))
@@ -113,8 +113,8 @@ mod tests {
             assert!(decode(&lease_key(id), &lease_value(0)).is_err());
         }
         for kind in [AlarmKind::NoSpace, AlarmKind::Corrupt] {
-            let found = decode(&alarm_key(u64::MAX - 3, kind), b"");
-            assert_eq!(found, Ok(MetaEntry::Alarm { member: u64::MAX - 3, kind }));
+            let found = decode(&alarm_key(MemberId(u64::MAX - 3), kind), b"");
+            assert_eq!(found, Ok(MetaEntry::Alarm { member: MemberId(u64::MAX - 3), kind }));
         }
         let state = AccessChange::State { enabled: true, revision: 7 };
         let found = decode(&state.key(), &state.value().expect("a state stays"));
@@ -126,6 +126,6 @@ mod tests {
             assert!(decode(key, value).is_err());
         }
         assert!(decode(&[ALARM], b"").is_err());
-        assert!(decode(&alarm_key(1, AlarmKind::Corrupt)[..9], b"").is_err());
+        assert!(decode(&alarm_key(MemberId(1), AlarmKind::Corrupt)[..9], b"").is_err());
     }
 }

@@ -40,7 +40,7 @@ use crate::base::effect::AlarmKind;
 use crate::base::format::StorageFormat;
 use crate::base::members::MemberChange;
 use crate::base::record::{Malformed, Record};
-use crate::base::{LeaseId, RaftIndex, Revision, Tick};
+use crate::base::{LeaseId, MemberId, RaftIndex, Revision, Tick};
 use crate::shard::PageSizes;
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::memtable::Memtable;
@@ -269,7 +269,7 @@ impl Store {
     }
 
     /// An alarm goes on or off.
-    pub fn alarm(&mut self, member: u64, kind: AlarmKind, raised: bool) {
+    pub fn alarm(&mut self, member: MemberId, kind: AlarmKind, raised: bool) {
         self.note(meta::alarm_key(member, kind), raised.then(Bytes::new));
     }
 

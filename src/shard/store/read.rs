@@ -62,6 +62,14 @@ impl Store {
         self.live(key, (AsOf::Newest, Content::Values))
     }
 
+    /// The same, without its value if that stands in the tree `values`.
+    ///
+    /// # Errors
+    /// [`ReadStop`].
+    pub fn newest_head(&self, key: &[u8]) -> Result<Option<Arc<Record>>, ReadStop> {
+        self.live(key, (AsOf::Newest, Content::Keys))
+    }
+
     /// The version of `key` as of `revision`, if it was live then.
     ///
     /// # Errors

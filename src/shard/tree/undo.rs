@@ -21,8 +21,9 @@
 //! from the last one that it needs.
 
 use bytes::{Buf, Bytes, BytesMut};
+use prost::encoding::encode_varint;
 
-use crate::base::record::{KeyTransition, Malformed, Record, put_varint};
+use crate::base::record::{KeyTransition, Malformed, Record};
 use crate::base::{ChangeId, LeaseId, Revision, Sub};
 
 use super::page::LeafValue;
@@ -79,8 +80,8 @@ impl UndoChain {
             None => out.extend_from_slice(&[self.steps]),
             Some((revision, sub)) => {
                 out.extend_from_slice(&[self.steps | CHAIN_HAS_PLACE]);
-                put_varint(&mut out, newest.0.abs_diff(revision.0));
-                put_varint(&mut out, sub.0.into());
+                encode_varint(newest.0.abs_diff(revision.0), &mut out);
+                encode_varint(sub.0.into(), &mut out);
             }
         }
         LeafValue::new(version, out.freeze())

@@ -92,8 +92,6 @@ pub struct Wal {
     durable: RaftIndex,
     /// The highest `durable_upto` that a frame of this log carries.
     stamped: RaftIndex,
-    /// No frame may witness an entry above this while a snapshot takes the log's place.
-    stamp_max: Option<RaftIndex>,
     hard_state: HardState,
     /// Sequence and hard state of the newest frame that is on disk.
     newest_durable: (u64, HardState),
@@ -145,7 +143,6 @@ impl Wal {
             lanes: (0..lanes.max(lanes_found)).map(open_lane).collect(),
             durable: chain.last().index,
             stamped: recovered.witnessed,
-            stamp_max: None,
             frames: FrameIndex::new(
                 recovered.data_dir,
                 chain.base(),
@@ -375,28 +372,6 @@ impl Wal {
         self.submit_pending(out);
     }
 
-    /// The point that a snapshot up to `index` gives the log. Every shard's superblock has to
-    /// hold it, durably, before `reset` is called with it.
-    pub fn snapshot_point(&mut self, index: RaftIndex, term: Term) -> ChainPoint {
-        assert!(index > self.chain.base().index, "a snapshot at {index} lies before the log");
-        // Frames sealed from here on may be read beside the new base, which knows nothing of
-        // entries that a member of another branch has at the snapshot's index or above.
-        self.stamp_max = Some(RaftIndex(index.0 - 1));
-        let sequence = self.next_sequence;
-        self.next_sequence += 1;
-        ChainPoint::made(self.data_dir, index, term, sequence)
-    }
-
-    /// Drops every entry: the log goes on after `point`.
-    pub fn reset(&mut self, point: ChainPoint, out: &mut Vec<LogOp>) {
-        self.chain = LogChain::new(point);
-        self.frames = FrameIndex::new(self.data_dir, point, &[], &Default::default());
-        self.durable = point.index;
-        self.stamped = point.index;
-        self.stamp_max = None;
-        self.submit_pending(out);
-    }
-
     // --- within -----------------------------------------------------------------------------
 
     fn free_lane(&self) -> Option<usize> {
@@ -465,8 +440,7 @@ impl Wal {
 
     /// The last entry that a frame may call durable.
     fn witness(&self) -> ChainPoint {
-        let upto = self.stamp_max.map_or(self.durable, |max| self.durable.min(max));
-        self.chain.point(upto).expect("what is durable is in the log")
+        self.chain.point(self.durable).expect("what is durable is in the log")
     }
 
     fn write(

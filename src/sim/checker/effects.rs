@@ -7,7 +7,7 @@ use super::{CheckedLease, CheckedOp, Checker, OpId, OpState, after_s};
 use crate::base::access::AccessChange;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::record::Record;
-use crate::base::{LeaseId, Revision, Tick};
+use crate::base::{LeaseId, MemberId, Revision, Tick};
 use crate::sim::model::{Model, shown};
 use crate::wire::call::{Answer, Reply, Request};
 use crate::wire::etcdserverpb as pb;
@@ -36,7 +36,7 @@ impl Checker {
             Effect::Alarm { member, kind, raised } => {
                 let alarm = pb::AlarmRequest {
                     action: if raised { 1 } else { 2 },
-                    member_id: member,
+                    member_id: member.0,
                     alarm: if kind == AlarmKind::NoSpace { 1 } else { 2 },
                 };
                 let same = alarm;
@@ -45,8 +45,8 @@ impl Checker {
                     _ => false,
                 };
                 // The quota's own.
-                let is_due =
-                    self.may_fill && (raised, member, kind) == (true, 1, AlarmKind::NoSpace);
+                let is_due = self.may_fill
+                    && (raised, member, kind) == (true, MemberId(1), AlarmKind::NoSpace);
                 self.take_unnumbered(is_it, Request::Alarm(alarm), is_due);
             }
         }

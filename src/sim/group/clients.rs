@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::{Group, GroupEvent};
 use crate::base::reject::Reject;
-use crate::base::{LeaseId, Revision, Tick};
+use crate::base::{LeaseId, MemberId, Revision, Tick};
 use crate::wire::auth::Caller;
 use crate::wire::call::{Answer, CallId, MemberRequest, OpAnswer, RangeAnswer, Reply, Request};
 use crate::wire::etcdserverpb as pb;
@@ -120,7 +120,7 @@ impl Group {
             _ => self.ledger.alarms.first().map(|member| {
                 Request::Alarm(pb::AlarmRequest {
                     action: pb::alarm_request::AlarmAction::Deactivate.into(),
-                    member_id: *member,
+                    member_id: member.0,
                     alarm: pb::AlarmType::Nospace.into(),
                 })
             }),
@@ -141,7 +141,7 @@ impl Group {
         let voters_min = self.voters_min.filter(|_| self.has_faults)?;
         let members = &self.ledger.members;
         let (id, _) = members.iter().nth(self.prng.below(members.len() as u64) as usize)?;
-        let stays = |voter: &u64| *voter != id && !self.dismissed.contains(voter);
+        let stays = |voter: &MemberId| *voter != id && !self.dismissed.contains(voter);
         let peer_urls = vec![format!("http://member-{}:2380", self.calls)];
         // A lost voter is admitted only by a quorum of the others.
         let is_voter = |member: &&super::SimMember| members.voters().any(|id| id == member.id());

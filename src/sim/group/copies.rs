@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{CLUSTER, Group, Internal, MS};
-use crate::base::ShardId;
+use crate::base::{CopyId, ShardId};
 use crate::node::copy::{CopyError, CopyEvent, CopyFiles, CopyOp, CopyOrder, CopyPass, DiskSpace};
 use crate::node::{Input, Mail, StoreCopy, ToOrderer, Topology};
 use crate::peers::{Channel, Hello, Store, Verdict, check_source};
@@ -23,7 +23,7 @@ pub(super) struct SimPass {
     source: usize,
     life: u32,
     /// The source's number for it.
-    loan: u64,
+    loan: CopyId,
     /// Once the source holds a checkpoint.
     pass: Option<CopyPass>,
     /// The longest time of a step.
@@ -84,7 +84,7 @@ impl Group {
             return self.tell_copy(at, number, CopyEvent::Ended(Err(gone())));
         };
         self.loans += 1;
-        let (life, loan) = (self.members[source].life, self.loans);
+        let (life, loan) = (self.members[source].life, CopyId(self.loans));
         let step_ms = [2, 30, 400][self.prng.below(3) as usize];
         self.members[at].pass =
             Some(SimPass { number, order, source, life, loan, pass: None, step_ms });
@@ -113,7 +113,7 @@ impl Group {
     }
 
     /// A source holds a checkpoint, or lends none now.
-    pub(super) fn lent(&mut self, source: usize, loan: u64, held: Option<Vec<HeldPages>>) {
+    pub(super) fn lent(&mut self, source: usize, loan: CopyId, held: Option<Vec<HeldPages>>) {
         let waits =
             |at: &usize| self.members[*at].pass.as_ref().is_some_and(|one| one.loan == loan);
         let Some(at) = (0..self.members.len()).find(waits) else {

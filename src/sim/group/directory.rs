@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::ShardId;
+use crate::base::{MemberId, ShardId};
 use crate::node::{Disks, Mark, Marks, Refused, StartupPlan, startup_plan};
 use crate::shard::pages::{FileId, HEAD_BYTES, PageMedium, Superblock, UNIT_BYTES};
 use crate::sim::disk::SimLogDisk;
@@ -47,7 +47,7 @@ impl SimDirectory {
     }
 
     /// A mark of the member `own` becomes durable.
-    pub(super) fn save(&mut self, mark: &Mark, own: u64) {
+    pub(super) fn save(&mut self, mark: &Mark, own: MemberId) {
         match mark {
             Mark::Loss(loss) => self.marks.loss = *loss,
             Mark::Roster(roster) => {

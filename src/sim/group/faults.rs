@@ -2,7 +2,7 @@
 
 use super::network::Route;
 use super::{Group, GroupEvent, MS};
-use crate::base::CoreId;
+use crate::base::{CoreId, MemberId};
 use crate::node::Input;
 use crate::peers::Channel;
 use crate::sim::disk::CrashKind;
@@ -213,7 +213,7 @@ impl Group {
     }
 
     /// The leader that has just admitted a member may die before that member has caught up.
-    pub(super) fn admitted_by(&mut self, leader: u64) {
+    pub(super) fn admitted_by(&mut self, leader: MemberId) {
         if let Some(at) = self.place_of(leader).filter(|_| self.has_faults && self.prng.percent(25))
         {
             let life = self.members[at].life;

@@ -16,7 +16,7 @@ use crate::base::batch::Batch;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::log::HardState;
 use crate::base::members::Members;
-use crate::base::{LeaseId, RaftIndex, Revision, Term, Tick};
+use crate::base::{LeaseId, MemberId, RaftIndex, Revision, Term, Tick};
 use crate::node::PeerMessage;
 use crate::orderer::{Message, MessageKind};
 
@@ -40,7 +40,7 @@ pub(super) struct Ledger {
     /// Until when each lease was promised, and when it ended.
     leases: BTreeMap<LeaseId, (Tick, Option<Tick>)>,
     /// Members with the NOSPACE alarm.
-    pub(super) alarms: BTreeSet<u64>,
+    pub(super) alarms: BTreeSet<MemberId>,
     pub(super) members: Members,
     /// The number of voters after each change.
     voters: BTreeMap<RaftIndex, usize>,
@@ -149,7 +149,7 @@ impl Group {
             MessageKind::PreVote | MessageKind::PreVoteResponse | MessageKind::Vote
         ) {
             let Message { kind, to, term, reject, .. } = message;
-            self.note(|| format!("member {at} to ID {to}: {kind:?} {term:?}, rejects: {reject}"));
+            self.note(|| format!("member {at} to ID {to:x}: {kind:?} {term:?}, rejects: {reject}"));
         }
         let vote = match message.kind {
             MessageKind::Vote => message.from,
@@ -159,7 +159,9 @@ impl Group {
             }
             _ => return,
         };
-        self.ledger.votes.insert(at, HardState { term: message.term, vote, commit: RaftIndex(0) });
+        self.ledger
+            .votes
+            .insert(at, HardState { term: message.term, vote: vote.0, commit: RaftIndex(0) });
         self.crash_soon(at, 3);
     }
 

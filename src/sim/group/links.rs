@@ -1,8 +1,8 @@
 //! Connections between simulated members. Each begins with the server's own handshake.
 
 use super::Group;
-use crate::base::CoreId;
 use crate::base::members::histories_differ;
+use crate::base::{CoreId, MemberId};
 use crate::node::Input;
 use crate::peers::{Verdict, greeting};
 
@@ -24,7 +24,7 @@ impl Group {
     fn is_unwelcome(&self, other: usize, at: usize) -> bool {
         let (own, theirs) = (&self.members[at], &self.members[other]);
         own.told.is_removed(theirs.id())
-            || histories_differ(own.hello(0).history, theirs.hello(0).history)
+            || histories_differ(own.hello(MemberId(0)).history, theirs.hello(MemberId(0)).history)
     }
 
     /// A member dials the address that it knows for another one. Both may use the connection.

@@ -10,7 +10,7 @@ use crate::base::batch::Batch;
 use crate::base::members::{Member, Members};
 use crate::base::prng::Prng;
 use crate::base::shared::RingIndex;
-use crate::base::{CoreId, RaftIndex, Revision, ShardId, Term, Tick};
+use crate::base::{CoreId, MemberId, RaftIndex, Revision, ShardId, Term, Tick};
 use crate::node::{
     Boot, Input, LogRead, Loss, Mail, Mark, Replica, StartupPlan, StoreState, ToOrderer,
 };
@@ -145,7 +145,7 @@ impl SimMember {
         }
     }
 
-    pub(super) fn id(&self) -> u64 {
+    pub(super) fn id(&self) -> MemberId {
         self.plan.node.member
     }
 
@@ -209,13 +209,14 @@ impl SimMember {
         let Member { name, peer_urls, client_urls, .. } =
             super::member_at(self.id(), &self.address);
         let (cluster, from, life) = (super::CLUSTER, self.id(), self.life.into());
-        let fixed = Hello { cluster, from, life, name, peer_urls, client_urls, ..Hello::default() };
+        let fixed =
+            Hello { cluster, from: from.0, life, name, peer_urls, client_urls, ..Hello::default() };
         let own = self.log().map(Replica::introduction).unwrap_or_default();
         look(Handshake { fixed: &fixed, own, members: &self.told })
     }
 
     /// What it says of itself.
-    pub(super) fn hello(&self, to: u64) -> Hello {
+    pub(super) fn hello(&self, to: MemberId) -> Hello {
         self.handshake(|handshake| handshake.hello(to))
     }
 
@@ -229,7 +230,7 @@ impl SimMember {
     }
 
     /// Its verdict on the answer of a member that it has called.
-    pub(super) fn judge(&self, expected: u64, theirs: &Hello) -> Verdict {
+    pub(super) fn judge(&self, expected: MemberId, theirs: &Hello) -> Verdict {
         self.handshake(|handshake| handshake.judge(expected, theirs))
     }
 
@@ -314,7 +315,7 @@ impl SimMember {
         let running = self.machine.as_ref().zip(self.log()).map(|(machine, log)| {
             (machine.shared.visible_index(), log.leader(), log.awaited(), machine.held())
         });
-        format!("member {}: log up to {}, {running:?}", self.id(), self.last_index())
+        format!("member {:x}: log up to {}, {running:?}", self.id(), self.last_index())
     }
 
     /// Whether its disk has an entry, or a checkpoint that covers it.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::BytesMut;
 
-use crate::base::Tick;
+use crate::base::{MemberId, Tick};
 use crate::node::PeerMessage;
 use crate::peers::{Channel, FrameDecoder, PeerFrame, encode};
 
@@ -42,7 +42,12 @@ impl Network {
     }
 
     /// Takes the next message that has arrived. `ids` are those of its sender and its receiver.
-    pub(super) fn take(&mut self, route: Route, ids: (u64, u64), now: Tick) -> Option<PeerMessage> {
+    pub(super) fn take(
+        &mut self,
+        route: Route,
+        ids: (MemberId, MemberId),
+        now: Tick,
+    ) -> Option<PeerMessage> {
         let under_way = self.frames.get_mut(&route).filter(|_| !self.held.contains(&route))?;
         under_way.front().filter(|(due, _)| *due <= now)?;
         let mut frames = FrameDecoder::new(ids.0, ids.1);

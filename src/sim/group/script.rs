@@ -7,7 +7,7 @@ use super::faults::Relief;
 use super::member::SimMember;
 use super::{Group, GroupEvent, GroupReport, MS, founders};
 use crate::base::prng::Prng;
-use crate::base::{RaftIndex, Revision};
+use crate::base::{MemberId, RaftIndex, Revision};
 use crate::node::Damage;
 use crate::peers::Channel;
 use crate::sim::disk::CrashKind;
@@ -201,7 +201,7 @@ impl Script {
 
     /// A member's ID.
     #[must_use]
-    pub fn id(&self, at: usize) -> u64 {
+    pub fn id(&self, at: usize) -> MemberId {
         self.0.members[at].id()
     }
 

@@ -118,7 +118,7 @@ impl Script {
             .ledger
             .votes
             .get(&at)
-            .is_some_and(|given| (given.term.0, given.vote) == (term.0 + 1, from))
+            .is_some_and(|given| (given.term.0, given.vote) == (term.0 + 1, from.0))
     }
 
     /// A member's disk has space again.

@@ -4,7 +4,7 @@
 use super::member::SimMember;
 use super::{Group, GroupEvent, Internal, MS, US};
 use crate::base::members::{Member, Members};
-use crate::base::{CoreId, RaftIndex};
+use crate::base::{CoreId, MemberId, RaftIndex};
 use crate::node::{Boot, Marks, Notice, StartupPlan, Stop, StoreCopy, StoreState};
 use crate::sim::disk::CrashKind;
 
@@ -69,10 +69,11 @@ impl Group {
     }
 
     /// The log names a new member, which starts soon.
-    pub(super) fn add_member(&mut self, id: u64) {
+    pub(super) fn add_member(&mut self, id: MemberId) {
         let like = self.prng.below(self.members.len() as u64) as usize;
         let mut plan = self.members[like].plan.clone();
-        let voter = |(id, member): (u64, &Member)| (id, super::member_at(id, &member.peer_urls[0]));
+        let voter =
+            |(id, member): (MemberId, &Member)| (id, super::member_at(id, &member.peer_urls[0]));
         plan.node.member = id;
         plan.node.founders = Members::founding(self.ledger.members.iter().map(voter));
         self.within_ms(500, GroupEvent::Start(self.members.len()));

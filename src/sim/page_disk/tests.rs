@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
+use crate::base::MemberId;
 use crate::base::block::Blocks;
 use crate::base::{RaftIndex, Revision, Term};
 use crate::shard::PageSizes;
@@ -168,8 +169,14 @@ fn rot_spoils_one_bit_of_what_was_written() {
 
 // --- a page file on this disk --------------------------------------------------------------------
 
-const IDENTITY: FileIdentity =
-    FileIdentity { data_dir: 5, cluster: 1, member: 1, shard: SHARD, shards: 2, hash_seed: 7 };
+const IDENTITY: FileIdentity = FileIdentity {
+    data_dir: 5,
+    cluster: 1,
+    member: MemberId(1),
+    shard: SHARD,
+    shards: 2,
+    hash_seed: 7,
+};
 
 fn content(seed: u64) -> Vec<u8> {
     let mut prng = Prng::new(seed);

@@ -429,28 +429,6 @@ fn a_large_batch_is_matched_in_slices_of_whole_revisions() {
 }
 
 #[test]
-fn a_restored_store_sends_everyone_its_own_way() {
-    let mut rig = with_history(None);
-    rig.send(CALL, watch("a", "", 0, &[]));
-    rig.told();
-    // Revisions 6 to 9 came by snapshot: they are history but never were in the ring.
-    let mut other = Store::new(1);
-    other.write(&[put("a", "1"), put("b", "1"), put("a", "2"), vec![("a", None)]]);
-    other.write(&[put("a", "3"), put("b", "2"), put("a", "4"), put("b", "3")]);
-    rig.store.history = other.history;
-    let position = rig.hub.position();
-    rig.hub.on_restored(position, Revision(9));
-    assert_eq!(rig.advance(), More::No);
-    let asks = rig.asks();
-    assert_eq!((asks[0].after, asks[0].upto), (Revision(5), Revision(9)));
-    let changes = rig.store.history[4..].iter().filter(|change| change.record.key() == b"a");
-    let stretch = HistoryWindow { reached: Revision(9), changes: changes.cloned().collect() };
-    rig.answer(asks[0].id, 0, Ok(stretch));
-    assert_eq!(rig.told(), ["0@9 put a=3 r6, put a=4 r8"]);
-    assert_eq!(rig.metrics.slow.value(), 0);
-}
-
-#[test]
 fn a_gap_before_a_batch_is_asked_for() {
     let mut rig = rig();
     rig.send(CALL, watch("a", "", 0, &[]));

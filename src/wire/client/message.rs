@@ -1,6 +1,8 @@
 //! The messages that a busy client sends and reads most, coded by hand: no message is built to be
 //! written, and of an answer only what is asked for is looked at. The rest is prost's.
 
+use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
+
 /// Paths of the calls.
 pub mod path {
     /// KV
@@ -29,31 +31,18 @@ pub mod path {
 
 // --- writing ----------------------------------------------------------------------------------
 
-const fn varint_len(value: u64) -> usize {
-    // Seven bits a byte, at least one.
-    (64 - (value | 1).leading_zeros() as usize).div_ceil(7)
-}
-
-fn varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
-}
-
 const fn bytes_len(len: usize) -> usize {
-    1 + varint_len(len as u64) + len
+    1 + encoded_len_varint(len as u64) + len
 }
 
 const fn number_len(value: i64) -> usize {
-    if value == 0 { 0 } else { 1 + varint_len(value as u64) }
+    if value == 0 { 0 } else { 1 + encoded_len_varint(value as u64) }
 }
 
 /// The head of a field of bytes; all our field numbers fit one byte.
 fn bytes_head(out: &mut Vec<u8>, field: u8, len: usize) {
     out.push(field << 3 | 2);
-    varint(out, len as u64);
+    encode_varint(len as u64, out);
 }
 
 fn bytes(out: &mut Vec<u8>, field: u8, value: &[u8]) {
@@ -66,7 +55,7 @@ fn bytes(out: &mut Vec<u8>, field: u8, value: &[u8]) {
 fn number(out: &mut Vec<u8>, field: u8, value: i64) {
     if value != 0 {
         out.push(field << 3);
-        varint(out, value as u64);
+        encode_varint(value as u64, out);
     }
 }
 
@@ -158,13 +147,13 @@ pub fn cas_delete(out: &mut Vec<u8>, key: &[u8], mod_revision: i64) {
 
 fn compare_mod(out: &mut Vec<u8>, key: &[u8], mod_revision: i64) {
     const TARGET_MOD: i64 = 2;
-    let revision_len = 1 + varint_len(mod_revision as u64);
+    let revision_len = 1 + encoded_len_varint(mod_revision as u64);
     bytes_head(out, 1, number_len(TARGET_MOD) + bytes_len(key.len()) + revision_len);
     number(out, 2, TARGET_MOD);
     bytes(out, 3, key);
     // One of several: it is there even when it is 0.
     out.push(6 << 3);
-    varint(out, mod_revision as u64);
+    encode_varint(mod_revision as u64, out);
 }
 
 fn success_put(out: &mut Vec<u8>, put: &Put<'_>) {
@@ -206,16 +195,7 @@ struct ProtoFields<'a> {
 
 impl<'a> ProtoFields<'a> {
     fn varint(&mut self) -> Result<u64, MalformedMessage> {
-        let mut value = 0;
-        for shift in (0..64).step_by(7) {
-            let (byte, rest) = self.rest.split_first().ok_or(MalformedMessage)?;
-            self.rest = rest;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return Ok(value);
-            }
-        }
-        Err(MalformedMessage)
+        decode_varint(&mut self.rest).map_err(|_| MalformedMessage)
     }
 
     fn take(&mut self, len: u64) -> Result<&'a [u8], MalformedMessage> {
@@ -364,22 +344,6 @@ impl<'a> RangeSummary<'a> {
         })?;
         Ok(answer)
     }
-}
-
-/// Calls `take` with every key of a RangeResponse.
-///
-/// # Errors
-/// When it is none.
-pub fn each_key<'a>(
-    message: &'a [u8],
-    mut take: impl FnMut(KeyValue<'a>),
-) -> Result<(), MalformedMessage> {
-    each(message, |number, field| {
-        if let (2, ProtoField::Bytes(kv)) = (number, field) {
-            take(KeyValue::read(kv)?);
-        }
-        Ok(())
-    })
 }
 
 /// A TxnResponse of one of our updates.
@@ -586,9 +550,6 @@ mod tests {
         assert_eq!(revision(&message), Ok(42));
         let streamed = pb::RangeStreamResponse { range_response: Some(range.clone()) };
         assert_eq!(RangeSummary::read_streamed(&streamed.encode_to_vec()), Ok(expect));
-        let mut keys = Vec::new();
-        each_key(&message, |kv| keys.push((kv.key, kv.mod_revision))).expect("a range");
-        assert_eq!(keys, [(&b"a"[..], 7), (&b"b"[..], 9)]);
 
         let failed =
             pb::ResponseOp { response: Some(pb::response_op::Response::ResponseRange(range)) };

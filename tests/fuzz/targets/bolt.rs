@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use prost::Message;
+use ringbolt::base::MemberId;
 use ringbolt::base::limits::BOLT_PASSES_MAX;
 use ringbolt::bolt::layout::{
     BucketHeader, ELEMENT_BYTES, LeafElement, Meta, NO_FREELIST, PAGE_BYTES, PAGE_HEADER_BYTES,
@@ -90,7 +91,7 @@ fn take(file: &File) -> bool {
         data_dir,
         store,
         cluster: 6,
-        member: 7,
+        member: MemberId(7),
         shards: 2,
         hash_seed: 8,
         is_used: false,

@@ -11,7 +11,7 @@ use ringbolt::base::batch::ShardSet;
 use ringbolt::base::effect::{AlarmKind, Effect};
 use ringbolt::base::log::{Entry, HardState};
 use ringbolt::base::record::{PutFields, Record};
-use ringbolt::base::{LeaseId, RaftIndex, Revision, ShardId, Sub, Term};
+use ringbolt::base::{LeaseId, MemberId, RaftIndex, Revision, ShardId, Sub, Term};
 use ringbolt::orderer::{Base, Descriptor, GroupConfig, Orderer};
 
 use super::{Item, input, items, put_number};
@@ -50,8 +50,8 @@ pub fn run(data: &[u8]) -> bool {
         log.push(Entry { index: RaftIndex(index), term: Term(term), chunks });
     }
     let config = GroupConfig {
-        member: 1,
-        voters: vec![1],
+        member: MemberId(1),
+        voters: vec![MemberId(1)],
         learners: Vec::new(),
         election_ticks: 10,
         heartbeat_ticks: 1,
@@ -63,7 +63,7 @@ pub fn run(data: &[u8]) -> bool {
     let hard_state = HardState { term: Term(1), vote: 1, commit: last };
     let place = |key: &[u8]| ShardId(key.len() as u16 % 3);
     match Orderer::recover(&config, hard_state, Base::START, log, place) {
-        Ok(orderer) => assert_eq!(orderer.indexes().0, last),
+        Ok(orderer) => assert_eq!(orderer.last_index(), last),
         Err(what) => assert!(!is_taken || !what.0.is_empty()),
     }
     is_taken
@@ -120,7 +120,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
             Effect::Grant { id: LeaseId(5), ttl_s: 60 },
             Effect::Revoke { id: LeaseId(-5) },
             Effect::Compact { at: Revision(4) },
-            Effect::Alarm { member: 7, kind: AlarmKind::NoSpace, raised: true },
+            Effect::Alarm { member: MemberId(7), kind: AlarmKind::NoSpace, raised: true },
         ],
         &[],
     ];

@@ -11,12 +11,12 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 use ringbolt::base::log::Entry;
 use ringbolt::base::record::{PutFields, Record};
-use ringbolt::base::{LeaseId, RaftIndex, Revision, ShardId, Sub, Term};
-use ringbolt::node::{Origin, PeerMessage, Submission, Topology};
+use ringbolt::base::{LeaseId, MemberId, RaftIndex, Revision, Sub, Term};
+use ringbolt::node::{ForwardedCall, PeerMessage, Warrant};
 use ringbolt::orderer::{Descriptor, Message, MessageKind};
 use ringbolt::peers::{FrameDecoder, PeerFrame, encode};
 use ringbolt::wire::auth::{AuthRequest, Caller};
-use ringbolt::wire::call::{Answer, CallId, OpAnswer, PutAnswer, Request, TxnAnswer};
+use ringbolt::wire::call::{Answer, OpAnswer, PutAnswer, Request, TxnAnswer};
 use ringbolt::wire::etcdserverpb as pb;
 
 use super::{Item, input, items};
@@ -53,7 +53,7 @@ fn frame(head: &[u8], body: &[u8]) -> Vec<u8> {
 }
 
 fn take(bytes: &[u8]) -> Option<PeerFrame> {
-    let mut frames = FrameDecoder::new(7, 9);
+    let mut frames = FrameDecoder::new(MemberId(7), MemberId(9));
     frames.buffer().extend_from_slice(bytes);
     frames.take().ok().flatten()
 }
@@ -74,8 +74,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let chunks = [head, record.log().clone()].map(|bytes| (bytes.clone(), crc32c::crc32c(&bytes)));
     let append = Message {
         kind: MessageKind::Append,
-        from: 7,
-        to: 9,
+        from: MemberId(7),
+        to: MemberId(9),
         term,
         log_term: Term(2),
         index: RaftIndex(10),
@@ -86,17 +86,18 @@ pub fn seeds() -> Vec<Vec<u8>> {
         context: Bytes::new(),
         entries: vec![Entry { index: RaftIndex(11), term, chunks: chunks.to_vec() }],
     };
-    let call = CallId { connection: 0, call: 1 };
-    let origin = Origin { core: Topology::MEMBERS, call, access: 0 };
+    let call = |warrant, request| {
+        PeerMessage::Call(ForwardedCall { number: 1, access: 0, warrant, request })
+    };
     let put = pb::PutRequest { key: "key".into(), ..pb::PutRequest::default() };
     let grant = AuthRequest::UserGrantRole { user: "ada".to_owned(), role: "root".to_owned() };
     let op = OpAnswer::Put(PutAnswer { revision: last, previous: Some(Arc::new(record)) });
     let answer = TxnAnswer { revision: last, succeeded: true, ops: vec![op] };
     let all = [
         PeerMessage::Raft(append),
-        PeerMessage::Call(1, Submission::Write(origin, ShardId(0), Request::Put(put))),
-        PeerMessage::Call(2, Submission::Access(origin, Caller::Anonymous, Request::Auth(grant))),
-        PeerMessage::Answer(1, Ok(Answer::Txn(answer)), RaftIndex(11)),
+        call(Warrant::None, Request::Put(put)),
+        call(Warrant::Caller(Caller::Anonymous), Request::Auth(grant)),
+        PeerMessage::Answer { call: 1, reply: Ok(Answer::Txn(answer)), applied: RaftIndex(11) },
         PeerMessage::Admit,
     ];
     all.map(|message| input(&split(message))).to_vec()

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use ringbolt::base::effect::AlarmKind;
 use ringbolt::base::prng::Prng;
 use ringbolt::base::record::{PutFields, Record};
-use ringbolt::base::{LeaseId, RaftIndex, Revision, ShardId, Sub, Term};
+use ringbolt::base::{LeaseId, MemberId, RaftIndex, Revision, ShardId, Sub, Term};
 use ringbolt::shard::pages::{
     AGGREGATE_BYTES, CheckpointState, Codec, Extent, FileIdentity, HEAD_BYTES, PageOwner, PageRef,
     Pages, Roots, StoredRoot, Superblock, UNIT_BYTES, open,
@@ -33,8 +33,14 @@ const HEIGHT: u8 = 1;
 const ROOT_BYTES: usize = 42;
 const UNIT: usize = UNIT_BYTES as usize;
 
-const OURS: FileIdentity =
-    FileIdentity { data_dir: 5, cluster: 6, member: 7, shard: ShardId(0), shards: 1, hash_seed: 8 };
+const OURS: FileIdentity = FileIdentity {
+    data_dir: 5,
+    cluster: 6,
+    member: MemberId(7),
+    shard: ShardId(0),
+    shards: 1,
+    hash_seed: 8,
+};
 
 /// The page file that an input describes.
 fn build(items: &[Item]) -> Option<Vec<u8>> {

@@ -6,7 +6,7 @@
 //!             4 the identity
 //! ```
 
-use ringbolt::base::{RaftIndex, Revision, ShardId, Term};
+use ringbolt::base::{MemberId, RaftIndex, Revision, ShardId, Term};
 use ringbolt::shard::pages::{
     AGGREGATE_BYTES, CheckpointState, FileIdentity, FileVerdict, HEAD_BYTES, PageRef, Roots,
     StoredRoot, Superblock, UNIT_BYTES, open,
@@ -21,8 +21,14 @@ const CHECKSUM: u8 = 2;
 const IDENTITY: u8 = 4;
 
 const UNIT: usize = UNIT_BYTES as usize;
-const OURS: FileIdentity =
-    FileIdentity { data_dir: 5, cluster: 6, member: 7, shard: ShardId(1), shards: 2, hash_seed: 8 };
+const OURS: FileIdentity = FileIdentity {
+    data_dir: 5,
+    cluster: 6,
+    member: MemberId(7),
+    shard: ShardId(1),
+    shards: 2,
+    hash_seed: 8,
+};
 
 fn mend(item: &Item) -> Vec<u8> {
     let mut unit = item.bytes.clone();

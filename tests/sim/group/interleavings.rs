@@ -12,7 +12,7 @@ use ringbolt::wire::auth::{AuthRequest, Caller, Password, Proof};
 use ringbolt::wire::call::{Answer, MemberRequest, Reply, Request};
 use ringbolt::wire::etcdserverpb as pb;
 
-use crate::seeds::first_line;
+use super::seeds::first_line;
 
 /// Runs the steps, then again without a rule. That run has to fail with these words.
 pub fn needs(rule: Canary, failure: &str, steps: fn()) {

@@ -331,3 +331,36 @@ fn what_crashes_void_is_released_by_a_checkpoint() {
     assert!(rig.machine.base.0 > 0, "no checkpoint was made over {longest} B of log");
     assert!(longest < 24 << 20, "a start had {longest} B of log to read");
 }
+
+#[test]
+fn a_put_reads_the_large_value_that_it_replaces_only_for_a_watcher_of_previous_values() {
+    for is_watched in [false, true] {
+        let mut plan = MachinePlan::new(1, 1, 1);
+        plan.node.checkpoint_behind = (1, u64::MAX);
+        plan.node.initial_format = ringbolt::base::format::StorageFormat::Separated;
+        let mut rig = Rig::new(plan.clone());
+        let (key, old) = (rig.key(0, 0), "old".repeat(1_000));
+        assert!(rig.ask(0, put(&key, &old)).is_ok());
+        rig.pass(1_000);
+        // After a start no page is cached. This read brings the key's leaf, and not the value's.
+        let mut rig = Rig::open(plan, rig.disk, rig.pages, true);
+        let keys = pb::RangeRequest { keys_only: true, range_end: "\0".into(), ..get(&key, 0) };
+        assert!(rig.ask(0, Request::Range(keys)).is_ok());
+        if is_watched {
+            let _ = rig.call(0, watch(&key, 0));
+            rig.run();
+        }
+        rig.pages_wait = true;
+        let write = rig.call(0, if_version(&key, 1, Op::RequestPut(put_of(&key, "new", 0))));
+        rig.run();
+        assert_eq!(rig.reply(write).is_some(), !is_watched);
+
+        // A watcher that comes too late for that finds the value in the history.
+        rig.pages_wait = false;
+        if !is_watched {
+            let _ = rig.call(0, watch(&key, 3));
+        }
+        rig.run();
+        assert_eq!(told(&rig), [(3, some("new"), Some(old))]);
+    }
+}

@@ -4,20 +4,20 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ringbolt::base::shared::Shared;
-use ringbolt::base::{ShardId, Tick};
+use ringbolt::base::{MemberId, Tick};
 use ringbolt::node::{
-    Boot, Core, Greeting, Input, Origin, Outbox, PeerMessage, Replica, Submission, Topology,
+    Boot, Core, ForwardedCall, Greeting, Input, Outbox, PeerMessage, Replica, Topology, Warrant,
 };
 use ringbolt::router::Router;
 use ringbolt::sim::disk::SimLogDisk;
 use ringbolt::sim::machine::MachinePlan;
 use ringbolt::sim::page_disk::SimPageDisk;
-use ringbolt::wire::call::{CallId, Request};
+use ringbolt::wire::call::Request;
 
-const OTHER: u64 = 77;
+const OTHER: MemberId = MemberId(77);
 
 /// What a member says to others in its first step, before it leads.
-fn first_step(mut inputs: VecDeque<Input>) -> Vec<(u64, PeerMessage)> {
+fn first_step(mut inputs: VecDeque<Input>) -> Vec<(MemberId, PeerMessage)> {
     let (plan, mut out) = (MachinePlan::new(1, 1, 1), Outbox::default());
     let (disk, pages) = (SimLogDisk::default(), SimPageDisk::new(1));
     let boot = Boot::recover(&disk, &pages, &plan.whose(false), plan.layout).expect("a start");
@@ -38,13 +38,12 @@ fn greeting(life: u64) -> Input {
 #[test]
 fn a_call_is_not_returned_to_a_later_start_of_its_member() {
     for (life, is_returned) in [(1, true), (2, false)] {
-        let call = CallId { connection: 0, call: 1 };
-        let origin = Origin { core: Topology::MEMBERS, call, access: 0 };
-        let write = Submission::Write(origin, ShardId(0), Request::Put(Default::default()));
-        let call = Input::Peer(OTHER, PeerMessage::Call(1, write));
+        let request = Request::Put(Default::default());
+        let write = ForwardedCall { number: 1, access: 0, warrant: Warrant::None, request };
+        let call = Input::Peer(OTHER, PeerMessage::Call(write));
         let said = first_step([greeting(1), call, greeting(life)].into());
         let returns =
-            |one: &(u64, PeerMessage)| matches!(one, (OTHER, PeerMessage::Unevaluated(1)));
+            |one: &(MemberId, PeerMessage)| matches!(one, (OTHER, PeerMessage::Unevaluated(1)));
         assert_eq!(said.iter().any(returns), is_returned, "life {life}");
     }
 }

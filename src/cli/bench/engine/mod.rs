@@ -10,13 +10,13 @@
 //!
 //! Tests: engine/tests.rs (a server that stalls, in virtual time), tests/server/bench.rs.
 
-pub mod io;
-pub mod link;
-pub mod load;
-pub mod shared;
+pub(crate) mod io;
+pub(crate) mod link;
+pub(crate) mod load;
+pub(crate) mod shared;
 #[cfg(test)]
 mod tests;
-pub mod worker;
+pub(crate) mod worker;
 
 pub use io::{BenchCallId, BenchOp, Io};
 pub use load::{Load, LoadSource, Pace, Phase};

@@ -102,12 +102,7 @@ impl KeyGenerator {
 
 /// A signed varint, as Go writes one.
 fn varint(out: &mut Vec<u8>, number: u64) {
-    let mut rest = number << 1;
-    while rest >= 0x80 {
-        out.push(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    out.push(rest as u8);
+    prost::encoding::encode_varint(number << 1, out);
 }
 
 /// Puts keys, one call each.

@@ -23,9 +23,10 @@ use std::sync::Arc;
 
 use super::super::meters::{CallDurations, Meters};
 use super::probe::HealthMeters;
+use crate::base::MemberId;
 use crate::base::effect::AlarmKind;
 use crate::base::metrics::Histogram;
-pub use peers::{CopyMeters, PeerMeters};
+pub use peers::PeerMeters;
 
 /// Knows what all cores count.
 pub trait MetricsSource {
@@ -37,7 +38,7 @@ pub trait MetricsSource {
 #[derive(Clone, Debug, Default)]
 pub struct Sample {
     /// The member's ID.
-    pub member_id: u64,
+    pub member_id: MemberId,
     /// The backend of its cores, and why it is that one.
     pub io: Option<(&'static str, &'static str)>,
     /// The process's arguments.
@@ -84,11 +85,11 @@ pub struct GroupSample {
     /// Writes that failed after they were proposed.
     pub proposals_failed: Option<u64>,
     /// Alarms in force.
-    pub alarms: Option<Vec<(u64, AlarmKind)>>,
+    pub alarms: Option<Vec<(MemberId, AlarmKind)>>,
     /// All members.
-    pub members: Vec<u64>,
+    pub members: Vec<MemberId>,
     /// What is counted about each other member, removed ones included.
-    pub peers: BTreeMap<u64, Arc<PeerMeters>>,
+    pub peers: BTreeMap<MemberId, Arc<PeerMeters>>,
     /// Rounds that took long.
     pub slow_rounds: u64,
     /// Reads whose round did not end in time.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::super::methods::METHODS;
 use super::*;
+use crate::base::MemberId;
 
 fn full() -> Sample {
     let meters = [Arc::new(Meters::default()), Arc::new(Meters::default())];
@@ -21,7 +22,7 @@ fn full() -> Sample {
     sync.observe_ns(u64::from(u32::MAX) * 10);
     let buckets = Buckets::in_s(&sync);
     Sample {
-        member_id: 0x8e9e_05c5_2164_694d,
+        member_id: MemberId(0x8e9e_05c5_2164_694d),
         io: Some(("epoll", "seccomp")),
         command_line: Vec::new(),
         is_extensive: true,
@@ -30,14 +31,14 @@ fn full() -> Sample {
         group: GroupSample {
             has_leader: Some(true),
             is_leader: Some(true),
-            peers: [(7, Arc::default())].into(),
+            peers: [(MemberId(7), Arc::default())].into(),
             leader_changes: Some(1),
             proposals_committed: Some(10),
             proposals_applied: Some(9),
             proposals_pending: Some(1),
             proposals_failed: Some(0),
-            alarms: Some(vec![(0xab, AlarmKind::NoSpace)]),
-            members: vec![0xab, 0xcd],
+            alarms: Some(vec![(MemberId(0xab), AlarmKind::NoSpace)]),
+            members: vec![MemberId(0xab), MemberId(0xcd)],
             applies: vec![("Put", buckets.clone()), ("Txn", Buckets::default())],
             slow_applies: Some(3),
             ..GroupSample::default()

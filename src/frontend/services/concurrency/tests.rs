@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::BufMut;
+use prost::encoding::encode_varint;
 
 use super::*;
-use crate::base::record::{PutFields, put_varint};
+use crate::base::MemberId;
+use crate::base::record::PutFields;
 use crate::base::{Sub, Term};
 use crate::frontend::header::Header;
 use crate::frontend::machine::MachineAction;
@@ -147,7 +149,7 @@ fn event_field((record, is_delete): &Change) -> Bytes {
     let body = event.encode_to_vec();
     let mut field = BytesMut::new();
     field.put_u8(11 << 3 | 2);
-    put_varint(&mut field, body.len() as u64);
+    encode_varint(body.len() as u64, &mut field);
     field.put_slice(&body);
     field.freeze()
 }
@@ -174,8 +176,11 @@ struct Rig {
 impl Rig {
     fn new() -> Rig {
         let model = Model { revision: 1, ..Model::default() };
-        let settings =
-            FrontendSettings { cluster_id: 7, member_id: 8, ..FrontendSettings::default() };
+        let settings = FrontendSettings {
+            cluster_id: 7,
+            member_id: MemberId(8),
+            ..FrontendSettings::default()
+        };
         let mut rig = Rig { settings, model, calls: Vec::new() };
         rig.model.leases.extend([1, 2, 3]);
         rig

@@ -2,6 +2,7 @@ use super::*;
 
 use prost::Message as _;
 
+use crate::base::MemberId;
 use crate::base::record::PutFields;
 use crate::base::reject::Reject;
 use crate::base::{LeaseId, Sub, Term};
@@ -11,7 +12,7 @@ use crate::wire::mvccpb;
 fn settings() -> FrontendSettings {
     FrontendSettings {
         cluster_id: 0xcdf8_181e_3277_8c12,
-        member_id: 0x8e9e_05c5_2164_694d,
+        member_id: MemberId(0x8e9e_05c5_2164_694d),
         ..FrontendSettings::default()
     }
 }

@@ -19,7 +19,7 @@ use crate::base::batch::Placed;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::kube_key::Class;
 use crate::base::reject::Reject;
-use crate::base::{LeaseId, Revision};
+use crate::base::{LeaseId, MemberId, Revision};
 use crate::node::mail::{DependsOn, OperationId, Origin, Release, Submission, ToOrderer};
 use crate::node::view::{Blocked, EvalView, Overlay, ReadCache};
 use crate::node::{Outbox, StepContext};
@@ -52,7 +52,7 @@ pub(super) struct Evaluator {
     pub(super) read_cache: RefCell<ReadCache>,
     /// Alarms and compact revision as this term has decided them. They are committed once the
     /// shard's own are the same.
-    alarms: BTreeSet<(u64, AlarmKind)>,
+    alarms: BTreeSet<(MemberId, AlarmKind)>,
     compact: Revision,
     latch: Option<Latch>,
     /// Writes that have not had their turn.
@@ -207,7 +207,8 @@ impl Evaluator {
             return Ok(());
         }
         let conditions = self.conditions(ctx);
-        let view = EvalView::new(&shard.store, &self.overlay, shard.applied, &self.read_cache);
+        let view = EvalView::new(&shard.store, &self.overlay, shard.applied, &self.read_cache)
+            .omitting_values(!ctx.shared.wants_previous());
         let plan = match eval::plan(&view, &conditions, write) {
             Ok(plan) => plan,
             Err(EvalStop::Missing) => return Err((view.blocked(), view.holds_up())),
@@ -244,10 +245,14 @@ impl Evaluator {
         let revision = ctx.shared.take_revision();
         self.waiting.evaluated(revision, window_bytes(request));
         let outcome = eval::materialise(&view, &plan, revision);
+        let lacks_previous = view.has_omitted_value();
         let mut effects = Vec::with_capacity(outcome.changes.len());
         for change in outcome.changes {
             self.overlay.insert(&change.record);
-            effects.push(Placed::change(shard.id, change));
+            effects.push(match lacks_previous {
+                true => Placed::new(Some(shard.id), Effect::Record(change.record)),
+                false => Placed::change(shard.id, change),
+            });
         }
         let bytes = effects.iter().map(|placed: &Placed| placed.effect.log_len()).sum();
         let answer = Some(origin.prepared(Ok(outcome.answer)));

@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
-    KeyUsagePurpose, date_time_ymd,
+    KeyUsagePurpose,
 };
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -19,7 +19,7 @@ use super::now_seconds;
 use super::trust::Certificate;
 use crate::log;
 use crate::runtime::clock::Clock;
-use crate::runtime::log::date;
+use crate::runtime::log::utc;
 
 /// Files of the certificate and its key in `folder`, where etcd keeps its own. What is there and
 /// has not expired is kept, so that clients may trust the file.
@@ -65,11 +65,7 @@ fn make(hosts: &[String], years: u64) -> Result<(Vec<u8>, Vec<u8>), rcgen::Error
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     // From the day before, for clients whose clock is behind.
     let today = Clock::unix_ms() / 86_400_000;
-    let at = |days: u64| {
-        let (year, month, day) = date(days);
-        let small = |value: u64| u8::try_from(value).unwrap_or(1);
-        date_time_ymd(i32::try_from(year).unwrap_or(i32::MAX), small(month), small(day))
-    };
+    let at = |days: u64| utc(std::time::Duration::from_secs(days * 86_400)).into();
     params.not_before = at(today.saturating_sub(1));
     params.not_after = at(today + 365 * years);
     let key = KeyPair::generate()?;
@@ -97,7 +93,8 @@ mod tests {
 
     #[test]
     fn a_certificate_is_made_once_and_made_again_when_it_is_of_no_use() {
-        let folder = std::env::temp_dir().join(format!("ringbolt-made-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a folder");
+        let folder = scratch.path().join("made");
         let (cert, key) =
             pair("--auto-tls", &folder, &["10.0.0.1".to_owned()], 2).expect("a certificate");
         let first = fs::read(&cert).expect("the file");
@@ -108,6 +105,5 @@ mod tests {
         fs::write(&cert, "damaged").expect("the file");
         pair("--auto-tls", &folder, &[], 1).expect("another");
         assert!(is_good(&cert));
-        fs::remove_dir_all(&folder).expect("own folder");
     }
 }

@@ -10,7 +10,7 @@
 //!
 //! Tests: at the end of each file, tests/server/tls.rs, tests/cluster/peer_tls.rs.
 
-pub mod client;
+pub(crate) mod client;
 mod files;
 mod made;
 pub(super) mod origin;

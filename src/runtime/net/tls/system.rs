@@ -74,7 +74,8 @@ mod tests {
 
     #[test]
     fn named_places_replace_the_usual_ones() {
-        let directory = std::env::temp_dir().join(format!("ringbolt-roots-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a folder");
+        let directory = scratch.path().to_owned();
         let path = |name: &str| directory.join(name).display().to_string();
         for name in ["one", "two"] {
             fs::create_dir_all(directory.join(name)).expect("a directory");
@@ -93,6 +94,5 @@ mod tests {
         assert_eq!(read(Some(&path("file")), Some(&both)).subjects().len(), 4);
         assert_eq!(read(Some("/no/such"), Some(&path("two"))).subjects().len(), 1);
         assert!(read(Some("/no/such"), Some("/no/such")).is_empty());
-        fs::remove_dir_all(&directory).expect("own directory");
     }
 }

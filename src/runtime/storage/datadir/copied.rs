@@ -21,8 +21,8 @@ use prost::Message as _;
 use super::identity::{Copied, Identity};
 use super::marks::DAMAGED;
 use super::{DataDir, Folders, make_folder, page_files, random, sync_folder};
-use crate::base::ShardId;
 use crate::base::limits::SHARDS_MAX;
+use crate::base::{MemberId, ShardId};
 use crate::node::StoreCopy;
 use crate::node::copy::DiskSpace;
 use crate::runtime::storage::direct;
@@ -52,7 +52,7 @@ struct SwitchFile {
 pub fn mark_switch(root: &Path, copy: &StoreCopy) -> Result<(), String> {
     let superblocks = copy.superblocks.iter().map(|one| one.encode().to_vec()).collect();
     let StoreCopy { source, bytes, fetched, .. } = *copy;
-    let file = SwitchFile { source, superblocks, bytes, fetched };
+    let file = SwitchFile { source: source.0, superblocks, bytes, fetched };
     Folders::new(root).write_atomically("ringbolt", SWITCH, &file.encode_to_vec())
 }
 
@@ -131,7 +131,7 @@ impl DataDir {
             let superblocks = superblocks.iter().map(|unit| Superblock::decode(unit));
             let superblocks =
                 superblocks.collect::<Option<Vec<_>>>().filter(|all| !all.is_empty())?;
-            Some(StoreCopy { source, superblocks, bytes, fetched })
+            Some(StoreCopy { source: MemberId(source), superblocks, bytes, fetched })
         }))
     }
 
@@ -234,15 +234,19 @@ mod tests {
         let store = FileIdentity {
             data_dir: 99,
             cluster: 1,
-            member: 1,
+            member: MemberId(1),
             shard: ShardId(0),
             shards: 1,
             hash_seed: 5,
         };
         let superblock = Superblock { sequence: 1, ..Superblock::fresh(store) };
         let copied = copy(&dir);
-        let finished =
-            StoreCopy { source: 2, superblocks: vec![superblock], bytes: 9, fetched: Some(8) };
+        let finished = StoreCopy {
+            source: MemberId(2),
+            superblocks: vec![superblock],
+            bytes: 9,
+            fetched: Some(8),
+        };
         mark_switch(&dir.root, &finished).expect("a mark");
         assert_eq!([dir.take_switch(), dir.take_switch()], [Ok(Some(finished)), Ok(None)]);
         dir.adopt_copy(&[superblock]).expect("a store");

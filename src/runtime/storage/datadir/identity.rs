@@ -18,6 +18,7 @@
 //!
 //! A member that is alone has format 1, which releases before this one read too.
 
+use crate::base::MemberId;
 use crate::base::limits::SHARDS_MAX;
 use crate::config::Founder;
 
@@ -32,7 +33,7 @@ pub struct NewMember {
     /// The group's ID.
     pub cluster_id: u64,
     /// The member's ID.
-    pub member_id: u64,
+    pub member_id: MemberId,
     /// Where other members reach it.
     pub peer_urls: Vec<String>,
     /// Shards of its keyspace.
@@ -140,7 +141,7 @@ impl Identity {
         }
         let data_dir_id = number(field(&mut lines, "data-dir-id")?, 16)?;
         let cluster_id = number(field(&mut lines, "cluster-id")?, 16)?;
-        let member_id = number(field(&mut lines, "member-id")?, 16)?;
+        let member_id = MemberId(number(field(&mut lines, "member-id")?, 16)?);
         let peer_urls = field(&mut lines, "peer-urls")?.split(',').map(str::to_owned).collect();
         let shards: u16 = number(field(&mut lines, "shards")?, 10)?;
         if shards == 0 || shards > SHARDS_MAX {
@@ -152,7 +153,7 @@ impl Identity {
         while let Some(line) = lines.next_if(|line| line.starts_with("founder ")) {
             let mut parts = line.splitn(4, ' ').skip(1);
             let mut part = || parts.next().ok_or_else(damaged);
-            let id = number(part()?, 16)?;
+            let id = MemberId(number(part()?, 16)?);
             let peer_urls = part()?.split(',').map(str::to_owned).collect();
             founders.push(Founder { id, peer_urls, name: part()?.to_owned() });
         }
@@ -193,7 +194,7 @@ mod tests {
     fn identity() -> Identity {
         let member = NewMember {
             cluster_id: 0xcdf8_1819_4e3a_8c32,
-            member_id: 7,
+            member_id: MemberId(7),
             peer_urls: vec!["http://a:1".to_owned(), "http://b:1".to_owned()],
             shards: 4,
             founders: Vec::new(),
@@ -210,8 +211,9 @@ mod tests {
         assert_eq!(Identity::read(&restored.text()), Ok(restored));
         let mut founder = identity();
         let name = "of two words".to_owned();
-        let one = Founder { id: 7, peer_urls: vec!["http://a:1".to_owned()], name };
-        founder.member.founders = vec![one.clone(), Founder { id: 8, name: String::new(), ..one }];
+        let one = Founder { id: MemberId(7), peer_urls: vec!["http://a:1".to_owned()], name };
+        founder.member.founders =
+            vec![one.clone(), Founder { id: MemberId(8), name: String::new(), ..one }];
         assert!(founder.text().contains("format 2"));
         assert_eq!(Identity::read(&founder.text()), Ok(founder.clone()));
         (founder.birth, founder.member.has_joined) = (9, true);

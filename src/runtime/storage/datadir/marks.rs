@@ -21,7 +21,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 
 use super::{DataDir, Folders, sync_folder};
 use crate::base::members::{Member, MemberChange, MemberRole, Members};
-use crate::base::{RaftIndex, ShardId, Term};
+use crate::base::{MemberId, RaftIndex, ShardId, Term};
 use crate::node::{Damage, Loss, Mark, Marks, Roster};
 use crate::shard::pages::PageRef;
 
@@ -38,7 +38,7 @@ const MEMBER_KEY_BYTES: usize = 9;
 ///
 /// # Errors
 /// The file cannot be written.
-pub fn save_mark(root: &Path, own: u64, mark: &Mark, now_s: u64) -> Result<(), String> {
+pub fn save_mark(root: &Path, own: MemberId, mark: &Mark, now_s: u64) -> Result<(), String> {
     let folders = Folders::new(root);
     match mark {
         Mark::Loss(Loss::None) => folders.set_mark(LOST, None),
@@ -152,7 +152,7 @@ fn read_damage(text: &str) -> Option<Damage> {
     Some(Damage { page })
 }
 
-fn roster_text(roster: &Roster, own: u64) -> String {
+fn roster_text(roster: &Roster, own: MemberId) -> String {
     let mut text = String::new();
     for (id, member) in roster.members.iter() {
         if id != own && member.role == MemberRole::Voter {
@@ -168,7 +168,7 @@ fn roster_text(roster: &Roster, own: u64) -> String {
     format!("{text}{lines}as-of {} {:08x}\n", as_of.0, crc32c::crc32c(lines.as_bytes()))
 }
 
-fn read_roster(text: &str, own: u64) -> Roster {
+fn read_roster(text: &str, own: MemberId) -> Roster {
     let value = |name: &str| text.lines().find_map(|line| line.strip_prefix(name));
     let history = value("history ").and_then(|id| u64::from_str_radix(id, 16).ok()).unwrap_or(0);
     let recorded = value("as-of ").and_then(|rest| {
@@ -187,7 +187,10 @@ fn read_roster(text: &str, own: u64) -> Roster {
         let voter = |line: &str| {
             let (id, urls) = line.split_once(' ')?;
             let peer_urls = urls.split(',').map(str::to_owned).collect();
-            Some((u64::from_str_radix(id, 16).ok()?, Member { peer_urls, ..Member::default() }))
+            Some((
+                MemberId(u64::from_str_radix(id, 16).ok()?),
+                Member { peer_urls, ..Member::default() },
+            ))
         };
         let voters = text.lines().filter_map(voter);
         (Members::founding(voters.chain([(own, Member::default())])), None)
@@ -200,12 +203,14 @@ mod tests {
     use super::super::tests::{Scratch, member};
     use super::*;
 
-    fn roster(own: u64) -> Roster {
+    fn roster(own: MemberId) -> Roster {
         let mut members = Members::default();
         let peer_urls = vec!["http://a:1".to_owned(), "http://b:1".to_owned()];
-        for (id, role) in
-            [(own, MemberRole::Voter), (22, MemberRole::Voter), (33, MemberRole::Learner)]
-        {
+        for (id, role) in [
+            (own, MemberRole::Voter),
+            (MemberId(22), MemberRole::Voter),
+            (MemberId(33), MemberRole::Learner),
+        ] {
             let member = Member { role, peer_urls: peer_urls.clone(), ..Member::default() };
             members.apply(&MemberChange { id, member: Some(member) });
         }
@@ -237,22 +242,22 @@ mod tests {
 
     #[test]
     fn a_roster_that_is_cut_or_changed_does_not_say_who_votes() {
-        let text = roster_text(&roster(1), 1);
+        let text = roster_text(&roster(MemberId(1)), MemberId(1));
         let first = text.find("member ").expect("a line");
         let second = first + text[first..].find('\n').expect("its end") + 1;
         let cut = &text[..text.rfind("as-of ").expect("a line")];
         for text in [cut, &[&text[..first], &text[second..]].concat()] {
-            let found = read_roster(text, 1);
-            assert_eq!((found.as_of, found.history), (None, roster(1).history));
-            assert_eq!(found.members.voters().collect::<Vec<_>>(), [1, 22]);
+            let found = read_roster(text, MemberId(1));
+            assert_eq!((found.as_of, found.history), (None, roster(MemberId(1)).history));
+            assert_eq!(found.members.voters().collect::<Vec<_>>(), [1, 22].map(MemberId));
         }
     }
 
     #[test]
     fn marks_of_an_earlier_release_are_understood() {
         assert_eq!((read_loss(""), read_damage("")), (Loss::Unadmitted, None));
-        let found = read_roster("0000000000000002 http://a:1,http://b:1\n", 1);
+        let found = read_roster("0000000000000002 http://a:1,http://b:1\n", MemberId(1));
         assert_eq!((found.as_of, found.history), (None, 0));
-        assert_eq!(found.members.get(2).map(|member| member.peer_urls.len()), Some(2));
+        assert_eq!(found.members.get(MemberId(2)).map(|member| member.peer_urls.len()), Some(2));
     }
 }

@@ -95,6 +95,7 @@ mod tests {
     use super::super::DataDir;
     use super::super::tests::{Scratch, member};
     use super::*;
+    use crate::base::MemberId;
 
     #[test]
     fn a_rejoin_keeps_the_old_data_whichever_step_a_crash_ends() {
@@ -105,7 +106,7 @@ mod tests {
             fs::write(dir.shards().join("0.pages"), "pages").expect("a store");
             fs::write(dir.wal().join("0-1.seg"), "log").expect("a log");
             let peer_urls = vec!["http://a:1".to_owned()];
-            let rejoin = Rejoin { member: 2, peer_urls, birth: 3, has_data: true };
+            let rejoin = Rejoin { member: MemberId(2), peer_urls, birth: 3, has_data: true };
             mark_rejoin(&dir.root, &rejoin).expect("a mark");
             let (folders, before) = (Folders::new(&dir.root), dir.identity.clone());
             let aside = format!("set-aside-{:08x}", before.data_dir_id >> 96);

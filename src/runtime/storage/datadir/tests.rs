@@ -3,25 +3,21 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::os::unix::fs::symlink;
-use std::process::Command;
-use std::time::{Duration, Instant};
 
 use super::refusals::BOLT_MAGIC;
 use super::*;
+use crate::base::MemberId;
 
 /// A folder that is gone at the end of the test.
-pub(super) struct Scratch(PathBuf);
+pub(super) struct Scratch(tempfile::TempDir);
 
 impl Scratch {
     pub(super) fn new(name: &str) -> Scratch {
-        let path = std::env::temp_dir().join(format!("ringbolt-{}-{name}", std::process::id()));
-        let _ = fs::remove_dir_all(&path);
-        fs::create_dir_all(&path).expect("a scratch folder");
-        Scratch(path)
+        Scratch(tempfile::TempDir::with_prefix(name).expect("a folder"))
     }
 
     pub(super) fn data(&self) -> PathBuf {
-        self.0.join("data")
+        self.0.path().join("data")
     }
 
     fn write(&self, tail: &str, bytes: &[u8]) {
@@ -31,17 +27,11 @@ impl Scratch {
     }
 }
 
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
-
 pub(super) fn member() -> NewMember {
     let peer_urls = vec!["http://localhost:2380".to_owned()];
     NewMember {
         cluster_id: 1,
-        member_id: 2,
+        member_id: MemberId(2),
         peer_urls,
         shards: 3,
         founders: Vec::new(),
@@ -84,7 +74,8 @@ fn a_new_directory_is_made_closed_and_opens_again_as_the_same() {
         assert_eq!(file, [0; HEAD_BYTES]);
     }
     assert_eq!(fs::read_dir(first.shards()).expect("a folder").count(), 3);
-    for (path, (mode, _)) in picture(&scratch.0).into_iter().filter(|(path, _)| !path.is_symlink())
+    for (path, (mode, _)) in
+        picture(scratch.0.path()).into_iter().filter(|(path, _)| !path.is_symlink())
     {
         let expect = if path.is_dir() { 0o700 } else { 0o600 };
         assert_eq!(mode & 0o777, expect, "{}", path.display());
@@ -158,10 +149,10 @@ fn foreign_directories_are_refused_and_not_touched() {
     for (index, (tail, bytes, expect)) in cases.into_iter().enumerate() {
         let scratch = Scratch::new(&format!("foreign-{index}"));
         scratch.write(tail, bytes);
-        let before = picture(&scratch.0);
+        let before = picture(scratch.0.path());
         let why = open(&scratch.data()).expect_err(tail);
         assert!(why.contains(expect), "{why}");
-        assert_eq!(picture(&scratch.0), before, "{tail}");
+        assert_eq!(picture(scratch.0.path()), before, "{tail}");
     }
 }
 
@@ -266,58 +257,11 @@ fn paths_that_are_no_directory_are_refused() {
     let scratch = Scratch::new("paths");
     fs::write(scratch.data(), b"a file").expect("a file");
     assert!(open(&scratch.data()).is_err());
-    let link = scratch.0.join("link");
-    fs::create_dir(scratch.0.join("target")).expect("a folder");
-    symlink(scratch.0.join("target"), &link).expect("a link");
+    let link = scratch.0.path().join("link");
+    fs::create_dir(scratch.0.path().join("target")).expect("a folder");
+    symlink(scratch.0.path().join("target"), &link).expect("a link");
     open(&link).expect("a link to a folder is a folder");
     assert!(open(Path::new("/proc/self/nothing")).expect_err("no folder").contains("cannot make"));
-}
-
-/// Runs the etcd that ETCD_BIN names on `root` until it exits, at most `seconds`.
-#[expect(clippy::disallowed_methods, reason = "a test that waits for another process")]
-fn run_etcd(binary: &str, scratch: &Scratch, seconds: u64) -> (Option<i32>, String) {
-    let log = scratch.0.join("etcd.log");
-    let file = File::create(&log).expect("a log");
-    let mut child = Command::new(binary)
-        .arg("--data-dir")
-        .arg(scratch.data())
-        .args(["--listen-client-urls=http://127.0.0.1:0", "--listen-peer-urls=http://127.0.0.1:0"])
-        .arg("--advertise-client-urls=http://127.0.0.1:1")
-        .stderr(file)
-        .spawn()
-        .expect("etcd starts");
-    let end = Instant::now() + Duration::from_secs(seconds);
-    let mut code = None;
-    while code.is_none() && Instant::now() < end {
-        std::thread::sleep(Duration::from_millis(50));
-        code = child.try_wait().expect("its status").map(|status| status.code().unwrap_or(-1));
-    }
-    let _ = child.kill();
-    let _ = child.wait();
-    (code, fs::read_to_string(log).expect("its log"))
-}
-
-#[test]
-#[ignore = "needs a real etcd in ETCD_BIN"]
-fn a_real_etcd_refuses_our_directory_and_we_refuse_its() {
-    let binary = std::env::var("ETCD_BIN").expect("ETCD_BIN names an etcd");
-    let ours = Scratch::new("etcd-ours");
-    let dir = open(&ours.data()).expect("a directory");
-    fs::write(dir.wal().join("segment"), b"acknowledged").expect("a segment");
-    drop(dir);
-    let before = picture(&ours.data());
-    let (code, log) = run_etcd(&binary, &ours, 20);
-    assert!(code.is_some_and(|code| code != 0), "it ran on: {log}");
-    assert_eq!(picture(&ours.data()), before, "{log}");
-    open(&ours.data()).expect("ours is unharmed");
-
-    let theirs = Scratch::new("etcd-theirs");
-    let (code, log) = run_etcd(&binary, &theirs, 5);
-    assert_eq!(code, None, "it should have run on: {log}");
-    let before = picture(&theirs.data());
-    let why = open(&theirs.data()).expect_err("an etcd's");
-    assert!(why.contains("is the data directory of an etcd"), "{why}");
-    assert_eq!(picture(&theirs.data()), before);
 }
 
 #[test]
@@ -330,7 +274,7 @@ fn a_restore_is_absent_or_refused_until_it_is_sealed() {
     // The process was killed, before it wrote a page and after that.
     for written in [&[0; HEAD_BYTES][..], &[1; HEAD_BYTES]] {
         fs::write(&page_file, written).expect("a page file");
-        let before = picture(&scratch.0);
+        let before = picture(scratch.0.path());
         let expect = format!(
             "{} holds part of a store that was being restored when that was interrupted: remove \
              the directory and restore again",
@@ -338,7 +282,7 @@ fn a_restore_is_absent_or_refused_until_it_is_sealed() {
         );
         assert_eq!(open(&root).expect_err("refused"), expect);
         assert_eq!(DataDir::make_unsealed(&root, member()).expect_err("refused"), expect);
-        assert_eq!(picture(&scratch.0), before);
+        assert_eq!(picture(scratch.0.path()), before);
     }
     fs::remove_dir_all(&root).expect("own folder");
     let made = DataDir::make_unsealed(&root, member()).expect("a new directory");

@@ -20,11 +20,10 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-use aws_lc_rs::digest::{Context, SHA256};
 use bytes::{Buf, Bytes};
-
 use zstd_safe::{CCtx, DCtx};
 
+use super::hasher::Hasher;
 use crate::base::record::Record;
 use crate::base::{ChangeId, Revision, Sub};
 use crate::bolt::write::{BoltShape, BoltWriter, ShapeBuilder};
@@ -38,8 +37,8 @@ const SNAPSHOT_PART_BYTES: usize = 1 << 20;
 /// are merged, in bytes.
 const SNAPSHOT_BLOCK_BYTES: usize = 64 << 10;
 
-/// zstd's fastest: the file lives for as long as it is read.
-const LEVEL: i32 = 1;
+/// A level without entropy coding. The file lives only while it is read, so speed counts most.
+const LEVEL: i32 = -3;
 const HEAD_BYTES: usize = 17;
 const BLOCK_HEAD_BYTES: usize = 12;
 
@@ -71,7 +70,7 @@ struct BoltOutput {
     /// Pages that were made and not taken.
     pages: Vec<u8>,
     taken: u64,
-    digest: Context,
+    hasher: Hasher,
 }
 
 fn damaged(what: &'static str) -> io::Error {
@@ -192,7 +191,7 @@ impl ExternalSort {
             records: None,
             pages,
             taken: 0,
-            digest: Context::new(&SHA256),
+            hasher: Hasher::start()?,
         });
         Ok(())
     }
@@ -205,12 +204,12 @@ impl ExternalSort {
         }
         let len = output.pages.len().min(SNAPSHOT_PART_BYTES);
         if len == 0 {
-            let bytes = Bytes::copy_from_slice(output.digest.clone().finish().as_ref());
+            let bytes = output.hasher.finish()?;
             return Ok(SnapshotPart { bytes, remaining: 0, is_digest: true });
         }
         let bytes = Bytes::copy_from_slice(&output.pages[..len]);
         output.pages.drain(..len);
-        output.digest.update(&bytes);
+        output.hasher.add(bytes.clone())?;
         output.taken += len as u64;
         let remaining = output.shape.bytes().checked_sub(output.taken);
         let remaining = remaining.ok_or(damaged("the file came out longer than it was to be"))?;
@@ -372,6 +371,8 @@ impl SortedRun {
 
 #[cfg(test)]
 mod tests {
+    use aws_lc_rs::digest::SHA256;
+
     use super::*;
     use crate::base::LeaseId;
     use crate::base::prng::Prng;
@@ -420,11 +421,8 @@ mod tests {
         out
     }
 
-    fn spool(name: &str, run_bytes: usize) -> ExternalSort {
-        let folder = std::env::temp_dir().join(format!("ringbolt-{}-{name}", std::process::id()));
-        std::fs::create_dir_all(&folder).expect("a folder");
-        let file = super::super::nameless(&folder.join("scratch")).expect("a file");
-        std::fs::remove_dir(&folder).expect("an empty folder: the file has no name");
+    fn spool(run_bytes: usize) -> ExternalSort {
+        let file = tempfile::tempfile().expect("a file");
         ExternalSort::new(file, run_bytes)
     }
 
@@ -441,7 +439,7 @@ mod tests {
             for at in (1..records.len()).rev() {
                 records.swap(at, prng.below(at as u64 + 1) as usize);
             }
-            let mut spool = spool("sorted", run_bytes);
+            let mut spool = spool(run_bytes);
             for record in &records {
                 spool.add(record).expect("room");
             }
@@ -462,7 +460,7 @@ mod tests {
 
     #[test]
     fn what_the_disk_changes_is_noticed() {
-        let mut spool = spool("damaged", 1_000);
+        let mut spool = spool(1_000);
         for number in 0..100 {
             spool.add(&record(2 + number, 0, b"value")).expect("room");
         }
@@ -473,7 +471,7 @@ mod tests {
 
     #[test]
     fn a_record_that_came_twice_is_noticed() {
-        let mut spool = spool("twice", 1_000);
+        let mut spool = spool(1_000);
         for _ in 0..2 {
             spool.add(&record(2, 0, b"value")).expect("room");
         }

@@ -7,9 +7,10 @@
 //! - The file is freed when its snapshot ends.
 //! - A snapshot stops before it takes disk space that the log and checkpoints need.
 //!
-//! Tests: scratch/spool.rs, tests/server/crash.rs.
+//! Tests: external_sort.rs, tests/server/crash.rs.
 
 mod external_sort;
+mod hasher;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -197,10 +197,11 @@ fn count(seeds: Range<u64>) -> [usize; 3] {
 fn every_crash_brings_back_a_whole_checkpoint() {
     // On several threads, since no other test takes as long.
     let counts = std::thread::scope(|scope| {
-        let parts = [0, 1, 2].map(|part| scope.spawn(move || count(part * 500..part * 500 + 500)));
+        let parts =
+            [0, 1, 2].map(|part| scope.spawn(move || count(part * 1_000..part * 1_000 + 1_000)));
         parts.map(|part| part.join().expect("a life without a panic"))
     });
     let [checkpoints, crashes, abandoned] =
         [0, 1, 2].map(|at| counts.iter().map(|part| part[at]).sum::<usize>());
-    assert!(checkpoints > 5_000 && crashes > 2_500 && abandoned > 250, "{counts:?}");
+    assert!(checkpoints > 10_000 && crashes > 5_000 && abandoned > 500, "{counts:?}");
 }

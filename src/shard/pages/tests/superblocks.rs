@@ -1,6 +1,7 @@
 //! Which superblock a file opens with.
 
 use super::*;
+use crate::base::MemberId;
 
 fn superblock(sequence: u64) -> Superblock {
     let root = PageRef { unit: 5, units: 3, stored: 9_000, logical: 30_000, checksum: 8 };
@@ -111,7 +112,7 @@ fn the_file_of_another_is_refused() {
     let cases = [
         (FileIdentity { data_dir: 3, ..IDENTITY }, "another data directory, not of this"),
         (FileIdentity { cluster: 0xdd, ..IDENTITY }, "of cluster c1, not of cluster dd"),
-        (FileIdentity { member: 0xee, ..IDENTITY }, "of member 3e, not of member ee"),
+        (FileIdentity { member: MemberId(0xee), ..IDENTITY }, "of member 3e, not of member ee"),
         (FileIdentity { shard: ShardId(1), ..IDENTITY }, "of shard 2, not of shard 1"),
         (FileIdentity { shards: 8, ..IDENTITY }, "of 4 shards, not of a store of 8"),
         (FileIdentity { hash_seed: 0xff, ..IDENTITY }, "of hash seed 63, not of hash seed ff"),

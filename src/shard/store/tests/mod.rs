@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use super::{ScrubSettings, Store, StoreSettings, WorkError};
 use crate::base::prng::Prng;
-use crate::base::{RaftIndex, ShardId, Term, Tick};
+use crate::base::{MemberId, RaftIndex, ShardId, Term, Tick};
 use crate::shard::PageSizes;
 use crate::shard::mvcc::source::ReadStop;
 use crate::shard::pages::{FileIdentity, PageAction, PageOp, PageRef, Superblock, UNIT_BYTES};
@@ -40,7 +40,7 @@ impl Paged {
         let identity = FileIdentity {
             data_dir: 5,
             cluster: 6,
-            member: 7,
+            member: MemberId(7),
             shard: ShardId(0),
             shards: 1,
             hash_seed: seed,

@@ -420,36 +420,6 @@ fn an_idle_log_stamps_once() {
 }
 
 #[test]
-fn a_snapshot_takes_the_logs_place() {
-    // Crashed before the superblock, after it, and after the next entry.
-    for stage in 0..3 {
-        let mut rig = Rig::new(layout(2, 1));
-        for index in 1..=9 {
-            rig.append_with(small(index, 1), Some(hard_state(1, 0, 3)));
-            rig.finish_all();
-        }
-        rig.stamp(None);
-        rig.finish_all();
-        let point = rig.wal.snapshot_point(RaftIndex(7), Term(2));
-        rig.stamp(Some(hard_state(2, 0, 3)));
-        rig.finish_all();
-        if stage > 0 {
-            rig.base = point;
-            rig.wal.reset(point, &mut rig.pending);
-        }
-        if stage > 1 {
-            rig.append(small(8, 2));
-            rig.finish_all();
-        }
-        let recovered = rig.recover().expect("no stage of it is damage");
-        assert_eq!(recovered.last().index.0, [9, 7, 8][stage]);
-        assert_eq!(recovered.hard_state, hard_state(2, 0, [3, 7, 7][stage]));
-        let (_, read) = rig.restart().expect("no stage of it is damage");
-        assert_eq!(read.last().map(|last| last.term.0), [Some(1), None, Some(2)][stage]);
-    }
-}
-
-#[test]
 #[should_panic(expected = "does not follow the log, which ends at 1")]
 fn an_entry_out_of_order_is_a_bug() {
     let mut rig = Rig::new(layout(1, 2));

@@ -9,8 +9,7 @@ use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer, UnixTime, alg_i
 use rustls::{DigitallySignedStruct, DistinguishedName, PeerMisbehaved};
 use webpki::RawPublicKeyEntity;
 
-use super::certificate::{Certificate, CertificatePurpose};
-use super::der::{DerReader, INTEGER, SEQUENCE};
+use super::certificate::{Certificate, CertificatePurpose, content};
 use super::{ChainError, chain_error};
 
 /// Certificates tried as the issuer of another one in a handshake. One more: the chain is refused.
@@ -46,7 +45,7 @@ impl TrustAnchors {
 
     /// The subjects. A server sends them, so that the client can choose a certificate.
     pub(in super::super) fn subjects(&self) -> Vec<DistinguishedName> {
-        let contents = self.0.iter().filter_map(|anchor| DerReader(&anchor.subject).take(SEQUENCE));
+        let contents = self.0.iter().filter_map(|anchor| content(&anchor.subject));
         contents.map(DistinguishedName::in_sequence).collect()
     }
 
@@ -120,9 +119,7 @@ impl<'a> ChainVerifier<'a> {
             return Err(chain_error(ChainError::KeyType));
         }
         let is_rsa = found.key_algorithm == alg_id::RSA_ENCRYPTION.as_ref();
-        let modulus = || DerReader(DerReader(found.key).take(SEQUENCE)?).take(INTEGER);
-        let bytes = || modulus().map_or(0, |digits| digits.iter().skip_while(|b| **b == 0).count());
-        if is_rsa && bytes() < RSA_BYTES_MIN {
+        if is_rsa && found.rsa_bytes().unwrap_or(0) < RSA_BYTES_MIN {
             return Err(chain_error(ChainError::ShortKey));
         }
         Ok(())

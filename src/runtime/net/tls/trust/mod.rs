@@ -12,7 +12,6 @@
 
 mod certificate;
 mod chain;
-mod der;
 mod names;
 #[cfg(test)]
 mod tests;

@@ -3,16 +3,11 @@
 use std::net::IpAddr;
 
 use rustls::pki_types::ServerName;
-
-use super::der::{DerReader, SEQUENCE, field, group};
+use x509_parser::asn1_rs::Tag;
+use x509_parser::extensions::{GeneralName, GeneralSubtree};
 
 /// Names of a certificate times constraints of an authority above it. More: it is refused.
 const NAME_COMPARISONS_MAX: usize = 250_000;
-
-const MAIL: u8 = field(1);
-const DNS: u8 = field(2);
-const URI: u8 = field(6);
-const ADDRESS: u8 = field(7);
 
 /// A name in a certificate, or a subtree of names in a constraint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,25 +33,25 @@ impl std::fmt::Display for Name<'_> {
 
 impl<'a> Name<'a> {
     /// Returns `None` for a malformed name, and `Some(None)` for one of an unsupported type.
-    fn read(tag: u8, content: &'a [u8]) -> Option<Option<Name<'a>>> {
-        let text = || std::str::from_utf8(content).ok().filter(|text| text.is_ascii());
-        Some(Some(match tag {
-            MAIL => Name::Mail(text()?),
-            DNS => Name::Dns(text()?),
-            URI => Name::Uri(text()?),
-            ADDRESS => Name::Address(content),
+    fn read(name: &GeneralName<'a>) -> Option<Option<Name<'a>>> {
+        let ascii = |text: &'a str| text.is_ascii().then_some(text);
+        Some(Some(match *name {
+            GeneralName::RFC822Name(text) => Name::Mail(ascii(text)?),
+            GeneralName::DNSName(text) => Name::Dns(ascii(text)?),
+            GeneralName::URI(text) => Name::Uri(ascii(text)?),
+            GeneralName::IPAddress(bytes) => Name::Address(bytes),
+            // One of the three kinds of text, and no UTF-8.
+            GeneralName::Invalid(Tag(1 | 2 | 6), _) => return None,
             _ => return Some(None),
         }))
     }
 }
 
-/// Reads the extension that holds a certificate's names. Returns `None` if it is malformed.
-pub(super) fn read_names(extension: &[u8]) -> Option<Vec<Name<'_>>> {
-    let mut list = DerReader(DerReader(extension).take(SEQUENCE)?);
+/// The supported ones of a certificate's names. Returns `None` if one is malformed.
+pub(super) fn read_names<'a>(list: &[GeneralName<'a>]) -> Option<Vec<Name<'a>>> {
     let mut names = Vec::new();
-    while !list.is_empty() {
-        let name = list.next()?;
-        match Name::read(name.tag, name.content)? {
+    for name in list {
+        match Name::read(name)? {
             Some(Name::Address(bytes)) if !matches!(bytes.len(), 4 | 16) => return None,
             Some(name) => names.push(name),
             None => {}
@@ -111,22 +106,20 @@ pub(super) struct Constraints<'a> {
 }
 
 impl<'a> Constraints<'a> {
-    pub(super) fn read(extension: &'a [u8]) -> Option<Constraints<'a>> {
-        let mut outer = DerReader(extension);
-        let mut lists = DerReader(outer.take(SEQUENCE)?);
-        let (permitted, excluded) = (lists.take_if(group(0))?, lists.take_if(group(1))?);
+    pub(super) fn read(
+        permitted: &[GeneralSubtree<'a>],
+        excluded: &[GeneralSubtree<'a>],
+    ) -> Option<Constraints<'a>> {
         let mut constraints = Constraints::default();
-        constraints.permitted = constraints.subtrees(permitted.unwrap_or_default())?;
-        constraints.excluded = constraints.subtrees(excluded.unwrap_or_default())?;
-        let is_known = constraints.has_unsupported || !constraints.is_empty();
-        (outer.is_empty() && lists.is_empty() && is_known).then_some(constraints)
+        constraints.permitted = constraints.subtrees(permitted)?;
+        constraints.excluded = constraints.subtrees(excluded)?;
+        (constraints.has_unsupported || !constraints.is_empty()).then_some(constraints)
     }
 
-    fn subtrees(&mut self, list: &'a [u8]) -> Option<Vec<Name<'a>>> {
-        let (mut list, mut subtrees) = (DerReader(list), Vec::new());
-        while !list.is_empty() {
-            let base = DerReader(list.take(SEQUENCE)?).next()?;
-            match Name::read(base.tag, base.content)? {
+    fn subtrees(&mut self, list: &[GeneralSubtree<'a>]) -> Option<Vec<Name<'a>>> {
+        let mut subtrees = Vec::new();
+        for subtree in list {
+            match Name::read(&subtree.base)? {
                 Some(subtree) if is_subtree(subtree) => subtrees.push(subtree),
                 Some(_) => return None,
                 None => self.has_unsupported = true,

@@ -154,8 +154,7 @@ fn a_run_by_root_leaves_the_files_to_their_owner() {
     let mut dir = store(&scratch);
     let identity = scratch.data().join("ringbolt/identity");
     if chown_all(&scratch.data()).is_err() {
-        // Only root may change the owner of a file.
-        return;
+        return crate::sim::not_checked("only root may change the owner of a file");
     }
     let staged = dir.stage(2).expect("staged");
     fill(&staged.path, 2, "new");

@@ -1,4 +1,4 @@
-//! What a core does while it runs: it waits for the end of the member, and brings it about.
+//! The task that supervises a core: it opens the member to clients, and ends it.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -40,7 +40,7 @@ impl Ports {
 }
 
 /// A core without the orderer: it serves until the process stops.
-pub(super) async fn follow(
+pub(super) async fn other_core(
     start: &ServerContext,
     event_loop: &Rc<EventLoop>,
 ) -> signals::ProcessEnd {
@@ -53,19 +53,19 @@ pub(super) async fn follow(
             stopping = true;
             event_loop.stop_frontend();
         }
-        if let Some(why) = event_loop.stop_reason() {
+        if let Some(why) = event_loop.supervisor.reason() {
             return leave(start, event_loop, why).await;
         }
         if stopping {
             sleep(5).await;
         } else {
-            event_loop.noticed().await;
+            event_loop.supervisor.notified().await;
         }
     }
 }
 
 /// The orderer's core: opens the member, accepts, waits for the end.
-pub(super) async fn lead(
+pub(super) async fn orderer_core(
     start: &Arc<ServerContext>,
     event_loop: &Rc<EventLoop>,
     ports: Ports,
@@ -76,13 +76,13 @@ pub(super) async fn lead(
     let next = signals::next(Arc::clone(start.mailboxes.bell(Topology::ORDERER)));
     reactor::spawn(async move {
         signaled.set(Some(next.await));
-        woken.notice();
+        woken.supervisor.notify();
     })
     .detach();
     let (mut is_serving, mut has_waited) = (false, false);
     let mut tell_at = start.clock.now().plus_ms(WAITING_MS.0);
     loop {
-        if let Some(why) = event_loop.stop_reason() {
+        if let Some(why) = event_loop.supervisor.reason() {
             drop(ports);
             let is_fault = why.fault().is_some();
             let end = leave(start, event_loop, why).await;
@@ -103,7 +103,7 @@ pub(super) async fn lead(
             return signals::ProcessEnd::Signal(signal);
         }
         if is_serving {
-            event_loop.noticed().await;
+            event_loop.supervisor.notified().await;
         } else if let Some(what) = event_loop.look(|core| core.replica()?.awaited()) {
             if tell_at <= start.clock.now() {
                 (tell_at, has_waited) = (start.clock.now().plus_ms(WAITING_MS.1), true);
@@ -259,7 +259,7 @@ async fn stop(start: &ServerContext, event_loop: &Rc<EventLoop>) {
     loop {
         let stopped = event_loop.look(|core| core.replica().is_none_or(Replica::is_stopped));
         let open = start.mailboxes.placement.connections();
-        let late = start.clock.now() >= deadline || event_loop.is_halted();
+        let late = start.clock.now() >= deadline || event_loop.supervisor.is_halted();
         if late || (stopped && open == 0) {
             break;
         }

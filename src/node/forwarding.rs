@@ -1,0 +1,260 @@
+//! Calls between members: a member that does not lead has the leader evaluate its clients' calls.
+//!
+//! ```text
+//! client ─▶ follower ── Call ──▶ leader        evaluates and answers as for a client of its own
+//! client ◀─ follower ◀─ Answer ─ leader        the follower waits until it has applied as much
+//! ```
+//!
+//! A write is never sent twice: if no answer can come any more, the client is told that.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::mail::{Origin, Submission};
+use super::shards::route_write;
+use super::{Outbox, PeerMessage, StepContext};
+use crate::auth::Rights;
+use crate::base::canary::{Canary, is_planted};
+use crate::base::limits::request_timeout_ms;
+use crate::base::reject::Reject;
+use crate::base::{MemberId, RaftIndex, Tick};
+use crate::router::Router;
+use crate::wire::auth::Caller;
+use crate::wire::call::{PeerCall, Reply, ReplyTo, Request};
+
+/// Calls of this member that the leader evaluates.
+const FORWARDED_MAX: usize = 10_000;
+
+/// A client's call on its way from a follower to the leader.
+#[derive(Clone, Debug)]
+pub struct ForwardedCall {
+    /// The follower's number for the call.
+    pub number: u32,
+    /// The auth revision that let it in; 0: no permission was needed.
+    pub access: u64,
+    /// What the leader has to know about the client.
+    pub warrant: Warrant,
+    /// The client's request.
+    pub request: Request,
+}
+
+/// What the leader has to know about the client of a forwarded call.
+#[derive(Clone, Debug)]
+pub enum Warrant {
+    /// Nothing: the follower has checked all permissions.
+    None,
+    /// The client's rights, which must cover the keys on the call's leases.
+    Rights(Arc<Rights>),
+    /// The client itself, for a call about users and roles.
+    Caller(Caller),
+}
+
+impl ForwardedCall {
+    fn new(number: u32, submission: Submission) -> ForwardedCall {
+        let access = submission.origin().access;
+        let (warrant, request) = match submission {
+            Submission::Write(_, _, request) | Submission::Coordinate(_, request) => {
+                (Warrant::None, request)
+            }
+            Submission::Guarded(_, rights, request) => (Warrant::Rights(rights), request),
+            Submission::Access(_, caller, request) => (Warrant::Caller(caller), request),
+        };
+        ForwardedCall { number, access, warrant, request }
+    }
+
+    /// The leader routes a write by its own shards, which may differ from the follower's.
+    fn into_submission(self, reply_to: ReplyTo, router: Router) -> Submission {
+        let origin = Origin { reply_to, access: self.access };
+        match (self.warrant, self.request) {
+            (Warrant::Rights(rights), request) => Submission::Guarded(origin, rights, request),
+            (Warrant::Caller(caller), request) => Submission::Access(origin, caller, request),
+            (
+                Warrant::None,
+                write @ (Request::Put(_) | Request::DeleteRange(_) | Request::Txn(_)),
+            ) => route_write(origin, write, router),
+            (Warrant::None, request) => Submission::Coordinate(origin, request),
+        }
+    }
+}
+
+/// A call of this member that waits for the leader's answer.
+#[derive(Debug)]
+struct Forwarded {
+    member: MemberId,
+    submission: Submission,
+    since: Tick,
+    /// Ticks that another member has led since.
+    deposed_ticks: usize,
+}
+
+/// Calls of this member that another one evaluates.
+#[derive(Debug, Default)]
+pub(super) struct ForwardedCalls {
+    calls: BTreeMap<u32, Forwarded>,
+    next: u32,
+    /// Calls that came back unevaluated. They wait for another leader, or for the next tick.
+    returned: Vec<Submission>,
+    /// Answers that wait until this member has applied as much as the leader had.
+    answers: BTreeMap<(RaftIndex, u32), (Origin, Reply)>,
+}
+
+impl ForwardedCalls {
+    /// Calls that are not answered.
+    pub(super) fn len(&self) -> usize {
+        self.calls.len() + self.answers.len() + self.returned.len()
+    }
+
+    /// Sends a call to the leader.
+    pub(super) fn forward(
+        &mut self,
+        ctx: &mut StepContext,
+        member: MemberId,
+        submission: Submission,
+        out: &mut Outbox,
+    ) {
+        if self.len() >= FORWARDED_MAX {
+            return ctx.answer(submission.origin(), Err(Reject::TooManyRequests), out);
+        }
+        self.next = self.next.wrapping_add(1);
+        let call =
+            Forwarded { member, submission: submission.clone(), since: ctx.now, deposed_ticks: 0 };
+        self.calls.insert(self.next, call);
+        out.peers.push((member, PeerMessage::Call(ForwardedCall::new(self.next, submission))));
+    }
+
+    /// The leader has answered.
+    pub(super) fn answered(
+        &mut self,
+        ctx: &mut StepContext,
+        member: MemberId,
+        number: u32,
+        reply: Reply,
+        applied: RaftIndex,
+        out: &mut Outbox,
+    ) {
+        let Some(call) = self.take(member, number) else { return };
+        self.answers.insert((applied, number), (call.submission.origin(), reply));
+        self.release(ctx, out);
+    }
+
+    /// The member that was asked does not lead.
+    pub(super) fn unevaluated(&mut self, member: MemberId, number: u32) {
+        let call = self.take(member, number);
+        self.returned.extend(call.map(|call| call.submission));
+    }
+
+    /// Takes a call out, if it was sent to this member.
+    fn take(&mut self, member: MemberId, number: u32) -> Option<Forwarded> {
+        self.calls.get(&number).filter(|call| call.member == member)?;
+        self.calls.remove(&number)
+    }
+
+    /// Gives unevaluated calls back to the cores that took them.
+    pub(super) fn send_again(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        for submission in self.returned.drain(..) {
+            ctx.send_back(None, submission, out);
+        }
+    }
+
+    /// Gives the answers whose state this member has applied.
+    pub(super) fn release(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        let visible = ctx.shared.visible_index();
+        while let Some(first) = self.answers.first_entry() {
+            if first.key().0 > visible && !is_planted(Canary::AnswerBeforeApply) {
+                return;
+            }
+            let (origin, reply) = first.remove();
+            ctx.answer(origin, reply, out);
+        }
+    }
+
+    /// The connection to a member broke: what it was asked may have been executed or not.
+    pub(super) fn disconnected(
+        &mut self,
+        ctx: &mut StepContext,
+        member: MemberId,
+        out: &mut Outbox,
+    ) {
+        self.give_up(ctx, out, |call| call.member == member);
+    }
+
+    /// Ends calls whose answers will not come.
+    fn give_up(
+        &mut self,
+        ctx: &mut StepContext,
+        out: &mut Outbox,
+        mut is_lost: impl FnMut(&mut Forwarded) -> bool,
+    ) {
+        for (_, Forwarded { submission, .. }) in self.calls.extract_if(.., |_, call| is_lost(call))
+        {
+            match submission {
+                // These do no harm if they are executed twice.
+                Submission::Coordinate(
+                    _,
+                    Request::LeaseKeepAlive(_) | Request::LeaseTimeToLive { .. },
+                ) => self.returned.push(submission),
+                _ => {
+                    ctx.metrics.failed_proposals.one();
+                    ctx.answer(submission.origin(), Err(Reject::ConnectionLost), out);
+                }
+            }
+        }
+    }
+
+    /// With each tick: forgets calls whose clients have given up, and ends those that a former
+    /// leader has not answered for an election timeout. Its disk may stand still.
+    pub(super) fn tick(
+        &mut self,
+        ctx: &mut StepContext,
+        leader: Option<MemberId>,
+        out: &mut Outbox,
+    ) {
+        let ticks_max = ctx.config.election_ticks;
+        self.give_up(ctx, out, |call| {
+            call.deposed_ticks += usize::from(leader.is_some_and(|leader| leader != call.member));
+            call.deposed_ticks > ticks_max
+        });
+        let timeout_ms = 2 * request_timeout_ms(ctx.config.election_ms());
+        self.calls.retain(|_, call| call.since.plus_ms(timeout_ms) > ctx.now);
+    }
+}
+
+/// The leader's side: the present incarnation of each member that may forward calls.
+#[derive(Debug, Default)]
+pub(super) struct PeerCallers(BTreeMap<MemberId, u64>);
+
+impl PeerCallers {
+    /// True if the member has started since it last greeted.
+    pub(super) fn greeted(&mut self, member: MemberId, incarnation: u64) -> bool {
+        self.0.insert(member, incarnation) != Some(incarnation)
+    }
+
+    /// Takes a call of another member. `None`: that member has not greeted.
+    pub(super) fn accept(
+        &self,
+        member: MemberId,
+        call: ForwardedCall,
+        router: Router,
+    ) -> Option<Submission> {
+        let from = PeerCall { member, incarnation: *self.0.get(&member)?, number: call.number };
+        Some(call.into_submission(ReplyTo::Peer(from), router))
+    }
+
+    /// Sends the answer to a call. The member passes it on after it has applied as much as this one.
+    pub(super) fn answer(&self, ctx: &StepContext, call: PeerCall, reply: Reply, out: &mut Outbox) {
+        let applied = ctx.shared.visible_index();
+        self.send(call, PeerMessage::Answer { call: call.number, reply, applied }, out);
+    }
+
+    /// Returns a call that was not evaluated.
+    pub(super) fn send_back(&self, call: PeerCall, out: &mut Outbox) {
+        self.send(call, PeerMessage::Unevaluated(call.number), out);
+    }
+
+    /// If the member has restarted, the call's number now stands for another call.
+    fn send(&self, call: PeerCall, message: PeerMessage, out: &mut Outbox) {
+        if self.0.get(&call.member) == Some(&call.incarnation) {
+            out.peers.push((call.member, message));
+        }
+    }
+}
