@@ -116,9 +116,15 @@ impl fmt::LowerHex for MemberId {
     }
 }
 
+impl fmt::Display for MemberId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{self:x}")
+    }
+}
+
 impl fmt::Debug for MemberId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "MemberId({self:x})")
+        write!(f, "MemberId({self})")
     }
 }
 

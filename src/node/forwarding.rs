@@ -240,7 +240,7 @@ impl PeerCallers {
         Some(call.into_submission(ReplyTo::Peer(from), router))
     }
 
-    /// Sends the answer to a call. The member passes it on after it has applied as much as this one.
+    /// Sends the answer to a call. The member passes it on after it has applied as much.
     pub(super) fn answer(&self, ctx: &StepContext, call: PeerCall, reply: Reply, out: &mut Outbox) {
         let applied = ctx.shared.visible_index();
         self.send(call, PeerMessage::Answer { call: call.number, reply, applied }, out);

@@ -9,7 +9,8 @@
 //!
 //! Must not: be called by the server, or read a clock.
 //!
-//! Tests: tests/sim/member.rs and tests/sim/group.rs (seeds); tests/sim/write_path.rs (interleavings by hand).
+//! Tests: tests/sim/member.rs and tests/sim/group.rs (seeds); tests/sim/write_path.rs
+//! (interleavings by hand).
 
 pub mod checker;
 pub(crate) mod clock;

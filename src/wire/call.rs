@@ -419,7 +419,7 @@ pub struct StatusAnswer {
     pub db_bytes_in_use: u64,
     /// The quota in force; 0 if there is none.
     pub quota_bytes: i64,
-    /// The leader's member ID, 0 if none is known.
+    /// The leader, if one is known.
     pub leader: Option<MemberId>,
     /// Newest committed index.
     pub index: RaftIndex,

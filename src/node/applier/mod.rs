@@ -259,7 +259,7 @@ impl Applier {
             match &placed.effect {
                 Effect::Record(record) => {
                     if is_new && !placed.knows_previous() {
-                        // Another member has evaluated it, or the value was on disk. No page is waited for.
+                        // The evaluation has not told it. No page is waited for.
                         let before = store.at(record.key(), record.revision.before());
                         before.into_iter().for_each(|before| drop(placed.previous.set(before)));
                     }

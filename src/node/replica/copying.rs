@@ -37,7 +37,7 @@ struct Pass {
 /// This member at a tick.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CopyingState {
-    /// The member that leads; 0: none is known.
+    /// The member that leads, if one is known.
     pub(super) leader: Option<MemberId>,
     /// The last entry of the log.
     pub(super) last: RaftIndex,
@@ -90,7 +90,7 @@ impl Copying {
         self.began_at.is_some()
     }
 
-    /// The source whose store does not arrive, perhaps since it has a damaged page; 0: none.
+    /// The source whose store does not arrive, perhaps since it has a damaged page.
     pub(super) fn failed_source(&self) -> Option<MemberId> {
         (self.failures.1 >= FAILURES_MAX).then_some(self.failures.0)
     }

@@ -452,7 +452,7 @@ impl Replica {
         }
     }
 
-    /// The member that leads, as far as this one knows, and the term; 0: no leader is known.
+    /// The member that leads, as far as this one knows, and the term.
     #[must_use]
     pub fn leader(&self) -> (Option<MemberId>, Term) {
         (self.log.orderer.leader(), self.log.orderer.term())

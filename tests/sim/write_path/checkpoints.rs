@@ -343,6 +343,8 @@ fn a_put_reads_the_large_value_that_it_replaces_only_for_a_watcher_of_previous_v
         assert!(rig.ask(0, put(&key, &old)).is_ok());
         rig.pass(1_000);
         // After a start no page is cached. This read brings the key's leaf, and not the value's.
+        rig.disk.crash(CrashKind::Killed, &mut Prng::new(1));
+        rig.pages.crash(CrashKind::Killed, &mut Prng::new(1));
         let mut rig = Rig::open(plan, rig.disk, rig.pages, true);
         let keys = pb::RangeRequest { keys_only: true, range_end: "\0".into(), ..get(&key, 0) };
         assert!(rig.ask(0, Request::Range(keys)).is_ok());
