@@ -121,6 +121,11 @@ pub(super) async fn orderer_core(
             return signals::ProcessEnd::Code(1);
         } else {
             is_serving = true;
+            // Scripts promote a learner as soon as it serves. The leader learns only with its next
+            // heartbeat that the learner has caught up by a copy.
+            if start.shared.is_learner() {
+                sleep(2 * start.node.tick_ms).await;
+            }
             ports.all().for_each(Acceptor::open);
             announce(start, config);
             if has_waited || start.shared.has_others() {
