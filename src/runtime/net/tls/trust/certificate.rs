@@ -323,7 +323,7 @@ mod tests {
         }
         assert!(Certificate::read(&[der.as_slice(), &[0]].concat()).is_none(), "trailing bytes");
         let mut prng = Prng::new(7);
-        for _ in 0..5_000 {
+        for _ in 0..100_000 {
             let mut hostile = der.clone();
             for _ in 0..=prng.below(3) {
                 let at = prng.below(der.len() as u64) as usize;
