@@ -24,6 +24,7 @@ pub mod log;
 pub(crate) mod members;
 pub(crate) mod metrics;
 pub(crate) mod number_hasher;
+pub mod previous;
 pub mod prng;
 pub mod range;
 pub mod record;

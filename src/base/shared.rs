@@ -5,7 +5,7 @@
 //! the end of the contiguous run of batches that every shard they touch has applied.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::access::Directory;
@@ -14,6 +14,7 @@ use super::batch::Batch;
 use super::kv_hashes::KvHashes;
 use super::limits::RING_BATCHES;
 use super::members::{MemberRole, Members};
+use super::previous::PreviousWatchers;
 use super::{CoreId, MemberId, RaftIndex, Revision, Term};
 
 /// Bytes of writes that hold a revision and are not visible yet. Above it: too many requests.
@@ -72,7 +73,7 @@ pub struct Shared {
     /// Whether a core's hub has anyone to tell when V moves.
     wants_visible: Vec<AtomicBool>,
     /// Watchers on all cores that want previous versions.
-    previous_watchers: AtomicUsize,
+    previous_watchers: PreviousWatchers,
     /// Whether a core has a write that waits for a revision in flight to be applied.
     wants_committed: Vec<AtomicBool>,
     /// Whether committed batches wait for room in the ring.
@@ -131,7 +132,7 @@ impl Shared {
             consumed: (0..cores).map(|_| AtomicU64::new(0)).collect(),
             page_waits: (0..cores).map(|_| AtomicU64::new(0)).collect(),
             wants_visible: (0..cores).map(|_| AtomicBool::new(false)).collect(),
-            previous_watchers: AtomicUsize::new(0),
+            previous_watchers: PreviousWatchers::default(),
             wants_committed: (0..cores).map(|_| AtomicBool::new(false)).collect(),
             wants_room: AtomicBool::new(false),
             log_ahead: AtomicU64::new(0),
@@ -305,18 +306,10 @@ impl Shared {
         self.wants_visible[core.0 as usize].load(Ordering::SeqCst)
     }
 
-    /// The number of a core's watchers that want previous versions has changed.
-    pub fn count_previous_watchers(&self, before: usize, now: usize) {
-        if before != now {
-            self.previous_watchers.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
-        }
-    }
-
-    /// Whether a watcher wants previous versions. It is only a hint: a watcher that finds none in a
-    /// batch asks the shards.
+    /// The watchers that want previous versions.
     #[must_use]
-    pub fn wants_previous(&self) -> bool {
-        self.previous_watchers.load(Ordering::Relaxed) > 0
+    pub fn previous_watchers(&self) -> &PreviousWatchers {
+        &self.previous_watchers
     }
 
     /// A core says whether one of its shards waits for the next batches, whomever they concern.

@@ -160,7 +160,7 @@ impl SlowCall {
 
 impl Summary {
     fn of(request: &Request) -> Option<Summary> {
-        let mut out = ProtoText { text: String::new() };
+        let mut out = ProtoText { text: String::with_capacity(CONTENT_BYTES_MAX / 2) };
         let (written, sizes) = match request {
             Request::Range(range) => {
                 (put_range(&mut out, range), [(0, size(range.encoded_len())); 2])
@@ -181,7 +181,8 @@ impl Summary {
         if written.is_err() {
             out.text.push_str("...");
         }
-        Some(Summary { content: out.text.trim_end().to_owned(), sizes })
+        out.text.truncate(out.text.trim_end().len());
+        Some(Summary { content: out.text, sizes })
     }
 }
 
@@ -209,14 +210,20 @@ impl ProtoText {
         if value.is_empty() {
             return Ok(());
         }
-        write!(self, "{name}:\"")?;
-        for byte in value {
-            match byte {
-                b'"' => self.write_str("\\\"")?,
-                b'\\' => self.write_str("\\\\")?,
-                b' '..=b'~' => self.write_char(char::from(*byte))?,
-                byte => write!(self, "\\{byte:03o}")?,
+        self.write_str(name)?;
+        self.write_str(":\"")?;
+        // Each large write comes here, so this avoids the cost of `write!`.
+        for &byte in value {
+            let digit = |shift: u8| b'0' + (byte >> shift & 7);
+            let text: &[u8] = match byte {
+                b'"' | b'\\' => &[b'\\', byte],
+                b' '..=b'~' => &[byte],
+                _ => &[b'\\', digit(6), digit(3), digit(0)],
+            };
+            if self.text.len() + text.len() > CONTENT_BYTES_MAX {
+                return Err(fmt::Error);
             }
+            text.iter().for_each(|byte| self.text.push(char::from(*byte)));
         }
         self.write_str("\" ")
     }

@@ -14,7 +14,7 @@ use crate::shard::eval::{Missing, ReadKey, ReadValue, View};
 use crate::shard::memtable::size_of_version;
 use crate::shard::mvcc::run::{ShardAsk, ShardRange, ShardRun};
 use crate::shard::mvcc::source::{AsOf, ReadStop, VersionSource};
-use crate::shard::store::{LeasedBelow, Overlaid, Store};
+use crate::shard::store::{LeasedBelow, NewestHead, Overlaid, Store};
 
 /// Times that a write may read a key and still wait for pages aside. One that reads more holds up
 /// what comes after it and keeps what it has read: its pages need not be in memory together.
@@ -99,6 +99,9 @@ pub(super) struct EvalView<'a> {
     /// `newest_head` may leave out a value, and whether it has.
     may_omit_values: bool,
     has_omitted_value: Cell<bool>,
+    /// The last key that was read, and its version. A compare, a plan and its result each ask for
+    /// the same one.
+    last_read: RefCell<Option<(Bytes, NewestHead)>>,
 }
 
 impl<'a> EvalView<'a> {
@@ -120,10 +123,11 @@ impl<'a> EvalView<'a> {
             keys_read: Cell::new(0),
             may_omit_values: false,
             has_omitted_value: Cell::new(false),
+            last_read: RefCell::new(None),
         }
     }
 
-    /// Lets a write replace a large value without reading it from disk.
+    /// Lets a write replace a large value without reading it.
     pub(super) fn omitting_values(self, may_omit_values: bool) -> EvalView<'a> {
         EvalView { may_omit_values, ..self }
     }
@@ -150,6 +154,32 @@ impl<'a> EvalView<'a> {
     /// Whether nothing else may be evaluated until this is.
     pub(super) fn holds_up(&self) -> bool {
         self.ranged.get() || self.keys_read.get() > KEYS_ASIDE_MAX
+    }
+
+    fn read(&self, key: &Bytes, may_omit_value: bool) -> Result<Option<Arc<Record>>, Missing> {
+        self.keys_read.set(self.keys_read.get() + 1);
+        let mut last_read = self.last_read.borrow_mut();
+        let head = match &*last_read {
+            Some((last, head)) if last == key && (may_omit_value || !head.lacks_value) => head,
+            _ => &last_read.insert((key.clone(), self.look_up(key, may_omit_value)?)).1,
+        };
+        self.has_omitted_value.set(self.has_omitted_value.get() || head.lacks_value);
+        Ok(head.record.clone())
+    }
+
+    fn look_up(&self, key: &Bytes, may_omit_value: bool) -> Result<NewestHead, Missing> {
+        let in_flight = self.overlay.records.get(key).inspect(|it| self.rest_on(it.revision));
+        let whole = || self.noted(self.overlaid().newest(key));
+        // The read cache holds only whole versions.
+        let record = match &mut self.read_cache.borrow_mut().keys {
+            Some(keys) if keys.contains_key(key) => keys[key].clone(),
+            Some(keys) => keys.entry(key.clone()).or_insert(whole()?).clone(),
+            None if may_omit_value && in_flight.is_none() => {
+                return self.noted(self.store.newest_head(key));
+            }
+            None => whole()?,
+        };
+        Ok(NewestHead { record, lacks_value: false })
     }
 
     fn overlaid(&self) -> Overlaid<'a> {
@@ -250,36 +280,11 @@ impl ReadCache {
 
 impl View for EvalView<'_> {
     fn newest(&self, key: &Bytes) -> Result<Option<Arc<Record>>, Missing> {
-        if let Some(record) = self.overlay.records.get(key) {
-            self.rest_on(record.revision);
-        }
-        self.keys_read.set(self.keys_read.get() + 1);
-        let mut read_cache = self.read_cache.borrow_mut();
-        let Some(keys) = &mut read_cache.keys else {
-            return self.noted(self.overlaid().newest(key));
-        };
-        if let Some(found) = keys.get(key) {
-            return Ok(found.clone());
-        }
-        let found = self.noted(self.overlaid().newest(key))?;
-        keys.insert(key.clone(), found.clone());
-        Ok(found)
+        self.read(key, false)
     }
 
     fn newest_head(&self, key: &Bytes) -> Result<Option<Arc<Record>>, Missing> {
-        // The read cache holds only whole versions.
-        let uses_cache = self.read_cache.borrow().keys.is_some();
-        if !self.may_omit_values || uses_cache || self.overlay.records.contains_key(key) {
-            return self.newest(key);
-        }
-        self.keys_read.set(self.keys_read.get() + 1);
-        self.noted(match self.store.newest(key) {
-            Err(ReadStop::Wanted(_)) => {
-                self.has_omitted_value.set(true);
-                self.store.newest_head(key)
-            }
-            whole => whole,
-        })
+        self.read(key, self.may_omit_values)
     }
 
     fn range(&self, ask: &ShardAsk) -> Result<ShardRun, Missing> {

@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::hub::Hub;
-use super::watcher::{Bundle, Cut, Handle, WatcherState};
+use super::watcher::{Bundle, Cut, Handle, Watcher, WatcherState};
 use super::{AskId, CatchUpAsk, Compacted, HubOutput, event};
-use crate::base::batch::{Placed, ShardSet};
+use crate::base::batch::ShardSet;
 use crate::base::change::{Change, HistoryWindow};
 use crate::base::effect::Effect;
 use crate::base::limits::{CATCH_UP_MESSAGE_BYTES, CATCH_UP_WINDOWS_MAX, RING_BATCHES};
@@ -117,7 +117,7 @@ impl Hub {
         if let Some(kept) = kept.filter(|_| next > shared.compact_revision()) {
             return self.hand_out(kept, out);
         }
-        match self.ring_position(shared, next) {
+        match self.ring_position(shared, &self.watchers[handle.slot]) {
             Some(from) => self.replay(handle, from, shared, out),
             None => {
                 self.want_window(handle, shared, out);
@@ -126,9 +126,10 @@ impl Hub {
         }
     }
 
-    /// Where in the ring revision `next` is, if it and all after it are still there and came with
-    /// what they replaced.
-    fn ring_position(&self, shared: &Shared, next: Revision) -> Option<RingIndex> {
+    /// Where in the ring a watcher's next revision is, if it is still there with all that the
+    /// watcher needs.
+    fn ring_position(&self, shared: &Shared, watcher: &Watcher) -> Option<RingIndex> {
+        let next = watcher.next;
         let last = self.position + RingIndex::from(self.offset > 0);
         let mut low = (last + 1).saturating_sub(RING_BATCHES as u64).max(1);
         let mut high = last + 1;
@@ -141,10 +142,7 @@ impl Hub {
             }
         }
         let batch = shared.batch(low).filter(|_| low <= last)?;
-        if !batch.effects.iter().all(Placed::knows_previous) {
-            return None;
-        }
-        (batch.before < next).then_some(low)
+        (batch.before < next && watcher.can_replay(&batch)).then_some(low)
     }
 
     /// Shows a watcher the ring from `from` on, up to where the hub stands or its turn ends.
@@ -162,9 +160,10 @@ impl Hub {
         let last = self.position + RingIndex::from(self.offset > 0);
         let turn = WATCH_TURN.min(self.settings.slice);
         'ring: for position in from..=last {
-            let Some(batch) = shared.batch(position).filter(|batch| {
-                batch.before <= seen && batch.effects.iter().all(Placed::knows_previous)
-            }) else {
+            let Some(batch) = shared
+                .batch(position)
+                .filter(|batch| batch.before <= seen && watcher.can_replay(batch))
+            else {
                 break;
             };
             shown += 1;

@@ -10,6 +10,7 @@ use super::index::WatcherIndex;
 use super::request::WaitingRequest;
 use super::watcher::{Handle, WatchStream, WatchStreams, Watcher, WatcherState};
 use super::{HubOutput, HubSettings, Interest, More, WatchMetrics};
+use crate::base::previous::KeyGroup;
 use crate::base::prng::Prng;
 use crate::base::shared::{RingIndex, Shared};
 use crate::base::{Revision, Tick};
@@ -34,9 +35,8 @@ pub struct Hub {
     pub(super) revision: Revision,
     pub(super) streams: WatchStreams,
     pub(super) watchers: Slab<Watcher>,
-    /// Watchers that want previous versions: now, and as the other cores were last told.
-    pub(super) previous_watchers: usize,
-    told_previous_watchers: usize,
+    /// Watchers of previous versions that have come or gone since the other cores were last told.
+    previous_changes: Vec<(KeyGroup, i64)>,
     pub(super) watchers_made: u64,
     pub(super) index: WatcherIndex,
     /// Requests that wait until the hub is where K was, in the order of their positions.
@@ -72,8 +72,7 @@ impl Hub {
             offset: 0,
             revision,
             watchers: Slab::new(),
-            previous_watchers: 0,
-            told_previous_watchers: 0,
+            previous_changes: Vec::new(),
             watchers_made: 0,
             waiting: VecDeque::new(),
             ticks: BTreeSet::new(),
@@ -157,8 +156,9 @@ impl Hub {
     /// Matches what became visible, answers requests whose turn has come, sends progress, lets
     /// watchers that are behind go on. Work per call is bounded.
     pub fn advance(&mut self, now: Tick, shared: &Shared, out: &mut HubOutput) -> More {
-        let told = std::mem::replace(&mut self.told_previous_watchers, self.previous_watchers);
-        shared.count_previous_watchers(told, self.previous_watchers);
+        for (group, count) in self.previous_changes.drain(..) {
+            shared.previous_watchers().add(group, count);
+        }
         let unmatched = self.match_visible(now, shared, out);
         self.send_progress(now, out);
         let behind = self.take_turns(shared, out);
@@ -233,8 +233,14 @@ impl Hub {
         stream.unpark(watcher.start);
         self.windows.forget(slot);
         self.metrics.watchers.add(-1);
-        self.previous_watchers -= usize::from(watcher.with_previous);
+        self.previous_changes.extend(watcher.previous_group().map(|group| (group, -1)));
         watcher
+    }
+
+    /// Counts a watcher that has come.
+    pub(super) fn count_watcher(&mut self, slot: usize) {
+        self.previous_changes.extend(self.watchers[slot].previous_group().map(|group| (group, 1)));
+        self.metrics.watchers.add(1);
     }
 
     /// A live watcher lacks credit, or the ring does not have what follows: from here on it goes

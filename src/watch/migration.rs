@@ -91,8 +91,7 @@ impl Hub {
         stream.watchers.insert(id, slot);
         stream.unsynced += 1;
         stream.park(start);
-        self.previous_watchers += usize::from(self.watchers[slot].with_previous);
-        self.metrics.watchers.add(1);
+        self.count_watcher(slot);
         if standing == WatcherState::Compacted {
             return;
         }

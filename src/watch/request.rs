@@ -197,8 +197,7 @@ impl Hub {
             quiet: true,
             bundle: Bundle::default(),
         });
-        self.previous_watchers += usize::from(self.watchers[slot].with_previous);
-        self.metrics.watchers.add(1);
+        self.count_watcher(slot);
         self.metrics.slow.add(1);
         let entry = &mut self.streams.all[stream];
         entry.watchers.insert(id, slot);

@@ -7,7 +7,10 @@ use bytes::Bytes;
 use slab::Slab;
 
 use super::{HubOutput, WatchMetrics};
+use crate::base::batch::{Batch, Placed};
+use crate::base::effect::Effect;
 use crate::base::limits::CATCH_UP_MESSAGE_BYTES;
+use crate::base::previous::KeyGroup;
 use crate::base::range::KeyRange;
 use crate::base::record::Record;
 use crate::base::{Revision, Tick};
@@ -55,6 +58,22 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
+    /// Whether a batch holds every previous version that this watcher needs of it.
+    pub(super) fn can_replay(&self, batch: &Batch) -> bool {
+        let is_lacking = |placed: &Placed| match &placed.effect {
+            Effect::Record(record) if !placed.knows_previous() => {
+                self.wants(record) && self.range.contains(record.key())
+            }
+            _ => false,
+        };
+        !self.with_previous || !batch.effects.iter().any(is_lacking)
+    }
+
+    /// The keys of which it wants previous versions.
+    pub(super) fn previous_group(&self) -> Option<KeyGroup> {
+        self.with_previous.then(|| KeyGroup::around(&self.range))
+    }
+
     /// Whether a change of a key in its range is for it.
     pub(super) fn wants(&self, record: &Record) -> bool {
         let kind = if record.is_tombstone() { self.deletes } else { self.puts };

@@ -129,14 +129,25 @@ impl Request {
     /// Its line in the fair queues, by its first key. Keys of Kubernetes begin with `prefix`.
     #[must_use]
     pub fn flow(&self, prefix: &str) -> KeyFlow {
-        let (key, bytes) = match self {
-            Request::Range(range) => (&range.key[..], usize::MAX),
-            Request::Put(put) => (&put.key[..], put.encoded_len()),
-            Request::DeleteRange(delete) => (&delete.key[..], delete.encoded_len()),
-            Request::Txn(txn) => (first_key(txn).unwrap_or_default(), txn.encoded_len()),
-            _ => (&[][..], usize::MAX),
+        let bytes = match self {
+            Request::Put(put) => put.encoded_len(),
+            Request::DeleteRange(delete) => delete.encoded_len(),
+            Request::Txn(txn) => txn.encoded_len(),
+            _ => usize::MAX,
         };
-        KeyFlow::of(prefix, key, bytes)
+        KeyFlow::of(prefix, self.first_key(), bytes)
+    }
+
+    /// Empty if it names no key.
+    #[must_use]
+    pub fn first_key(&self) -> &[u8] {
+        match self {
+            Request::Range(range) => &range.key,
+            Request::Put(put) => &put.key,
+            Request::DeleteRange(delete) => &delete.key,
+            Request::Txn(txn) => first_key(txn).unwrap_or_default(),
+            _ => &[],
+        }
     }
 }
 

@@ -258,7 +258,8 @@ impl Applier {
             }
             match &placed.effect {
                 Effect::Record(record) => {
-                    if is_new && !placed.knows_previous() {
+                    let is_wanted = || ctx.shared.previous_watchers().may_watch(record.key());
+                    if is_new && !placed.knows_previous() && is_wanted() {
                         // The evaluation has not told it. No page is waited for.
                         let before = store.at(record.key(), record.revision.before());
                         before.into_iter().for_each(|before| drop(placed.previous.set(before)));

@@ -46,8 +46,8 @@ pub trait View {
     /// [`Missing`] when the view has to be given more first; so for all of these.
     fn newest(&self, key: &Bytes) -> Result<Option<Arc<Record>>, Missing>;
 
-    /// The same, for a caller that does not read the value. A view may leave out a value that it
-    /// would have to read from disk. Its owner must then discard the previous versions of changes.
+    /// The same, for a caller that does not read the value. A view may leave out a large value.
+    /// Its owner must then discard the previous versions of changes.
     ///
     /// # Errors
     /// [`Missing`].

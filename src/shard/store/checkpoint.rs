@@ -25,6 +25,9 @@ use crate::shard::pages::{
 use crate::shard::tree::{self, LeafValue, TreeChange, TreeKind, TreeMerge, ValueSweep};
 use crate::shard::wal::ChainPoint;
 
+/// New values stay in the cache while one is read for so many that are replaced.
+const READ_SHARE_MIN: usize = 8;
+
 /// How a checkpoint ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckpointEnd {
@@ -356,6 +359,7 @@ impl Store {
                 let appended;
                 (appended, sweep) = separator.take(spare_bytes);
                 sweep.is_thorough = self.file.is_defragmenting();
+                sweep.are_unread = self.values_read.take() < sweep.replaced.len() / READ_SHARE_MIN;
                 Box::new(appended.into_iter())
             }
             TreeKind::Leased => Box::new(changes_of(gathered.take_leased())),

@@ -29,7 +29,7 @@ mod throttle;
 mod undo_builder;
 mod values;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -56,6 +56,7 @@ pub use hash::HashList;
 pub use history_window::HistoryCursor;
 pub use leases::{LeaseKeysAt, LeasedBelow};
 pub use overlaid::Overlaid;
+pub use read::NewestHead;
 pub use scrub::ScrubSettings;
 
 use allocator_scan::AllocatorScan;
@@ -165,6 +166,8 @@ pub struct Store {
     format: StorageFormat,
     /// Bytes of the large values in the active layer.
     large_bytes: u64,
+    /// Large values that were read since a checkpoint last wrote any.
+    values_read: Cell<usize>,
     /// The last key that was converted in this run.
     converted: Option<Bytes>,
     /// The last checkpoint has left leaves of `values` to clean.
@@ -233,6 +236,7 @@ impl Store {
             length: Length::Right,
             format: state.roots.format(),
             large_bytes: 0,
+            values_read: Cell::new(0),
             converted: None,
             has_garbage: false,
             is_tight: false,

@@ -37,6 +37,15 @@ pub(super) struct Trail {
     whole: Option<ChangeId>,
 }
 
+/// The newest version of a key, for a caller that can do without its value.
+#[derive(Debug)]
+pub struct NewestHead {
+    /// `None`: the key is not live.
+    pub record: Option<Arc<Record>>,
+    /// The value is large, and was not read.
+    pub lacks_value: bool,
+}
+
 /// Why a way back ends.
 enum Gap {
     /// The key did not exist before.
@@ -66,8 +75,14 @@ impl Store {
     ///
     /// # Errors
     /// [`ReadStop`].
-    pub fn newest_head(&self, key: &[u8]) -> Result<Option<Arc<Record>>, ReadStop> {
-        self.live(key, (AsOf::Newest, Content::Keys))
+    pub fn newest_head(&self, key: &[u8]) -> Result<NewestHead, ReadStop> {
+        let (record, lacks_value) = match self.in_layers_as_of(key, AsOf::Newest) {
+            Some(record) => (Some(Arc::clone(record)), false),
+            None => self.current(key)?.map_or((None, false), |(newest, _)| {
+                (Some(Arc::new(newest.record)), newest.separated.is_some())
+            }),
+        };
+        Ok(NewestHead { record: record.filter(|record| !record.is_tombstone()), lacks_value })
     }
 
     /// The version of `key` as of `revision`, if it was live then.
@@ -80,8 +95,7 @@ impl Store {
     }
 
     fn live(&self, key: &[u8], wanted: (AsOf, Content)) -> Result<Option<Arc<Record>>, ReadStop> {
-        let held = self.layers().find_map(|layer| last_of(layer.versions_of(key)?, wanted.0));
-        let last = match held {
+        let last = match self.in_layers_as_of(key, wanted.0) {
             Some(record) => Some(Arc::clone(record)),
             None => match self.current(key)? {
                 Some(newest) => self.back(newest, wanted)?.map(Arc::new),
@@ -89,6 +103,10 @@ impl Store {
             },
         };
         Ok(last.filter(|record| !record.is_tombstone()))
+    }
+
+    fn in_layers_as_of(&self, key: &[u8], as_of: AsOf) -> Option<&Arc<Record>> {
+        self.layers().find_map(|layer| last_of(layer.versions_of(key)?, as_of))
     }
 
     /// Live keys of `range` at the newest revision.

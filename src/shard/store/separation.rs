@@ -82,7 +82,7 @@ impl Separator {
     pub(super) fn take(&mut self, spare_bytes: Option<usize>) -> (Vec<TreeChange>, ValueSweep) {
         let cleans_bytes = spare_bytes.map_or(0, |spare| spare + 2 * self.appended_bytes);
         let replaced = std::mem::take(&mut self.replaced);
-        let sweep = ValueSweep { replaced, cleans_bytes, is_thorough: false };
+        let sweep = ValueSweep { replaced, cleans_bytes, ..ValueSweep::default() };
         (std::mem::take(&mut self.appended), sweep)
     }
 }

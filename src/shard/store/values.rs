@@ -15,6 +15,7 @@ impl Store {
     pub(super) fn load(&self, version: &StoredVersion) -> Result<Record, ReadStop> {
         let Some(value) = version.separated else { return Ok(version.record.clone()) };
         let found = self.tree(TreeKind::Values).get(&value_key(value.number))?;
+        self.values_read.set(self.values_read.get() + 1);
         version.join(found.as_deref()).map_err(|what| self.damaged(TreeKind::Values, what))
     }
 }

@@ -590,7 +590,8 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
         }
         let NewPage { level, separator, page, total } = made;
         // What leaves of `undo` hold is seldom asked for.
-        let at = file.write(page, self.kind != TreeKind::Undo || level > 0);
+        let is_kept = level > 0 || self.kind != TreeKind::Undo && !self.sweep.are_unread;
+        let at = file.write(page, is_kept);
         self.put_child(level + 1, separator, &Child { at, total, patch: None });
         MergeWork::Cost(at.stored as usize)
     }

@@ -61,6 +61,8 @@ pub struct ValueSweep {
     pub cleans_bytes: usize,
     /// It cleans a leaf however little of it is marked.
     pub is_thorough: bool,
+    /// Values are replaced without being read, so new leaves need not stay in memory.
+    pub are_unread: bool,
 }
 
 impl ValueSweep {

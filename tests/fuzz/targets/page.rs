@@ -125,6 +125,7 @@ fn merge(kind: TreeKind, root: Root, drop_below: i64, memory: &mut Memory) {
     let replaced = Replacement { revision: Revision(3), bytes: 50 };
     let replaced = [(1, replaced)].into_iter().filter(|_| kind.0 == TreeKind::Values).collect();
     merge.sweep(ValueSweep {
+        are_unread: false,
         replaced,
         cleans_bytes: 1 << 20,
         is_thorough: kind.0 == TreeKind::Values,

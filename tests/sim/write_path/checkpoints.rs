@@ -8,6 +8,30 @@ use ringbolt::wire::mvccpb;
 
 use super::*;
 
+#[test]
+fn a_watcher_without_previous_values_catches_up_without_the_value_that_was_replaced() {
+    let mut plan = MachinePlan::new(1, 1, 1);
+    plan.node.checkpoint_behind = (1, u64::MAX);
+    plan.node.initial_format = ringbolt::base::format::StorageFormat::Separated;
+    let mut rig = Rig::new(plan.clone());
+    let key = rig.key(0, 0);
+    assert!(rig.ask(0, put(&key, &"old".repeat(1_000))).is_ok());
+    rig.pass(1_000);
+    rig.disk.crash(CrashKind::Killed, &mut Prng::new(1));
+    rig.pages.crash(CrashKind::Killed, &mut Prng::new(1));
+    let mut rig = Rig::open(plan, rig.disk, rig.pages, true);
+    let keys = pb::RangeRequest { keys_only: true, range_end: "\0".into(), ..get(&key, 0) };
+    assert!(rig.ask(0, Request::Range(keys)).is_ok());
+    rig.pages_wait = true;
+    let _ = rig.call(0, put(&key, "new"));
+    rig.run();
+    let create = pb::WatchCreateRequest { key, start_revision: 3, ..Default::default() };
+    let union = pb::watch_request::RequestUnion::CreateRequest(create);
+    let _ = rig.call(0, Request::Watch(pb::WatchRequest { request_union: Some(union) }));
+    rig.run();
+    assert_eq!(told(&rig), [(3, some("new"), None)]);
+}
+
 /// A member that makes a checkpoint after every write and keeps few pages in memory.
 fn paged() -> Rig {
     let mut plan = MachinePlan::new(2, 2, 1);

@@ -42,8 +42,9 @@ fn a_call_is_not_returned_to_a_later_start_of_its_member() {
         let write = ForwardedCall { number: 1, access: 0, warrant: Warrant::None, request };
         let call = Input::Peer(OTHER, PeerMessage::Call(write));
         let said = first_step([greeting(1), call, greeting(life)].into());
-        let returns =
-            |one: &(MemberId, PeerMessage)| matches!(one, (OTHER, PeerMessage::Unevaluated(1)));
+        let returns = |one: &(MemberId, PeerMessage)| {
+            matches!(one, (OTHER, PeerMessage::Unevaluated { call: 1 }))
+        };
         assert_eq!(said.iter().any(returns), is_returned, "life {life}");
     }
 }

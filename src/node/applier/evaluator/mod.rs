@@ -208,7 +208,7 @@ impl Evaluator {
         }
         let conditions = self.conditions(ctx);
         let view = EvalView::new(&shard.store, &self.overlay, shard.applied, &self.read_cache)
-            .omitting_values(!ctx.shared.wants_previous());
+            .omitting_values(!ctx.shared.previous_watchers().may_watch(request.first_key()));
         let plan = match eval::plan(&view, &conditions, write) {
             Ok(plan) => plan,
             Err(EvalStop::Missing) => return Err((view.blocked(), view.holds_up())),

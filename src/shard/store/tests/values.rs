@@ -121,6 +121,20 @@ fn a_value_is_written_once_and_keys_are_listed_without_it() {
 }
 
 #[test]
+fn new_values_stay_in_the_cache_only_while_values_are_read() {
+    for is_read in [false, true] {
+        let mut pods = Pods::new(StorageFormat::Separated);
+        for _ in 0..if is_read { KEYS / 10 } else { 0 } {
+            pods.shard.read(|store| store.newest(b"/registry/pods/000299"));
+        }
+        (0..KEYS / 10).for_each(|number| pods.put(number));
+        pods.checkpoint();
+        let newest = pods.shard.store.newest(b"/registry/pods/000001");
+        assert_eq!(newest.is_ok(), is_read);
+    }
+}
+
+#[test]
 fn space_stays_level_under_updates_and_history_stays_readable() {
     let mut pods = Pods::new(StorageFormat::Separated);
     pods.shard.store.settings.sizes.sweep_bytes = 100_000;
