@@ -140,17 +140,20 @@ impl FloodGuard {
         }
     }
 
-    /// The client sent `bytes`.
-    pub fn received(&mut self, mut bytes: &[u8], now: Tick, has_streams: bool) {
+    /// The client sent `bytes`. Returns the number of calls that begin in them.
+    pub fn received(&mut self, mut bytes: &[u8], now: Tick, has_streams: bool) -> usize {
+        let mut calls = 0;
         while let Some(Frame { kind, flags, .. }) = self.received.next(&mut bytes) {
             match kind {
                 PING if flags & ACK == 0 && self.pings == Pings::Limited => {
                     self.ping(now, has_streams);
                 }
                 SETTINGS if flags & ACK == 0 => self.setting(now),
+                HEADERS => calls += 1,
                 _ => {}
             }
         }
+        calls
     }
 
     /// The server sends `bytes`.

@@ -18,6 +18,9 @@ use crate::base::limits::ROUND_READ_BYTES;
 
 /// Bytes gathered for one write; a turn's answers above it leave in several.
 const WRITE_BATCH_BYTES: usize = 64 << 10;
+/// A turn reads no more once so many calls have begun in it. A call of any other connection waits
+/// for several turns of each one that floods.
+const TURN_CALLS: usize = 16;
 
 const GOAWAY: u8 = 7;
 const ENHANCE_YOUR_CALM: u32 = 11;
@@ -36,6 +39,8 @@ struct PipeState<P> {
     /// How much of what was gathered is written.
     written: usize,
     read_left: usize,
+    /// Calls that have begun in this turn.
+    calls: usize,
     /// The pipe had nothing more; it is not asked again in this round.
     is_read_dry: bool,
     /// Bytes came since last asked.
@@ -66,6 +71,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Pipe<P> {
             gathered: Vec::new(),
             written: 0,
             read_left: ROUND_READ_BYTES,
+            calls: 0,
             is_read_dry: false,
             is_heard: false,
             now: Tick(0),
@@ -84,7 +90,14 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Pipe<P> {
 
     /// A turn begins.
     pub fn begin_turn(&self, now: Tick) {
-        self.state().now = now;
+        let mut state = self.state();
+        (state.now, state.calls) = (now, 0);
+    }
+
+    /// Whether this turn has stopped reading, so that the next one has to go on.
+    #[must_use]
+    pub fn is_turn_spent(&self) -> bool {
+        self.state().calls >= TURN_CALLS
     }
 
     /// A round of a turn begins: the pipe may be asked again, for so much.
@@ -171,8 +184,9 @@ impl<P: AsyncRead + AsyncWrite + Unpin> PipeState<P> {
 impl<P: AsyncRead + Unpin> PipeState<P> {
     /// Reads what may be read in this round.
     fn poll_inner(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if self.is_read_dry || self.meter.flood().is_some() {
-            // An earlier read has registered the waker. A flood is read no further.
+        if self.is_read_dry || self.calls >= TURN_CALLS || self.meter.flood().is_some() {
+            // An earlier read has registered the waker, or another turn follows. A flood is read no
+            // further.
             return Poll::Pending;
         }
         if self.read_left == 0 {
@@ -191,7 +205,7 @@ impl<P: AsyncRead + Unpin> PipeState<P> {
                 let bytes = &buf.filled()[before..];
                 self.read_left = self.read_left.saturating_sub(bytes.len().max(1));
                 self.is_heard |= !bytes.is_empty();
-                self.meter.received(bytes, self.now, self.has_streams);
+                self.calls += self.meter.received(bytes, self.now, self.has_streams);
                 Poll::Ready(result)
             }
         }

@@ -224,6 +224,9 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Http2Connection<P> {
             return Poll::Ready(());
         }
         self.state.end_turn();
+        if self.transport.pipe.is_turn_spent() {
+            self.wakes.signal();
+        }
         self.wakes.end();
         Poll::Pending
     }

@@ -110,6 +110,26 @@ fn calls_that_were_cancelled_while_the_server_stood_still_end_no_connection() {
 }
 
 #[test]
+fn a_call_does_not_wait_for_the_whole_burst_of_another_connection() {
+    run(async {
+        let rig = Rig::new(plain_node);
+        let mut pipes = [rig.connect_raw().0, rig.connect_raw().0];
+        for pipe in &mut pipes {
+            pipe.write_all(&[PREFACE, &SETTINGS_FRAME[..]].concat()).await.expect("written");
+        }
+        settle().await;
+        let burst: Vec<u8> = (0..300).flat_map(|at| request(2 * at + 1, b"\x01\x01a")).collect();
+        assert!(burst.len() < 32 << 10, "the server finds all of it at once");
+        pipes[0].write_all(&burst).await.expect("written");
+        pipes[1].write_all(&request(1, b"\x01\x01a")).await.expect("written");
+        settle().await;
+        let submitted = rig.port.submitted.borrow();
+        let place = submitted.iter().position(|(call, _)| call.connection == 1);
+        assert!(submitted.len() == 301 && place < Some(300), "{place:?} of {}", submitted.len());
+    });
+}
+
+#[test]
 fn uploads_that_are_refused_while_they_come_end_no_connection() {
     run(async {
         let rig = Rig::new(plain_node);
