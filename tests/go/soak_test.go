@@ -67,7 +67,7 @@ func TestSoak(t *testing.T) {
 	f.say("seed %d, %d members, %v, short log: %t, %s", s.seed, *soakMembers, *soakDuration, f.settings.hasShortLog, executable)
 	noMounts := f.mountDisks()
 	if noMounts != nil {
-		f.say("NOT CHECKED: stalled and full disks: %v", noMounts)
+		fmt.Printf("!!! NOT CHECKED: %s: stalled and full disks: %v\n", t.Name(), noMounts)
 	}
 	s.faults = chooseFaults(t, noMounts == nil)
 	t.Cleanup(func() {

@@ -101,7 +101,7 @@ func (s *soak) reportUsage() {
 		fmt.Printf("%s: at most %d in the first half, %d at the end, limit %d\n", r.name, early, late, r.limit)
 	}
 	if *soakDuration < longRun {
-		fmt.Printf("NOT CHECKED: growth below the limits; that takes a run of %v\n", longRun)
+		fmt.Printf("!!! NOT CHECKED: TestSoak: growth below the limits; that takes a run of %v\n", longRun)
 	}
 }
 

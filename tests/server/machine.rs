@@ -108,6 +108,9 @@ fn every_core_serves_whatever_memory_may_be_locked() {
         check_every_connection(&member, 130);
         assert!(!is_root() || member.has_logged(SHORT) == is_short, "{flags:?} {locked}");
     }
+    if !is_root() {
+        not_checked("only root can set the limit of which a server warns");
+    }
 }
 
 #[test]

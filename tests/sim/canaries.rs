@@ -96,12 +96,16 @@ fn canaries_are_found() {
         let only = std::env::var("CANARY").ok();
         let is_meant =
             |canary: &Canary| only.as_ref().is_none_or(|it| *it == format!("{canary:?}"));
-        for canary in CANARIES.into_iter().filter(is_meant) {
+        let meant: Vec<Canary> = CANARIES.into_iter().filter(is_meant).collect();
+        assert!(!meant.is_empty(), "CANARY names no planted bug");
+        let mut missed = Vec::new();
+        for canary in meant {
             match search(canary, &seeds) {
                 Some((seed, what)) => println!("{canary:?} {seed} {what}"),
-                None => println!("{canary:?} is not found"),
+                None => missed.push(canary),
             }
         }
+        assert!(missed.is_empty(), "these seeds do not find {missed:?}");
         return;
     }
     let known = include_str!("canaries.txt").lines().filter(|line| !line.starts_with('#'));

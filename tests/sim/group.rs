@@ -17,7 +17,7 @@ mod interleavings;
 
 use crate::seeds;
 
-const SEEDS: Range<u64> = 1..201;
+const SEEDS: Range<u64> = 1..41;
 
 #[test]
 fn seeds_keep_members_in_agreement() {

@@ -15,7 +15,7 @@ use ringbolt::sim::world::{self, WorldReport};
 
 use crate::seeds;
 
-const SEEDS: Range<u64> = 1..121;
+const SEEDS: Range<u64> = 1..31;
 
 #[test]
 fn seeds_give_the_answers_of_the_model() {

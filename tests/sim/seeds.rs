@@ -6,9 +6,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The seeds that the variable SEEDS names, as `1000..2000`, or else those of every commit.
-pub fn chosen(every_commit: Range<u64>) -> Range<u64> {
-    let Ok(range) = std::env::var("SEEDS") else { return every_commit };
+/// The seeds that the variable SEEDS names, as `1000..2000`, or else a few. The gate names 200.
+pub fn chosen(few: Range<u64>) -> Range<u64> {
+    let Ok(range) = std::env::var("SEEDS") else { return few };
     let (from, to) = range.split_once("..").expect("SEEDS is a..b");
     from.parse().expect("SEEDS is a..b")..to.parse().expect("SEEDS is a..b")
 }
