@@ -248,7 +248,7 @@ impl PeerCallers {
 
     /// Returns a call that was not evaluated.
     pub(super) fn send_back(&self, call: PeerCall, out: &mut Outbox) {
-        self.send(call, PeerMessage::Unevaluated(call.number), out);
+        self.send(call, PeerMessage::Unevaluated { call: call.number }, out);
     }
 
     /// If the member has restarted, the call's number now stands for another call.

@@ -26,8 +26,11 @@ pub enum PeerMessage {
         /// The receiver passes the answer on after it has applied this entry.
         applied: RaftIndex,
     },
-    /// This member does not lead, and has not evaluated the call.
-    Unevaluated(u32),
+    /// This member does not lead, and has not evaluated a forwarded call.
+    Unevaluated {
+        /// The call's number.
+        call: u32,
+    },
     /// This member has no log, and others have one. May it take part?
     Admit,
     /// It may, from this term of the sender's on. It votes once it holds this entry.
@@ -105,7 +108,7 @@ impl PeerMessage {
         matches!(
             self,
             Self::Answer { .. }
-                | Self::Unevaluated(_)
+                | Self::Unevaluated { .. }
                 | Self::Admitted(..)
                 | Self::Leader(_)
                 | Self::Follower(_)

@@ -85,7 +85,7 @@ fn encode_message(message: PeerMessage, entries: &mut Vec<Entry>) -> Message {
         PeerMessage::Answer { call, reply, applied } => {
             Message::Answer(answer::encode(call, reply, applied, PEER_FRAME_BYTES_MAX))
         }
-        PeerMessage::Unevaluated(number) => Message::Unevaluated(number),
+        PeerMessage::Unevaluated { call: number } => Message::Unevaluated(number),
         PeerMessage::Admit => Message::Admit(true),
         PeerMessage::Admitted(Term(term), RaftIndex(barrier)) => {
             Message::Admitted(pb::Admitted { term, barrier })
@@ -190,7 +190,7 @@ impl FrameDecoder {
             }
             Message::Call(message) => PeerMessage::Call(call::decode(message)?),
             Message::Answer(message) => answer::decode(message)?,
-            Message::Unevaluated(number) => PeerMessage::Unevaluated(number),
+            Message::Unevaluated(number) => PeerMessage::Unevaluated { call: number },
             Message::Admit(_) => PeerMessage::Admit,
             Message::Admitted(pb::Admitted { term, barrier }) => {
                 PeerMessage::Admitted(Term(term), RaftIndex(barrier))

@@ -171,7 +171,7 @@ fn answers() -> Vec<PeerMessage> {
 fn all() -> Vec<PeerFrame> {
     let mut all = vec![
         append(),
-        PeerMessage::Unevaluated(4),
+        PeerMessage::Unevaluated { call: 4 },
         PeerMessage::Admit,
         PeerMessage::Admitted(Term(5), RaftIndex(9)),
         PeerMessage::DiskFull,

@@ -107,12 +107,12 @@ impl Replica {
                 return self.callers.accept(member, call, ctx.topology.router());
             }
             PeerMessage::Call(call) => {
-                out.peers.push((member, PeerMessage::Unevaluated(call.number)))
+                out.peers.push((member, PeerMessage::Unevaluated { call: call.number }))
             }
             PeerMessage::Answer { call, reply, applied } => {
                 self.forwarded.answered(ctx, member, call, reply, applied, out);
             }
-            PeerMessage::Unevaluated(number) => {
+            PeerMessage::Unevaluated { call: number } => {
                 self.forwarded.unevaluated(member, number);
                 if self.role.followed() != Some(member) {
                     self.forwarded.send_again(ctx, out);
