@@ -30,6 +30,10 @@ pub enum AlarmKind {
     Corrupt,
 }
 
+/// The alarm by which `move-back` stops all changes. No member has this ID. Lists of alarms, probes
+/// and snapshots leave it out, so that no runbook disarms it and no etcd inherits it.
+pub const MOVE_BACK_ALARM: (MemberId, AlarmKind) = (MemberId(u64::MAX), AlarmKind::Corrupt);
+
 impl AlarmKind {
     /// The byte that stands for it on disk.
     #[must_use]

@@ -1,4 +1,4 @@
-//! What a file of etcd 3.7 holds beside the records: its other buckets, as it writes them.
+//! What a file of etcd holds beside the records: its other buckets, as it writes them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,9 +8,8 @@ use prost::Message as _;
 use serde::Serialize;
 
 use crate::base::access::Directory;
-use crate::base::effect::AlarmKind;
+use crate::base::effect::{AlarmKind, MOVE_BACK_ALARM};
 use crate::base::{MemberId, RaftIndex, Revision, Sub, Term};
-use crate::frontend::ETCD_STORAGE_VERSION;
 use crate::node::etcd_access;
 use crate::node::member_state::SnapshotMeta;
 use crate::shard::mvcc::hash::bucket_key;
@@ -18,6 +17,9 @@ use crate::wire::etcdserverpb as pb;
 
 /// The bucket of the records.
 const RECORDS: &str = "key";
+/// etcd 3.6 refuses a newer storage version, 3.7 upgrades this one, and 3.5 reads none. The file
+/// names no version of the cluster, so the restored one decides on its own.
+const STORAGE_VERSION: &str = "3.6.0";
 
 /// A bucket with all it holds, in order.
 #[derive(Clone, PartialEq, Eq)]
@@ -105,14 +107,15 @@ impl Contents {
             meta.push((text("finishedCompactRev"), at.clone()));
             meta.push((text("scheduledCompactRev"), at));
         }
-        meta.push((text("storageVersion"), text(ETCD_STORAGE_VERSION)));
+        meta.push((text("storageVersion"), text(STORAGE_VERSION)));
         meta.push((text("term"), number(term)));
+        let alarms = kept.alarms.iter().filter(|alarm| **alarm != MOVE_BACK_ALARM);
         vec![
-            bucket("alarm", sorted(kept.alarms.iter().map(alarm).collect())),
+            bucket("alarm", sorted(alarms.map(alarm).collect())),
             bucket(etcd_access::STATE, etcd_access::state(directory)),
             bucket(etcd_access::ROLES, etcd_access::roles(directory)),
             bucket(etcd_access::USERS, etcd_access::users(directory)),
-            bucket("cluster", vec![(text("clusterVersion"), text(ETCD_STORAGE_VERSION))]),
+            bucket("cluster", Vec::new()),
             bucket(RECORDS, Vec::new()),
             bucket("lease", leases(kept)),
             bucket("members", sorted(members.iter().map(member).collect())),
@@ -168,7 +171,7 @@ mod tests {
     use super::*;
     use crate::base::LeaseId;
 
-    /// What a real etcd 3.7.3 had in its file.
+    /// What a real etcd 3.7.3 had in its file, apart from the versions.
     #[test]
     fn the_buckets_are_those_of_etcd() {
         let id = 13_668_033_151_171_901_709;
@@ -181,7 +184,7 @@ mod tests {
         };
         let kept = SnapshotMeta {
             leases: vec![(LeaseId(0x390d_a284_af5d_4d04), 100), (LeaseId(5), 9)],
-            alarms: vec![(MemberId(id), AlarmKind::NoSpace)],
+            alarms: vec![(MemberId(id), AlarmKind::NoSpace), MOVE_BACK_ALARM],
             applied: (RaftIndex(9), Term(2)),
         };
         let directory = Arc::new(Directory::new());
@@ -202,7 +205,7 @@ mod tests {
                 r#"b"consistent_index" b"\0\0\0\0\0\0\0\t""#,
                 &format!(r#"b"finishedCompactRev" {compacted}"#),
                 &format!(r#"b"scheduledCompactRev" {compacted}"#),
-                r#"b"storageVersion" b"3.7.0""#,
+                r#"b"storageVersion" b"3.6.0""#,
                 r#"b"term" b"\0\0\0\0\0\0\0\x02""#,
             ]
         );
@@ -219,7 +222,7 @@ mod tests {
             )]
         );
         assert_eq!(entries("auth"), [r#"b"authRevision" b"\0\0\0\0\0\0\0\x01""#]);
-        assert_eq!(entries("cluster"), [r#"b"clusterVersion" b"3.7.0""#]);
+        assert!(entries("cluster").is_empty());
         assert_eq!(entries("alarm").len(), 1);
     }
 }

@@ -107,7 +107,7 @@ func TestSnapshotRestored(t *testing.T) {
 			if all.Count != int64(status.TotalKey) {
 				t.Errorf("the file has %d keys, the store %d", status.TotalKey, all.Count)
 			}
-			if status.Version != clusterVersion {
+			if want := map[bool]string{true: clusterVersion, false: "3.6.0"}[judge == "etcd"]; status.Version != want {
 				t.Errorf("the file is of version %q", status.Version)
 			}
 			if judge == "ringbolt" {

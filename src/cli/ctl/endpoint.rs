@@ -77,7 +77,7 @@ pub(super) const COMMANDS: [CtlCommand; 7] = [
     },
 ];
 
-const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
+pub(super) const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
 const HASH_KV: &str = "/etcdserverpb.Maintenance/HashKV";
 const DEFRAGMENT: &str = "/etcdserverpb.Maintenance/Defragment";
 const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
@@ -314,26 +314,35 @@ fn save(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
         let text = "snapshot must be requested to one selected node, not multiple";
         return Err(CtlError::new(FAILED, format!("{text} [{}]", endpoints.join(" "))));
     }
-    let failed = |why: CtlError| why.with_code(FAILED);
-    let api = ctl.connect().map_err(failed)?;
-    let mut draft = TempFile::create(&file).map_err(|why| CtlError::new(FAILED, why))?;
-    let pieces = api.stream::<pb::SnapshotResponse>(SNAPSHOT, &pb::SnapshotRequest {}, true);
-    let pieces = pieces.map_err(failed)?;
     let is_short = ctl.args.is_given("command-timeout");
+    let saved = ctl.connect().and_then(|api| download(&api, &file, is_short, |_, _| {}));
+    let version = saved.map_err(|why| why.with_code(FAILED))?;
+    ctl.say(format!("Snapshot saved at {file}\n"))?;
+    if version.is_empty() { Ok(()) } else { ctl.say(format!("Server version {version}\n")) }
+}
+
+/// Saves a snapshot, and returns the server's version. `told` gets the bytes that have come, and
+/// those that are left. If `is_short`, each piece has the time limit of a short command.
+pub(super) fn download(
+    api: &Api,
+    file: &str,
+    is_short: bool,
+    mut told: impl FnMut(u64, u64),
+) -> Result<String, CtlError> {
+    let failed = |why: String| CtlError::new(ERROR, why);
+    let mut draft = TempFile::create(file).map_err(failed)?;
+    let pieces = api.stream::<pb::SnapshotResponse>(SNAPSHOT, &pb::SnapshotRequest {}, true)?;
     let (mut bytes, mut version) = (0, String::new());
-    loop {
-        let piece = if is_short { pieces.next_soon() } else { pieces.next() };
-        let Some(piece) = piece.map_err(failed)? else { break };
-        draft.write(&piece.blob).map_err(|why| CtlError::new(FAILED, why))?;
+    while let Some(piece) = if is_short { pieces.next_soon() } else { pieces.next() }? {
+        draft.write(&piece.blob).map_err(failed)?;
         bytes += piece.blob.len() as u64;
+        told(bytes, piece.remaining_bytes);
         version = piece.version;
     }
     // A store is whole blocks, with its checksum at the end.
     if bytes % DISK_BLOCK_BYTES != SHA256_BYTES {
-        let text = format!("sha256 checksum not found [bytes: {bytes}]");
-        return Err(CtlError::new(FAILED, text));
+        return Err(failed(format!("sha256 checksum not found [bytes: {bytes}]")));
     }
-    draft.finish().map_err(|why| CtlError::new(FAILED, why))?;
-    ctl.say(format!("Snapshot saved at {file}\n"))?;
-    if version.is_empty() { Ok(()) } else { ctl.say(format!("Server version {version}\n")) }
+    draft.finish().map_err(failed)?;
+    Ok(version)
 }

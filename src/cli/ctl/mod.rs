@@ -22,6 +22,7 @@ mod lease;
 mod lock;
 mod member;
 mod mirror;
+mod move_back;
 mod print;
 mod quote;
 mod storage;
@@ -50,7 +51,7 @@ const CLOSED: i32 = 141;
 type CtlCommand = program::Command<fn(&mut Ctl<'_>) -> Result<(), CtlError>>;
 
 /// All commands, by what they are about.
-const GROUPS: [(&str, &[CtlCommand]); 11] = [
+const GROUPS: [(&str, &[CtlCommand]); 12] = [
     ("Keys", &kv::COMMANDS),
     ("Watches", &[watch::COMMAND]),
     ("Leases", &lease::COMMANDS),
@@ -58,6 +59,7 @@ const GROUPS: [(&str, &[CtlCommand]); 11] = [
     ("Cluster", &member::COMMANDS),
     ("Servers", &endpoint::COMMANDS),
     ("Storage", &storage::COMMANDS),
+    ("Back to etcd", &[move_back::COMMAND]),
     ("Users and roles", &auth::COMMANDS),
     ("Mirrors", &[mirror::COMMAND]),
     ("Checks", &check::COMMANDS),

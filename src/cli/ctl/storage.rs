@@ -6,7 +6,7 @@ use super::print::simple::line;
 use super::{Ctl, CtlCommand, CtlError};
 use crate::wire::ringbolt as pb;
 
-const FORMAT: &str = "/ringbolt.Storage/Format";
+pub(super) const FORMAT: &str = "/ringbolt.Storage/Format";
 const UPGRADE: &str = "/ringbolt.Storage/Upgrade";
 
 pub(super) const COMMANDS: [CtlCommand; 2] = [

@@ -95,6 +95,7 @@ impl Leadership {
         if changes.is_empty() {
             return Ok(Vec::new());
         }
+        self.check_not_moving()?;
         let after = Arc::make_mut(&mut self.directory);
         changes.iter().for_each(|change| after.apply(change));
         ctx.shared.set_decided_access(after);

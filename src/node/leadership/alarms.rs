@@ -3,7 +3,7 @@
 use super::coordinator::{AlarmChange, OperationKind};
 use super::{Leadership, Outbox};
 use crate::base::MemberId;
-use crate::base::effect::{AlarmKind, Effect};
+use crate::base::effect::{AlarmKind, Effect, MOVE_BACK_ALARM};
 use crate::base::limits::OPERATIONS_MAX;
 use crate::base::reject::Reject;
 use crate::node::StepContext;
@@ -34,8 +34,10 @@ impl Leadership {
             (AlarmAction::Activate, Some(kind)) => AlarmChange::Raise(member, kind),
             (AlarmAction::Deactivate, Some(kind)) => AlarmChange::Clear(member, kind),
             (AlarmAction::Get, _) => {
-                let wanted =
-                    |(_, held): &&(MemberId, AlarmKind)| kind.is_none_or(|kind| kind == *held);
+                let wanted = |held: &&(MemberId, AlarmKind)| {
+                    let is_hidden = **held == MOVE_BACK_ALARM && held.0 != member;
+                    !is_hidden && kind.is_none_or(|kind| kind == held.1)
+                };
                 let alarms = self.alarms.iter().filter(wanted).copied().collect();
                 if self.alarms != state.alarms {
                     // It waits for what it lists, and shows the revision that this stands after.
@@ -108,6 +110,11 @@ impl Leadership {
         }
         let reject = self.space_reject();
         std::mem::take(&mut self.no_space).into_iter().map(|origin| (origin, reject)).collect()
+    }
+
+    /// Refuses a change of users or members while the cluster waits for its move back to etcd.
+    pub(super) fn check_not_moving(&self) -> Result<(), Reject> {
+        if self.alarms.contains(&MOVE_BACK_ALARM) { Err(Reject::Corrupt) } else { Ok(()) }
     }
 
     /// The corruption alarm is looked at before the quota, and may have come meanwhile.

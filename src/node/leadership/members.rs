@@ -93,7 +93,8 @@ impl Leadership {
                 *request == MemberRequest::Remove(ctx.config.member) && ctx.shared.has_others()
             };
             let Some((origin, request)) = self.members.waiting.front().cloned() else { return };
-            let decided = decide(state, ctx, request.clone());
+            let decided =
+                self.check_not_moving().and_then(|()| decide(state, ctx, request.clone()));
             if matches!(request, MemberRequest::Promote(_)) {
                 state.metrics.count_promotion(decided.as_ref().err().copied());
             }

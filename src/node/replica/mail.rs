@@ -1,6 +1,7 @@
 //! Mail of the cores to the replica, and the questions that it answers by itself.
 
 use super::Replica;
+use crate::base::effect::MOVE_BACK_ALARM;
 use crate::base::reject::Reject;
 use crate::node::mail::{Origin, Submission, ToOrderer};
 use crate::node::{Mark, Outbox, StepContext, Stop};
@@ -135,7 +136,7 @@ impl Replica {
             index: self.log.committed(),
             applied: ctx.shared.visible_index(),
             term: self.log.orderer.term(),
-            alarms: self.state.alarms.iter().copied().collect(),
+            alarms: self.state.alarms.iter().copied().filter(|it| *it != MOVE_BACK_ALARM).collect(),
             is_learner: ctx.shared.is_learner(),
             is_disk_full: !ctx.is_alone() && self.full_disks.contains(self.state.own),
         }
