@@ -187,6 +187,11 @@ fn bolt() {
 }
 
 #[test]
+fn etcd_log() {
+    check("etcd_log", 20_000);
+}
+
+#[test]
 fn websocket() {
     check("websocket", 20_000);
 }

@@ -13,12 +13,14 @@
 //! auth    authEnabled                           1 if it is on
 //!         authRevision                          u64, big-endian
 //! authRoles, authUsers: a name                  authpb.Role, authpb.User
+//! members its ID, in hex                        JSON
 //! ```
 
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use prost::Message;
+use serde::Deserialize;
 
 use super::ImportError;
 use crate::base::effect::{AlarmKind, Effect};
@@ -29,6 +31,7 @@ use crate::base::limits::{
 use crate::base::record::{PutFields, Record};
 use crate::base::{ChangeId, LeaseId, MemberId, Revision, Sub};
 use crate::bolt::read::{BoltEntry, BoltReader, BoltSource, BucketCursor};
+use crate::config::Founder;
 use crate::node::etcd_access;
 use crate::wire::etcdserverpb::{AlarmMember, AlarmType};
 use crate::wire::mvccpb::KeyValue;
@@ -37,6 +40,9 @@ use crate::wire::mvccpb::KeyValue;
 pub(super) const PAIR_BYTES_MAX: usize = REQUEST_BYTES_CEILING;
 /// Bytes of a key that are shown.
 const SHOWN_BYTES: usize = 200;
+/// Members of a file, and bytes of each one's entry.
+const FOUNDERS_MAX: usize = 64;
+const FOUNDER_BYTES_MAX: usize = 4 << 10;
 
 /// What a file says beside its keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,6 +82,14 @@ struct ImportedLease {
     ttl_s: i64,
 }
 
+#[derive(Deserialize)]
+struct ImportedMember {
+    id: u64,
+    #[serde(rename = "peerURLs")]
+    peer_urls: Vec<String>,
+    name: String,
+}
+
 impl<S: BoltSource> EtcdFile<S> {
     /// Opens a file of so many bytes.
     ///
@@ -103,6 +117,22 @@ impl<S: BoltSource> EtcdFile<S> {
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.reader.bytes()
+    }
+
+    /// The members that a restore has written, by their IDs.
+    ///
+    /// # Errors
+    /// [`ImportError`]: the file is damaged.
+    pub fn founders(&self) -> Result<Vec<Founder>, ImportError> {
+        let Some(mut members) = self.reader.bucket(b"members")? else { return Ok(Vec::new()) };
+        let mut founders = Vec::new();
+        while let Some(BoltEntry { value, .. }) = self.reader.next(&mut members)? {
+            let founder = founder_of(&value).filter(|_| founders.len() < FOUNDERS_MAX);
+            let what = "what is no member, or too many";
+            founders.push(founder.ok_or(ImportError::Entry { bucket: "members", what })?);
+        }
+        founders.sort_unstable_by_key(|founder| founder.id);
+        Ok(founders)
     }
 
     pub(super) fn reader(&self) -> &BoltReader<S> {
@@ -179,6 +209,16 @@ impl<S: BoltSource> EtcdFile<S> {
         }
         Ok(found)
     }
+}
+
+/// `None` also for texts that a line of the identity file could not hold.
+fn founder_of(json: &[u8]) -> Option<Founder> {
+    let json = Some(json).filter(|json| json.len() <= FOUNDER_BYTES_MAX)?;
+    let ImportedMember { id, peer_urls, name } = serde_json::from_slice(json).ok()?;
+    let is_url = |url: &String| !url.contains(|it: char| it <= ' ' || it == ',') && !url.is_empty();
+    let has_urls = !peer_urls.is_empty() && peer_urls.iter().all(is_url);
+    let is_valid = id != 0 && has_urls && !name.contains(char::is_control);
+    is_valid.then_some(Founder { id: MemberId(id), peer_urls, name })
 }
 
 /// Reads a bucket about users and roles, whose entries are short.

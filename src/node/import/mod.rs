@@ -24,6 +24,8 @@ mod tests;
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
 use super::offline::{Memory, OfflineProgress, OfflineShard, OfflineWork};
 use super::{Input, Ownership};
 use crate::base::effect::Effect;
@@ -39,7 +41,7 @@ use crate::shard::wal::ChainPoint;
 
 pub use etcd::{EtcdFile, Facts};
 pub use hash::{FileHash, hash_kv};
-pub use log::last_entry;
+pub use log::EtcdLog;
 pub use status::{FileStatus, status};
 
 /// Changes of a foreign file that are applied before other work gets its turn.
@@ -147,6 +149,8 @@ pub struct Import<S> {
     bytes: u64,
     /// The last change.
     last: ChangeId,
+    /// A hash of all that was applied so far.
+    digest: u64,
     imported: Imported,
 }
 
@@ -186,6 +190,7 @@ impl<S: BoltSource> Import<S> {
             bump,
             bytes: 0,
             last: (Revision(0), Sub(0)),
+            digest: 0,
             imported: Imported {
                 revision: compact.max(Revision::EMPTY),
                 compact,
@@ -206,17 +211,30 @@ impl<S: BoltSource> Import<S> {
         Imported { keys, ..self.imported }
     }
 
+    /// A number that imports of the same backup have in common, once they are done.
+    #[must_use]
+    pub fn digest(&self) -> u64 {
+        let Imported { revision, compact, .. } = self.imported;
+        let end = [revision.0.to_le_bytes(), compact.0.to_le_bytes()];
+        xxh3_64_with_seed(end.as_flattened(), self.digest)
+    }
+
     /// Leases, alarms, users and roles: all shards know of them.
     fn take_member_state(&mut self) -> Result<(), ImportError> {
         let mut leases = self.file.leases()?;
         while let Some(effect) = self.file.next_lease(&mut leases)? {
             self.imported.leases += 1;
-            self.shards.iter_mut().for_each(|shard| shard.apply(&effect));
+            self.apply_to_all(&effect);
         }
         for effect in self.file.alarms()?.into_iter().chain(self.file.access()?) {
-            self.shards.iter_mut().for_each(|shard| shard.apply(&effect));
+            self.apply_to_all(&effect);
         }
         Ok(())
+    }
+
+    fn apply_to_all(&mut self, effect: &Effect) {
+        self.digest = xxh3_64_with_seed(&effect.log().0, self.digest);
+        self.shards.iter_mut().for_each(|shard| shard.apply(effect));
     }
 
     fn work(&mut self, out: &mut Vec<ReshardOp>) -> Result<bool, ImportError> {
@@ -252,6 +270,7 @@ impl<S: BoltSource> Import<S> {
                 return Err(ImportError::Entry { bucket: "key", what });
             }
             self.imported.versions += 1;
+            self.digest = xxh3_64_with_seed(record.log(), self.digest);
             shard.apply(&Effect::Record(record));
             if shard.store.wants_checkpoint() {
                 self.begin_checkpoint();

@@ -9,7 +9,9 @@ use aws_lc_rs::digest::{Context, SHA256};
 use crate::base::Revision;
 use crate::bolt::read::BoltSource;
 use crate::config::offline_memtable_by_rule;
-use crate::node::import::{self, EtcdFile, FileHash, FileStatus, Import, ImportError, Imported};
+use crate::node::import::{
+    self, EtcdFile, EtcdLog, FileHash, FileStatus, Import, ImportError, Imported,
+};
 use crate::node::offline::{Memory, OfflineProgress};
 use crate::runtime::offline::{self, OfflineEvent, ProgressReporter};
 use crate::runtime::process::memory;
@@ -55,7 +57,7 @@ pub struct ImportReport {
 
 /// An open file.
 #[derive(Debug)]
-struct Bytes(File);
+pub(super) struct Bytes(pub(super) File);
 
 impl BoltSource for Bytes {
     fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, String> {
@@ -128,7 +130,7 @@ pub fn import(
     data_dir.identity.birth = birth;
     data_dir.warnings.iter().for_each(|note| pace.note(note));
     let forgets_peers = !is_restore && file.facts().has_peers;
-    let mut filled = fill(&data_dir, file, bump, &mut pace);
+    let mut filled = fill(&data_dir, file, bump, &mut pace).map(|(imported, _)| imported);
     if forgets_peers {
         pace.note(
             "the etcd was one of several members, and the new store is a cluster of one: start \
@@ -142,14 +144,15 @@ pub fn import(
     }
 }
 
-/// Writes the page files, durably, and looks at them as a start will.
-fn fill(
+/// Writes the page files, durably, and looks at them as a start will. Also returns the digest of
+/// their contents.
+pub(super) fn fill(
     data_dir: &DataDir,
     file: EtcdFile<Bytes>,
     bump: Option<u64>,
 
     pace: &mut ProgressReporter<'_>,
-) -> Result<Imported, String> {
+) -> Result<(Imported, u64), String> {
     let whose = recovery::whose(data_dir);
     let memtable_bytes =
         offline_memtable_by_rule(memory::allowed_bytes()) / u64::from(whose.shards);
@@ -167,10 +170,10 @@ fn fill(
             imported.revision
         ));
     }
-    Ok(imported)
+    Ok((imported, work.digest()))
 }
 
-fn open(path: &Path) -> Result<(File, u64), String> {
+pub(super) fn open(path: &Path) -> Result<(File, u64), String> {
     if is_decoy(path) {
         return Err(format!(
             "{} is Ringbolt's placeholder for etcd's store and holds no data: make a snapshot of \
@@ -278,25 +281,16 @@ fn open_data_dir(dir: &Path) -> Result<(PathBuf, EtcdFile<Bytes>), String> {
 /// Refuses a store that lacks what etcd's log holds: acknowledged writes may be among it.
 fn refuse_behind(dir: &Path, held: u64) -> Result<(), String> {
     let folder = dir.join("member/wal");
-    let failed = |why: std::io::Error| format!("cannot read {}: {why}", folder.display());
-    let mut names = Vec::new();
-    for entry in fs::read_dir(&folder).map_err(failed)? {
-        names.push(entry.map_err(failed)?.file_name().to_string_lossy().into_owned());
-    }
-    let newest = names.into_iter().filter(|name| name.ends_with(".wal")).max();
-    let newest = newest.ok_or_else(|| {
+    let remedy = "start this etcd once more, wait until it answers, and stop it with SIGTERM; or \
+                  take a snapshot with etcdctl snapshot save while it runs and restore that";
+    let log = read_log(&folder).map_err(|why| format!("{why}: {remedy}"))?;
+    let EtcdLog { last, .. } = log.ok_or_else(|| {
         format!(
             "{} holds no log of etcd, so it is unknown whether member/snap/db is complete: take \
              a snapshot with etcdctl snapshot save and restore that",
             folder.display()
         )
     })?;
-    let remedy = "start this etcd once more, wait until it answers, and stop it with SIGTERM; or \
-                  take a snapshot with etcdctl snapshot save while it runs and restore that";
-    let path = folder.join(&newest);
-    let (file, len) = open(&path)?;
-    let last = import::last_entry(&newest, &Bytes(file), len);
-    let last = last.map_err(|why| format!("{}: {why}: {remedy}", path.display()))?;
     if last > held {
         return Err(format!(
             "{} ends at entry {held} of etcd's log, which goes on up to entry {last}: what is \
@@ -305,4 +299,22 @@ fn refuse_behind(dir: &Path, held: u64) -> Result<(), String> {
         ));
     }
     Ok(())
+}
+
+/// Reads the newest file of etcd's log in a folder, if it has one.
+pub(super) fn read_log(folder: &Path) -> Result<Option<EtcdLog>, String> {
+    let failed = |why: std::io::Error| format!("cannot read {}: {why}", folder.display());
+    let mut names = Vec::new();
+    if folder.exists() {
+        for entry in fs::read_dir(folder).map_err(failed)? {
+            names.push(entry.map_err(failed)?.file_name().to_string_lossy().into_owned());
+        }
+    }
+    let Some(newest) = names.into_iter().filter(|name| name.ends_with(".wal")).max() else {
+        return Ok(None);
+    };
+    let path = folder.join(&newest);
+    let (file, len) = open(&path)?;
+    let log = EtcdLog::read(&newest, &Bytes(file), len);
+    log.map(Some).map_err(|why| format!("{}: {why}", path.display()))
 }

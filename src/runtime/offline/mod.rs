@@ -1,4 +1,4 @@
-//! Work on the page files of a store that no member runs: import, reshard and save.
+//! Work on the page files of a store that no member runs: import, takeover, reshard and save.
 //!
 //! Invariants:
 //! - The old store stays whole until the new one is durable.
@@ -8,6 +8,7 @@
 pub(crate) mod import;
 pub(crate) mod reshard;
 pub(crate) mod save;
+pub(crate) mod takeover;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

@@ -12,6 +12,7 @@
 
 pub mod bolt;
 pub mod entry;
+pub mod etcd_log;
 pub mod frame;
 pub mod image;
 pub mod log;
@@ -34,7 +35,7 @@ pub struct Target {
 }
 
 /// All of them.
-pub const TARGETS: [Target; 10] = [
+pub const TARGETS: [Target; 11] = [
     Target { name: "log", run: log::run, seeds: log::seeds },
     Target { name: "entry", run: entry::run, seeds: entry::seeds },
     Target { name: "superblock", run: superblock::run, seeds: superblock::seeds },
@@ -44,6 +45,7 @@ pub const TARGETS: [Target; 10] = [
     Target { name: "frame", run: frame::run, seeds: frame::seeds },
     Target { name: "peer", run: peer::run, seeds: peer::seeds },
     Target { name: "bolt", run: bolt::run, seeds: bolt::seeds },
+    Target { name: "etcd_log", run: etcd_log::run, seeds: etcd_log::seeds },
     Target { name: "websocket", run: websocket::run, seeds: websocket::seeds },
 ];
 

@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
+use super::fence::BEFORE;
 use super::{DataDir, Folders, Identity, failed, make_folder, sync_folder, used_mark};
 
 const LOG: &str = "ringbolt/wal";
@@ -126,7 +127,8 @@ impl Folders<'_> {
 }
 
 fn is_empty(folder: &Path) -> bool {
-    fs::read_dir(folder).into_iter().flatten().flatten().all(|one| one.file_name() == "lost+found")
+    let mut names = fs::read_dir(folder).into_iter().flatten().flatten().map(|one| one.file_name());
+    names.all(|name| name == "lost+found" || name == BEFORE)
 }
 
 /// Makes a folder and those above it that are missing, each name durably.

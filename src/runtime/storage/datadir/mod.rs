@@ -2,7 +2,7 @@
 //! process.
 //!
 //! Invariants:
-//! - A directory of a real etcd is refused and left unchanged, and a real etcd refuses ours.
+//! - A directory on which an etcd has served is left unchanged, and an etcd refuses ours.
 //! - The identity file is written last: if it exists, everything else does.
 //! - Created files and their names are durable before anything relies on them.
 //!
@@ -14,6 +14,7 @@
 //! <data-dir>/member/wal/        empty; process supervisors look for it
 //! <data-dir>/member/snap/db     not a bolt file, so that a real etcd refuses to start here
 //! <data-dir>/member/ringbolt/   the store; `ringbolt` is a link to it, see layout.rs
+//! <data-dir>/member/etcd-before/  etcd's files after a takeover, see fence.rs
 //! <data-dir>/ringbolt/identity  IDs of cluster and member, number of shards
 //! <data-dir>/ringbolt/lock      locked while a process runs; holds its process ID for operators
 //! <data-dir>/ringbolt/unsealed  exists during a restore: no server starts
@@ -32,6 +33,7 @@
 //! ```
 
 mod copied;
+mod fence;
 mod filesystem;
 mod identity;
 mod layout;
@@ -49,6 +51,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::{Path, PathBuf};
 
 pub use copied::{CopyFolder, discard_copy, mark_switch};
+pub use fence::{Fence, FenceStage};
 pub use identity::{Identity, NewMember};
 pub use log_folder::DataLocation;
 pub use marks::{mark_damaged, save_mark};

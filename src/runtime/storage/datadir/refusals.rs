@@ -47,7 +47,7 @@ impl Folders<'_> {
         Ok(())
     }
 
-    fn is_bolt(&self, tail: &str) -> Result<bool, String> {
+    pub(super) fn is_bolt(&self, tail: &str) -> Result<bool, String> {
         use std::os::unix::fs::FileExt;
         let file = match File::open(self.at(tail)) {
             Ok(file) => file,
