@@ -20,7 +20,8 @@ const LINE_COLUMNS_MAX: usize = 100;
 const PACKAGES_MAX: usize = 283;
 
 /// Functions above the bar, each with its reason.
-const LONG_FUNCTIONS: [(&str, &str, &str); 0] = [];
+const LONG_FUNCTIONS: [(&str, &str, &str); 1] =
+    [("src/config/validate.rs", "config", "one line for each field of the configuration")];
 
 /// Folders of `src/` by rank: a folder imports only from those on earlier lines.
 const RANKS: [&[&str]; 7] = [
@@ -581,7 +582,7 @@ fn body_start(tail: &str) -> Option<usize> {
             '(' | '[' => nesting += 1,
             ')' | ']' => nesting -= 1,
             '{' if nesting == 0 => return Some(offset),
-            ';' | '=' | ',' if nesting <= 0 => return None,
+            ';' if nesting == 0 => return None,
             _ if nesting < 0 => return None,
             _ => {}
         }

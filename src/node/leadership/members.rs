@@ -249,11 +249,7 @@ fn decide(
         members.iter().filter(|(_, member)| votes(member)).map(|(id, _)| id).collect();
     let is_started = |id: &MemberId| members.get(*id).is_some_and(|member| !member.name.is_empty());
     let started = voters.iter().copied().filter(is_started).collect::<BTreeSet<MemberId>>();
-    let is_connected = |id: MemberId| {
-        let since = state.connected.get(&id);
-        id == ctx.config.member || since.is_some_and(|since| since.plus_ms(CONNECTED_MS) <= ctx.now)
-    };
-    let connected = voters.iter().filter(|id| is_connected(**id)).count();
+    let connected = voters.iter().filter(|id| is_connected(state, ctx, **id)).count();
     match request {
         MemberRequest::Add { peer_urls, is_learner } => {
             if rules.is_strict && voters.len() > 1 {
@@ -264,22 +260,7 @@ fn decide(
                     return Err(Reject::Unhealthy);
                 }
             }
-            refuse_taken(members, None, &peer_urls)?;
-            let learners = members.iter().filter(|(_, member)| !votes(member)).count();
-            if is_learner && learners >= rules.learners_max {
-                return Err(Reject::TooManyLearners);
-            }
-            let id = new_id(ctx, &peer_urls);
-            if members.get(id).is_some() || members.is_removed(id) {
-                return Err(Reject::MemberExists);
-            }
-            let role = match (is_learner, members.has_free_vote()) {
-                (true, _) => MemberRole::Learner,
-                (false, true) => MemberRole::Voter,
-                (false, false) => MemberRole::Joining,
-            };
-            let member = Member { role, peer_urls, ..Member::default() };
-            Ok(MemberChange { id, member: Some(member) })
+            addition(members, ctx, peer_urls, is_learner)
         }
         MemberRequest::Remove(id) => {
             let member = members.get(id).ok_or(Reject::MemberNotFound)?;
@@ -317,12 +298,41 @@ fn decide(
             if rules.is_strict && started.len() + 1 < quorum(voters.len() + 1) {
                 return Err(Reject::MemberNotEnoughStarted);
             }
-            Ok(MemberChange {
-                id,
-                member: Some(Member { role: MemberRole::Voter, ..member.clone() }),
-            })
+            let member = Member { role: MemberRole::Voter, ..member.clone() };
+            Ok(MemberChange { id, member: Some(member) })
         }
     }
+}
+
+/// Whether this is the member itself, or one that has been connected for a while.
+fn is_connected(state: &MemberState, ctx: &StepContext, id: MemberId) -> bool {
+    let since = state.connected.get(&id);
+    id == ctx.config.member || since.is_some_and(|since| since.plus_ms(CONNECTED_MS) <= ctx.now)
+}
+
+/// A new member, if the cluster has a place for it.
+fn addition(
+    members: &Members,
+    ctx: &StepContext,
+    peer_urls: Vec<String>,
+    is_learner: bool,
+) -> Result<MemberChange, Reject> {
+    refuse_taken(members, None, &peer_urls)?;
+    let learners = members.iter().filter(|(_, member)| member.role == MemberRole::Learner).count();
+    if is_learner && learners >= ctx.config.membership.learners_max {
+        return Err(Reject::TooManyLearners);
+    }
+    let id = new_id(ctx, &peer_urls);
+    if members.get(id).is_some() || members.is_removed(id) {
+        return Err(Reject::MemberExists);
+    }
+    let role = match (is_learner, members.has_free_vote()) {
+        (true, _) => MemberRole::Learner,
+        (false, true) => MemberRole::Voter,
+        (false, false) => MemberRole::Joining,
+    };
+    let member = Member { role, peer_urls, ..Member::default() };
+    Ok(MemberChange { id, member: Some(member) })
 }
 
 /// No two members are reached at one address.
