@@ -6,21 +6,9 @@ use crate::member;
 use crate::member::{Folder, Member, Ports, binary};
 use serde_json::Value;
 
-/// Runs a scenario until the generator has kept its pace. A busy machine can hold it up at the end
-/// of a run, and then it leaves the last operations out.
-#[track_caller]
-fn bench(member: &Member, words: &[&str]) -> Value {
-    let has_kept_pace = |run: &Value| {
-        let all = run["series"].as_array().expect("series");
-        all.iter().all(|series| series["intended"] == series["started"])
-    };
-    let mut runs = (0..5).map(|_| bench_once(member, words));
-    runs.find(has_kept_pace).expect("one of five runs starts all that is due")
-}
-
 /// Runs a scenario and gives its result.
 #[track_caller]
-fn bench_once(member: &Member, words: &[&str]) -> Value {
+fn bench(member: &Member, words: &[&str]) -> Value {
     let run = Command::new(binary())
         .env_clear()
         .arg("bench")
@@ -74,12 +62,11 @@ fn scenarios_count_what_they_did() {
     };
     let before = revision();
     // A put and its witness take two syncs. With those of the warm-up there would be five.
-    let run = bench_once(&member, &["put", "--rate=50", "--duration=400ms", "--warmup=1600ms"]);
+    let words = ["put", "--rate=50", "--duration=400ms", "--warmup=1600ms", "--streams=100"];
+    let run = bench(&member, &words);
     let syncs = run["servers"][0]["syncs"].as_u64().expect("a count");
-    let done = series(&run, "put")["done"].as_u64().expect("a count");
-    assert!((1..=2 * done).contains(&syncs), "{syncs} syncs");
-    let written = u64::try_from(revision() - before).expect("revisions rise");
-    assert_eq!(written, 80 + done, "the load ends with the window");
+    assert!((1..=2 * all_done(&run, "put")).contains(&syncs), "{syncs} syncs");
+    assert_eq!(revision() - before, 100, "the load ends with the window");
 
     let words = ["put", "--total=500", "--key-space-size=300", "--populate", "--values=event"];
     assert_eq!(all_done(&bench(&member, &words), "put"), 500);

@@ -18,7 +18,7 @@ use crate::wire::client::{CallStatus, ClientEvent};
 pub const DUE_MAX: usize = 16 << 20;
 /// How often a thread that has nothing to do asks whether the next phase began.
 const IDLE_MS: u64 = 1;
-/// After the end of a phase, for starting what was due at its very end.
+/// After a thread has seen the end of a phase, for starting what has waited for room.
 const GRACE_MS: u64 = 50;
 /// How often operations are looked at for their timeout.
 const SWEEP_MS: u64 = 250;
@@ -70,6 +70,8 @@ pub struct Worker<'r> {
     stand: Stand,
     sources: Vec<RunningSource>,
     swept: Tick,
+    /// When the thread saw that the time of the phase was over. A busy machine can delay that.
+    seen_end: Option<Tick>,
     /// When a connection next needs a look.
     tend_at: Tick,
     /// All connections were made, and the coordinator knows.
@@ -103,6 +105,7 @@ impl<'r> Worker<'r> {
             stand: Stand::Before(0),
             sources: Vec::new(),
             swept: Tick(0),
+            seen_end: None,
             tend_at: Tick(0),
             is_connected: false,
             lost: Vec::new(),
@@ -134,13 +137,17 @@ impl<'r> Worker<'r> {
             self.is_connected = true;
             self.say(WorkerReport::Connected);
         }
+        if self.io.now >= self.io.until && self.seen_end.is_none() {
+            self.seen_end = Some(self.io.now);
+            self.start_due();
+        }
         match self.stand {
             Stand::Before(number) if begun > number && self.io.now >= start => {
                 self.begin(number, start, end);
             }
             Stand::Within(number) if self.is_over() => {
                 self.leave_over();
-                self.io.until = Tick(u64::MAX);
+                (self.io.until, self.seen_end) = (Tick(u64::MAX), None);
                 self.stand = Stand::Before(number + 1);
                 let (failed, first) = std::mem::take(&mut self.failed);
                 let Phase { name, is_measured, .. } = self.phases[number];
@@ -200,10 +207,9 @@ impl<'r> Worker<'r> {
         self.io.in_flight == 0 && self.sources.iter().all(is_done)
     }
 
-    /// Whether what was due in the phase is still started: a moment longer than the phase, since
-    /// what is due at its very end is turned to after it.
+    /// Whether what was due in the phase is still started.
     fn may_start(&self) -> bool {
-        self.io.now.since(self.io.until) < GRACE_MS * 1_000_000
+        self.seen_end.is_none_or(|seen| self.io.now.since(seen) < GRACE_MS * 1_000_000)
     }
 
     /// Counts what was due in the phase and never started. No source starts anything after this.
