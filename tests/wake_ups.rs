@@ -132,7 +132,7 @@ impl Board {
             for token in disk.pending() {
                 let _turn = self.slow_disk.lock();
                 disk.finish(token);
-                inputs.push_back(Input::Disk(token.0, Ok(())));
+                inputs.push_back(Input::Disk(token, Ok(())));
             }
             out.pages.drain(..).for_each(|(shard, op)| pages.begin(shard, op));
             inputs.extend(pages.pending().into_iter().map(|(shard, op)| pages.finish(shard, op)));

@@ -56,7 +56,7 @@ pub enum Input {
     /// That copy has ended, or was given up.
     TakeBack(CopyId),
     /// An operation of the log has ended.
-    Disk(u64, Result<(), DiskFault>),
+    Disk(Token, Result<(), DiskFault>),
     /// A read of the log's files has ended: the bytes of each span.
     LogRead(LogRead, Result<Vec<Bytes>, DiskFault>),
     /// A read of a shard's page file has ended: its bytes.

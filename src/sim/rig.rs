@@ -138,7 +138,7 @@ impl Rig {
                 self.disk.finish(token);
                 Ok(())
             };
-            self.machine.give(CoreId(0), Input::Disk(token.0, result));
+            self.machine.give(CoreId(0), Input::Disk(token, result));
         }
         if self.pages_wait {
             return;

@@ -392,7 +392,7 @@ impl World {
                 self.disk.fail(token, &mut self.prng);
             }
         }
-        self.machine.give(Topology::ORDERER, Input::Disk(token.0, result));
+        self.machine.give(Topology::ORDERER, Input::Disk(token, result));
         if is_final {
             self.step(Topology::ORDERER);
             assert!(self.machine.halted.is_some(), "a member lives on without its log");

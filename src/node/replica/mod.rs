@@ -361,9 +361,9 @@ impl Replica {
     }
 
     /// A disk operation has ended. A failure is final.
-    fn on_disk(&mut self, token: u64, result: Result<(), DiskFault>, out: &mut Outbox) {
+    fn on_disk(&mut self, token: Token, result: Result<(), DiskFault>, out: &mut Outbox) {
         self.health.disk_ended();
-        if let Err(fault) = self.log.wal.on_done(Token(token), result, &mut out.disk) {
+        if let Err(fault) = self.log.wal.on_done(token, result, &mut out.disk) {
             out.stop(Stop::Fault(fault.to_string()));
         }
     }

@@ -142,15 +142,15 @@ impl LogDisk {
     /// Takes what has ended.
     pub(in crate::runtime) fn take_done(
         &mut self,
-        mut each: impl FnMut(u64, Result<(), DiskFault>),
+        mut each: impl FnMut(Token, Result<(), DiskFault>),
     ) {
         for (number, result) in self.queue.take_ended() {
             if let Some((token, result)) = self.completed(number, result) {
-                each(token, result);
+                each(Token(token), result);
             }
         }
         for (token, result) in self.ended.take() {
-            each(token, result);
+            each(Token(token), result);
         }
     }
 

@@ -408,7 +408,7 @@ impl SimMember {
             self.dir.log.finish(token);
             Ok(())
         };
-        self.running().give(CoreId(0), Input::Disk(token.0, result));
+        self.running().give(CoreId(0), Input::Disk(token, result));
         CoreId(0)
     }
 

@@ -156,7 +156,7 @@ fn ask_beside_a_stuck_shard(rig: &mut Rig, request: Request) -> Reply {
         rig.step(0);
         for token in rig.disk.pending() {
             rig.disk.finish(token);
-            rig.machine.give(CoreId(0), Input::Disk(token.0, Ok(())));
+            rig.machine.give(CoreId(0), Input::Disk(token, Ok(())));
         }
         for (shard, token) in rig.pages.pending().into_iter().filter(|(shard, _)| shard.0 == 0) {
             let answer = rig.pages.finish(shard, token);
