@@ -98,10 +98,16 @@ impl FileChange {
     }
 }
 
+/// Makes a file in memory at least so long. Test builds take `resize` from an unoptimised crate,
+/// where it writes byte by byte.
+pub(crate) fn extend_with_zeros(file: &mut Vec<u8>, len: usize) {
+    file.extend_from_slice(&vec![0; len.saturating_sub(file.len())]);
+}
+
 /// Makes a file as long as that, if it is shorter.
 fn grow(file: &mut Vec<u8>, end: usize) {
     let before = file.len();
-    file.resize(before.max(end), 0);
+    extend_with_zeros(file, end);
     file[before..].chunks_mut(SECTOR_BYTES).for_each(|sector| sector.copy_from_slice(&NOISE));
 }
 

@@ -20,6 +20,7 @@ use crate::base::{RaftIndex, Revision, ShardId, Term, Tick};
 use crate::shard::PageSizes;
 use crate::shard::disk::DiskFault;
 use crate::shard::wal::ChainPoint;
+use crate::sim::page_disk::extend_with_zeros;
 
 const SECTOR_BYTES: usize = 512;
 const UNIT: usize = UNIT_BYTES as usize;
@@ -44,12 +45,10 @@ fn flat(blocks: &Blocks) -> Vec<u8> {
 /// A page's content that follows from its seed: a third of them do not compress.
 fn content(seed: u64, len: usize) -> Vec<u8> {
     let mut prng = Prng::new(seed);
-    let alphabet: u16 = if seed.is_multiple_of(3) { 256 } else { 3 };
+    let mask = if seed.is_multiple_of(3) { u64::MAX } else { 0x0303_0303_0303_0303 };
     let mut bytes = Vec::with_capacity(len + 8);
     while bytes.len() < len {
-        bytes.extend_from_slice(
-            &prng.next_u64().to_le_bytes().map(|byte| (u16::from(byte) % alphabet) as u8),
-        );
+        bytes.extend_from_slice(&(prng.next_u64() & mask).to_le_bytes());
     }
     bytes.truncate(len);
     bytes
@@ -98,7 +97,7 @@ impl Change {
                 for (sector, piece) in bytes.chunks(SECTOR_BYTES).enumerate() {
                     if lands(sector) {
                         let at = offset + sector * SECTOR_BYTES;
-                        file.resize(file.len().max(at + piece.len()), 0);
+                        extend_with_zeros(file, at + piece.len());
                         file[at..at + piece.len()].copy_from_slice(piece);
                     }
                 }

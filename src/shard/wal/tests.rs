@@ -15,6 +15,7 @@ use bytes::Bytes;
 use super::frame::Glance;
 use super::*;
 use crate::base::prng::Prng;
+use crate::sim::page_disk::extend_with_zeros;
 
 const DATA_DIR: u128 = 0x00c0_ffee_0000_0000_dead_0000_0000_beef;
 const SECTOR_BYTES: usize = 512;
@@ -66,7 +67,7 @@ impl MemoryDisk {
             LogAction::Zero { offset, len, .. } => {
                 let file = self.files.get_mut(segment).expect("zeros go to a file that exists");
                 assert_eq!(file.len() as u64, *offset, "zeros go to the end");
-                file.resize((offset + len) as usize, 0);
+                extend_with_zeros(file, (offset + len) as usize);
             }
             LogAction::Sync => assert!(self.files.contains_key(segment), "sync of no file"),
             LogAction::Write { offset, blocks } => {

@@ -19,6 +19,7 @@ use crate::shard::PageSizes;
 use crate::shard::mvcc::source::ReadStop;
 use crate::shard::pages::{FileIdentity, PageAction, PageOp, PageRef, Superblock, UNIT_BYTES};
 use crate::shard::wal::ChainPoint;
+use crate::sim::page_disk::extend_with_zeros;
 
 /// A store, its file's bytes and the operations under way.
 #[derive(Debug)]
@@ -155,8 +156,7 @@ impl Paged {
             PageAction::Write { unit: first, blocks } => {
                 self.written_bytes += blocks.padded_len() as u64;
                 let start = first as usize * unit;
-                let len = self.file.len().max(start + blocks.padded_len());
-                self.file.resize(len, 0);
+                extend_with_zeros(&mut self.file, start + blocks.padded_len());
                 for (place, block) in blocks.iter().enumerate() {
                     let at = start + place * unit;
                     self.file[at..at + unit].copy_from_slice(block);
