@@ -6,7 +6,6 @@
 //! Tests: tests/server/operator.rs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -22,11 +21,12 @@ use crate::base::Revision;
 use crate::base::batch::Batch;
 use crate::base::effect::Effect;
 use crate::base::members::Members;
-use crate::base::range::{Direction, KeyRange};
+use crate::base::range::KeyRange;
 use crate::base::record::Record;
 use crate::router::Router;
-use crate::shard::mvcc::cursor::{Budget, CursorStep, RangeCursor};
-use crate::shard::mvcc::source::{AsOf, ReadStop};
+use crate::shard::mvcc::cursor::Budget;
+use crate::shard::mvcc::live::LiveRecords;
+use crate::shard::mvcc::source::ReadStop;
 use crate::shard::pages::{FileId, PageAction, PageMedium, PageOp};
 use crate::shard::store::{HistoryCursor, Store};
 
@@ -95,17 +95,14 @@ fn read_shard(
     let (file, store) = (FileId(shard.stopped.id), &mut shard.stopped.store);
     let compact = store.compact_revision();
     let mut after = compact.max(Revision(0));
-    let mut live = RangeCursor::new(KeyRange::all(), Direction::Ascending, AsOf::At(after));
-    let (mut has_live, mut records) = (compact > Revision(0), Vec::new());
+    let mut live = LiveRecords::new(after, None, SLICE.bytes);
+    let mut has_live = compact > Revision(0);
     while has_live {
-        let step = with_pages(store, (file, files), |store| {
-            live.step(store, SLICE, |record| {
-                records.push(Arc::clone(record));
-                ControlFlow::Continue(())
-            })
-        })?;
-        has_live = step != CursorStep::Ended;
-        sink(&std::mem::take(&mut records))?;
+        let portion = with_pages(store, (file, files), |store| live.step(store, SLICE))?;
+        if let Some((records, is_last)) = portion {
+            has_live = !is_last;
+            sink(&records)?;
+        }
     }
     // A watch from the compact revision sees the deletions of that revision.
     after = after.before().max(Revision(0));

@@ -28,12 +28,15 @@ use crate::base::record::Record;
 use crate::base::reject::Reject;
 use crate::base::shared::RingIndex;
 use crate::base::{Revision, ShardId, Tick};
+use crate::shard::memtable::size_of_version;
 use crate::wire::call::{Answer, SnapshotTicket};
 
 /// Snapshots under way at a time. One more is refused.
 const SNAPSHOTS_MAX: usize = 2;
 /// Time between two checks whether a client still wants a snapshot.
 const SNAPSHOT_LOOK_MS: u64 = 1_000;
+/// Records that may wait for the keeper, in bytes. So the shards read on while it writes a run.
+const SNAPSHOT_READY_BYTES: u64 = 24 << 20;
 
 /// Snapshots under way.
 #[derive(Debug, Default)]
@@ -75,6 +78,7 @@ struct Gathering {
     next: SnapshotStep,
     /// Records that wait for the keeper.
     ready: Vec<Arc<Record>>,
+    ready_bytes: u64,
     contents: Box<Contents>,
 }
 
@@ -97,6 +101,11 @@ impl Gathering {
         }
     }
 
+    fn add(&mut self, records: Vec<Arc<Record>>) {
+        self.ready_bytes += records.iter().map(|record| size_of_version(record)).sum::<u64>();
+        self.ready.extend(records);
+    }
+
     fn take(&mut self, share: ReadShare) {
         let is_shard_done = match share {
             ReadShare::Live(records, is_ended) => {
@@ -104,12 +113,12 @@ impl Gathering {
                     Some(last) if !is_ended => SnapshotStep::Live(Some(last.key_bytes())),
                     _ => SnapshotStep::History(self.compact.before()),
                 };
-                self.ready = records;
+                self.add(records);
                 false
             }
             ReadShare::History(window) => {
                 let reached = window.reached;
-                self.ready = changes_since(window, self.compact);
+                self.add(changes_since(window, self.compact));
                 self.next = SnapshotStep::History(reached);
                 reached >= self.at
             }
@@ -172,6 +181,7 @@ impl SnapshotBuilder {
             shards: ctx.topology.router().all().iter().collect(),
             next: Gathering::first(compact),
             ready: Vec::new(),
+            ready_bytes: 0,
             contents: Box::new(contents),
         };
         let mut saving = Saving {
@@ -297,10 +307,10 @@ impl Saving {
         };
         if !self.is_worked_on && !gathering.ready.is_empty() {
             let records = std::mem::take(&mut gathering.ready);
-            self.is_worked_on = true;
+            (gathering.ready_bytes, self.is_worked_on) = (0, true);
             out.saves.push(SaveOp { number: self.number, action: SaveAction::Add(records) });
         }
-        if self.reading.is_some() || !gathering.ready.is_empty() {
+        if self.reading.is_some() || gathering.ready_bytes >= SNAPSHOT_READY_BYTES {
             return;
         }
         if let Some(shard) = gathering.shards.front() {

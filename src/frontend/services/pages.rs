@@ -1,5 +1,5 @@
 //! A range that is read page by page, all pages as of one revision. Each is an ordinary Range, so a
-//! client that takes its time holds one page.
+//! client that takes its time holds no more than its next pages.
 
 use bytes::{Bytes, BytesMut};
 

@@ -1,5 +1,5 @@
 //! RangeStream: a Range whose answer comes in chunks, all as of one revision. Each chunk is an
-//! ordinary Range, asked for when the one before has left, so a slow client holds one chunk.
+//! ordinary Range. The next one is read while one is sent, but not while two wait for the client.
 
 use bytes::Bytes;
 
@@ -19,6 +19,9 @@ use pb::range_request::{SortOrder, SortTarget};
 
 /// Keys of the first chunk of a RangeStream.
 const RANGE_STREAM_FIRST_KEYS: i64 = 10;
+/// Nothing is read ahead of a longer chunk. The request could wait for the room that this chunk
+/// takes, until its time is over.
+const READ_AHEAD_BYTES_MAX: usize = 3 << 20;
 
 const CHUNK: SubcallId = SubcallId(0);
 
@@ -29,8 +32,10 @@ pub struct RangeStream {
     /// The store's revision at the first chunk.
     revision: Option<Revision>,
     streamed: u64,
-    /// A chunk has come and more are wanted.
-    is_between_chunks: bool,
+    /// A chunk has not left yet.
+    is_sending: bool,
+    /// The next chunk is asked for when all have left.
+    is_held_up: bool,
 }
 
 impl RangeStream {
@@ -56,7 +61,6 @@ impl RangeStream {
     }
 
     fn ask(&mut self, out: &mut MachineActions<'_>) {
-        self.is_between_chunks = false;
         out.submit(CHUNK, Request::Range(self.chunks.request()));
     }
 
@@ -74,8 +78,12 @@ impl RangeStream {
         let message = chunk(None, part);
         // Chunks grow or shrink towards the size of the largest request.
         self.chunks.resize(message.remaining(), out.settings.request_bytes_max);
-        self.is_between_chunks = true;
+        self.is_held_up = self.is_sending || message.remaining() > READ_AHEAD_BYTES_MAX;
+        self.is_sending = true;
         out.respond(message);
+        if !self.is_held_up {
+            self.ask(out);
+        }
     }
 }
 
@@ -101,7 +109,8 @@ impl CallMachine for RangeStream {
     }
 
     fn on_drained(&mut self, out: &mut MachineActions<'_>) {
-        if self.is_between_chunks {
+        self.is_sending = false;
+        if std::mem::take(&mut self.is_held_up) {
             self.ask(out);
         }
     }

@@ -1,5 +1,5 @@
-//! Snapshot: the store as a file, in many small messages. The node gathers a part of the file when
-//! the one before has left, so a slow client holds one part.
+//! Snapshot: the store as a file, in many small messages. A part of the file is asked for when
+//! the one before has left, so a slow client holds one part here.
 
 use std::sync::Arc;
 

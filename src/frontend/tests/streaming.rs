@@ -202,7 +202,7 @@ fn keepalives_are_answered_in_order_and_the_stream_ends_with_the_client() {
 }
 
 #[test]
-fn a_range_stream_is_whole_and_asks_for_a_chunk_when_the_last_one_has_left() {
+fn a_range_stream_is_whole_and_reads_one_chunk_ahead_of_its_client() {
     run(async {
         let rig = Rig::new(|request| {
             let Request::Range(range) = request else { return None };
@@ -223,8 +223,8 @@ fn a_range_stream_is_whole_and_asks_for_a_chunk_when_the_last_one_has_left() {
         let request = pb::RangeRequest { key: Bytes::from_static(b"k"), ..Default::default() };
         send.send_data(framed(&request), true).expect("sent");
         settle().await;
-        // 10 + 20 keys fit the client's window, 40 more wait for it.
-        assert_eq!(rig.calls().len(), 3);
+        // 10 + 20 keys fit the client's window, 40 more wait for it, and 80 are read ahead.
+        assert_eq!(rig.calls().len(), 4);
         let (answers, end) = answer::<pb::RangeStreamResponse>(response).await;
         assert_eq!(end, ended(0, ""));
         let ranges: Vec<_> =

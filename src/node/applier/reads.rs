@@ -1,20 +1,19 @@
 //! Reads of one shard: at once where they are short, else in slices, between which they may wait
 //! for pages.
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use super::Applier;
 use super::read_queue::QueuedRead;
 use crate::base::answers::Reservation;
 use crate::base::kube_key::KeyFlow;
-use crate::base::range::{Direction, KeyRange};
-use crate::base::record::Record;
+use crate::base::range::KeyRange;
 use crate::base::{CoreId, Revision};
 use crate::node::mail::{CatchUp, ReadAsk, ReadId, ReadShare, ReadWhat, ToCore};
 use crate::node::{Outbox, StepContext};
 use crate::shard::eval::{ReadKey, ReadValue};
-use crate::shard::mvcc::cursor::{Budget, CursorStep, RangeCursor};
+use crate::shard::mvcc::cursor::Budget;
+use crate::shard::mvcc::live::LiveRecords;
 use crate::shard::mvcc::run::{ShardRange, SliceProgress};
 use crate::shard::mvcc::source::{AsOf, ReadStop};
 use crate::shard::store::{HashList, HistoryCursor, LeaseKeysAt, Store};
@@ -35,7 +34,7 @@ pub(super) enum ReadJob {
     Range(ReadId, Box<RangePart>),
     Hash(ReadId, Box<HashList>),
     HistoryWindow(CoreId, u64, Box<HistoryCursor>),
-    Live(ReadId, Box<Live>),
+    Live(ReadId, Box<LiveRecords>),
     History(ReadId, Box<HistoryCursor>),
 }
 
@@ -64,30 +63,6 @@ fn flow_of(what: &ReadWhat, prefix: &str) -> Option<KeyFlow> {
         ReadWhat::Hash(_) | ReadWhat::Live { .. } | ReadWhat::History { .. } => {
             Some(KeyFlow::BACKGROUND)
         }
-    }
-}
-
-/// Records of live keys, as many as go to a snapshot at once.
-#[derive(Debug)]
-pub(super) struct Live {
-    cursor: RangeCursor,
-    records: Vec<Arc<Record>>,
-    bytes: usize,
-}
-
-impl Live {
-    /// Goes on for a slice. The records when there are enough of them, or no more.
-    fn step(&mut self, store: &Store, keys: usize) -> Result<Option<ReadShare>, ReadStop> {
-        let Live { cursor, records, bytes } = self;
-        let budget = Budget { keys, bytes: READ_SLICE_BYTES };
-        let step = cursor.step(store, budget, |record| {
-            *bytes += record.kv().len();
-            records.push(Arc::clone(record));
-            ControlFlow::Continue(())
-        })?;
-        let is_ended = step == CursorStep::Ended;
-        let is_enough = is_ended || self.bytes >= SNAPSHOT_GATHER_BYTES;
-        Ok(is_enough.then(|| ReadShare::Live(std::mem::take(&mut self.records), is_ended)))
     }
 }
 
@@ -232,9 +207,7 @@ impl Applier {
             }
             ReadWhat::Hash(of) => ReadJob::Hash(ask.id, Box::new(HashList::new(of))),
             ReadWhat::Live { at, after } => {
-                let cursor = RangeCursor::new(KeyRange::all(), Direction::Ascending, AsOf::At(at));
-                let cursor = after.into_iter().fold(cursor, RangeCursor::after);
-                ReadJob::Live(ask.id, Box::new(Live { cursor, records: Vec::new(), bytes: 0 }))
+                ReadJob::Live(ask.id, Box::new(LiveRecords::new(at, after, SNAPSHOT_GATHER_BYTES)))
             }
             ReadWhat::History { after, upto } => {
                 let all = KeyRange::all();
@@ -282,7 +255,8 @@ impl Applier {
                 false => None,
             },
             ReadJob::Live(id, live) => {
-                live.step(&self.shard.store, keys)?.and_then(|records| share(*id, records))
+                let portion = live.step(&self.shard.store, budget)?;
+                portion.and_then(|(records, is_last)| share(*id, ReadShare::Live(records, is_last)))
             }
             ReadJob::History(id, cursor) => {
                 let window = cursor.step(&self.shard.store)?;

@@ -8,6 +8,8 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+
 use crate::base::limits::{PAGE_TRIM_REST_MS, PAGE_TRIM_UNITS};
 use crate::shard::pages::UNIT_BYTES;
 
@@ -71,6 +73,10 @@ fn empty(file: &File) -> io::Result<()> {
     Ok(())
 }
 
+/// After so many bytes the kernel begins to write a file, and forgets what it has written. One sync
+/// of gigabytes would hold up the log of a server on the same disk.
+const WRITE_BACK_BYTES: usize = 8 << 20;
+
 /// A file that gets its name once it is whole and durable. Until then it has `.part` after it, and
 /// goes if it is dropped. It replaces plain files only: root could replace a device.
 #[derive(Debug)]
@@ -78,6 +84,8 @@ pub struct TempFile {
     file: File,
     path: String,
     has_name: bool,
+    /// Bytes since the kernel was last told to write.
+    unwritten: usize,
 }
 
 impl TempFile {
@@ -99,7 +107,7 @@ impl TempFile {
             return Err(format!("another command is writing {path}: wait for it, or name another"));
         }
         file.set_len(0).map_err(failed)?;
-        Ok(TempFile { file, path: path.to_owned(), has_name: false })
+        Ok(TempFile { file, path: path.to_owned(), has_name: false, unwritten: 0 })
     }
 
     /// Writes the next bytes.
@@ -107,7 +115,14 @@ impl TempFile {
     /// # Errors
     /// A sentence.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), String> {
-        self.file.write_all(bytes).map_err(|error| self.failed(&error))
+        self.file.write_all(bytes).map_err(|error| self.failed(&error))?;
+        self.unwritten += bytes.len();
+        if self.unwritten >= WRITE_BACK_BYTES {
+            self.unwritten = 0;
+            // Only a hint: the sync at the end reports what has failed.
+            let _ = posix_fadvise(&self.file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+        }
+        Ok(())
     }
 
     /// Makes the file durable and gives it its name.

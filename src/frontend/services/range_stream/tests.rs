@@ -48,12 +48,12 @@ impl Store {
     }
 }
 
-/// Runs a whole call: its messages and its status.
+/// Runs a whole call: its messages and its status. The client reads only when the server waits.
 fn run(store: &mut Store, request: &pb::RangeRequest) -> (Vec<pb::RangeResponse>, Status) {
     let settings = FrontendSettings { request_bytes_max: 100_000, ..FrontendSettings::default() };
     let header = Header::new(&settings, Term(2));
     let mut machine = RangeStream::new();
-    let mut responses = Vec::new();
+    let (mut responses, mut unsent) = (Vec::new(), 0);
     let mut list = Vec::new();
     machine.on_message(
         request.encode_to_vec().into(),
@@ -61,18 +61,18 @@ fn run(store: &mut Store, request: &pb::RangeRequest) -> (Vec<pb::RangeResponse>
     );
     loop {
         let mut next = Vec::new();
-        let mut is_drained = false;
         let mut reply = None;
         for action in list.drain(..) {
             match action {
                 MachineAction::Submit(sub, Request::Range(request)) => {
+                    assert!(unsent < 2, "it reads ahead of two chunks, or of a long one");
                     reply = Some((sub, store.range(request)));
                 }
                 MachineAction::Respond(mut message, None) => {
                     let body = message.take(usize::MAX).slice(5..);
+                    unsent += if body.len() > READ_AHEAD_BYTES_MAX { 2 } else { 1 };
                     let response = pb::RangeStreamResponse::decode(body).expect("a response");
                     responses.push(response.range_response.expect("a range"));
-                    is_drained = true;
                 }
                 MachineAction::End(status) => return (responses, status),
                 other => panic!("{other:?}"),
@@ -81,7 +81,7 @@ fn run(store: &mut Store, request: &pb::RangeRequest) -> (Vec<pb::RangeResponse>
         let mut out = MachineActions::new(&settings, header, &mut next);
         if let Some((sub, answer)) = reply {
             machine.on_reply(sub, Ok(Answer::Range(answer)), &mut out);
-        } else if is_drained {
+        } else if std::mem::take(&mut unsent) >= 2 {
             machine.on_drained(&mut out);
         } else {
             panic!("the call stands still");
@@ -121,7 +121,7 @@ fn chunks_add_up_to_one_range_as_of_the_first_one() {
 
 #[test]
 fn chunks_of_large_values_shrink_to_one_key() {
-    let mut store = Store::new(60, 150_000);
+    let mut store = Store::new(60, 350_000);
     let (responses, status) = run(&mut store, &all());
     assert_eq!(status, Status::OK);
     let sizes: Vec<usize> = responses.iter().map(|response| response.kvs.len()).collect();

@@ -31,7 +31,7 @@ use crate::node::Bucket;
 use crate::shard::mvcc::hash::bucket_key;
 use crate::wire::call::SnapshotPart;
 
-/// Bytes of a snapshot that are made at a time; the next ones when these have left.
+/// Bytes of a snapshot that are made at a time.
 const SNAPSHOT_PART_BYTES: usize = 1 << 20;
 /// Records that are compressed together in a scratch file, and of each run in memory while the runs
 /// are merged, in bytes.
@@ -58,6 +58,8 @@ pub(in crate::runtime) struct ExternalSort {
     heads: Vec<(u64, u64)>,
     compressor: CCtx<'static>,
     output: Option<BoltOutput>,
+    /// The next part, if it was made before it was asked for.
+    ahead: Option<io::Result<SnapshotPart>>,
 }
 
 /// The bolt file as it is made.
@@ -90,6 +92,7 @@ impl ExternalSort {
             heads: Vec::new(),
             compressor: CCtx::create(),
             output: None,
+            ahead: None,
         }
     }
 
@@ -198,6 +201,15 @@ impl ExternalSort {
 
     /// The next part of the file, and its digest after the last.
     pub(in crate::runtime) fn part(&mut self) -> io::Result<SnapshotPart> {
+        self.ahead.take().unwrap_or_else(|| self.make_part())
+    }
+
+    /// Makes the next part while the last one is on its way to the client.
+    pub(super) fn work_ahead(&mut self) {
+        self.ahead = Some(self.part());
+    }
+
+    fn make_part(&mut self) -> io::Result<SnapshotPart> {
         let output = self.output.as_mut().ok_or(damaged("a part was asked for too early"))?;
         while output.pages.len() < SNAPSHOT_PART_BYTES && output.writer.is_some() {
             output.go_on(&self.file, &self.runs)?;
@@ -449,6 +461,9 @@ mod tests {
                 let part = spool.part().expect("a part");
                 if part.is_digest {
                     break part.bytes;
+                }
+                if prng.below(2) == 0 {
+                    spool.work_ahead();
                 }
                 file.extend_from_slice(&part.bytes);
                 assert_eq!(part.remaining, (expected.len() - file.len()) as u64);

@@ -71,7 +71,11 @@ fn keep(folder: &Path, work: &Receiver<SaveOp>, mailboxes: &Mailboxes) {
         }
         let done = carry_out(folder, &mut spools, number, action);
         let saved = done.map_err(|error| refusal(folder, &error));
+        let has_more = matches!(&saved, Ok(Some(part)) if !part.is_digest);
         mailboxes.report(ToOrderer::Saved(number, saved));
+        if let Some(spool) = spools.get_mut(&number).filter(|_| has_more) {
+            spool.work_ahead();
+        }
     }
 }
 
