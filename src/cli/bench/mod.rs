@@ -30,7 +30,7 @@ mod schedule;
 mod search;
 pub(crate) mod table;
 mod tokens;
-mod values;
+pub mod values;
 mod verdict;
 
 pub use command::main;

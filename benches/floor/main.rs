@@ -1,10 +1,13 @@
 //! What the kernel alone takes for a request at a low rate, on this machine and this disk.
+//! `cargo bench --bench floor -- bulk` times a whole store instead: see bulk.rs.
 //!
 //! The members here are threads with blocking sockets. They have no protocol and no store. The
 //! leader reads all requests that wait, passes them to its followers, and answers when each member
 //! has made one durable write. It never tells them of the commit.
 
 #![allow(clippy::disallowed_methods, clippy::print_stdout, reason = "it reports real time")]
+
+mod bulk;
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -95,6 +98,9 @@ fn main() -> io::Result<()> {
     // `cargo test` starts it without this word.
     if !std::env::args().any(|word| word == "--bench") {
         return Ok(());
+    }
+    if std::env::args().any(|word| word == "bulk") {
+        return bulk::report();
     }
     for (what, members, writes, rates) in [
         ("one member, reads", 1, false, &[500][..]),
