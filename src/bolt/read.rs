@@ -33,6 +33,13 @@ pub trait BoltSource {
     fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, String>;
 }
 
+impl BoltSource for &[u8] {
+    fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, String> {
+        let bytes = usize::try_from(offset).ok().and_then(|at| self.get(at..)?.get(..len));
+        bytes.map(<[u8]>::to_vec).ok_or_else(|| "it ends early".to_owned())
+    }
+}
+
 /// Why a file cannot be read any further.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BoltError {

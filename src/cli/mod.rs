@@ -27,7 +27,7 @@ use std::io::{self, Read as _, Write};
 use crate::config::{self, Config, Exit, LogLevel, StdStream};
 use crate::log;
 use crate::runtime::log::{self as logger, LogField};
-use crate::runtime::offline::takeover::take_over_restored;
+use crate::runtime::offline::takeover::take_over;
 use crate::runtime::process::probe::{self, Cores, Grant};
 use crate::runtime::process::rlimits::{check_threads, connections_max};
 use crate::runtime::process::signals::available_cores;
@@ -112,7 +112,7 @@ fn prepare(
     check_threads(grant.cores).map_err(refuse)?;
     let location = DataLocation { root: &config.data_dir, wal_dir: config.wal_dir.as_deref() };
     let shards = config.shards.unwrap_or_else(|| config::shards_by_rule(grant.cores));
-    take_over_restored(location, shards).map_err(refuse)?;
+    take_over(&config, shards).map_err(refuse)?;
     let data_dir = DataDir::open(location, || new_member::identify(&config, grant.cores));
     let data_dir = data_dir.map_err(refuse)?;
     settle(&config, &data_dir).map_err(refuse)?;

@@ -34,6 +34,8 @@ pub(super) enum FlagKind {
     Choice(&'static [&'static str]),
     /// Several of these, comma-separated.
     Choices(&'static [&'static str]),
+    /// A boolean, or this word.
+    BoolOr(&'static str),
     /// Feature gates, `Name=bool`, comma-separated.
     Gates,
     /// Takes anything and does nothing, as in etcd.
@@ -113,13 +115,14 @@ impl Flag {
 impl FlagKind {
     /// Whether the flag may stand alone, without a value.
     pub(super) fn is_switch(self) -> bool {
-        matches!(self, FlagKind::Bool | FlagKind::Dropped)
+        matches!(self, FlagKind::Bool | FlagKind::BoolOr(_) | FlagKind::Dropped)
     }
 
     /// Reads a value from the command line or the environment.
     pub(super) fn parse(self, text: &str) -> Result<FlagValue, String> {
         match self {
-            FlagKind::Bool => {
+            FlagKind::BoolOr(word) if text == word => Ok(FlagValue::Text(text.to_owned())),
+            FlagKind::Bool | FlagKind::BoolOr(_) => {
                 let value = go::parse_bool(text).ok_or_else(|| go::PARSE_ERROR.to_owned())?;
                 Ok(FlagValue::Bool(value))
             }
@@ -192,7 +195,9 @@ impl FlagKind {
         let uint = number.and_then(|value| u64::try_from(value).ok());
         let value = match (self, scalar) {
             (_, Scalar::Null) => return Ok(None),
-            (FlagKind::Bool, Scalar::Bool(value)) => Some(FlagValue::Bool(value)),
+            (FlagKind::Bool | FlagKind::BoolOr(_), Scalar::Bool(value)) => {
+                Some(FlagValue::Bool(value))
+            }
             (FlagKind::Bool, _) => return wrong("a boolean: write true or false, without quotes"),
             (FlagKind::Duration, _) => match int {
                 Some(ns) => Some(FlagValue::Duration(ns)),

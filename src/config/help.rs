@@ -37,7 +37,7 @@ pub(super) fn full() -> String {
                 Support::Built | Support::Own | Support::Hidden => "",
             };
             let value = match flag.kind {
-                FlagKind::Bool if flag.default == "false" => String::new(),
+                FlagKind::Bool | FlagKind::BoolOr(_) if flag.default == "false" => String::new(),
                 _ => format!(" '{}'", flag.default),
             };
             let _ = writeln!(out, "  --{}{value}{note}", flag.name);

@@ -165,6 +165,15 @@ impl Default for LogConfig {
     }
 }
 
+/// Whom a member waits for before it takes over from etcd.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TakeOver {
+    /// All voters.
+    All,
+    /// A quorum of them.
+    Majority,
+}
+
 /// What changes of members are allowed.
 #[derive(Clone, Copy, Debug)]
 pub struct Membership {
@@ -195,6 +204,8 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// Where the log lies, if not in the data directory.
     pub wal_dir: Option<PathBuf>,
+    /// `None`: a directory on which an etcd has served is refused.
+    pub take_over: Option<TakeOver>,
     /// What goes into the IDs when the data directory is made.
     pub group: InitialCluster,
     /// Why `--initial-cluster` cannot be read. That counts only for a new data directory.

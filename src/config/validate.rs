@@ -14,7 +14,7 @@ use super::token;
 use super::url::{Url, join};
 use super::{
     AutoCompaction, Config, IoChoice, LogConfig, LogFormat, LogLevel, LogOutput, Membership,
-    QUOTA_BYTES_DEFAULT, WalSync, Warning,
+    QUOTA_BYTES_DEFAULT, TakeOver, WalSync, Warning,
 };
 use crate::base::format::StorageFormat;
 use crate::base::limits::{self, BCRYPT_COST_MAX};
@@ -109,6 +109,7 @@ pub(super) fn config(
         name,
         data_dir,
         wal_dir: wal_dir(settings),
+        take_over: take_over(settings),
         group,
         unread_members,
         heartbeat_ms,
@@ -189,6 +190,13 @@ fn membership(settings: &GivenSettings) -> Membership {
         is_strict: flag_is_on(settings, "strict-reconfig-check"),
         is_forced: flag_is_on(settings, "force-new-cluster"),
         is_first_start: flag_is_on(settings, "first-start"),
+    }
+}
+
+fn take_over(settings: &GivenSettings) -> Option<TakeOver> {
+    match settings.value("take-over") {
+        FlagValue::Bool(is_on) => is_on.then_some(TakeOver::All),
+        _ => Some(TakeOver::Majority),
     }
 }
 

@@ -29,6 +29,7 @@ mod marks;
 mod member_metrics;
 mod member_state;
 mod members;
+pub(crate) mod moving;
 mod node_metrics;
 mod notice;
 pub mod offline;

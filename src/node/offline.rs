@@ -126,6 +126,24 @@ impl OfflineShard {
         Ok(more)
     }
 
+    /// Asks for the pages that a read lacks. The shard is busy until they have come.
+    pub(super) fn request(
+        &mut self,
+        stop: ReadStop,
+        out: &mut Vec<ReshardOp>,
+    ) -> Result<(), ReshardError> {
+        let pages = match stop {
+            ReadStop::Wanted(pages) => pages,
+            ReadStop::Damaged(what) => {
+                return Err(ReshardError::Tree { file: FileId(self.id), what });
+            }
+        };
+        let mut ops = Vec::new();
+        self.store.request_pages(&pages, &mut ops);
+        self.send(ops, out);
+        Ok(())
+    }
+
     pub(super) fn on_read(
         &mut self,
         token: Token,

@@ -18,6 +18,11 @@ pub(super) const VERSIONS: (u16, u16) = (1, 2);
 /// value. A member skips it. An HTTP server such as etcd answers only when a line has ended.
 const LINE_END: [u8; 4] = [0xc0, 0xa3, 0x09, b'\n'];
 
+/// Why the answer of an etcd is no preamble.
+pub const SPEAKS_HTTP: &str = "what answers there speaks HTTP and is no member of Ringbolt: etcd \
+    and Ringbolt cannot form a cluster; name only peer URLs of Ringbolt in --initial-cluster, and \
+    move etcd's data with --take-over; if it is a proxy, let it pass plain TCP";
+
 impl Hello {
     /// The member that says this.
     #[must_use]
@@ -65,11 +70,7 @@ impl Preamble {
     pub fn decode(bytes: &[u8; Preamble::BYTES]) -> Result<Preamble, Malformed> {
         let (magic, mut rest) = bytes.split_at(MEMBER.len());
         if magic.starts_with(b"HTTP/") {
-            return Err(Malformed(
-                "what answers there speaks HTTP and is no member of Ringbolt: etcd and Ringbolt \
-                 cannot form a cluster; name only peer URLs of Ringbolt in --initial-cluster, and \
-                 move etcd's data with a snapshot; if it is a proxy, let it pass plain TCP",
-            ));
+            return Err(Malformed(SPEAKS_HTTP));
         }
         if magic != MEMBER {
             return Err(Malformed("what answers there is no member of Ringbolt"));

@@ -30,7 +30,7 @@ mod tests;
 
 pub use frame::{FrameDecoder, PeerFrame, encode};
 pub use handshake::{Handshake, Verdict, check_source, greeting};
-pub use hello::{Hello, Preamble};
+pub use hello::{Hello, Preamble, SPEAKS_HTTP};
 
 pub use crate::wire::peer::Store;
 

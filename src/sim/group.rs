@@ -19,6 +19,7 @@ mod network;
 mod script;
 mod script_faults;
 mod starts;
+mod takeover;
 
 use std::collections::BTreeSet;
 

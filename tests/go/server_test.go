@@ -188,7 +188,7 @@ func (s *server) kill() {
 	}
 	_ = s.process.Process.Kill()
 	<-s.exited
-	if lines := s.log.strange(); len(lines) != 0 {
+	if lines := s.log.strange(); len(lines) != 0 && s.path == executable {
 		s.t.Errorf("lines on stderr that are no JSON log lines: %q", lines)
 	}
 	if s.stdout.Len() != 0 {

@@ -2,7 +2,7 @@
 
 use super::super::flag::Flag;
 use super::super::flag::FlagKind::{
-    Bool, Choice, Duration, Int, List, Size, Text, Uint, Uint32, Urls,
+    Bool, BoolOr, Choice, Duration, Int, List, Size, Text, Uint, Uint32, Urls,
 };
 use super::super::flag::Support::{Built, Hidden, Ignored, Own};
 
@@ -81,7 +81,7 @@ pub(super) const MEMBER: [Flag; 31] = [
 ];
 
 #[rustfmt::skip]
-pub(super) const OWN: [Flag; 17] = [
+pub(super) const OWN: [Flag; 18] = [
     Flag::new("cores", Uint32, "0", Own,
         "Cores to run on. 0: all that the process may use."),
     Flag::new("processors", List, "", Own,
@@ -122,6 +122,9 @@ pub(super) const OWN: [Flag; 17] = [
     Flag::new("first-start", Bool, "false", Own,
         "This member has never run, so it may vote before a quorum of the others has admitted it.\n\
          For one start only. After the loss of a disk it can lose acknowledged writes."),
+    Flag::new("take-over", BoolOr("majority"), "false", Own,
+        "Go on with the data directory of a stopped etcd, once all voters have imported theirs.\n\
+         =majority: a quorum is enough, if no etcd answers. Does nothing to our own directory."),
     Flag::new("page-scrub-interval", Duration, "24h", Own,
         "Pause between two checks of all pages on disk. 0: no checks."),
     Flag::new("checkpoint-records", Uint, "400000", Hidden,

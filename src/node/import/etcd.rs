@@ -13,14 +13,12 @@
 //! auth    authEnabled                           1 if it is on
 //!         authRevision                          u64, big-endian
 //! authRoles, authUsers: a name                  authpb.Role, authpb.User
-//! members its ID, in hex                        JSON
 //! ```
 
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use prost::Message;
-use serde::Deserialize;
 
 use super::ImportError;
 use crate::base::effect::{AlarmKind, Effect};
@@ -29,9 +27,8 @@ use crate::base::limits::{
     REQUEST_BYTES_CEILING,
 };
 use crate::base::record::{PutFields, Record};
-use crate::base::{ChangeId, LeaseId, MemberId, Revision, Sub};
+use crate::base::{ChangeId, LeaseId, MemberId, Revision, Sub, Term};
 use crate::bolt::read::{BoltEntry, BoltReader, BoltSource, BucketCursor};
-use crate::config::Founder;
 use crate::node::etcd_access;
 use crate::wire::etcdserverpb::{AlarmMember, AlarmType};
 use crate::wire::mvccpb::KeyValue;
@@ -40,9 +37,6 @@ use crate::wire::mvccpb::KeyValue;
 pub(super) const PAIR_BYTES_MAX: usize = REQUEST_BYTES_CEILING;
 /// Bytes of a key that are shown.
 const SHOWN_BYTES: usize = 200;
-/// Members of a file, and bytes of each one's entry.
-const FOUNDERS_MAX: usize = 64;
-const FOUNDER_BYTES_MAX: usize = 4 << 10;
 
 /// What a file says beside its keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,6 +45,8 @@ pub struct Facts {
     pub compact: Revision,
     /// The last entry of etcd's log that the file holds.
     pub consistent_index: u64,
+    /// Its term; 0 if the file does not say.
+    pub term: Term,
     /// Version of the storage; empty for an etcd below 3.6.
     pub version: String,
     /// Whether it names more than one member.
@@ -82,14 +78,6 @@ struct ImportedLease {
     ttl_s: i64,
 }
 
-#[derive(Deserialize)]
-struct ImportedMember {
-    id: u64,
-    #[serde(rename = "peerURLs")]
-    peer_urls: Vec<String>,
-    name: String,
-}
-
 impl<S: BoltSource> EtcdFile<S> {
     /// Opens a file of so many bytes.
     ///
@@ -117,22 +105,6 @@ impl<S: BoltSource> EtcdFile<S> {
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.reader.bytes()
-    }
-
-    /// The members that a restore has written, by their IDs.
-    ///
-    /// # Errors
-    /// [`ImportError`]: the file is damaged.
-    pub fn founders(&self) -> Result<Vec<Founder>, ImportError> {
-        let Some(mut members) = self.reader.bucket(b"members")? else { return Ok(Vec::new()) };
-        let mut founders = Vec::new();
-        while let Some(BoltEntry { value, .. }) = self.reader.next(&mut members)? {
-            let founder = founder_of(&value).filter(|_| founders.len() < FOUNDERS_MAX);
-            let what = "what is no member, or too many";
-            founders.push(founder.ok_or(ImportError::Entry { bucket: "members", what })?);
-        }
-        founders.sort_unstable_by_key(|founder| founder.id);
-        Ok(founders)
     }
 
     pub(super) fn reader(&self) -> &BoltReader<S> {
@@ -211,16 +183,6 @@ impl<S: BoltSource> EtcdFile<S> {
     }
 }
 
-/// `None` also for texts that a line of the identity file could not hold.
-fn founder_of(json: &[u8]) -> Option<Founder> {
-    let json = Some(json).filter(|json| json.len() <= FOUNDER_BYTES_MAX)?;
-    let ImportedMember { id, peer_urls, name } = serde_json::from_slice(json).ok()?;
-    let is_url = |url: &String| !url.contains(|it: char| it <= ' ' || it == ',') && !url.is_empty();
-    let has_urls = !peer_urls.is_empty() && peer_urls.iter().all(is_url);
-    let is_valid = id != 0 && has_urls && !name.contains(char::is_control);
-    is_valid.then_some(Founder { id: MemberId(id), peer_urls, name })
-}
-
 /// Reads a bucket about users and roles, whose entries are short.
 fn access_entries<S: BoltSource>(
     reader: &BoltReader<S>,
@@ -246,8 +208,13 @@ fn facts<S: BoltSource>(reader: &BoltReader<S>) -> Result<Facts, ImportError> {
         }
         None => false,
     };
-    let mut facts =
-        Facts { compact: Revision(-1), consistent_index: 0, version: String::new(), has_peers };
+    let mut facts = Facts {
+        compact: Revision(-1),
+        consistent_index: 0,
+        term: Term(0),
+        version: String::new(),
+        has_peers,
+    };
     if let Some(mut meta) = reader.bucket(b"meta")? {
         while let Some(BoltEntry { key, value, .. }) = reader.next(&mut meta)? {
             match &key[..] {
@@ -255,18 +222,30 @@ fn facts<S: BoltSource>(reader: &BoltReader<S>) -> Result<Facts, ImportError> {
                     let (revision, _, _) = place_of(&value, "meta")?;
                     facts.compact = facts.compact.max(revision);
                 }
-                b"consistent_index" => {
-                    let bytes = <[u8; 8]>::try_from(&value[..]);
-                    let what = "an index of the log that is no number";
-                    let bytes = bytes.map_err(|_| ImportError::Entry { bucket: "meta", what })?;
-                    facts.consistent_index = u64::from_be_bytes(bytes);
-                }
+                b"consistent_index" => facts.consistent_index = number_of(&value)?,
+                b"term" => facts.term = Term(number_of(&value)?),
                 b"storageVersion" => facts.version = String::from_utf8_lossy(&value).into_owned(),
                 _ => {}
             }
         }
     }
     Ok(facts)
+}
+
+fn number_of(value: &[u8]) -> Result<u64, ImportError> {
+    let what = "an index or a term of the log that is no number";
+    let bytes = value.try_into().map_err(|_| ImportError::Entry { bucket: "meta", what })?;
+    Ok(u64::from_be_bytes(bytes))
+}
+
+/// Refuses a key and a value that are longer than Ringbolt holds.
+pub(super) fn check_size(key: &[u8], value: &[u8]) -> Result<(), ImportError> {
+    let bytes = key.len() + value.len();
+    if bytes <= PAIR_BYTES_MAX {
+        return Ok(());
+    }
+    let key = String::from_utf8_lossy(&key[..key.len().min(SHOWN_BYTES)]).into_owned();
+    Err(ImportError::Large { key, bytes })
 }
 
 /// A change's place in history, and whether it is a deletion.
@@ -297,12 +276,7 @@ fn change_of(entry: &BoltEntry) -> Result<ImportedChange, ImportError> {
         return Ok(ImportedChange { at: (revision, sub), record: None, bytes });
     }
     let kv = KeyValue::decode(entry.value.clone()).map_err(|_| wrong("what is no version"))?;
-    let pair_bytes = kv.key.len() + kv.value.len();
-    if pair_bytes > PAIR_BYTES_MAX {
-        let shown = &kv.key[..kv.key.len().min(SHOWN_BYTES)];
-        let key = String::from_utf8_lossy(shown).into_owned();
-        return Err(ImportError::Large { key, bytes: pair_bytes });
-    }
+    check_size(&kv.key, &kv.value)?;
     let record = record_of(&kv, (revision, sub), is_tombstone);
     // What is hashed has to be what etcd hashes; and fields have to be such as a change sets.
     let is_same = record.hashed_value() == &entry.value[..];

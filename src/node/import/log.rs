@@ -1,4 +1,4 @@
-//! What the newest file of an etcd's log says.
+//! Reads etcd's write-ahead log.
 //!
 //! ```text
 //! file    <sequence>-<index>.wal, 16 hex digits each: the first index that may stand in it
@@ -6,12 +6,16 @@
 //!         three above them; the record, walpb.Record; the padding. After the last one: zeros
 //! record  type, CRC-32C of the data of all records so far, data
 //! ```
+//!
+//! A crash can tear the last record. It is dropped only if nothing follows it.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use prost::Message;
+use prost::encoding::decode_varint;
 
-use crate::base::MemberId;
-use crate::base::limits::BOLT_PAGE_BYTES_MAX;
+use crate::base::limits::{BOLT_PAGE_BYTES_MAX, COUNT_MAX};
+use crate::base::log::HardState;
+use crate::base::{MemberId, RaftIndex, Term};
 use crate::bolt::read::BoltSource;
 
 // The types of records.
@@ -24,6 +28,13 @@ const SNAPSHOT: i64 = 5;
 
 const LENGTH_BITS: u32 = 56;
 const HEAD_BYTES: u64 = 8;
+const SECTOR_BYTES: u64 = 512;
+/// Bytes that are read at once to see that they are zeros.
+const ZEROS_BYTES: u64 = 64 << 10;
+/// Memory of the entries that etcd's store lacks. A log with more is refused.
+const TAIL_BYTES_MAX: usize = 1 << 30;
+/// What an entry takes of that beside its data: a block of our log.
+const ENTRY_COST_BYTES: usize = 4 << 10;
 
 #[derive(Clone, PartialEq, Message)]
 struct WalRecord {
@@ -50,16 +61,42 @@ struct WalNumbers {
     second: u64,
     #[prost(uint64, tag = "3")]
     third: u64,
+    #[prost(bytes = "bytes", tag = "4")]
+    request: Bytes,
 }
 
 #[derive(Clone, PartialEq, Message)]
 struct WalSnapshot {
     #[prost(uint64, tag = "1")]
     index: u64,
+    #[prost(uint64, tag = "2")]
+    term: u64,
 }
 
-/// Whose log it is, and where it ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// An entry of etcd's log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EtcdEntry {
+    /// Its index.
+    pub index: RaftIndex,
+    /// Its term.
+    pub term: Term,
+    /// Its request. `None`: it changes the members.
+    pub request: Option<Bytes>,
+}
+
+/// What raft knows beyond etcd's store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EtcdTail {
+    /// The last entry that the store holds.
+    pub base: (RaftIndex, Term),
+    /// The entries after it.
+    pub entries: Vec<EtcdEntry>,
+    /// Term, vote and commit index.
+    pub hard_state: HardState,
+}
+
+/// What the files say that were read so far.
+#[derive(Clone, Debug, Default)]
 pub struct EtcdLog {
     /// The member.
     pub member: MemberId,
@@ -67,144 +104,247 @@ pub struct EtcdLog {
     pub cluster: u64,
     /// The index of the last entry.
     pub last: u64,
-    /// The term of the last state; 0 if the file has none.
-    term: u64,
-    /// The index of the last snapshot; 0 if the file has none.
-    snapshot: u64,
+    /// Of all records. It changes if an etcd runs on the log.
+    pub checksum: u32,
+    hard_state: HardState,
+    /// The indexes of the snapshots that the log names.
+    snapshots: Vec<u64>,
+    /// The last entry that the store holds, and its term in the log.
+    held: u64,
+    held_term: Option<Term>,
+    /// The entries after it, unless some are missing or they are too many.
+    entries: Vec<EtcdEntry>,
+    entries_bytes: usize,
+    is_incomplete: bool,
 }
 
 impl EtcdLog {
-    /// Reads the newest file of a log, by its name, bytes and length.
+    /// Beside a store that holds the entries up to `held`.
+    #[must_use]
+    pub fn new(held: u64) -> EtcdLog {
+        EtcdLog { held, ..EtcdLog::default() }
+    }
+
+    /// How many files at the start of a sorted list need not be read.
+    ///
+    /// # Errors
+    /// A name is none of a log, or a file is missing.
+    pub fn unneeded(&self, names: &[&str]) -> Result<usize, String> {
+        let numbers = names.iter().map(|name| numbers_of(name).ok_or(*name));
+        let numbers = numbers.collect::<Result<Vec<_>, _>>();
+        let numbers = numbers.map_err(|name| format!("{name} is no name of a log of etcd"))?;
+        let start = numbers.iter().rposition(|(_, first)| *first <= self.held).unwrap_or(0);
+        let follows = |pair: &[(u64, u64)]| pair[0].0.checked_add(1) == Some(pair[1].0);
+        match numbers[start..].windows(2).position(|pair| !follows(pair)) {
+            Some(at) => Err(format!("the file after {} is missing", names[start + at])),
+            None => Ok(start),
+        }
+    }
+
+    /// Reads the next file, by its name, bytes and length.
     ///
     /// # Errors
     /// What is wrong with it.
-    pub fn read(name: &str, file: &dyn BoltSource, len: u64) -> Result<EtcdLog, String> {
-        let first = name.strip_suffix(".wal").and_then(|name| name.split_once('-'));
-        let first = first.and_then(|(_, index)| u64::from_str_radix(index, 16).ok());
-        let last = first.ok_or("its name is none of a log of etcd")?.saturating_sub(1);
-        let mut log = EtcdLog { member: MemberId(0), cluster: 0, last, term: 0, snapshot: 0 };
-        let (mut at, mut checksum) = (0, 0);
-        while let Some((record, next)) = record_at(file, at, len)? {
-            checksum = match record.kind {
-                CHECKSUM => record.checksum,
-                _ => crc32c::crc32c_append(checksum, &record.data),
-            };
-            if checksum != record.checksum || log.take(record).is_none() {
-                return Err(damaged(at));
+    pub fn read(
+        &mut self,
+        name: &str,
+        (file, len): (&dyn BoltSource, u64),
+        is_last: bool,
+    ) -> Result<(), String> {
+        let (_, first) = numbers_of(name).ok_or("its name is none of a log of etcd")?;
+        self.last = first.saturating_sub(1);
+        let mut at = 0;
+        while let Some(frame) = WalFrame::read(file, at, len)? {
+            match WalRecord::decode(frame.record.clone()).ok().filter(|it| self.follows(it)) {
+                Some(record) if frame.end <= len => self.take(record).ok_or_else(|| damaged(at))?,
+                _ if is_last && frame.is_torn(at, len) => {
+                    return expect_zeros(file, frame.end, len).map_err(|_| damaged(at));
+                }
+                _ => return Err(damaged(at)),
             }
-            at = next;
+            at = frame.end;
         }
-        Ok(log)
+        expect_zeros(file, at, len)
+    }
+
+    fn follows(&self, record: &WalRecord) -> bool {
+        match record.kind {
+            CHECKSUM => [0, record.checksum].contains(&self.checksum),
+            _ => crc32c::crc32c_append(self.checksum, &record.data) == record.checksum,
+        }
     }
 
     /// `None`: no etcd writes such a record.
-    fn take(&mut self, WalRecord { kind, data, .. }: WalRecord) -> Option<()> {
-        let numbers = || WalNumbers::decode(&data[..]).ok();
+    fn take(&mut self, WalRecord { kind, checksum, data }: WalRecord) -> Option<()> {
+        self.checksum = checksum;
+        let numbers = || WalNumbers::decode(data.clone()).ok();
+        let count = |number: u64| Some(number).filter(|number| *number <= COUNT_MAX);
         match kind {
             METADATA => {
                 let WalNumbers { first, second, .. } = numbers()?;
                 (self.member, self.cluster) = (MemberId(first), second);
             }
-            // An entry that a new leader replaced is followed by those that replaced it.
-            ENTRY => self.last = numbers()?.third,
-            STATE => self.term = numbers()?.first,
-            SNAPSHOT => self.snapshot = WalSnapshot::decode(&data[..]).ok()?.index,
+            ENTRY => {
+                let WalNumbers { first, second, third, request } = numbers()?;
+                let (index, term) = (RaftIndex(count(third)?), Term(count(second)?));
+                self.add(EtcdEntry { index, term, request: (first == 0).then_some(request) });
+            }
+            STATE => {
+                let WalNumbers { first, second: vote, third, .. } = numbers()?;
+                let (term, commit) = (Term(count(first)?), RaftIndex(count(third)?));
+                self.hard_state = HardState { term, vote, commit };
+            }
+            SNAPSHOT => {
+                let WalSnapshot { index, term } = WalSnapshot::decode(data.clone()).ok()?;
+                self.snapshots.push(index);
+                // A snapshot from the leader replaces a log that it contradicts.
+                if index == self.held && self.held_term != Some(Term(term)) {
+                    self.restart(Some(Term(count(term)?)));
+                }
+            }
             CHECKSUM => {}
             _ => return None,
         }
         Some(())
     }
 
+    /// An entry replaces all from its index on.
+    fn add(&mut self, entry: EtcdEntry) {
+        self.last = entry.index.0;
+        let Some(place) = entry.index.0.checked_sub(self.held).and_then(|it| it.checked_sub(1))
+        else {
+            return self.restart((entry.index.0 == self.held).then_some(entry.term));
+        };
+        let cost = |it: &EtcdEntry| ENTRY_COST_BYTES + it.request.as_ref().map_or(0, Bytes::len);
+        self.is_incomplete = place > self.entries.len() as u64;
+        if !self.is_incomplete {
+            let replaced = self.entries.drain(place as usize..);
+            self.entries_bytes -= replaced.map(|it| cost(&it)).sum::<usize>();
+            self.is_incomplete = self.entries_bytes > TAIL_BYTES_MAX;
+        }
+        if !self.is_incomplete {
+            self.entries_bytes += cost(&entry);
+            self.entries.push(entry);
+        }
+    }
+
+    fn restart(&mut self, held_term: Option<Term>) {
+        (self.entries, self.entries_bytes) = (Vec::new(), 0);
+        (self.held_term, self.is_incomplete) = (held_term, false);
+    }
+
     /// Whether the log is as `etcdutl snapshot restore` has left it, beside a store that holds the
     /// entries up to `held`. The first election of an etcd would have ended term 1.
     #[must_use]
     pub fn is_restored(&self, held: u64) -> bool {
-        self.term == 1 && held > 0 && self.snapshot == held && self.last == held
+        let ends_there = self.snapshots.last() == Some(&held) && self.last == held;
+        self.hard_state.term == Term(1) && held > 0 && ends_there
+    }
+
+    /// The index of a committed snapshot that is newer than the store. The member has received it,
+    /// and was stopped before it took it.
+    #[must_use]
+    pub fn newer_snapshot(&self) -> Option<u64> {
+        let is_newer = |index: &u64| *index > self.held && *index <= self.hard_state.commit.0;
+        self.snapshots.iter().copied().filter(is_newer).max()
+    }
+
+    /// What follows the store. `term` is that of the store's last entry, or 0 if it does not say.
+    ///
+    /// # Errors
+    /// The log does not fit the store, or contradicts itself.
+    pub fn tail(mut self, term: Term) -> Result<EtcdTail, &'static str> {
+        let term = Some(term).filter(|term| (1..=COUNT_MAX).contains(&term.0)).or(self.held_term);
+        let term = term.filter(|_| (1..=COUNT_MAX).contains(&self.held));
+        let term = term.ok_or("its store does not say which entries it holds")?;
+        // etcd applies before it writes, so the log may end with entries that can never commit.
+        if self.held_term.is_some_and(|logged| logged != term) {
+            self.restart(None);
+        }
+        if self.is_incomplete {
+            return Err("its log lacks entries after the store, or has more than 1 GiB of them");
+        }
+        let terms = [term].into_iter().chain(self.entries.iter().map(|entry| entry.term));
+        let last = self.entries.last().map_or((self.held, term), |it| (it.index.0, it.term));
+        let mut hard_state = self.hard_state;
+        if !terms.is_sorted() || hard_state.commit.0 > last.0 {
+            return Err("its log contradicts itself");
+        }
+        hard_state.commit = hard_state.commit.max(RaftIndex(self.held));
+        if hard_state.term < last.1 {
+            (hard_state.term, hard_state.vote) = (last.1, 0);
+        }
+        Ok(EtcdTail { base: (RaftIndex(self.held), term), entries: self.entries, hard_state })
     }
 }
 
-/// The record at an offset, and the offset of the next one. `None` at the end.
-fn record_at(file: &dyn BoltSource, at: u64, len: u64) -> Result<Option<(WalRecord, u64)>, String> {
-    let Some(left) = len.checked_sub(at + HEAD_BYTES) else { return Ok(None) };
-    let head = file.read(at, HEAD_BYTES as usize)?;
-    let head = u64::from_le_bytes(head.try_into().map_err(|_| damaged(at))?);
-    if head == 0 {
-        return Ok(None);
+/// The sequence number and the first index in the name of a file.
+fn numbers_of(name: &str) -> Option<(u64, u64)> {
+    let (sequence, first) = name.strip_suffix(".wal")?.split_once('-')?;
+    Some((u64::from_str_radix(sequence, 16).ok()?, u64::from_str_radix(first, 16).ok()?))
+}
+
+struct WalFrame {
+    /// As much of it as the file has.
+    record: Bytes,
+    record_len: u64,
+    /// The offset of the next frame.
+    end: u64,
+}
+
+impl WalFrame {
+    /// `None` at the end.
+    fn read(file: &dyn BoltSource, at: u64, len: u64) -> Result<Option<WalFrame>, String> {
+        let Some(left) = len.checked_sub(at + HEAD_BYTES) else { return Ok(None) };
+        let head = file.read(at, HEAD_BYTES as usize)?;
+        let head = u64::from_le_bytes(head.try_into().map_err(|_| damaged(at))?);
+        if head == 0 {
+            return Ok(None);
+        }
+        let (record_len, padding) = (head & ((1 << LENGTH_BITS) - 1), (head >> LENGTH_BITS) & 7);
+        if record_len > BOLT_PAGE_BYTES_MAX {
+            return Err(damaged(at));
+        }
+        let record = file.read(at + HEAD_BYTES, record_len.min(left) as usize)?.into();
+        Ok(Some(WalFrame { record, record_len, end: at + HEAD_BYTES + record_len + padding }))
     }
-    let (bytes, padding) = (head & ((1 << LENGTH_BITS) - 1), (head >> LENGTH_BITS) & 7);
-    if bytes > BOLT_PAGE_BYTES_MAX || bytes + padding > left {
-        return Err(damaged(at));
+
+    /// Whether a part of it was never written: a sector of zeros, or what is beyond the file.
+    fn is_torn(&self, at: u64, len: u64) -> bool {
+        let to_sector = (at + HEAD_BYTES).wrapping_neg() % SECTOR_BYTES;
+        let (first, rest) = self.record.split_at(self.record.len().min(to_sector as usize));
+        let mut sectors = [first].into_iter().chain(rest.chunks(SECTOR_BYTES as usize));
+        let has_hole = sectors.any(|it| !it.is_empty() && it.iter().all(|byte| *byte == 0));
+        // A damaged length can reach the zeros after the log too.
+        (has_hole || self.end > len) && self.stated_len().is_none_or(|it| it == self.record_len)
     }
-    let record = file.read(at + HEAD_BYTES, usize::try_from(bytes).map_err(|_| damaged(at))?)?;
-    let record = WalRecord::decode(Bytes::from(record)).map_err(|_| damaged(at))?;
-    Ok(Some((record, at + HEAD_BYTES + bytes + padding)))
+
+    /// The length of the record by its own fields, if they are there.
+    fn stated_len(&self) -> Option<u64> {
+        let mut rest = &self.record[..];
+        let mut field = |key: u8| {
+            let is_there = rest.try_get_u8().ok()? == key;
+            decode_varint(&mut rest).ok().filter(|_| is_there)
+        };
+        let data_len = field(1 << 3).and(field(2 << 3)).and(field(3 << 3 | 2))?;
+        Some(data_len.saturating_add((self.record.len() - rest.len()) as u64))
+    }
+}
+
+fn expect_zeros(file: &dyn BoltSource, from: u64, len: u64) -> Result<(), String> {
+    let zeros = vec![0; ZEROS_BYTES.min(len) as usize];
+    for at in (from..len).step_by(ZEROS_BYTES as usize) {
+        let bytes = file.read(at, ZEROS_BYTES.min(len - at) as usize)?;
+        if !zeros.starts_with(&bytes) {
+            return Err(damaged(from));
+        }
+    }
+    Ok(())
 }
 
 fn damaged(at: u64) -> String {
-    format!("its record at byte {at} is torn, damaged or of an unknown kind")
+    format!("its record at byte {at} is damaged or of an unknown kind")
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const FIRST: &str = "0000000000000000-0000000000000000.wal";
-
-    struct Memory(Vec<u8>);
-
-    impl BoltSource for Memory {
-        fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, String> {
-            let start = usize::try_from(offset).expect("a short log");
-            Ok(self.0[start..start + len].to_vec())
-        }
-    }
-
-    fn file(records: &[(i64, [u64; 3])]) -> Vec<u8> {
-        let (mut bytes, mut checksum) = (Vec::new(), 0);
-        for &(kind, [first, second, third]) in records {
-            let data = Bytes::from(WalNumbers { first, second, third }.encode_to_vec());
-            checksum = crc32c::crc32c_append(checksum, &data);
-            let record = WalRecord { kind, checksum, data }.encode_to_vec();
-            let padding = record.len().next_multiple_of(8) - record.len();
-            let flags = if padding > 0 { 0x80 | padding as u64 } else { 0 };
-            bytes.extend((record.len() as u64 | flags << LENGTH_BITS).to_le_bytes());
-            bytes.extend(record.into_iter().chain(vec![0; padding]));
-        }
-        [bytes, vec![0; 100]].concat()
-    }
-
-    fn read(name: &str, bytes: &[u8]) -> Result<EtcdLog, String> {
-        EtcdLog::read(name, &Memory(bytes.to_vec()), bytes.len() as u64)
-    }
-
-    #[test]
-    fn the_last_entry_is_found() {
-        let name = "0000000000000001-0000000000000010.wal";
-        let last = |bytes: &[u8]| read(name, bytes).map(|log| log.last);
-        assert_eq!(last(&[0; 64]), Ok(15), "all of it stands in the files before");
-        let log = file(&[(ENTRY, [0, 2, 17]), (ENTRY, [0, 3, 16]), (STATE, [3, 1, 15])]);
-        assert_eq!(last(&log), Ok(16));
-        assert!(read("0.wal", &log).is_err() && last(&file(&[(6, [1; 3])])).is_err());
-        // The length of the first record, and a byte of its data.
-        for at in [6, 19] {
-            let mut log = log.clone();
-            log[at] ^= 1;
-            assert!(last(&log).is_err(), "{at}");
-        }
-    }
-
-    #[test]
-    fn only_a_log_that_ends_with_its_first_snapshot_is_restored() {
-        let restored =
-            [(METADATA, [7, 8, 0]), (ENTRY, [1, 1, 1]), (STATE, [1, 7, 1]), (SNAPSHOT, [1, 1, 0])];
-        let log = read(FIRST, &file(&restored)).expect("a log");
-        assert_eq!((log.member, log.cluster), (MemberId(7), 8));
-        assert!(log.is_restored(1) && !log.is_restored(2));
-        let founded = &restored[..3];
-        let elected = [&restored[..], &[(STATE, [2, 7, 1])]].concat();
-        let written = [&restored[..], &[(ENTRY, [0, 1, 2])]].concat();
-        for records in [founded, &elected, &written] {
-            assert!(!read(FIRST, &file(records)).expect("a log").is_restored(1));
-        }
-    }
-}
+mod tests;

@@ -14,15 +14,20 @@
 //!
 //! Tests: node/import/tests.rs; tests/go uses files of a real etcd.
 
+mod apply;
+mod cluster;
 mod etcd;
 mod hash;
 mod log;
+mod request;
 mod status;
 #[cfg(test)]
 mod tests;
+mod translate;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
+use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -31,7 +36,8 @@ use super::{Input, Ownership};
 use crate::base::effect::Effect;
 use crate::base::format::StorageFormat;
 use crate::base::limits::COUNT_MAX;
-use crate::base::{ChangeId, Revision, ShardId, Sub};
+use crate::base::members::Members;
+use crate::base::{ChangeId, RaftIndex, Revision, ShardId, Sub, Term};
 use crate::bolt::read::{BoltError, BoltSource, BucketCursor};
 use crate::router::Router;
 use crate::shard::pages::{FileIdentity, HEAD_BYTES, Superblock};
@@ -39,10 +45,12 @@ use crate::shard::reshard::{ReshardError, ReshardOp, Side};
 use crate::shard::store::Store;
 use crate::shard::wal::ChainPoint;
 
+pub use cluster::has_v2_keys;
 pub use etcd::{EtcdFile, Facts};
 pub use hash::{FileHash, hash_kv};
-pub use log::EtcdLog;
+pub use log::{EtcdEntry, EtcdLog, EtcdTail};
 pub use status::{FileStatus, status};
+pub use translate::{TranslatedLog, Translator};
 
 /// Changes of a foreign file that are applied before other work gets its turn.
 const IMPORT_SLICE_CHANGES: usize = 1_000;
@@ -72,6 +80,13 @@ pub enum ImportError {
     Compacted,
     /// What is asked for is above the last revision.
     Future,
+    /// An entry of etcd's log is not translated.
+    Untranslatable {
+        /// Its index.
+        index: RaftIndex,
+        /// What it is.
+        what: &'static str,
+    },
     /// The new store cannot be written.
     Store(ReshardError),
 }
@@ -95,6 +110,12 @@ impl fmt::Display for ImportError {
             // As etcd says it.
             ImportError::Compacted => write!(f, "mvcc: required revision has been compacted"),
             ImportError::Future => write!(f, "mvcc: required revision is a future revision"),
+            ImportError::Untranslatable { index, what } => write!(
+                f,
+                "entry {index} of its log is {what}, and its store does not hold that yet: start \
+                 etcd, wait until it answers, and stop it with SIGTERM; if the other members run \
+                 Ringbolt already, move member/ away instead"
+            ),
             ImportError::Store(ReshardError::Tree { what, .. }) => {
                 write!(f, "its history contradicts itself, or a new page file is damaged: {what}")
             }
@@ -143,6 +164,7 @@ pub struct Import<S> {
     router: Router,
     /// The new log begins after it.
     start: ChainPoint,
+    data_dir: u128,
     stage: ImportStage,
     /// Added to the last revision, and all up to there compacted.
     bump: Option<u64>,
@@ -186,6 +208,7 @@ impl<S: BoltSource> Import<S> {
             shards: (0..shards).map(ShardId).map(shard).collect(),
             router: Router::new(hash_seed, shards),
             start: ChainPoint::start(data_dir),
+            data_dir,
             stage: ImportStage::Reading,
             bump,
             bytes: 0,
@@ -202,6 +225,14 @@ impl<S: BoltSource> Import<S> {
         };
         import.take_member_state()?;
         Ok(import)
+    }
+
+    /// Makes the store that of a member whose log goes on after `base`.
+    #[must_use]
+    pub fn continuing(mut self, (index, term): (RaftIndex, Term), members: &Members) -> Import<S> {
+        self.start = ChainPoint::made(self.data_dir, index, term, 0);
+        members.changes().for_each(|change| self.apply_to_all(&Effect::Member(Arc::new(change))));
+        self
     }
 
     /// What it came to, once it is done.
@@ -235,22 +266,6 @@ impl<S: BoltSource> Import<S> {
     fn apply_to_all(&mut self, effect: &Effect) {
         self.digest = xxh3_64_with_seed(&effect.log().0, self.digest);
         self.shards.iter_mut().for_each(|shard| shard.apply(effect));
-    }
-
-    fn work(&mut self, out: &mut Vec<ReshardOp>) -> Result<bool, ImportError> {
-        let mut more = false;
-        for shard in &mut self.shards {
-            more |= shard.work(out).map_err(ImportError::Store)?;
-        }
-        if more || self.shards.iter().any(OfflineShard::is_busy) {
-            return Ok(more);
-        }
-        match self.stage {
-            ImportStage::Reading => self.read()?,
-            ImportStage::Ending => self.stage = ImportStage::Done,
-            ImportStage::Done => return Ok(false),
-        }
-        Ok(true)
     }
 
     /// Applies a slice of the changes, and begins a checkpoint where a layer is full or they end.
@@ -313,20 +328,16 @@ impl<S: BoltSource> OfflineWork for Import<S> {
         inputs: &mut VecDeque<(Side, Input)>,
         out: &mut Vec<ReshardOp>,
     ) -> Result<bool, ImportError> {
-        while let Some((_, input)) = inputs.pop_front() {
-            let shard = |shard: ShardId| usize::from(shard.0);
-            let taken = match input {
-                Input::PageRead(of, token, result) => {
-                    self.shards[shard(of)].on_read(token, result, out)
-                }
-                Input::PageDone(of, token, result) => {
-                    self.shards[shard(of)].on_done(token, result, out)
-                }
-                other => unreachable!("{other:?} was not asked for"),
-            };
-            taken.map_err(ImportError::Store)?;
+        let more = take_inputs(&mut self.shards, inputs, out)?;
+        if more || self.shards.iter().any(OfflineShard::is_busy) {
+            return Ok(more);
         }
-        self.work(out)
+        match self.stage {
+            ImportStage::Reading => self.read()?,
+            ImportStage::Ending => self.stage = ImportStage::Done,
+            ImportStage::Done => return Ok(false),
+        }
+        Ok(true)
     }
 
     fn is_done(&self) -> bool {
@@ -336,4 +347,25 @@ impl<S: BoltSource> OfflineWork for Import<S> {
     fn progress(&self) -> OfflineProgress {
         OfflineProgress { bytes: self.bytes, bytes_total: Some(self.file.bytes()) }
     }
+}
+
+/// Gives the shards what the disk has done, and a slice of work. True if they have more of it now.
+fn take_inputs(
+    shards: &mut [OfflineShard],
+    inputs: &mut VecDeque<(Side, Input)>,
+    out: &mut Vec<ReshardOp>,
+) -> Result<bool, ImportError> {
+    while let Some((_, input)) = inputs.pop_front() {
+        let taken = match input {
+            Input::PageRead(of, token, read) => shards[usize::from(of.0)].on_read(token, read, out),
+            Input::PageDone(of, token, done) => shards[usize::from(of.0)].on_done(token, done, out),
+            other => unreachable!("{other:?} was not asked for"),
+        };
+        taken.map_err(ImportError::Store)?;
+    }
+    let mut more = false;
+    for shard in shards {
+        more |= shard.work(out).map_err(ImportError::Store)?;
+    }
+    Ok(more)
 }

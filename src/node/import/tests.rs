@@ -1,5 +1,7 @@
 //! A member's store, written as an etcd would keep it, and made a store again.
 
+mod translation;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
@@ -123,9 +125,13 @@ fn imported(
 ) -> Result<(SimPageDisk, Imported), ImportError> {
     let file = EtcdFile::open(file, file.bytes.len() as u64)?;
     let memory = Memory { cache_bytes: 16 << 20, memtable_bytes };
-    let mut work = Import::new(file, &plan.whose(false), memory, bump)?;
-    let (mut pages, mut inputs, mut out) =
-        (SimPageDisk::new(plan.shards), VecDeque::new(), Vec::new());
+    let mut pages = SimPageDisk::new(plan.shards);
+    let work = finished(Import::new(file, &plan.whose(false), memory, bump)?, &mut pages)?;
+    Ok((pages, work.imported()))
+}
+
+fn finished<W: OfflineWork>(mut work: W, pages: &mut SimPageDisk) -> Result<W, W::Failed> {
+    let (mut inputs, mut out) = (VecDeque::new(), Vec::new());
     while !work.is_done() {
         let more = work.step(&mut inputs, &mut out)?;
         out.drain(..).for_each(|ReshardOp { shard, op, .. }| pages.begin(shard, op));
@@ -135,7 +141,7 @@ fn imported(
             inputs.push_back((Side::New, pages.finish(shard, token)));
         }
     }
-    Ok((pages, work.imported()))
+    Ok(work)
 }
 
 #[test]

@@ -1,11 +1,12 @@
 //! Makes a data directory of a snapshot that an etcd handed out, or of one's own directory.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{File, TryLockError};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use aws_lc_rs::digest::{Context, SHA256};
 
+use super::etcd_files::read_log;
 use crate::base::Revision;
 use crate::bolt::read::BoltSource;
 use crate::config::offline_memtable_by_rule;
@@ -154,10 +155,8 @@ pub(super) fn fill(
     pace: &mut ProgressReporter<'_>,
 ) -> Result<(Imported, u64), String> {
     let whose = recovery::whose(data_dir);
-    let memtable_bytes =
-        offline_memtable_by_rule(memory::allowed_bytes()) / u64::from(whose.shards);
-    let memory = Memory { cache_bytes: IMPORT_CACHE_BYTES, memtable_bytes };
-    let work = Import::new(file, &whose, memory, bump).map_err(|unfit| unfit.to_string())?;
+    let work = Import::new(file, &whose, memory_of_shard(whose.shards), bump);
+    let work = work.map_err(|unfit| unfit.to_string())?;
     let shards = data_dir.shards();
     let work = offline::run(work, (None, (&shards, whose.shards)), pace)?;
     let imported = work.imported();
@@ -171,6 +170,12 @@ pub(super) fn fill(
         ));
     }
     Ok((imported, work.digest()))
+}
+
+/// What each of so many shards may take during an import.
+pub(super) fn memory_of_shard(shards: u16) -> Memory {
+    let memtable_bytes = offline_memtable_by_rule(memory::allowed_bytes()) / u64::from(shards);
+    Memory { cache_bytes: IMPORT_CACHE_BYTES, memtable_bytes }
 }
 
 pub(super) fn open(path: &Path) -> Result<(File, u64), String> {
@@ -283,7 +288,7 @@ fn refuse_behind(dir: &Path, held: u64) -> Result<(), String> {
     let folder = dir.join("member/wal");
     let remedy = "start this etcd once more, wait until it answers, and stop it with SIGTERM; or \
                   take a snapshot with etcdctl snapshot save while it runs and restore that";
-    let log = read_log(&folder).map_err(|why| format!("{why}: {remedy}"))?;
+    let log = read_log(&[&folder], u64::MAX).map_err(|why| format!("{why}: {remedy}"))?;
     let EtcdLog { last, .. } = log.ok_or_else(|| {
         format!(
             "{} holds no log of etcd, so it is unknown whether member/snap/db is complete: take \
@@ -299,22 +304,4 @@ fn refuse_behind(dir: &Path, held: u64) -> Result<(), String> {
         ));
     }
     Ok(())
-}
-
-/// Reads the newest file of etcd's log in a folder, if it has one.
-pub(super) fn read_log(folder: &Path) -> Result<Option<EtcdLog>, String> {
-    let failed = |why: std::io::Error| format!("cannot read {}: {why}", folder.display());
-    let mut names = Vec::new();
-    if folder.exists() {
-        for entry in fs::read_dir(folder).map_err(failed)? {
-            names.push(entry.map_err(failed)?.file_name().to_string_lossy().into_owned());
-        }
-    }
-    let Some(newest) = names.into_iter().filter(|name| name.ends_with(".wal")).max() else {
-        return Ok(None);
-    };
-    let path = folder.join(&newest);
-    let (file, len) = open(&path)?;
-    let log = EtcdLog::read(&newest, &Bytes(file), len);
-    log.map(Some).map_err(|why| format!("{}: {why}", path.display()))
 }

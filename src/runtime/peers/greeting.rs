@@ -14,12 +14,15 @@ use crate::peers::{Hello, Preamble};
 use crate::runtime::net::pipe::SocketPipe;
 use crate::runtime::net::tls::{TlsSide, reason_of_io};
 use crate::runtime::process::metrics::PeerMetrics;
+use crate::wire::peer::Digests;
 
 /// What connections to other members are made with.
 #[derive(Clone)]
 pub(in crate::runtime) struct Setup {
     /// How this member describes itself.
     pub(super) hello: Hello,
+    /// What it has imported from etcd, for members that take over later.
+    pub(super) digests: Option<Digests>,
     pub(super) tls: Option<Tls>,
     pub(super) data_dir: PathBuf,
     /// The address that this member dials from.

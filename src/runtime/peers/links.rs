@@ -336,7 +336,8 @@ impl Links {
         if verdict == Verdict::Accept && !hello.asks_members && !hello.copies_store {
             verdict = self.make_room_for(&hello).map_or_else(Verdict::Refuse, |()| verdict);
         }
-        let answer = self.handshake(|handshake| handshake.answer(&hello, &verdict));
+        let mut answer = self.handshake(|handshake| handshake.answer(&hello, &verdict));
+        answer.digests = self.setup.digests.as_ref().filter(|_| hello.takes_over).cloned();
         let accepted = self.obey(verdict, hello.sender());
         write_hello(pipe, &answer).await?;
         accepted.map(|()| hello)

@@ -18,7 +18,9 @@ mod lender;
 mod link;
 mod links;
 mod port;
+mod rendezvous;
 
 pub use join::{join, recall};
 pub(in crate::runtime) use links::Links;
 pub(in crate::runtime) use port::{PeerPort, give_orderer, peer_setup};
+pub(in crate::runtime) use rendezvous::Rendezvous;

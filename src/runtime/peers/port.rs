@@ -39,15 +39,7 @@ pub(in crate::runtime) fn peer_setup(
     metrics: &PeerMetrics,
 ) -> Result<Setup, String> {
     let member = &data_dir.identity.member;
-    if let Some(url) = config.listen_peer.iter().find(|url| is_secure(url))
-        && config.peer_tls.is_none()
-    {
-        return Err(format!(
-            "cannot listen on TLS for {}: KeyFile and CertFile are not presented: give \
-             --peer-cert-file and --peer-key-file, or --peer-auto-tls",
-            url.as_str().split_once("://").map_or(url.host(), |(_, address)| address)
-        ));
-    }
+    require_peer_tls(config)?;
     let hello = Hello {
         cluster: member.cluster_id,
         from: member.member_id.0,
@@ -62,6 +54,7 @@ pub(in crate::runtime) fn peer_setup(
     let (tls, root) = (config.peer_tls.clone(), data_dir.root.clone());
     Ok(Setup {
         hello,
+        digests: data_dir.digests(),
         tls,
         data_dir: root,
         local: local_address(config),
@@ -69,6 +62,20 @@ pub(in crate::runtime) fn peer_setup(
         metrics: metrics.clone(),
         election_ms: config.election_ms,
     })
+}
+
+/// Refuses a peer URL with TLS for which there is no certificate.
+pub(super) fn require_peer_tls(config: &Config) -> Result<(), String> {
+    if let Some(url) = config.listen_peer.iter().find(|url| is_secure(url))
+        && config.peer_tls.is_none()
+    {
+        return Err(format!(
+            "cannot listen on TLS for {}: KeyFile and CertFile are not presented: give \
+             --peer-cert-file and --peer-key-file, or --peer-auto-tls",
+            url.as_str().split_once("://").map_or(url.host(), |(_, address)| address)
+        ));
+    }
+    Ok(())
 }
 
 impl PeerPort {

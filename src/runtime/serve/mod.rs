@@ -103,7 +103,7 @@ pub fn serve(
     let identity = &data_dir.identity;
     let router = Router::new(identity.key_hash_seed, identity.member.shards);
     let topology = Arc::new(Topology::new(cores, router));
-    let credentials = credentials(&config, data_dir)?;
+    let credentials = credentials(&config)?;
     let tokens = TokenProvider::load(&config.tokens)?;
     let listeners = listeners(&config)?;
     signals::block().map_err(|error| format!("cannot wait for signals: {error}"))?;
@@ -211,8 +211,8 @@ fn accept(
 }
 
 /// The TLS of clients, of metrics and of members.
-fn credentials(config: &Config, data_dir: &DataDir) -> Result<[Option<PortTls>; 3], String> {
-    let load = |tls| PortTls::load(tls, &data_dir.root);
+pub(super) fn credentials(config: &Config) -> Result<[Option<PortTls>; 3], String> {
+    let load = |tls| PortTls::load(tls, &config.data_dir);
     let peers = config.peer_tls.as_ref().map(load).transpose()?;
     let clients = config.client_tls.as_ref();
     let metrics = clients.filter(|_| config.listen_metrics.iter().any(listener::is_secure));
@@ -220,7 +220,7 @@ fn credentials(config: &Config, data_dir: &DataDir) -> Result<[Option<PortTls>; 
 }
 
 /// Binds the addresses of clients, of metrics and of members.
-fn listeners(config: &Config) -> Result<[Vec<Listener>; 3], String> {
+pub(super) fn listeners(config: &Config) -> Result<[Vec<Listener>; 3], String> {
     let has_http = !config.listen_client_http.is_empty();
     let clients = if has_http { Serves::Grpc } else { Serves::Clients };
     let open = |flag, urls, serves| listener::open(flag, urls, serves, config.socket_reuse_port);

@@ -234,6 +234,22 @@ impl Drop for LogDisk {
     }
 }
 
+/// Carries out an operation of a new log in the folder `dir`, and waits for its end.
+pub(in crate::runtime) fn carry_out(dir: &std::path::Path, op: LogOp) -> io::Result<()> {
+    let path = dir.join(op.segment.file_name());
+    match op.action {
+        LogAction::Create { len } => create(&path, len),
+        LogAction::Zero { offset, len, .. } => promise(&path, offset, len),
+        LogAction::Sync => File::open(path)?.sync_all().and_then(|()| sync_dir(dir)),
+        LogAction::Write { offset, blocks } => {
+            let file = OpenOptions::new().write(true).open(path)?;
+            let bytes: Vec<&[u8]> = blocks.iter().map(|block| &block[..]).collect();
+            file.write_all_at(&bytes.concat(), offset).and_then(|()| file.sync_data())
+        }
+        LogAction::Rename { .. } | LogAction::Delete => unreachable!("a new log releases nothing"),
+    }
+}
+
 /// Makes the file and takes the space for it at once: a disk without it says so before zeros have
 /// taken what is left, which a checkpoint may need.
 fn create(path: &std::path::Path, len: u64) -> io::Result<()> {

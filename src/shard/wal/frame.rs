@@ -72,6 +72,13 @@ pub fn frame_len(entry: &Entry) -> u64 {
     padded(HEADER_BYTES + entry.chunks.len() * TABLE_ENTRY_BYTES + payload)
 }
 
+/// Whether the log can hold an entry.
+#[must_use]
+pub fn fits_a_frame(entry: &Entry) -> bool {
+    let payload: usize = entry.chunks.iter().map(|(bytes, _)| bytes.len()).sum();
+    entry.chunks.len() <= WAL_CHUNKS_MAX && payload <= WAL_PAYLOAD_BYTES_MAX
+}
+
 /// What a frame is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameKind {

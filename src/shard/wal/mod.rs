@@ -47,7 +47,7 @@ use crate::shard::disk::{DiskFault, Token, TokenCounter};
 
 pub use chain::ChainPoint;
 pub use disk::{LogAction, LogFault, LogOp, LogPosition, LogSpan, Medium, SegmentId};
-pub use frame::FRAME_BYTES_MAX;
+pub use frame::{FRAME_BYTES_MAX, fits_a_frame};
 pub use held::{FrameIndex, Retention};
 pub use recovery::{Corrupt, LogExpectation, LogVerdict, Recovered, recover, recover_intact_part};
 

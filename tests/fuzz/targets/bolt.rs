@@ -86,6 +86,7 @@ fn take(file: &File) -> bool {
         }
     };
     let told = status(&opened);
+    drop(opened.members().and_then(|members| opened.obstacle(&members)));
     let (data_dir, store) = (5, 5);
     let whose = Ownership {
         data_dir,

@@ -1,6 +1,6 @@
 //! A file of etcd's log: each item is one frame.
 
-use ringbolt::bolt::read::BoltSource;
+use ringbolt::base::Term;
 use ringbolt::node::import::EtcdLog;
 
 use super::{Item, input, items};
@@ -8,16 +8,7 @@ use super::{Item, input, items};
 /// The item is the type and the data of a record, which gets its frame and its checksum.
 const FRAMED: u8 = 1;
 
-struct Memory(Vec<u8>);
-
-impl BoltSource for Memory {
-    fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, String> {
-        // The reader must not ask for bytes beyond the end.
-        Ok(self.0[offset as usize..][..len].to_vec())
-    }
-}
-
-/// True if the file was read to its end.
+/// True if the file was read to its end, and fits a store that holds the first entry.
 pub fn run(data: &[u8]) -> bool {
     let (mut file, mut checksum) = (Vec::new(), 0);
     for item in items(data) {
@@ -34,8 +25,11 @@ pub fn run(data: &[u8]) -> bool {
         file.extend((record.len() as u64).to_le_bytes());
         file.extend(record);
     }
-    let len = file.len() as u64;
-    EtcdLog::read("0000000000000000-0000000000000000.wal", &Memory(file), len).is_ok()
+    let (mut log, name) = (EtcdLog::new(1), "0000000000000000-0000000000000000.wal");
+    let read = log.read(name, (&&file[..], file.len() as u64), true);
+    // The reader must not ask for bytes beyond the end.
+    assert!(!read.as_ref().is_err_and(|why| why.contains("ends early")));
+    read.is_ok() && log.tail(Term(0)).is_ok()
 }
 
 /// The log of a restored member: metadata, an entry, a state and a snapshot.

@@ -11,14 +11,22 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-use super::{DECOY, DataLocation, Folders, failed, is_decoy, make_folder, sync_folder};
+use prost::Message as _;
+
+use super::layout::STORE;
+use super::{DECOY, DataDir, DataLocation, Folders, failed, is_decoy, make_folder, sync_folder};
+use crate::wire::peer::Digests;
 
 /// A whole data directory, in which the new store is made.
 const NEW: &str = "member/ringbolt.new";
-const STORE: &str = "member/ringbolt";
 const BOLT: &str = "member/snap/db";
+/// In the new directory: the checksum of etcd's log as it was imported.
+const LOG_END: &str = "etcd-log-end";
+/// In the store: what members compare that take over later.
+const DIGESTS: &str = "digests";
 /// The folder of etcd's files.
 pub(super) const BEFORE: &str = "etcd-before";
 
@@ -103,11 +111,26 @@ impl<'a> Fence<'a> {
         Ok(path)
     }
 
-    /// Keeps etcd's store under another name, and puts the decoy in its place.
+    /// Where etcd keeps its snapshots.
+    #[must_use]
+    pub fn snapshot_folder(&self) -> PathBuf {
+        self.0.at("member/snap")
+    }
+
+    /// Whether etcd's log had this checksum when it was imported.
+    #[must_use]
+    pub fn has_imported(&self, checksum: u32) -> bool {
+        let noted = fs::read_to_string(self.0.at(NEW).join(LOG_END));
+        noted.is_ok_and(|noted| noted == checksum.to_string())
+    }
+
+    /// Keeps etcd's store under another name, and puts the decoy in its place. `checksum` is that
+    /// of etcd's log.
     ///
     /// # Errors
     /// A sentence.
-    pub fn stop_etcd(&self) -> Result<(), String> {
+    pub fn stop_etcd(&self, checksum: u32) -> Result<(), String> {
+        self.0.write_atomically(NEW, LOG_END, checksum.to_string().as_bytes())?;
         let (before, kept) = (self.before(), self.bolt_file(FenceStage::Fenced));
         let keep = || {
             make_folder(&before)?;
@@ -129,7 +152,11 @@ impl<'a> Fence<'a> {
         let (places, store) = (&self.0, self.0.at(STORE));
         if !self.has_crossed() {
             move_files(&self.log_folder(), &self.log_before())?;
-            move_files(&places.at("member/snap"), &self.before())?;
+            move_files(&self.snapshot_folder(), &self.before())?;
+            if let Some(wal_dir) = places.wal_dir {
+                let log = places.at(NEW).join(STORE).join("wal");
+                move_log(&log, wal_dir).map_err(|why| failed("write the log to", wal_dir, &why))?;
+            }
             let moved = fs::rename(places.at(NEW).join(STORE), &store);
             moved.map_err(|why| failed("make", &store, &why))?;
         }
@@ -155,7 +182,40 @@ impl<'a> Fence<'a> {
     }
 }
 
-/// Moves all files of a folder but the decoy.
+impl DataDir {
+    /// Keeps what a takeover has imported, for members that come later.
+    ///
+    /// # Errors
+    /// A sentence.
+    pub fn save_digests(&self, digests: &Digests) -> Result<(), String> {
+        Folders::new(&self.root).write_atomically("ringbolt", DIGESTS, &digests.encode_to_vec())
+    }
+
+    /// What a takeover has imported, if there was one.
+    #[must_use]
+    pub fn digests(&self) -> Option<Digests> {
+        Digests::decode(&fs::read(self.scratch().join(DIGESTS)).ok()?[..]).ok()
+    }
+}
+
+/// Copies our segments to the folder of `--wal-dir`, and leaves a link in their place.
+fn move_log(log: &Path, wal_dir: &Path) -> io::Result<()> {
+    if log.is_dir() && !log.is_symlink() {
+        for entry in fs::read_dir(log)? {
+            let name = entry?.file_name();
+            fs::copy(log.join(&name), wal_dir.join(&name))?;
+            fs::File::open(wal_dir.join(name))?.sync_all()?;
+        }
+        sync_folder(wal_dir)?;
+        fs::remove_dir_all(log)?;
+    }
+    if !log.is_symlink() {
+        symlink(std::path::absolute(wal_dir)?, log)?;
+    }
+    log.parent().map_or(Ok(()), sync_folder)
+}
+
+/// Moves all files of a folder but the decoy and our segments.
 fn move_files(from: &Path, to: &Path) -> Result<(), String> {
     if !from.exists() {
         return Ok(());
@@ -163,7 +223,9 @@ fn move_files(from: &Path, to: &Path) -> Result<(), String> {
     let work = || {
         make_folder(to)?;
         for entry in fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()? {
-            if entry.file_type()?.is_file() && entry.file_name() != "db" {
+            let is_ours =
+                entry.file_name() == "db" || entry.path().extension() == Some("seg".as_ref());
+            if entry.file_type()?.is_file() && !is_ours {
                 fs::rename(entry.path(), to.join(entry.file_name()))?;
             }
         }
@@ -174,7 +236,6 @@ fn move_files(from: &Path, to: &Path) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::DataDir;
     use super::super::refusals::BOLT_MAGIC;
     use super::super::tests::{Scratch, member};
     use super::*;
@@ -188,14 +249,16 @@ mod tests {
             fs::write(path, &bolt).expect("a file");
         }
         let new = fence.discard_new().expect("a path");
-        DataDir::make_unsealed(&new, member()).and_then(|made| made.seal()).expect("a store");
+        let made = DataDir::make_unsealed(&new, member()).expect("a store");
+        fs::write(made.wal().join("0-1.seg"), "entries").expect("a file");
+        made.seal().expect("a store");
         log
     }
 
     #[test]
     fn after_a_crash_at_any_step_only_one_of_the_two_servers_starts() {
         use FenceStage::{Crossed, Fenced, Open};
-        for (done, has_wal_dir) in (0..=4).flat_map(|done| [(done, false), (done, true)]) {
+        for (done, has_wal_dir) in (0..=5).flat_map(|done| [(done, false), (done, true)]) {
             let scratch = Scratch::new(&format!("fence-{done}-{has_wal_dir}"));
             let (root, wal_dir) = (scratch.data(), scratch.data().with_extension("log"));
             let location = DataLocation { root: &root, wal_dir: has_wal_dir.then_some(&wal_dir) };
@@ -203,20 +266,27 @@ mod tests {
             let fence = Fence::new(location);
             let log = imported(&fence);
             let log_before = fence.log_before();
-            let steps: [&dyn Fn(); 4] = [
-                &|| fence.stop_etcd().expect("the decoy"),
+            let steps: [&dyn Fn(); 5] = [
+                &|| fence.stop_etcd(7).expect("the decoy"),
                 &|| move_files(&fence.log_folder(), &log_before).expect("the log"),
                 &|| move_files(&root.join("member/snap"), &fence.before()).expect("snapshots"),
+                &|| {
+                    let log = root.join(NEW).join(STORE).join("wal");
+                    location.wal_dir.inspect(|dir| move_log(&log, dir).expect("our log"));
+                },
                 &|| fs::rename(root.join(NEW).join(STORE), root.join(STORE)).expect("the store"),
             ];
             steps[..done].iter().for_each(|step| step());
             let stage = fence.stage().expect("a stage").expect("a takeover");
-            assert_eq!(stage, [Open, Fenced, Fenced, Fenced, Crossed][done]);
+            assert_eq!(stage, [Open, Fenced, Fenced, Fenced, Fenced, Crossed][done]);
             assert!(stage == Crossed || open().is_err(), "{done}");
             if stage == Open {
                 steps[0]();
             }
+            assert!(fence.has_imported(7) && !fence.has_imported(8));
             fence.finish().expect("the rest");
+            assert!(root.join(STORE).join("wal/0-1.seg").exists());
+            assert_eq!(wal_dir.join("0-1.seg").exists(), has_wal_dir);
             assert_eq!(fence.stage(), Ok(None));
             assert_eq!(open().expect("our directory").identity.member, member());
             assert!(!log.exists() && log_before.join("0-0.wal").exists());

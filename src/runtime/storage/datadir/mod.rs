@@ -19,6 +19,7 @@
 //! <data-dir>/ringbolt/lock      locked while a process runs; holds its process ID for operators
 //! <data-dir>/ringbolt/unsealed  exists during a restore: no server starts
 //! <data-dir>/ringbolt/imported  the store is that of one member of a larger etcd cluster
+//! <data-dir>/ringbolt/digests   what a takeover has imported
 //! <data-dir>/ringbolt/used      exists once the member has served
 //! <data-dir>/ringbolt/wal/      segments of the log; a link to the folder of --wal-dir, if given
 //! <data-dir>/ringbolt/shards/   one page file per shard, created with space for its superblocks

@@ -33,8 +33,8 @@ impl Folders<'_> {
         if let Some(what) = self.etcd_file()? {
             return Err(format!(
                 "{root} is the data directory of an etcd ({what}); nothing in it was touched: \
-                 give Ringbolt a directory of its own, and take the data over with `ringbolt utl \
-                 import` if it is wanted"
+                 to go on with its data, stop all members and start them with --take-over; or \
+                 give Ringbolt a directory of its own, which `ringbolt utl import` can fill"
             ));
         }
         let decoy = self.at("member/snap/db");

@@ -1,0 +1,215 @@
+//! What etcd does when it applies a request. It checks rights and alarms only then, so its log also
+//! holds requests that it has refused. Where its releases disagree, nothing is guessed.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::request::{RequestHeader, Untranslatable};
+use crate::auth::{Permit, Policy, Right, leases_of};
+use crate::base::access::ROOT;
+use crate::base::change::Change;
+use crate::base::effect::{AlarmKind, Effect};
+use crate::base::limits::LEASE_TTL_MAX_S;
+use crate::base::record::Record;
+use crate::base::reject::Reject;
+use crate::base::{LeaseId, MemberId, Revision, Sub};
+use crate::node::access::cover_keys;
+use crate::shard::eval::{self, Conditions, EvalStop, Missing, ReadSet, Write};
+use crate::wire::auth::{Caller, Proof};
+use crate::wire::call::Request;
+use crate::wire::etcdserverpb::alarm_request::AlarmAction;
+use crate::wire::etcdserverpb::request_op::Request as Op;
+use crate::wire::etcdserverpb::{self as pb, AlarmType};
+
+/// Why a request has no outcome.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Undecided {
+    /// The read set has noted what it lacks.
+    Missing,
+    Refused(Untranslatable),
+}
+
+impl From<Missing> for Undecided {
+    fn from(Missing: Missing) -> Undecided {
+        Undecided::Missing
+    }
+}
+
+/// What a request changes: keys, and then something else.
+#[derive(Debug, Default)]
+pub(super) struct Outcome {
+    pub(super) changes: Vec<Change>,
+    pub(super) effect: Option<Effect>,
+}
+
+impl From<Option<Effect>> for Outcome {
+    fn from(effect: Option<Effect>) -> Outcome {
+        Outcome { changes: Vec::new(), effect }
+    }
+}
+
+/// etcd's state beside its keys.
+#[derive(Debug)]
+pub(super) struct EtcdState {
+    pub(super) revision: Revision,
+    pub(super) compact: Revision,
+    pub(super) leases: BTreeSet<LeaseId>,
+    /// The members that have the alarm NOSPACE.
+    pub(super) full: BTreeSet<MemberId>,
+    pub(super) policy: Policy,
+    pub(super) lease_ttl_min_s: i64,
+}
+
+impl EtcdState {
+    /// Takes an effect other than a record.
+    pub(super) fn apply(&mut self, effect: &Effect) {
+        match *effect {
+            Effect::Grant { id, .. } => drop(self.leases.insert(id)),
+            Effect::Revoke { id } => drop(self.leases.remove(&id)),
+            Effect::Compact { at } => self.compact = at,
+            Effect::Alarm { member, raised: true, .. } => drop(self.full.insert(member)),
+            Effect::Alarm { member, .. } => drop(self.full.remove(&member)),
+            _ => unreachable!("{effect:?} is no outcome of a translated request"),
+        }
+    }
+
+    pub(super) fn decide(
+        &mut self,
+        (header, request): &(RequestHeader, Request),
+        read: &ReadSet,
+    ) -> Result<Outcome, Undecided> {
+        let write = match request {
+            Request::Put(put) => Write::Put(put),
+            Request::DeleteRange(delete) => Write::Delete(delete),
+            Request::Txn(txn) => Write::Txn(txn),
+            Request::LeaseRevoke(id) => return Ok(self.revoke(header, *id, read)?),
+            Request::LeaseGrant(grant) => return Ok(self.grant(grant).into()),
+            Request::Alarm(alarm) => return self.alarm(alarm).map(Outcome::from),
+            Request::Compact(compaction) => {
+                let at = Revision(compaction.revision);
+                let is_valid = self.compact < at && at <= self.revision;
+                return Ok(is_valid.then_some(Effect::Compact { at }).into());
+            }
+            other => unreachable!("{other:?} is never in etcd's log"),
+        };
+        if self.permits(header, request, read)? {
+            return self.write(write, read);
+        }
+        if let Write::Txn(txn) = write {
+            let certain = checked_by_all(txn);
+            if certain == pb::TxnRequest::default()
+                || self.permits(header, &Request::Txn(certain), read)?
+            {
+                return Err(Undecided::Refused("a transaction that only some releases permit"));
+            }
+        }
+        Ok(Outcome::default())
+    }
+
+    fn write(&self, write: Write<'_>, read: &ReadSet) -> Result<Outcome, Undecided> {
+        let conditions = Conditions {
+            current: self.revision,
+            compact: self.compact,
+            no_space: !self.full.is_empty(),
+            corrupt: false,
+            quota_left: None,
+        };
+        let view = read.with_leases(|id| self.leases.contains(&id));
+        match eval::plan(&view, &conditions, write) {
+            Ok(plan) if plan.writes => {
+                let changes = eval::materialise(&view, &plan, self.revision.next()).changes;
+                Ok(Outcome { changes: changes.into_iter().collect(), effect: None })
+            }
+            Err(EvalStop::Missing) => Err(Undecided::Missing),
+            // Before 3.7 only the member that was asked looks at the ranges of a transaction.
+            Err(EvalStop::Refused(Reject::Compacted | Reject::FutureRevision)) => {
+                Err(Undecided::Refused("a transaction that reads a revision which is not there"))
+            }
+            Ok(_) | Err(EvalStop::Refused(_)) => Ok(Outcome::default()),
+        }
+    }
+
+    fn grant(&self, grant: &pb::LeaseGrantRequest) -> Option<Effect> {
+        let (id, ttl_s) = (LeaseId(grant.id), grant.ttl.max(self.lease_ttl_min_s));
+        let is_new = id != LeaseId::NONE && !self.leases.contains(&id);
+        let is_granted = is_new && ttl_s <= LEASE_TTL_MAX_S && self.full.is_empty();
+        is_granted.then_some(Effect::Grant { id, ttl_s })
+    }
+
+    fn revoke(
+        &mut self,
+        header: &RequestHeader,
+        id: LeaseId,
+        read: &ReadSet,
+    ) -> Result<Outcome, Missing> {
+        if !self.leases.contains(&id) {
+            return Ok(Outcome::default());
+        }
+        let account = self.policy.directory().users.get(&header.user);
+        let is_root = account.is_some_and(|account| account.user.roles.contains(ROOT));
+        let mut changes = Vec::new();
+        for (sub, previous) in (0..).map(Sub).zip(read.lease_records(id)?) {
+            let put = pb::PutRequest { key: previous.key_bytes(), ..pb::PutRequest::default() };
+            if !is_root && !self.permits(header, &Request::Put(put), read)? {
+                return Ok(Outcome::default());
+            }
+            let record = Arc::new(Record::tombstone(previous.key(), self.revision.next(), sub));
+            changes.push(Change { record, previous: Some(Arc::clone(previous)) });
+        }
+        Ok(Outcome { changes, effect: Some(Effect::Revoke { id }) })
+    }
+
+    fn alarm(&self, alarm: &pb::AlarmRequest) -> Result<Option<Effect>, Undecided> {
+        let (member, kind) = (MemberId(alarm.member_id), AlarmKind::NoSpace);
+        let raised = match (AlarmAction::try_from(alarm.action), AlarmType::try_from(alarm.alarm)) {
+            (Ok(AlarmAction::Activate), Ok(AlarmType::Nospace)) => true,
+            (Ok(AlarmAction::Deactivate), Ok(AlarmType::Nospace)) => false,
+            (Ok(AlarmAction::Activate), Ok(AlarmType::Corrupt) | Err(_)) => {
+                return Err(Undecided::Refused("an alarm other than NOSPACE"));
+            }
+            _ => return Ok(None),
+        };
+        let effect = Effect::Alarm { member, kind, raised };
+        Ok((raised != self.full.contains(&member)).then_some(effect))
+    }
+
+    /// Whether the newest releases let this user write. What they permit, all do.
+    fn permits(
+        &mut self,
+        header: &RequestHeader,
+        request: &Request,
+        read: &ReadSet,
+    ) -> Result<bool, Missing> {
+        let directory = self.policy.directory();
+        if directory.enabled && header.auth_revision < directory.revision.max(1) {
+            return Ok(false);
+        }
+        let caller = Caller::User(header.user.as_str().into(), Proof::Certificate);
+        let rights = match self.policy.admit(&caller, request) {
+            Ok(Permit::Leased(rights)) => rights,
+            other => return Ok(other.is_ok()),
+        };
+        for id in leases_of(request) {
+            if !cover_keys(&rights, Right::Write, read.lease_keys(id)?) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// The parts of a transaction whose rights every member of every release checks.
+fn checked_by_all(txn: &pb::TxnRequest) -> pb::TxnRequest {
+    let checked = |op: &pb::RequestOp| {
+        let request = match op.request.as_ref()? {
+            Op::RequestPut(put) => {
+                Op::RequestPut(pb::PutRequest { key: put.key.clone(), ..pb::PutRequest::default() })
+            }
+            delete @ Op::RequestDeleteRange(_) => delete.clone(),
+            Op::RequestRange(_) | Op::RequestTxn(_) => return None,
+        };
+        Some(pb::RequestOp { request: Some(request) })
+    };
+    let success = txn.success.iter().chain(&txn.failure).filter_map(checked).collect();
+    pb::TxnRequest { compare: txn.compare.clone(), success, failure: Vec::new() }
+}

@@ -1,0 +1,155 @@
+//! What etcd's bolt file says of its cluster.
+//!
+//! ```text
+//! bucket           key              value
+//! members          an ID, in hex    JSON
+//! members_removed  an ID, in hex    any
+//! cluster          clusterVersion   text
+//!                  downgrade        JSON
+//! meta             confState        JSON: the members as raft knows them
+//! ```
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use prost::Message;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{EtcdFile, ImportError};
+use crate::base::MemberId;
+use crate::base::effect::{AlarmKind, Effect};
+use crate::base::members::{Member, MemberChange, MemberRole, Members};
+use crate::bolt::read::{BoltEntry, BoltSource};
+
+/// Members of a file, and bytes of each one's entry.
+const MEMBERS_MAX: usize = 64;
+const MEMBER_BYTES_MAX: usize = 4 << 10;
+/// Members that a cluster may have removed.
+const REMOVED_MAX: usize = 100_000;
+/// The versions of etcd whose requests are translated.
+const VERSIONS: [&[u8]; 3] = [b"3.5.", b"3.6.", b"3.7."];
+
+#[derive(Deserialize)]
+struct EtcdMember {
+    id: u64,
+    #[serde(rename = "peerURLs")]
+    peer_urls: Vec<String>,
+    #[serde(rename = "clientURLs", default)]
+    client_urls: Vec<String>,
+    #[serde(rename = "isLearner", default)]
+    is_learner: bool,
+    #[serde(default)]
+    name: String,
+}
+
+#[derive(Deserialize)]
+struct ConfState {
+    voters: BTreeSet<u64>,
+    #[serde(default)]
+    learners: BTreeSet<u64>,
+}
+
+/// The two layers of a file `*.snap`.
+#[derive(Clone, PartialEq, Message)]
+struct SnapFile {
+    #[prost(message, optional, tag = "2")]
+    snapshot: Option<RaftSnapshot>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct RaftSnapshot {
+    #[prost(bytes = "bytes", tag = "1")]
+    v2_store: Bytes,
+}
+
+impl<S: BoltSource> EtcdFile<S> {
+    /// The members, and those that were removed.
+    ///
+    /// # Errors
+    /// [`ImportError`]: the file is damaged.
+    pub fn members(&self) -> Result<Members, ImportError> {
+        let mut members = Members::default();
+        let wrong = |bucket| ImportError::Entry { bucket, what: "what is no member" };
+        for BoltEntry { value, .. } in self.entries("members", MEMBERS_MAX)? {
+            members.apply(&member_of(&value).ok_or(wrong("members"))?);
+        }
+        for BoltEntry { key, .. } in self.entries("members_removed", REMOVED_MAX)? {
+            let id = str::from_utf8(&key).ok().and_then(|id| u64::from_str_radix(id, 16).ok());
+            let id = MemberId(id.ok_or(wrong("members_removed"))?);
+            members.apply(&MemberChange { id, member: None });
+        }
+        Ok(members)
+    }
+
+    /// Why Ringbolt cannot go on in this cluster, with the remedy.
+    ///
+    /// # Errors
+    /// [`ImportError`]: the file is damaged.
+    pub fn obstacle(&self, members: &Members) -> Result<Option<&'static str>, ImportError> {
+        let version = self.value("cluster", b"clusterVersion")?;
+        let downgrade = serde_json::from_slice::<Value>(&self.value("cluster", b"downgrade")?);
+        let raft = serde_json::from_slice::<ConfState>(&self.value("meta", b"confState")?);
+        let agrees = raft.is_ok_and(|ConfState { voters, learners }| {
+            members.voters().map(|id| id.0).eq(voters)
+                && members.learners().map(|id| id.0).eq(learners)
+        });
+        let is_corrupt = |it: &Effect| matches!(it, Effect::Alarm { kind: AlarmKind::Corrupt, .. });
+        Ok(if !VERSIONS.iter().any(|known| version.starts_with(known)) {
+            Some("its cluster is not at version 3.5, 3.6 or 3.7: run all members with one of these")
+        } else if downgrade.is_ok_and(|it| it["enabled"] == true) {
+            Some("a downgrade is under way: finish it, or run `etcdctl downgrade cancel`")
+        } else if self.alarms()?.iter().any(is_corrupt) {
+            Some("it has the alarm CORRUPT: replace the damaged member, and disarm the alarm")
+        } else if !agrees {
+            Some("its list of members is not that of raft: run it with the newest patch release")
+        } else {
+            None
+        })
+    }
+
+    /// Empty if there is no such key.
+    fn value(&self, bucket: &'static str, key: &[u8]) -> Result<Bytes, ImportError> {
+        let found = self.entries(bucket, MEMBERS_MAX)?.into_iter().find(|entry| entry.key == key);
+        Ok(found.map(|entry| entry.value).unwrap_or_default())
+    }
+
+    fn entries(&self, bucket: &'static str, most: usize) -> Result<Vec<BoltEntry>, ImportError> {
+        let mut entries = Vec::new();
+        let Some(mut cursor) = self.reader().bucket(bucket.as_bytes())? else { return Ok(entries) };
+        while let Some(entry) = self.reader().next(&mut cursor)? {
+            if entries.len() == most || entry.key.len() + entry.value.len() > MEMBER_BYTES_MAX {
+                return Err(ImportError::Entry {
+                    bucket,
+                    what: "more than this store keeps of it",
+                });
+            }
+            entries.push(entry);
+        }
+        Ok(entries)
+    }
+}
+
+/// `None` also for texts that a line of the identity file could not hold.
+fn member_of(json: &[u8]) -> Option<MemberChange> {
+    let EtcdMember { id, peer_urls, client_urls, is_learner, name } =
+        serde_json::from_slice(json).ok()?;
+    let is_url = |url: &String| !url.contains(|it: char| it <= ' ' || it == ',') && !url.is_empty();
+    let has_urls = !peer_urls.is_empty() && peer_urls.iter().all(is_url);
+    let is_valid = id != 0 && has_urls && !name.contains(char::is_control);
+    let role = if is_learner { MemberRole::Learner } else { MemberRole::Voter };
+    let member = Some(Member { role, name, peer_urls, client_urls });
+    is_valid.then_some(MemberChange { id: MemberId(id), member })
+}
+
+/// Whether a file `*.snap` has keys of clients of etcd's v2 API. `None`: it is no such file.
+#[must_use]
+pub fn has_v2_keys(file: Bytes) -> Option<bool> {
+    let store = SnapFile::decode(file).ok()?.snapshot?.v2_store;
+    if store.is_empty() {
+        return Some(false);
+    }
+    let store: Value = serde_json::from_slice(&store).ok()?;
+    let keys = store["Root"]["Children"]["1"]["Children"].as_object();
+    Some(keys.is_some_and(|keys| !keys.is_empty()))
+}

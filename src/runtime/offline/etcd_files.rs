@@ -1,0 +1,88 @@
+//! Reads the files of a stopped etcd, and changes none.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, TryLockError};
+use std::path::{Path, PathBuf};
+
+use super::import::{Bytes, open};
+use crate::node::import::{EtcdFile, EtcdLog, has_v2_keys};
+use crate::runtime::storage::datadir::{Fence, FenceStage};
+
+/// A file `*.snap` holds only members. One that is longer has keys of the v2 API.
+const SNAP_BYTES_MAX: u64 = 16 << 20;
+
+/// Takes the lock that an etcd holds on its store while it runs, for as long as the result lives.
+pub(super) fn lock(path: &Path, root: &Path) -> Result<File, String> {
+    let (file, _) = open(path)?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::Error(why)) => Err(format!("cannot lock {}: {why}", path.display())),
+        Err(TryLockError::WouldBlock) => Err(format!(
+            "{} is the data directory of an etcd, and a process uses it: stop that first; nothing \
+             in it was touched",
+            root.display()
+        )),
+    }
+}
+
+/// etcd's newest store, and its log from there on.
+pub(super) fn read_store(fence: &Fence<'_>) -> Result<(EtcdFile<Bytes>, EtcdLog), String> {
+    let folder = fence.log_folder();
+    let read = |path: PathBuf| {
+        let (file, len) = open(&path)?;
+        let file = EtcdFile::open(Bytes(file), len);
+        let file = file.map_err(|why| format!("{}: {why}", path.display()))?;
+        let log = read_log(&[&folder], file.facts().consistent_index)?;
+        let missing = || format!("{} holds no log: check --wal-dir", folder.display());
+        Ok::<_, String>((file, log.ok_or_else(missing)?))
+    };
+    let (file, log) = read(fence.bolt_file(FenceStage::Open))?;
+    match log.newer_snapshot() {
+        Some(index) => read(fence.snapshot_folder().join(format!("{index:016x}.snap.db"))),
+        None => Ok((file, log)),
+    }
+}
+
+/// Reads a log whose files are in these folders, from the entry `held` on. `None`: it has no files.
+pub(super) fn read_log(folders: &[&Path], held: u64) -> Result<Option<EtcdLog>, String> {
+    let files = files_of(folders, ".wal")?;
+    let names: Vec<&str> = files.keys().map(String::as_str).collect();
+    let mut log = EtcdLog::new(held);
+    let unneeded = log.unneeded(&names);
+    let unneeded = unneeded.map_err(|why| format!("{}: {why}", folders[0].display()))?;
+    for (place, (name, path)) in files.iter().enumerate().skip(unneeded) {
+        let (file, len) = open(path)?;
+        let read = log.read(name, (&Bytes(file), len), place + 1 == files.len());
+        read.map_err(|why| format!("{}: {why}", path.display()))?;
+    }
+    Ok((!files.is_empty()).then_some(log))
+}
+
+/// Refuses keys of etcd's v2 API, which Ringbolt does not have.
+pub(super) fn refuse_v2_keys(folder: &Path) -> Result<(), String> {
+    let Some((_, path)) = files_of(&[folder], ".snap")?.pop_last() else { return Ok(()) };
+    let has_keys = match open(&path)?.1 > SNAP_BYTES_MAX {
+        true => Some(true),
+        false => fs::read(&path).ok().and_then(|bytes| has_v2_keys(bytes.into())),
+    };
+    let why = match has_keys {
+        Some(false) => return Ok(()),
+        Some(true) => "holds keys of the v2 API: delete them, or restore a snapshot instead",
+        None => "is damaged: restore a snapshot instead",
+    };
+    Err(format!("{} {why}", path.display()))
+}
+
+/// The files with this ending, by name.
+fn files_of(folders: &[&Path], ending: &str) -> Result<BTreeMap<String, PathBuf>, String> {
+    let mut files = BTreeMap::new();
+    for folder in folders.iter().filter(|folder| folder.exists()) {
+        let failed = |why: std::io::Error| format!("cannot read {}: {why}", folder.display());
+        for entry in fs::read_dir(folder).map_err(failed)? {
+            let entry = entry.map_err(failed)?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            files.extend(name.ends_with(ending).then(|| (name, entry.path())));
+        }
+    }
+    Ok(files)
+}
