@@ -152,6 +152,10 @@ func TestRestoredByEtcd(t *testing.T) {
 		refuses(t, executable, alone, "is the data directory of an etcd")
 		alone.run()
 		alone.kill()
+		alone.path, alone.flags = executable, []string{"--take-over"}
+		alone.run()
+		sameInventory(t, alone, before)
+		alone.kill()
 	})
 }
 

@@ -125,6 +125,10 @@ impl EtcdState {
             Err(EvalStop::Refused(Reject::Compacted | Reject::FutureRevision)) => {
                 Err(Undecided::Refused("a transaction that reads a revision which is not there"))
             }
+            // Old releases overlook nested puts while the space is used up.
+            Err(EvalStop::Refused(Reject::NoSpace)) if puts_only_nested(write) => {
+                Err(Undecided::Refused("a transaction that only some releases take without space"))
+            }
             Ok(_) | Err(EvalStop::Refused(_)) => Ok(Outcome::default()),
         }
     }
@@ -196,6 +200,10 @@ impl EtcdState {
         }
         Ok(true)
     }
+}
+
+fn puts_only_nested(write: Write<'_>) -> bool {
+    matches!(write, Write::Txn(txn) if eval::cost(Write::Txn(&checked_by_all(txn))) == 0)
 }
 
 /// The parts of a transaction whose rights every member of every release checks.

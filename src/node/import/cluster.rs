@@ -43,14 +43,24 @@ struct EtcdMember {
     name: String,
 }
 
-#[derive(Deserialize)]
+/// The members as raft knows them.
+#[derive(Clone, PartialEq, Deserialize, Message)]
 struct ConfState {
-    voters: BTreeSet<u64>,
+    #[prost(uint64, repeated, tag = "1")]
+    voters: Vec<u64>,
+    #[prost(uint64, repeated, tag = "2")]
     #[serde(default)]
-    learners: BTreeSet<u64>,
+    learners: Vec<u64>,
 }
 
-/// The two layers of a file `*.snap`.
+impl ConfState {
+    fn names(&self, members: &Members) -> bool {
+        let sorted = |ids: &[u64]| ids.iter().copied().map(MemberId).collect::<BTreeSet<_>>();
+        members.voters().eq(sorted(&self.voters)) && members.learners().eq(sorted(&self.learners))
+    }
+}
+
+/// The layers of a file `*.snap`.
 #[derive(Clone, PartialEq, Message)]
 struct SnapFile {
     #[prost(message, optional, tag = "2")]
@@ -61,6 +71,36 @@ struct SnapFile {
 struct RaftSnapshot {
     #[prost(bytes = "bytes", tag = "1")]
     v2_store: Bytes,
+    #[prost(message, optional, tag = "2")]
+    metadata: Option<SnapshotMetadata>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct SnapshotMetadata {
+    #[prost(message, optional, tag = "1")]
+    members: Option<ConfState>,
+}
+
+/// What a file `*.snap` says.
+#[derive(Debug, Default)]
+pub struct EtcdSnap {
+    has_v2_keys: bool,
+    members: Option<ConfState>,
+}
+
+impl EtcdSnap {
+    /// `None`: it is no such file.
+    #[must_use]
+    pub fn read(file: Bytes) -> Option<EtcdSnap> {
+        let RaftSnapshot { v2_store, metadata } = SnapFile::decode(file).ok()?.snapshot?;
+        let store = match v2_store.is_empty() {
+            true => Value::Null,
+            false => serde_json::from_slice(&v2_store).ok()?,
+        };
+        let keys = store["Root"]["Children"]["1"]["Children"].as_object();
+        let has_v2_keys = keys.is_some_and(|keys| !keys.is_empty());
+        Some(EtcdSnap { has_v2_keys, members: metadata.and_then(|metadata| metadata.members) })
+    }
 }
 
 impl<S: BoltSource> EtcdFile<S> {
@@ -86,14 +126,16 @@ impl<S: BoltSource> EtcdFile<S> {
     ///
     /// # Errors
     /// [`ImportError`]: the file is damaged.
-    pub fn obstacle(&self, members: &Members) -> Result<Option<&'static str>, ImportError> {
+    pub fn obstacle(
+        &self,
+        members: &Members,
+        snap: &EtcdSnap,
+    ) -> Result<Option<&'static str>, ImportError> {
         let version = self.value("cluster", b"clusterVersion")?;
         let downgrade = serde_json::from_slice::<Value>(&self.value("cluster", b"downgrade")?);
         let raft = serde_json::from_slice::<ConfState>(&self.value("meta", b"confState")?);
-        let agrees = raft.is_ok_and(|ConfState { voters, learners }| {
-            members.voters().map(|id| id.0).eq(voters)
-                && members.learners().map(|id| id.0).eq(learners)
-        });
+        // The store has raft's members only after a change. A restore leaves those of the backup.
+        let agrees = raft.iter().chain(&snap.members).any(|raft| raft.names(members));
         let is_corrupt = |it: &Effect| matches!(it, Effect::Alarm { kind: AlarmKind::Corrupt, .. });
         Ok(if !VERSIONS.iter().any(|known| version.starts_with(known)) {
             Some("its cluster is not at version 3.5, 3.6 or 3.7: run all members with one of these")
@@ -103,6 +145,8 @@ impl<S: BoltSource> EtcdFile<S> {
             Some("it has the alarm CORRUPT: replace the damaged member, and disarm the alarm")
         } else if !agrees {
             Some("its list of members is not that of raft: run it with the newest patch release")
+        } else if snap.has_v2_keys {
+            Some("it has keys of the v2 API: delete them, or restore a snapshot instead")
         } else {
             None
         })
@@ -142,14 +186,26 @@ fn member_of(json: &[u8]) -> Option<MemberChange> {
     is_valid.then_some(MemberChange { id: MemberId(id), member })
 }
 
-/// Whether a file `*.snap` has keys of clients of etcd's v2 API. `None`: it is no such file.
-#[must_use]
-pub fn has_v2_keys(file: Bytes) -> Option<bool> {
-    let store = SnapFile::decode(file).ok()?.snapshot?.v2_store;
-    if store.is_empty() {
-        return Some(false);
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn snap(v2_store: &'static str) -> Vec<u8> {
+        let members = Some(ConfState { voters: vec![9, 7], learners: Vec::new() });
+        let (v2_store, metadata) = (v2_store.into(), Some(SnapshotMetadata { members }));
+        SnapFile { snapshot: Some(RaftSnapshot { v2_store, metadata }) }.encode_to_vec()
     }
-    let store: Value = serde_json::from_slice(&store).ok()?;
-    let keys = store["Root"]["Children"]["1"]["Children"].as_object();
-    Some(keys.is_some_and(|keys| !keys.is_empty()))
+
+    #[test]
+    fn a_snap_file_shows_its_members_and_keys_of_the_v2_api() {
+        let read = |bytes: &[u8]| EtcdSnap::read(Bytes::copy_from_slice(bytes));
+        let empty = read(&snap(r#"{"Root":{"Children":{"1":{"Children":{}}}}}"#)).expect("a file");
+        let filled = snap(r#"{"Root":{"Children":{"1":{"Children":{"key":{}}}}}}"#);
+        assert!(!empty.has_v2_keys && read(&filled).expect("a file").has_v2_keys);
+        let members =
+            |ids: [u64; 2]| Members::founding(ids.map(|id| (MemberId(id), Member::default())));
+        let raft = empty.members.expect("members");
+        assert!(raft.names(&members([7, 9])) && !raft.names(&members([7, 8])));
+        assert!((0..filled.len()).all(|len| read(&filled[..len]).is_none()));
+    }
 }

@@ -45,7 +45,7 @@ use crate::shard::reshard::{ReshardError, ReshardOp, Side};
 use crate::shard::store::Store;
 use crate::shard::wal::ChainPoint;
 
-pub use cluster::has_v2_keys;
+pub use cluster::EtcdSnap;
 pub use etcd::{EtcdFile, Facts};
 pub use hash::{FileHash, hash_kv};
 pub use log::{EtcdEntry, EtcdLog, EtcdTail};

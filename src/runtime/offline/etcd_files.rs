@@ -5,10 +5,10 @@ use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 
 use super::import::{Bytes, open};
-use crate::node::import::{EtcdFile, EtcdLog, has_v2_keys};
+use crate::node::import::{EtcdFile, EtcdLog, EtcdSnap};
 use crate::runtime::storage::datadir::{Fence, FenceStage};
 
-/// A file `*.snap` holds only members. One that is longer has keys of the v2 API.
+/// A file `*.snap` holds only members. A longer one is refused.
 const SNAP_BYTES_MAX: u64 = 16 << 20;
 
 /// Takes the lock that an etcd holds on its store while it runs, for as long as the result lives.
@@ -58,19 +58,16 @@ pub(super) fn read_log(folders: &[&Path], held: u64) -> Result<Option<EtcdLog>, 
     Ok((!files.is_empty()).then_some(log))
 }
 
-/// Refuses keys of etcd's v2 API, which Ringbolt does not have.
-pub(super) fn refuse_v2_keys(folder: &Path) -> Result<(), String> {
-    let Some((_, path)) = files_of(&[folder], ".snap")?.pop_last() else { return Ok(()) };
-    let has_keys = match open(&path)?.1 > SNAP_BYTES_MAX {
-        true => Some(true),
-        false => fs::read(&path).ok().and_then(|bytes| has_v2_keys(bytes.into())),
+/// What the newest file `*.snap` says, if there is one.
+pub(super) fn read_snap(folder: &Path) -> Result<EtcdSnap, String> {
+    let Some((_, path)) = files_of(&[folder], ".snap")?.pop_last() else {
+        return Ok(EtcdSnap::default());
     };
-    let why = match has_keys {
-        Some(false) => return Ok(()),
-        Some(true) => "holds keys of the v2 API: delete them, or restore a snapshot instead",
-        None => "is damaged: restore a snapshot instead",
-    };
-    Err(format!("{} {why}", path.display()))
+    let bytes = (open(&path)?.1 <= SNAP_BYTES_MAX).then(|| fs::read(&path).ok()).flatten();
+    bytes.and_then(|bytes| EtcdSnap::read(bytes.into())).ok_or_else(|| {
+        let why = "is damaged, or full of keys of the v2 API: restore a snapshot instead";
+        format!("{} {why}", path.display())
+    })
 }
 
 /// The files with this ending, by name.

@@ -3,7 +3,7 @@
 //!
 //! A directory that `etcdutl` has restored holds nothing but the backup, so it needs no flag.
 
-use super::etcd_files::{lock, read_log, read_store, refuse_v2_keys};
+use super::etcd_files::{lock, read_log, read_snap, read_store};
 use super::import::{Bytes, fill, memory_of_shard};
 use super::{OfflineEvent, ProgressReporter, run};
 use crate::base::members::Members;
@@ -104,8 +104,8 @@ impl Takeover<'_> {
     ) -> Result<(), String> {
         log!(Info, "taking over the directory of an etcd", "bytes" => file.bytes());
         let members = file.members().map_err(of_store)?;
-        file.obstacle(&members).map_err(of_store)?.map_or(Ok(()), Err)?;
-        refuse_v2_keys(&self.fence.snapshot_folder())?;
+        let snap = read_snap(&self.fence.snapshot_folder())?;
+        file.obstacle(&members, &snap).map_err(of_store)?.map_or(Ok(()), Err)?;
         let data_dir = self.make(&log, &members)?;
         let rendezvous = Rendezvous::open(self.config, &data_dir.identity.member)?;
         let tail = log.tail(file.facts().term).map_err(|why| {

@@ -17,7 +17,7 @@ use ringbolt::bolt::layout::{
     PageHeader, PageKind,
 };
 use ringbolt::bolt::read::BoltSource;
-use ringbolt::node::import::{EtcdFile, Import, status};
+use ringbolt::node::import::{EtcdFile, EtcdSnap, Import, status};
 use ringbolt::node::offline::{Memory, OfflineWork};
 use ringbolt::node::{Input, Ownership};
 use ringbolt::shard::pages::PageAction;
@@ -86,7 +86,7 @@ fn take(file: &File) -> bool {
         }
     };
     let told = status(&opened);
-    drop(opened.members().and_then(|members| opened.obstacle(&members)));
+    drop(opened.members().and_then(|members| opened.obstacle(&members, &EtcdSnap::default())));
     let (data_dir, store) = (5, 5);
     let whose = Ownership {
         data_dir,

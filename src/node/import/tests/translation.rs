@@ -88,7 +88,6 @@ fn changed_bytes_of_a_request_are_translated_or_refused() {
     for _ in 0..600 {
         let mut changed = valid.to_vec();
         changed[prng.below(valid.len() as u64) as usize] = prng.below(48) as u8;
-        assert_ne!(has_v2_keys(changed.clone().into()), Some(true));
         taken += usize::from(translated((3, 1), &[grant.clone(), changed.into()], 0).is_ok());
     }
     assert!((100..600).contains(&taken), "{taken} were translated");

@@ -174,10 +174,12 @@ impl<'a> Fence<'a> {
     pub fn refusal_after_etcd(&self) -> String {
         format!(
             "the takeover of {} was interrupted, and etcd's log in {} is missing or has changed \
-             since: check --wal-dir; or move {} back to {BOLT}, and go on with etcd",
+             since: check --wal-dir; or go on with etcd: move db and *.snap from {} back to \
+             member/snap, and *.wal from {} back to the log",
             self.0.root.display(),
             self.log_folder().display(),
-            self.bolt_file(FenceStage::Fenced).display()
+            self.before().display(),
+            self.log_before().display()
         )
     }
 }
