@@ -3,14 +3,14 @@
 //! The file holds, in the order of revisions, the versions that a compaction at revision C kept,
 //! and all later changes. The import applies them like any change, with a checkpoint whenever the
 //! layer in memory is full. What the versions up to C replaced is unknown, and no client can ask
-//! for it.
+//! for it. For a takeover, `translate` goes on with the entries of etcd's log that the file lacks.
 //!
 //! Invariants:
 //! - Every version is byte for byte what etcd hashes.
 //! - A file that contradicts itself is refused, even if its checksum is right.
 //! - Memory use does not depend on the size of the file.
 //!
-//! Must not: do I/O except through `bolt::read::BoltSource`, or write to the log.
+//! Must not: do I/O except through `bolt::read::BoltSource`.
 //!
 //! Tests: node/import/tests.rs; tests/go uses files of a real etcd.
 
