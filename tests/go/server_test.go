@@ -188,7 +188,9 @@ func (s *server) kill() {
 	}
 	_ = s.process.Process.Kill()
 	<-s.exited
-	if lines := s.log.strange(); len(lines) != 0 && s.path == executable {
+	// An etcd whose clients leave lets gRPC print warnings as plain text.
+	isOtherEtcd := s.path != executable && filepath.Base(s.path) == "etcd"
+	if lines := s.log.strange(); len(lines) != 0 && !isOtherEtcd {
 		s.t.Errorf("lines on stderr that are no JSON log lines: %q", lines)
 	}
 	if s.stdout.Len() != 0 {
