@@ -17,7 +17,8 @@ fn main() {
     let streams: (&mut dyn std::io::Write, &mut dyn std::io::Write) =
         (&mut std::io::stdout(), &mut std::io::stderr());
     let serve = |mut start: cli::Start| {
-        match runtime::serve::serve(start.config, &mut start.data_dir, &start.grant) {
+        match runtime::serve::serve(start.config, &mut start.data_dir, &start.grant, start.clients)
+        {
             Ok(end) => {
                 // The lock goes before the process does, so that a restart finds it free.
                 drop(start.data_dir);

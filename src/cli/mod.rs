@@ -27,11 +27,13 @@ use std::io::{self, Read as _, Write};
 use crate::config::{self, Config, Exit, LogLevel, StdStream};
 use crate::log;
 use crate::runtime::log::{self as logger, LogField};
+use crate::runtime::moving;
 use crate::runtime::offline::takeover::take_over;
 use crate::runtime::process::probe::{self, Cores, Grant};
 use crate::runtime::process::rlimits::{check_threads, connections_max};
 use crate::runtime::process::signals::available_cores;
 use crate::runtime::routes::default_host;
+use crate::runtime::serve::ClientPorts;
 use crate::runtime::storage::datadir::{DataDir, DataLocation};
 
 /// Largest configuration file.
@@ -46,6 +48,8 @@ pub struct Start {
     pub data_dir: DataDir,
     /// What the kernel grants.
     pub grant: Grant,
+    /// The ports that a live move has bound.
+    pub clients: Option<ClientPorts>,
 }
 
 /// Runs a server: reads the configuration, asks the kernel, opens the data directory and hands
@@ -91,6 +95,7 @@ fn prepare(
     });
     let (mut config, warnings) = config::load(&args, env, &read_config)?;
     logger::init(&config.log).map_err(refuse)?;
+    moving::translate_if_assigned(&config, &|time| ctl::connect_to_local_etcd(&config, time));
     for warning in &warnings {
         let fields: Vec<(&str, LogField<'_>)> =
             warning.fields.iter().map(|(name, value)| (*name, LogField::Text(value))).collect();
@@ -110,9 +115,10 @@ fn prepare(
     let grant = choose_io(&config, cores).map_err(refuse)?;
     connections_max(grant.cores).map_err(refuse)?;
     check_threads(grant.cores).map_err(refuse)?;
-    let location = DataLocation { root: &config.data_dir, wal_dir: config.wal_dir.as_deref() };
     let shards = config.shards.unwrap_or_else(|| config::shards_by_rule(grant.cores));
+    let clients = moving::supervise(&mut config, &args, shards).map_err(refuse)?;
     take_over(&config, shards).map_err(refuse)?;
+    let location = DataLocation { root: &config.data_dir, wal_dir: config.wal_dir.as_deref() };
     let data_dir = DataDir::open(location, || new_member::identify(&config, grant.cores));
     let data_dir = data_dir.map_err(refuse)?;
     settle(&config, &data_dir).map_err(refuse)?;
@@ -126,7 +132,7 @@ fn prepare(
         "shards" => member.shards,
     );
     log_defragmentation(&config);
-    Ok(Start { config, data_dir, grant })
+    Ok(Start { config, data_dir, grant, clients })
 }
 
 /// Checks an open directory against the flags, and brings it to the present layout.

@@ -84,6 +84,10 @@ impl FlagTarget {
         table::find(rest).map(|flag| (FlagTarget::Flag(flag), true))
     }
 
+    fn is_own(self) -> bool {
+        matches!(self, FlagTarget::Flag(flag) if matches!(flag.support, Support::Own | Support::Hidden))
+    }
+
     fn is_switch(self) -> bool {
         match self {
             FlagTarget::Flag(flag) => flag.kind.is_switch(),
@@ -177,6 +181,28 @@ pub(super) fn read(
         })?;
     }
     Ok(())
+}
+
+/// The arguments of a command line that was read, without the flags that only Ringbolt has.
+#[must_use]
+pub fn args_of_etcd(args: &[String]) -> Vec<&String> {
+    let (mut rest, mut kept) = (args.iter(), Vec::new());
+    while let Some(arg) = rest.next() {
+        let body = arg.trim_start_matches('-');
+        let target = FlagTarget::find(body.split('=').next().unwrap_or(body)).map(|found| found.0);
+        let has_value = !body.contains('=') && target.is_some_and(|target| !target.is_switch());
+        let value = has_value.then(|| rest.next()).flatten();
+        if !target.is_some_and(FlagTarget::is_own) {
+            kept.extend([arg].into_iter().chain(value));
+        }
+    }
+    kept
+}
+
+/// Whether a variable of the environment stands for a flag that only Ringbolt has.
+#[must_use]
+pub fn is_own_variable(name: &str) -> bool {
+    name.strip_prefix("ETCD_").and_then(target_of).is_some_and(|(target, _)| target.is_own())
 }
 
 fn positional(arg: &str) -> Exit {

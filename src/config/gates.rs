@@ -81,6 +81,11 @@ impl Gates {
         }
     }
 
+    /// Turns `InitialCorruptCheck` off, for a start whose store was just compared.
+    pub fn skip_initial_check(&mut self) {
+        self.given.insert("InitialCorruptCheck", false);
+    }
+
     /// Whether a gate is on. A gate given by name wins over `AllAlpha` and `AllBeta`.
     #[must_use]
     pub fn is_on(&self, name: &str) -> bool {

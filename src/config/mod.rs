@@ -35,6 +35,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
+pub use args::{args_of_etcd, is_own_variable};
 pub use describe::DescribedValue;
 pub use gates::Gates;
 pub use group::{Founder, InitialCluster};
@@ -206,6 +207,8 @@ pub struct Config {
     pub wal_dir: Option<PathBuf>,
     /// `None`: a directory on which an etcd has served is refused.
     pub take_over: Option<TakeOver>,
+    /// The etcd that serves on its directory until all members switch.
+    pub move_from: Option<PathBuf>,
     /// What goes into the IDs when the data directory is made.
     pub group: InitialCluster,
     /// Why `--initial-cluster` cannot be read. That counts only for a new data directory.

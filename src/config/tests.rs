@@ -556,6 +556,21 @@ fn configurations_mean_what_they_mean_to_etcd() {
     }
 }
 
+#[test]
+fn etcd_gets_all_but_our_own_flags_and_variables() {
+    let line = "--name --shards -shards 2 --first-start --pre-vote --move-from=a \
+                --experimental-initial-corrupt-check --experimental-max-learners 3";
+    let args: Vec<String> = line.split(' ').map(str::to_owned).collect();
+    let kept: Vec<&str> = args_of_etcd(&args).into_iter().map(String::as_str).collect();
+    let expected = "--name --shards --pre-vote --experimental-initial-corrupt-check \
+                    --experimental-max-learners 3";
+    assert_eq!(kept.join(" "), expected);
+    assert_eq!(
+        ["ETCD_MOVE_FROM", "ETCD_NAME", "SHARDS"].map(is_own_variable),
+        [true, false, false]
+    );
+}
+
 /// docs/flags.md as the table has it.
 fn flags_page() -> String {
     let all = || table::GROUPS.iter().flat_map(|(_, flags)| flags.iter());

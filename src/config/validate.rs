@@ -108,8 +108,9 @@ pub(super) fn config(
         settings: settings.clone(),
         name,
         data_dir,
-        wal_dir: wal_dir(settings),
+        wal_dir: path_of(settings, "wal-dir"),
         take_over: take_over(settings),
+        move_from: path_of(settings, "move-from"),
         group,
         unread_members,
         heartbeat_ms,
@@ -200,8 +201,8 @@ fn take_over(settings: &GivenSettings) -> Option<TakeOver> {
     }
 }
 
-fn wal_dir(settings: &GivenSettings) -> Option<PathBuf> {
-    Some(text_of(settings, "wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from)
+fn path_of(settings: &GivenSettings, name: &str) -> Option<PathBuf> {
+    Some(text_of(settings, name)).filter(|path| !path.is_empty()).map(PathBuf::from)
 }
 
 fn check_advertised(urls: &[Url]) -> Result<(), String> {

@@ -45,6 +45,8 @@ type fleetSettings struct {
 	election time.Duration
 	// With a short log, members hold 16 MiB of it, so that an absent member soon needs a copy.
 	hasShortLog bool
+	// In a live move, members are several processes. No wires can tell which member dials.
+	runsEtcd bool
 }
 
 // machine is the place of one member. A replacement takes over its addresses.
@@ -68,7 +70,7 @@ type machineState struct {
 }
 
 func newFleet(t *testing.T, settings fleetSettings) *fleet {
-	folder, err := os.MkdirTemp("", "ringbolt-"+t.Name()+"-")
+	folder, err := os.MkdirTemp("", "ringbolt-"+strings.ReplaceAll(t.Name(), "/", "-")+"-")
 	must(t, err)
 	f := &fleet{t: t, began: time.Now(), folder: folder, settings: settings}
 	f.ctx, f.cancel = signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -84,11 +86,15 @@ func newFleet(t *testing.T, settings fleetSettings) *fleet {
 	var servers []*server
 	for i := range settings.members {
 		s := newServer(t, settings.binary, fmt.Sprint("m", i), slices.Clone(secured))
-		s.tls, s.dir = config, filepath.Join(folder, s.name)
+		s.tls, s.dir, s.runsEtcd = config, filepath.Join(folder, s.name), settings.runsEtcd
 		must(t, os.Mkdir(s.dir, 0o700))
 		servers = append(servers, s)
 	}
-	f.wires = newWires(t, servers)
+	if settings.runsEtcd {
+		advertise(servers, func(s *server) string { return "https://" + s.peer })
+	} else {
+		f.wires = newWires(t, servers)
+	}
 	for i, s := range servers {
 		m := &machine{server: s, direct: eagerClient(t, s), baseFlags: s.flags}
 		_, m.peerURL, _ = strings.Cut(strings.Split(s.cluster, ",")[i], "=")
@@ -174,11 +180,15 @@ func (f *fleet) until(goal string, attempt func(context.Context) error) {
 func (f *fleet) observe(m *machine, text string) {
 	fmt.Fprintln(m.logFile, text)
 	var line struct {
+		Level  string `json:"level"`
+		Caller string `json:"caller"`
 		Msg    string `json:"msg"`
 		Source string `json:"remote-peer-id"`
 	}
-	if json.Unmarshal([]byte(text), &line) != nil {
+	if json.Unmarshal([]byte(text), &line) != nil && !m.runsEtcd {
 		f.fail("%s wrote a line that is no JSON, as a panic does: %s", m.name, text)
+	} else if line.Level == "panic" && strings.Contains(line.Caller, ".rs:") {
+		f.fail("%s has panicked: %s", m.name, text)
 	}
 	f.locked(func() {
 		switch line.Msg {
@@ -205,11 +215,13 @@ const pageCacheBytes = 16 << 20
 func (f *fleet) flagsOf(m *machine) []string {
 	flags := append(slices.Clone(m.baseFlags),
 		fmt.Sprint("--election-timeout=", f.settings.election.Milliseconds()),
-		fmt.Sprint("--heartbeat-interval=", f.settings.election.Milliseconds()/10),
-		fmt.Sprint("--memtable-bytes=", f.settings.memtableBytes()),
-		fmt.Sprint("--page-cache-bytes=", pageCacheBytes))
+		fmt.Sprint("--heartbeat-interval=", f.settings.election.Milliseconds()/10))
 	help, err := exec.Command(m.path, "--help").CombinedOutput()
 	must(f.t, err)
+	if strings.Contains(string(help), "--memtable-bytes") {
+		flags = append(flags, fmt.Sprint("--memtable-bytes=", f.settings.memtableBytes()),
+			fmt.Sprint("--page-cache-bytes=", pageCacheBytes))
+	}
 	if f.settings.hasShortLog && strings.Contains(string(help), "--log-retention-bytes") {
 		flags = append(flags, fmt.Sprint("--log-retention-bytes=", 16<<20))
 	}
@@ -240,8 +252,11 @@ func (f *fleet) start(machines ...*machine) {
 func (f *fleet) launch(machines []*machine) {
 	for _, m := range machines {
 		m.flags = f.flagsOf(m)
-
-		f.wires.launch(m.server)
+		if f.wires == nil {
+			m.launch()
+		} else {
+			f.wires.launch(m.server)
+		}
 		f.locked(func() { m.running = m.process })
 		go f.supervise(m, m.process, m.exited)
 	}

@@ -79,7 +79,8 @@ type server struct {
 	words []string    // the whole command line, if the test dictates it
 	tls   *tls.Config // of the test's clients, if the server wants TLS
 
-	onLine func(string) // if set, it gets each line of the log
+	onLine   func(string) // if set, it gets each line of the log
+	runsEtcd bool         // in a live move, etcd writes to the same log
 
 	process *exec.Cmd
 	exited  chan struct{}
@@ -189,7 +190,7 @@ func (s *server) kill() {
 	_ = s.process.Process.Kill()
 	<-s.exited
 	// An etcd whose clients leave lets gRPC print warnings as plain text.
-	isOtherEtcd := s.path != executable && filepath.Base(s.path) == "etcd"
+	isOtherEtcd := s.runsEtcd || s.path != executable && filepath.Base(s.path) == "etcd"
 	if lines := s.log.strange(); len(lines) != 0 && !isOtherEtcd {
 		s.t.Errorf("lines on stderr that are no JSON log lines: %q", lines)
 	}

@@ -62,19 +62,24 @@ func (k strike) stallDisk() {
 func (k strike) fillDisk() {
 	defer k.impair(k.victim)()
 	k.locked(func() { k.victim.recovering = true })
-	filler, err := os.Create(filepath.Join(k.victim.dir, "filler"))
-	must(k.t, err)
-	defer func() { must(k.t, errors.Join(filler.Close(), os.Remove(filler.Name()))) }()
+	defer k.victim.takeFreeSpace()()
+	k.writeBallast(k.other, absenceBytes)
+	k.linger()
+}
+
+// takeFreeSpace fills the machine's own filesystem, until the returned function is called.
+func (m *machine) takeFreeSpace() (free func()) {
+	filler, err := os.Create(filepath.Join(m.dir, "filler"))
+	must(m.t, err)
 	for size, step := int64(0), int64(1<<30); step >= 4096; {
 		if err := syscall.Fallocate(int(filler.Fd()), 0, size, step); errors.Is(err, syscall.ENOSPC) {
 			step /= 2
 		} else {
-			must(k.t, err)
+			must(m.t, err)
 			size += step
 		}
 	}
-	k.writeBallast(k.other, absenceBytes)
-	k.linger()
+	return func() { must(m.t, errors.Join(filler.Close(), os.Remove(filler.Name()))) }
 }
 
 func (s *soak) writeCanary() {

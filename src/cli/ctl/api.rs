@@ -166,12 +166,16 @@ impl Api {
         path: &'static str,
         request: &impl Message,
     ) -> Result<A, CtlError> {
-        let request = self.encode(request)?;
+        self.decode(&self.call(path, &self.encode(request)?)?)
+    }
+
+    /// A short call, with messages as bytes.
+    pub(super) fn call(&self, path: &'static str, request: &[u8]) -> Result<Vec<u8>, CtlError> {
         let is_read = [path::RANGE, MEMBER_LIST].contains(&path);
         let (mut others, mut may_log_in) = (self.dialer.endpoints.len() - 1, true);
         loop {
-            match self.unary(&self.client()?, path, &request) {
-                Ok(answer) => return self.decode(&answer),
+            match self.unary(&self.client()?, path, request) {
+                Ok(answer) => return Ok(answer),
                 Err(status) if self.login.is_stale(&status) && std::mem::take(&mut may_log_in) => {
                     self.log_in()?
                 }
@@ -186,6 +190,11 @@ impl Api {
                 Err(status) => return Err(failure(status)),
             }
         }
+    }
+
+    /// Ends the connection, for a command that makes many. All calls must have been dropped.
+    pub(super) fn close(&self) {
+        self.connection.lock().unwrap_or_else(PoisonError::into_inner).1.clone().close();
     }
 
     /// The connection, or a new one if it is gone.

@@ -78,7 +78,6 @@ pub(super) const COMMANDS: [CtlCommand; 7] = [
 ];
 
 pub(super) const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
-const HASH_KV: &str = "/etcdserverpb.Maintenance/HashKV";
 const DEFRAGMENT: &str = "/etcdserverpb.Maintenance/Defragment";
 const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
 const SHA256_BYTES: u64 = 32;
@@ -238,7 +237,7 @@ fn status(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
 fn hash(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let mut page = EndpointTable::new(ctl, &["endpoint", "hash", "hash_revision"]);
     let revision = ctl.args.number("rev")?;
-    let ask = |api: &Api| api.ask(HASH_KV, &pb::HashKvRequest { revision });
+    let ask = |api: &Api| api.ask(path::HASH_KV, &pb::HashKvRequest { revision });
     let failed = ask_each(ctl, "hash", ask, |endpoint, answer: &pb::HashKvResponse| {
         let (hash, revision) = (answer.hash.to_string(), answer.hash_revision.to_string());
         page.rows.push(vec![endpoint.to_owned(), hash, revision]);

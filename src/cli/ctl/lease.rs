@@ -48,7 +48,6 @@ pub(super) const COMMANDS: [CtlCommand; 5] = [
 ];
 
 const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";
-const LEASES: &str = "/etcdserverpb.Lease/LeaseLeases";
 
 /// The one lease that the words name.
 fn lease(args: &CtlArgs, command: &str) -> Result<i64, CtlError> {
@@ -96,7 +95,9 @@ fn time_to_live(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
 }
 
 fn list(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
-    let answer = ctl.connect()?.ask::<pb::LeaseLeasesResponse>(LEASES, &pb::LeaseLeasesRequest {});
+    let answer = ctl
+        .connect()?
+        .ask::<pb::LeaseLeasesResponse>(path::LEASE_LEASES, &pb::LeaseLeasesRequest {});
     let answer = answer.map_err(|why| why.with_code(BAD_CONNECTION))?;
     ctl.show(&answer, |out| {
         line!(out, "found {} leases", answer.leases.len());

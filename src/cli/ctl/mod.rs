@@ -19,6 +19,7 @@ mod dial;
 mod endpoint;
 mod kv;
 mod lease;
+mod local_etcd;
 mod lock;
 mod member;
 mod mirror;
@@ -35,6 +36,8 @@ use std::io::Write;
 use crate::cli::flag::{ToolFlag, flag};
 use crate::cli::program::{self, Program};
 use crate::log;
+
+pub(super) use local_etcd::connect_to_local_etcd;
 
 use api::Api;
 use args::{CtlArgs, CtlInvocation};

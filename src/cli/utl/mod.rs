@@ -9,6 +9,7 @@
 //!
 //! Tests: in each file, tests/server/reshard.rs, tests/go.
 
+mod live_move;
 mod print;
 mod reshard;
 mod small;
@@ -71,7 +72,10 @@ const GROUPS: [(&str, &[UtlCommand]); 2] = [
             small::COMPLETION,
         ],
     ),
-    ("Commands of Ringbolt", &[snapshot::SAVE, snapshot::IMPORT, reshard::COMMAND]),
+    (
+        "Commands of Ringbolt",
+        &[snapshot::SAVE, snapshot::IMPORT, live_move::COMMAND, reshard::COMMAND],
+    ),
 ];
 
 /// Flags of all commands.

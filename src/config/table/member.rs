@@ -81,7 +81,7 @@ pub(super) const MEMBER: [Flag; 31] = [
 ];
 
 #[rustfmt::skip]
-pub(super) const OWN: [Flag; 18] = [
+pub(super) const OWN: [Flag; 19] = [
     Flag::new("cores", Uint32, "0", Own,
         "Cores to run on. 0: all that the process may use."),
     Flag::new("processors", List, "", Own,
@@ -125,6 +125,9 @@ pub(super) const OWN: [Flag; 18] = [
     Flag::new("take-over", BoolOr("majority"), "false", Own,
         "Go on with the data directory of a stopped etcd, once all voters have imported theirs.\n\
          =majority: a quorum is enough, if no etcd answers. Does nothing to our own directory."),
+    Flag::new("move-from", Text, "", Own,
+        "Path of the etcd binary that has served on this directory. It serves on as a child,\n\
+         until `ringbolt utl move --switch`. Does nothing to our own or an empty directory."),
     Flag::new("page-scrub-interval", Duration, "24h", Own,
         "Pause between two checks of all pages on disk. 0: no checks."),
     Flag::new("checkpoint-records", Uint, "400000", Hidden,

@@ -178,7 +178,7 @@ impl EtcdState {
     }
 
     /// Whether the newest releases let this user write. What they permit, all do.
-    fn permits(
+    pub(super) fn permits(
         &mut self,
         header: &RequestHeader,
         request: &Request,

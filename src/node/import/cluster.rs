@@ -28,7 +28,7 @@ const MEMBER_BYTES_MAX: usize = 4 << 10;
 /// Members that a cluster may have removed.
 const REMOVED_MAX: usize = 100_000;
 /// The versions of etcd whose requests are translated.
-const VERSIONS: [&[u8]; 3] = [b"3.5.", b"3.6.", b"3.7."];
+const VERSIONS: [&str; 3] = ["3.5.", "3.6.", "3.7."];
 
 #[derive(Deserialize)]
 struct EtcdMember {
@@ -122,6 +122,16 @@ impl<S: BoltSource> EtcdFile<S> {
         Ok(members)
     }
 
+    /// The version of the cluster up to its last dot, such as `3.6.`. Empty if it has none yet.
+    ///
+    /// # Errors
+    /// [`ImportError`]: the file is damaged.
+    pub fn minor_version(&self) -> Result<String, ImportError> {
+        let version = self.value("cluster", b"clusterVersion")?;
+        let version = String::from_utf8_lossy(&version);
+        Ok(version.trim_end_matches(|it: char| it.is_ascii_digit()).to_owned())
+    }
+
     /// Why Ringbolt cannot go on in this cluster, with the remedy.
     ///
     /// # Errors
@@ -131,13 +141,13 @@ impl<S: BoltSource> EtcdFile<S> {
         members: &Members,
         snap: &EtcdSnap,
     ) -> Result<Option<&'static str>, ImportError> {
-        let version = self.value("cluster", b"clusterVersion")?;
+        let version = self.minor_version()?;
         let downgrade = serde_json::from_slice::<Value>(&self.value("cluster", b"downgrade")?);
         let raft = serde_json::from_slice::<ConfState>(&self.value("meta", b"confState")?);
         // The store has raft's members only after a change. A restore leaves those of the backup.
         let agrees = raft.iter().chain(&snap.members).any(|raft| raft.names(members));
         let is_corrupt = |it: &Effect| matches!(it, Effect::Alarm { kind: AlarmKind::Corrupt, .. });
-        Ok(if !VERSIONS.iter().any(|known| version.starts_with(known)) {
+        Ok(if !VERSIONS.contains(&&version[..]) {
             Some("its cluster is not at version 3.5, 3.6 or 3.7: run all members with one of these")
         } else if downgrade.is_ok_and(|it| it["enabled"] == true) {
             Some("a downgrade is under way: finish it, or run `etcdctl downgrade cancel`")

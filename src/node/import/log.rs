@@ -9,6 +9,8 @@
 //!
 //! A crash can tear the last record. It is dropped only if nothing follows it.
 
+use std::ops::Range;
+
 use bytes::{Buf, Bytes};
 use prost::Message;
 use prost::encoding::decode_varint;
@@ -95,6 +97,17 @@ pub struct EtcdTail {
     pub hard_state: HardState,
 }
 
+/// What may be wrong at the end of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogFileState {
+    /// Nothing: another file follows.
+    Complete,
+    /// A crash may have torn its last record.
+    Last,
+    /// Anything: etcd is writing there.
+    Growing,
+}
+
 /// What the files say that were read so far.
 #[derive(Clone, Debug, Default)]
 pub struct EtcdLog {
@@ -116,6 +129,10 @@ pub struct EtcdLog {
     entries: Vec<EtcdEntry>,
     entries_bytes: usize,
     is_incomplete: bool,
+    /// A snapshot from the leader has replaced the entries after the store.
+    is_overtaken: bool,
+    /// The term that the last entry of the store has to have, while etcd runs.
+    followed_term: Term,
 }
 
 impl EtcdLog {
@@ -153,18 +170,40 @@ impl EtcdLog {
     ) -> Result<(), String> {
         let (_, first) = numbers_of(name).ok_or("its name is none of a log of etcd")?;
         self.last = first.saturating_sub(1);
-        let mut at = 0;
-        while let Some(frame) = WalFrame::read(file, at, len)? {
+        let state = if is_last { LogFileState::Last } else { LogFileState::Complete };
+        self.read_on((file, len), 0..u64::MAX, state).map(drop)
+    }
+
+    /// Reads the records that begin in a span of a file. Returns the offset after them.
+    ///
+    /// # Errors
+    /// What is wrong with the file.
+    pub fn read_on(
+        &mut self,
+        (file, len): (&dyn BoltSource, u64),
+        Range { start: mut at, end }: Range<u64>,
+        state: LogFileState,
+    ) -> Result<u64, String> {
+        let is_growing = state == LogFileState::Growing;
+        while at < end {
+            let frame = match WalFrame::read(file, at, len) {
+                Ok(Some(frame)) => frame,
+                _ if is_growing => break,
+                ended => return ended.and_then(|_| expect_zeros(file, at, len)).map(|()| at),
+            };
             match WalRecord::decode(frame.record.clone()).ok().filter(|it| self.follows(it)) {
                 Some(record) if frame.end <= len => self.take(record).ok_or_else(|| damaged(at))?,
-                _ if is_last && frame.is_torn(at, len) => {
-                    return expect_zeros(file, frame.end, len).map_err(|_| damaged(at));
+                _ if is_growing => break,
+                _ if state == LogFileState::Last && frame.is_torn(at, len) => {
+                    return expect_zeros(file, frame.end, len)
+                        .map(|()| at)
+                        .map_err(|_| damaged(at));
                 }
                 _ => return Err(damaged(at)),
             }
             at = frame.end;
         }
-        expect_zeros(file, at, len)
+        Ok(at)
     }
 
     fn follows(&self, record: &WalRecord) -> bool {
@@ -197,6 +236,10 @@ impl EtcdLog {
             SNAPSHOT => {
                 let WalSnapshot { index, term } = WalSnapshot::decode(data.clone()).ok()?;
                 self.snapshots.push(index);
+                if let Some(place) = index.checked_sub(self.held).and_then(|it| it.checked_sub(1)) {
+                    let entry = usize::try_from(place).ok().and_then(|at| self.entries.get(at));
+                    self.is_overtaken |= entry.is_none_or(|entry| entry.term.0 != term);
+                }
                 // A snapshot from the leader replaces a log that it contradicts.
                 if index == self.held && self.held_term != Some(Term(term)) {
                     self.restart(Some(Term(count(term)?)));
@@ -215,7 +258,6 @@ impl EtcdLog {
         else {
             return self.restart((entry.index.0 == self.held).then_some(entry.term));
         };
-        let cost = |it: &EtcdEntry| ENTRY_COST_BYTES + it.request.as_ref().map_or(0, Bytes::len);
         self.is_incomplete = place > self.entries.len() as u64;
         if !self.is_incomplete {
             let replaced = self.entries.drain(place as usize..);
@@ -249,6 +291,54 @@ impl EtcdLog {
         self.snapshots.iter().copied().filter(is_newer).max()
     }
 
+    /// Begins to follow an etcd that runs, after a snapshot whose last entry has this term.
+    ///
+    /// # Errors
+    /// The snapshot does not say where it ends.
+    pub fn follow(&mut self, term: Term) -> Result<EtcdTail, &'static str> {
+        self.followed_term = term;
+        EtcdLog::new(self.held).tail(term)
+    }
+
+    /// Takes the entries that are committed. They count as held from then on.
+    ///
+    /// # Errors
+    /// The log does not continue what was taken.
+    pub fn take_committed(&mut self) -> Result<(Vec<EtcdEntry>, HardState), &'static str> {
+        let committed = self.hard_state.commit.0.saturating_sub(self.held);
+        let is_forked = self.held_term.is_some_and(|term| term != self.followed_term);
+        if self.is_overtaken || committed > 0 && (self.is_incomplete || is_forked) {
+            return Err("its log has a gap, as after a snapshot from the leader");
+        }
+        let count = usize::try_from(committed).unwrap_or(usize::MAX).min(self.entries.len());
+        let taken: Vec<EtcdEntry> = self.entries.drain(..count).collect();
+        self.entries_bytes -= taken.iter().map(cost).sum::<usize>();
+        if let Some(last) = taken.last() {
+            (self.held, self.held_term, self.followed_term) =
+                (last.index.0, Some(last.term), last.term);
+        }
+        self.snapshots.clear();
+        Ok((taken, self.hard_state))
+    }
+
+    /// The entries that were not taken.
+    #[must_use]
+    pub fn uncommitted(&self) -> &[EtcdEntry] {
+        &self.entries
+    }
+
+    /// What was not taken of the log of an etcd that has stopped. Its store ends at `applied`.
+    ///
+    /// # Errors
+    /// As [`EtcdLog::tail`], or the store has more than the log.
+    pub fn rest(self, applied: u64) -> Result<EtcdTail, &'static str> {
+        let term = self.followed_term;
+        match self.is_overtaken || applied > self.held + self.entries.len() as u64 {
+            true => Err("its store is ahead of its log"),
+            false => self.tail(term),
+        }
+    }
+
     /// What follows the store. `term` is that of the store's last entry, or 0 if it does not say.
     ///
     /// # Errors
@@ -276,6 +366,11 @@ impl EtcdLog {
         }
         Ok(EtcdTail { base: (RaftIndex(self.held), term), entries: self.entries, hard_state })
     }
+}
+
+/// What an entry takes of `TAIL_BYTES_MAX`.
+fn cost(entry: &EtcdEntry) -> usize {
+    ENTRY_COST_BYTES + entry.request.as_ref().map_or(0, Bytes::len)
 }
 
 /// The sequence number and the first index in the name of a file.

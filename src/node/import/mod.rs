@@ -48,9 +48,10 @@ use crate::shard::wal::ChainPoint;
 pub use cluster::EtcdSnap;
 pub use etcd::{EtcdFile, Facts};
 pub use hash::{FileHash, hash_kv};
-pub use log::{EtcdEntry, EtcdLog, EtcdTail};
+pub use log::{EtcdEntry, EtcdLog, EtcdTail, LogFileState};
+pub use request::note_of;
 pub use status::{FileStatus, status};
-pub use translate::{TranslatedLog, Translator};
+pub use translate::{LogWriter, TranslatedLog, Translator};
 
 /// Changes of a foreign file that are applied before other work gets its turn.
 const IMPORT_SLICE_CHANGES: usize = 1_000;
@@ -120,6 +121,19 @@ impl fmt::Display for ImportError {
                 write!(f, "its history contradicts itself, or a new page file is damaged: {what}")
             }
             ImportError::Store(failed) => failed.fmt(f),
+        }
+    }
+}
+
+impl ImportError {
+    /// The sentence for a live move, whose next snapshot will hold an entry that is not translated.
+    #[must_use]
+    pub fn while_following(&self) -> String {
+        match self {
+            ImportError::Untranslatable { index, what } => {
+                format!("entry {index} of etcd's log is {what}, so the move needs a newer snapshot")
+            }
+            other => other.to_string(),
         }
     }
 }

@@ -5,8 +5,10 @@ use bytes::{Buf, Bytes};
 use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint};
 
+use super::EtcdEntry;
 use crate::base::LeaseId;
 use crate::frontend::services::check;
+use crate::node::moving::{NOTE_PREFIX, Note};
 use crate::wire::call::Request;
 use crate::wire::etcdserverpb as pb;
 
@@ -14,6 +16,9 @@ use crate::wire::etcdserverpb as pb;
 pub(super) type Untranslatable = &'static str;
 
 const UNKNOWN: Untranslatable = "a request or a field that Ringbolt does not know";
+
+/// A longer request is no note.
+const NOTE_BYTES_MAX: usize = 4 << 10;
 
 const ID: u32 = 1;
 const HEADER: u32 = 100;
@@ -69,6 +74,23 @@ pub(super) fn decode(data: Bytes) -> Result<Option<(RequestHeader, Request)>, Un
         _ => Ok(()),
     };
     checked.map(|()| Some((header, request))).map_err(|_| "a request that Ringbolt's API refuses")
+}
+
+/// The note of a live move that an entry holds, whoever has written it.
+#[must_use]
+pub fn note_of(entry: &EtcdEntry) -> Option<Note> {
+    let data = entry.request.as_ref().filter(|data| data.len() <= NOTE_BYTES_MAX)?;
+    data.windows(NOTE_PREFIX.len()).find(|part| *part == NOTE_PREFIX)?;
+    note_in(&decode(data.clone()).ok()??.1)
+}
+
+pub(super) fn note_in(request: &Request) -> Option<Note> {
+    match request {
+        Request::DeleteRange(delete) if delete.key.len() <= NOTE_BYTES_MAX => {
+            Note::read(&delete.key)
+        }
+        _ => None,
+    }
 }
 
 /// A message of which no field is skipped.

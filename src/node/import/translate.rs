@@ -5,8 +5,13 @@
 //! - No checkpoint covers an entry that is not known to be committed.
 //! - The digest after an entry depends only on the state, and not on where the import began.
 
+mod following;
+mod writer;
+
+pub use writer::LogWriter;
+
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -16,24 +21,24 @@ use super::log::{EtcdEntry, EtcdTail};
 use super::{Import, ImportError, request, take_inputs};
 use crate::auth::Policy;
 use crate::base::access::Directory;
+use crate::base::block::BLOCK_BYTES;
 use crate::base::effect::Effect;
 use crate::base::log::{Entry, HardState};
 use crate::base::members::Members;
-use crate::base::{LeaseId, RaftIndex, Tick};
+use crate::base::{LeaseId, RaftIndex, Term};
 use crate::bolt::read::BoltSource;
 use crate::node::Input;
-use crate::node::moving::add_digest;
+use crate::node::moving::{Note, add_digest};
 use crate::node::offline::{OfflineProgress, OfflineShard, OfflineWork};
 use crate::node::view::{Blocked, EvalView, Overlay, ReadCache};
 use crate::orderer::Descriptor;
 use crate::router::Router;
-use crate::shard::disk::DiskFault;
 use crate::shard::eval::{ReadKey, ReadSet};
 use crate::shard::mvcc::cursor::Budget;
 use crate::shard::mvcc::live::LiveRecords;
 use crate::shard::mvcc::source::ReadStop;
 use crate::shard::reshard::{ReshardOp, Side};
-use crate::shard::wal::{self, ChainPoint, Layout, LogOp, Recovered, Wal};
+use crate::shard::wal::{self, ChainPoint};
 use crate::wire::peer::Digests;
 
 /// What is read at a time for the first digest.
@@ -48,6 +53,17 @@ pub struct TranslatedLog {
     pub hard_state: HardState,
     /// What other members compare.
     pub digests: Digests,
+}
+
+/// What becomes of translated entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum TranslatorMode {
+    /// etcd serves. They go into checkpoints.
+    Following,
+    /// etcd serves, and the last checkpoint is begun. They go into the log.
+    Prepared,
+    /// etcd has stopped. They go into the log, and notes mean nothing.
+    Ending,
 }
 
 /// A translation under way.
@@ -69,6 +85,14 @@ pub struct Translator {
     read: ReadSet,
     caches: Vec<RefCell<ReadCache>>,
     log: TranslatedLog,
+    mode: TranslatorMode,
+    /// The last entry that was translated.
+    last: (RaftIndex, Term),
+    bytes_since_checkpoint: u64,
+    /// The note of that entry. The next one waits until it is taken.
+    note: Option<Note>,
+    /// The leases that were granted or revoked during a comparison with etcd.
+    changed_leases: Option<BTreeSet<LeaseId>>,
 }
 
 impl Translator {
@@ -113,12 +137,17 @@ impl Translator {
             untranslated: tail.entries.into(),
             read: ReadSet::new(),
             log: TranslatedLog { entries: Vec::new(), hard_state, digests },
+            mode: TranslatorMode::Ending,
+            last: tail.base,
+            bytes_since_checkpoint: 0,
+            note: None,
+            changed_leases: None,
         };
         let mut leases = file.leases()?;
         while let Some(effect) = file.next_lease(&mut leases)? {
-            translator.note(&effect);
+            translator.take_effect(&effect);
         }
-        file.alarms()?.iter().for_each(|alarm| translator.note(alarm));
+        file.alarms()?.iter().for_each(|alarm| translator.take_effect(alarm));
         Ok(translator)
     }
 
@@ -129,6 +158,18 @@ impl Translator {
         self.state.full.is_empty().then(|| bytes.sum())
     }
 
+    /// The index of the newest checkpoint, and the log after it so far.
+    #[must_use]
+    pub fn log(&self) -> (RaftIndex, &TranslatedLog) {
+        (self.base.index, &self.log)
+    }
+
+    /// Whether a checkpoint or a read is under way.
+    #[must_use]
+    pub fn is_busy(&self) -> bool {
+        self.shards.iter().any(OfflineShard::is_busy)
+    }
+
     /// The log, once all is done.
     #[must_use]
     pub fn into_log(self) -> TranslatedLog {
@@ -136,12 +177,17 @@ impl Translator {
     }
 
     /// Takes an effect other than a record into the state and its sum.
-    fn note(&mut self, effect: &Effect) {
+    fn take_effect(&mut self, effect: &Effect) {
         let hash = |id: LeaseId| xxh3_64_with_seed(b"lease", id.0.cast_unsigned());
         match *effect {
             Effect::Grant { id, .. } => self.sum = self.sum.wrapping_add(hash(id)),
             Effect::Revoke { id } => self.sum = self.sum.wrapping_sub(hash(id)),
             _ => {}
+        }
+        if let (Some(changed), Effect::Grant { id, .. } | Effect::Revoke { id }) =
+            (&mut self.changed_leases, effect)
+        {
+            changed.insert(*id);
         }
         self.state.apply(effect);
     }
@@ -181,13 +227,20 @@ impl Translator {
         let refused = |what| ImportError::Untranslatable { index: entry.index, what };
         let data = entry.request.clone().ok_or(refused("a change of members"))?;
         let request = request::decode(data).map_err(refused)?;
-        let decided = request.map(|request| self.state.decide(&request, &self.read));
+        let decided = request.as_ref().map(|request| self.state.decide(request, &self.read));
         match decided.unwrap_or_else(|| Ok(Outcome::default())) {
             Err(Undecided::Refused(what)) => Err(refused(what)),
             Err(Undecided::Missing) => {
                 self.read.take_missing().into_iter().try_for_each(|ask| self.gather(ask, out))
             }
             Ok(outcome) => {
+                if let Some((header, request)) =
+                    request.filter(|_| self.mode != TranslatorMode::Ending)
+                {
+                    let note = request::note_in(&request);
+                    let mut is_permitted = || self.state.permits(&header, &request, &self.read);
+                    self.note = note.filter(|_| is_permitted().is_ok_and(|it| it));
+                }
                 self.untranslated.pop_front();
                 self.read = ReadSet::new();
                 self.caches.iter_mut().for_each(|cache| cache.get_mut().clear());
@@ -239,7 +292,7 @@ impl Translator {
             chunks.push(effect.log());
         }
         if let Some(effect) = &outcome.effect {
-            self.note(effect);
+            self.take_effect(effect);
             self.shards.iter_mut().for_each(|shard| shard.apply(effect));
             chunks.push(effect.log());
         }
@@ -258,21 +311,34 @@ impl Translator {
     /// Adds an entry to the log. If no frame holds it, a checkpoint covers it instead.
     fn keep(&mut self, entry: Entry) -> Result<(), ImportError> {
         let Entry { index, term, .. } = entry;
-        if wal::fits_a_frame(&entry) {
+        self.last = (index, term);
+        let bytes: usize = entry.chunks.iter().map(|(bytes, _)| bytes.len()).sum();
+        self.bytes_since_checkpoint += bytes.next_multiple_of(BLOCK_BYTES) as u64;
+        if self.mode == TranslatorMode::Following {
+            if self.shards.iter().any(|shard| shard.store.wants_checkpoint()) {
+                self.begin_checkpoint();
+            }
+        } else if wal::fits_a_frame(&entry) {
             self.log.entries.push(entry);
-            return Ok(());
-        }
-        if index > self.log.hard_state.commit {
+        } else if index <= self.log.hard_state.commit {
+            self.begin_checkpoint();
+        } else {
             let what = "an uncommitted request that changes too much";
             return Err(ImportError::Untranslatable { index, what });
         }
+        Ok(())
+    }
+
+    /// The last entry has to be committed.
+    fn begin_checkpoint(&mut self) {
         self.log.entries.clear();
-        self.base = ChainPoint::made(self.data_dir, index, term, 0);
+        self.bytes_since_checkpoint = 0;
+        self.base = ChainPoint::made(self.data_dir, self.last.0, self.last.1, 0);
         for shard in &mut self.shards {
+            shard.store.cut(self.state.compact);
             shard.store.freeze(self.state.revision);
             shard.store.begin_checkpoint(self.base);
         }
-        Ok(())
     }
 }
 
@@ -285,20 +351,21 @@ impl OfflineWork for Translator {
         out: &mut Vec<ReshardOp>,
     ) -> Result<bool, ImportError> {
         let more = take_inputs(&mut self.shards, inputs, out)?;
-        if more || self.shards.iter().any(OfflineShard::is_busy) {
+        if more || self.is_busy() {
             return Ok(more);
         }
         if !self.unsummed.is_empty() {
             self.sum_keys(out)?;
-        } else if let Some(entry) = self.untranslated.front().cloned() {
+        } else if let Some(entry) =
+            self.untranslated.front().filter(|_| self.note.is_none()).cloned()
+        {
             self.translate(&entry, out)?;
         }
         Ok(true)
     }
 
     fn is_done(&self) -> bool {
-        let is_busy = self.shards.iter().any(OfflineShard::is_busy);
-        self.unsummed.is_empty() && self.untranslated.is_empty() && !is_busy
+        self.unsummed.is_empty() && self.untranslated.is_empty() && !self.is_busy()
     }
 
     fn progress(&self) -> OfflineProgress {
@@ -307,35 +374,6 @@ impl OfflineWork for Translator {
 }
 
 impl TranslatedLog {
-    /// Writes the entries and the vote to an empty log. `carry_out` does one operation to its end.
-    ///
-    /// # Errors
-    /// What the disk has said.
-    pub fn write(
-        &self,
-        (layout, empty): (Layout, &Recovered),
-        carry_out: &mut dyn FnMut(LogOp) -> Result<(), DiskFault>,
-    ) -> Result<(), DiskFault> {
-        let (mut ops, now, hard_state) = (Vec::new(), Tick(0), Some(self.hard_state));
-        let mut wal = Wal::open(layout, empty, now, &mut ops);
-        let (mut entries, mut is_stamped) = (VecDeque::from(self.entries.clone()), false);
-        loop {
-            while let Some(op) = ops.pop() {
-                let token = op.token;
-                carry_out(op)?;
-                wal.on_done(token, Ok(()), &mut ops).map_err(|fault| fault.cause)?;
-            }
-            if is_stamped {
-                return Ok(());
-            }
-            is_stamped = entries.is_empty();
-            match is_stamped {
-                true => wal.stamp(now, hard_state, &mut ops),
-                false => wal.append(now, &mut entries, hard_state, &mut ops),
-            }
-        }
-    }
-
     /// The index of the last entry that was translated.
     #[must_use]
     pub fn last(&self) -> RaftIndex {

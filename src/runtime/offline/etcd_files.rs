@@ -12,7 +12,7 @@ use crate::runtime::storage::datadir::{Fence, FenceStage};
 const SNAP_BYTES_MAX: u64 = 16 << 20;
 
 /// Takes the lock that an etcd holds on its store while it runs, for as long as the result lives.
-pub(super) fn lock(path: &Path, root: &Path) -> Result<File, String> {
+pub(in crate::runtime) fn lock(path: &Path, root: &Path) -> Result<File, String> {
     let (file, _) = open(path)?;
     match file.try_lock() {
         Ok(()) => Ok(file),
@@ -25,13 +25,17 @@ pub(super) fn lock(path: &Path, root: &Path) -> Result<File, String> {
     }
 }
 
+/// Opens etcd's store, or a snapshot of it.
+pub(in crate::runtime) fn read_bolt(path: &Path) -> Result<EtcdFile<Bytes>, String> {
+    let (file, len) = open(path)?;
+    EtcdFile::open(Bytes(file), len).map_err(|why| format!("{}: {why}", path.display()))
+}
+
 /// etcd's newest store, and its log from there on.
 pub(super) fn read_store(fence: &Fence<'_>) -> Result<(EtcdFile<Bytes>, EtcdLog), String> {
     let folder = fence.log_folder();
     let read = |path: PathBuf| {
-        let (file, len) = open(&path)?;
-        let file = EtcdFile::open(Bytes(file), len);
-        let file = file.map_err(|why| format!("{}: {why}", path.display()))?;
+        let file = read_bolt(&path)?;
         let log = read_log(&[&folder], file.facts().consistent_index)?;
         let missing = || format!("{} holds no log: check --wal-dir", folder.display());
         Ok::<_, String>((file, log.ok_or_else(missing)?))
@@ -71,7 +75,10 @@ pub(super) fn read_snap(folder: &Path) -> Result<EtcdSnap, String> {
 }
 
 /// The files with this ending, by name.
-fn files_of(folders: &[&Path], ending: &str) -> Result<BTreeMap<String, PathBuf>, String> {
+pub(in crate::runtime) fn files_of(
+    folders: &[&Path],
+    ending: &str,
+) -> Result<BTreeMap<String, PathBuf>, String> {
     let mut files = BTreeMap::new();
     for folder in folders.iter().filter(|folder| folder.exists()) {
         let failed = |why: std::io::Error| format!("cannot read {}: {why}", folder.display());

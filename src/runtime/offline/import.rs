@@ -58,7 +58,7 @@ pub struct ImportReport {
 
 /// An open file.
 #[derive(Debug)]
-pub(super) struct Bytes(pub(super) File);
+pub(in crate::runtime) struct Bytes(pub(in crate::runtime) File);
 
 impl BoltSource for Bytes {
     fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, String> {
@@ -173,7 +173,7 @@ pub(super) fn fill(
 }
 
 /// What each of so many shards may take during an import.
-pub(super) fn memory_of_shard(shards: u16) -> Memory {
+pub(in crate::runtime) fn memory_of_shard(shards: u16) -> Memory {
     let memtable_bytes = offline_memtable_by_rule(memory::allowed_bytes()) / u64::from(shards);
     Memory { cache_bytes: IMPORT_CACHE_BYTES, memtable_bytes }
 }

@@ -5,7 +5,7 @@
 //!
 //! Tests: tests/server/reshard.rs.
 
-mod etcd_files;
+pub(in crate::runtime) mod etcd_files;
 pub(crate) mod import;
 pub(crate) mod reshard;
 pub(crate) mod save;

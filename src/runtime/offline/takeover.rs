@@ -3,24 +3,32 @@
 //!
 //! A directory that `etcdutl` has restored holds nothing but the backup, so it needs no flag.
 
+use std::fs;
+use std::path::PathBuf;
+
 use super::etcd_files::{lock, read_log, read_snap, read_store};
 use super::import::{Bytes, fill, memory_of_shard};
 use super::{OfflineEvent, ProgressReporter, run};
+use crate::base::log::HardState;
 use crate::base::members::Members;
+use crate::base::{MemberId, RaftIndex};
 use crate::config::{Config, Founder, TakeOver};
 use crate::lease::min_ttl_s;
 use crate::log;
 use crate::node::import::{
-    EtcdFile, EtcdLog, EtcdTail, Import, ImportError, TranslatedLog, Translator,
+    EtcdFile, EtcdLog, EtcdTail, Import, ImportError, LogWriter, Translator,
 };
-use crate::node::{Mark, Roster};
+use crate::node::offline::{Memory, OfflineWork};
+use crate::node::{Boot, Mark, Roster};
 use crate::runtime::peers::Rendezvous;
 use crate::runtime::process::notify;
+use crate::runtime::serve::ClientPorts;
 use crate::runtime::storage::datadir::{
     DataDir, DataLocation, Fence, FenceStage, NewMember, mark_used, save_mark,
 };
 use crate::runtime::storage::{disk, recovery, segments};
 use crate::shard::wal::Layout;
+use crate::wire::peer::Digests;
 
 const PROGRESS_EVERY_MS: u64 = 5_000;
 
@@ -49,14 +57,20 @@ pub fn take_over(config: &Config, shards: u16) -> Result<(), String> {
         }
     };
     let pace = ProgressReporter::new(PROGRESS_EVERY_MS, &mut told);
-    let mut takeover = Takeover { config, fence: &fence, shards, pace };
+    let begin = |log: &EtcdLog, members: &Members| {
+        Takeover::new(config, &fence, (log.cluster, log.member), (members, shards), pace)
+    };
     let imported = match (read_store(&fence), config.take_over) {
         (Ok((file, log)), _) if log.is_restored(file.facts().consistent_index) => {
-            takeover.import_restored(file, &log).map(|()| log.checksum)
+            let takeover = file.members().map_err(of_store).and_then(|it| begin(&log, &it));
+            takeover.and_then(|it| it.import_restored(file)).map(|()| log.checksum)
         }
         (Ok((file, log)), Some(wanted)) => {
             let checksum = log.checksum;
-            takeover.import_served(file, log, wanted).map(|()| checksum)
+            Takeover::members(&fence, &file).and_then(|members| {
+                begin(&log, &members)?.import_served((file, log), &members, wanted)?;
+                Ok(checksum)
+            })
         }
         (Err(why), Some(_)) => Err(why),
         (read, None) => {
@@ -70,65 +84,55 @@ pub fn take_over(config: &Config, shards: u16) -> Result<(), String> {
         drop(fence.discard_new());
         format!("cannot take over {}, and etcd's files are unchanged: {why}", root.display())
     })?;
+    cross(&fence, checksum)
+}
+
+/// Fences etcd, whose log has this checksum, and puts our store in its place.
+pub(in crate::runtime) fn cross(fence: &Fence<'_>, checksum: u32) -> Result<(), String> {
     fence.stop_etcd(checksum)?;
+    log!(Info, "fenced etcd; moving its files away");
     fence.finish()?;
     log!(Info, "took over from etcd, which cannot start on this directory any more");
     Ok(())
 }
 
 /// The work before the fence.
-struct Takeover<'a> {
+pub(in crate::runtime) struct Takeover<'a> {
     config: &'a Config,
-    fence: &'a Fence<'a>,
-    shards: u16,
+    data_dir: DataDir,
     pace: ProgressReporter<'a>,
+    log: Option<NewLog>,
 }
 
-impl Takeover<'_> {
-    fn import_restored(&mut self, file: EtcdFile<Bytes>, log: &EtcdLog) -> Result<(), String> {
-        log!(Info, "taking over a directory that etcdutl has restored", "bytes" => file.bytes());
-        let mut data_dir = self.make(log, &file.members().map_err(of_store)?)?;
-        let (imported, digest) = fill(&data_dir, file, None, &mut self.pace)?;
-        // Members that were restored from different backups refuse each other.
-        data_dir.identity.birth = digest | 1;
-        log!(Info, "imported the restored store", "revision" => imported.revision.0,
-             "keys" => imported.keys, "took-ms" => self.pace.ns() / 1_000_000);
-        data_dir.seal()
-    }
+/// Our log, as far as it is written.
+struct NewLog {
+    writer: LogWriter,
+    /// The checkpoint that it follows.
+    base: RaftIndex,
+    written: Option<(RaftIndex, HardState)>,
+}
 
-    fn import_served(
-        &mut self,
-        file: EtcdFile<Bytes>,
-        log: EtcdLog,
-        wanted: TakeOver,
-    ) -> Result<(), String> {
-        log!(Info, "taking over the directory of an etcd", "bytes" => file.bytes());
+impl<'a> Takeover<'a> {
+    /// The members of a store, unless Ringbolt cannot go on with it.
+    pub(in crate::runtime) fn members(
+        fence: &Fence<'_>,
+        file: &EtcdFile<Bytes>,
+    ) -> Result<Members, String> {
         let members = file.members().map_err(of_store)?;
-        let snap = read_snap(&self.fence.snapshot_folder())?;
+        let snap = read_snap(&fence.snapshot_folder())?;
         file.obstacle(&members, &snap).map_err(of_store)?.map_or(Ok(()), Err)?;
-        let data_dir = self.make(&log, &members)?;
-        let rendezvous = Rendezvous::open(self.config, &data_dir.identity.member)?;
-        let tail = log.tail(file.facts().term).map_err(|why| {
-            format!("{why}: start etcd, wait until it answers, and stop it with SIGTERM")
-        })?;
-        let (base, own) = (tail.base.0, data_dir.identity.member.member_id);
-        let translated = self.translate(&data_dir, file, tail, &members)?;
-        self.write_log(&data_dir, &translated)?;
-        data_dir.save_digests(&translated.digests)?;
-        let roster = Roster { members: members.clone().into(), as_of: Some(base), history: 0 };
-        save_mark(&data_dir.root, own, &Mark::Roster(roster), 0)?;
-        data_dir.seal()?;
-        log!(Info, "imported the store and the log of etcd", "store-index" => base.0,
-             "last-index" => translated.last().0, "took-ms" => self.pace.ns() / 1_000_000);
-        match self.config.membership.is_forced {
-            true => Ok(()),
-            false => rendezvous.wait(self.config, &members, translated.digests, wanted),
-        }
+        Ok(members)
     }
 
-    /// A new directory with the identity that etcd had.
-    fn make(&self, log: &EtcdLog, members: &Members) -> Result<DataDir, String> {
-        let own = members.get(log.member);
+    /// Makes a new directory with the IDs that etcd has.
+    pub(in crate::runtime) fn new(
+        config: &'a Config,
+        fence: &Fence<'_>,
+        (cluster_id, member_id): (u64, MemberId),
+        (members, shards): (&Members, u16),
+        pace: ProgressReporter<'a>,
+    ) -> Result<Takeover<'a>, String> {
+        let own = members.get(member_id);
         let own =
             own.ok_or("its cluster does not have this member: start with an empty directory")?;
         let founders = members.iter().filter(|_| members.len() > 1).map(|(id, member)| Founder {
@@ -136,58 +140,147 @@ impl Takeover<'_> {
             peer_urls: member.peer_urls.clone(),
             name: member.name.clone(),
         });
-        let member = NewMember {
-            cluster_id: log.cluster,
-            member_id: log.member,
-            peer_urls: own.peer_urls.clone(),
-            shards: self.shards,
-            founders: founders.collect(),
-            has_joined: false,
-        };
-        DataDir::make_unsealed(&self.fence.discard_new()?, member)
+        let (peer_urls, founders) = (own.peer_urls.clone(), founders.collect());
+        let member =
+            NewMember { cluster_id, member_id, peer_urls, shards, founders, has_joined: false };
+        let data_dir = DataDir::make_unsealed(&fence.discard_new()?, member)?;
+        Ok(Takeover { config, data_dir, pace, log: None })
     }
 
-    /// Writes the page files, and returns what follows them.
-    fn translate(
+    pub(in crate::runtime) fn member(&self) -> &NewMember {
+        &self.data_dir.identity.member
+    }
+
+    /// The folder of the page files, and their number.
+    pub(in crate::runtime) fn page_files(&self) -> (PathBuf, u16) {
+        (self.data_dir.shards(), self.member().shards)
+    }
+
+    /// Does work on the page files to its end.
+    pub(in crate::runtime) fn run<W: OfflineWork>(&mut self, work: W) -> Result<W, String> {
+        let (folder, shards) = self.page_files();
+        run(work, (None, (&folder, shards)), &mut self.pace)
+    }
+
+    fn import_restored(mut self, file: EtcdFile<Bytes>) -> Result<(), String> {
+        log!(Info, "taking over a directory that etcdutl has restored", "bytes" => file.bytes());
+        let (imported, digest) = fill(&self.data_dir, file, None, &mut self.pace)?;
+        // Members that were restored from different backups refuse each other.
+        self.data_dir.identity.birth = digest | 1;
+        log!(Info, "imported the restored store", "revision" => imported.revision.0,
+             "keys" => imported.keys, "took-ms" => self.pace.ns() / 1_000_000);
+        self.data_dir.seal()
+    }
+
+    fn import_served(
+        mut self,
+        (file, log): (EtcdFile<Bytes>, EtcdLog),
+        members: &Members,
+        wanted: TakeOver,
+    ) -> Result<(), String> {
+        log!(Info, "taking over the directory of an etcd", "bytes" => file.bytes());
+        // No port is to fail after the fence.
+        let _clients = ClientPorts::bind(self.config)?;
+        let rendezvous = Rendezvous::open(self.config, self.member())?;
+        let tail = log.tail(file.facts().term).map_err(|why| {
+            format!("{why}: start etcd, wait until it answers, and stop it with SIGTERM")
+        })?;
+        let memory = memory_of_shard(self.member().shards);
+        let translator = self.import(file, tail, (members, memory))?;
+        let digests = self.seal(translator, members)?;
+        match self.config.membership.is_forced {
+            true => Ok(()),
+            false => rendezvous.wait(self.config, (members, digests), (wanted, None)),
+        }
+    }
+
+    /// Writes the page files, and translates what follows them.
+    pub(in crate::runtime) fn import(
         &mut self,
-        data_dir: &DataDir,
         file: EtcdFile<Bytes>,
         tail: EtcdTail,
-        members: &Members,
-    ) -> Result<TranslatedLog, String> {
-        let (whose, folder) = (recovery::whose(data_dir), data_dir.shards());
-        let folders = (None, (folder.as_path(), self.shards));
-        let import = Import::new(file, &whose, memory_of_shard(self.shards), None);
-        let import = import.map_err(of_store)?.continuing(tail.base, members);
-        let import = run(import, folders, &mut self.pace)?;
-        let Config { election_ms, heartbeat_ms, quota_bytes, .. } = *self.config;
+        (members, memory): (&Members, Memory),
+    ) -> Result<Translator, String> {
+        let import = Import::new(file, &recovery::whose(&self.data_dir), memory, None);
+        let import = self.run(import.map_err(of_store)?.continuing(tail.base, members))?;
+        let Config { election_ms, heartbeat_ms, .. } = *self.config;
         let lease_ttl_min_s = min_ttl_s((election_ms / heartbeat_ms) as usize, heartbeat_ms);
         let translator = Translator::new(import, tail, (members, lease_ttl_min_s));
-        let translator = run(translator.map_err(of_store)?, folders, &mut self.pace)?;
-        match translator.quota_bytes().zip(quota_bytes) {
+        let translator = self.run(translator.map_err(of_store)?)?;
+        self.check_quota(&translator).map(|()| translator)
+    }
+
+    fn check_quota(&self, translator: &Translator) -> Result<(), String> {
+        match translator.quota_bytes().zip(self.config.quota_bytes) {
             Some((bytes, quota)) if bytes >= quota => {
                 Err(format!("the store takes {bytes} B here: raise --quota-backend-bytes"))
             }
-            _ => Ok(translator.into_log()),
+            _ => Ok(()),
         }
     }
 
-    /// Writes the log, and reads all back as a start does.
-    fn write_log(&self, data_dir: &DataDir, log: &TranslatedLog) -> Result<(), String> {
-        let layout = Layout { lanes: 1, depth: 1, segment_bytes: self.config.wal_segment_bytes };
-        let recover =
-            || recovery::recover(data_dir, data_dir.shards(), &recovery::whose(data_dir), layout);
-        let folder = data_dir.wal();
-        let failed = |why: String| format!("cannot write the log in {}: {why}", folder.display());
-        let mut carry_out = |op| disk::carry_out(&folder, op).map_err(segments::fault);
-        let written = log.write((layout, &recover()?.recovered), &mut carry_out);
-        written.map_err(|why| failed(why.to_string()))?;
-        mark_used(&data_dir.root).map_err(|why| failed(why.to_string()))?;
-        let boot = recover()?;
-        if boot.entries != log.entries || boot.recovered.hard_state != log.hard_state {
-            return Err(failed("it reads back differently; see to the disk".to_owned()));
+    /// Writes what our log lacks. It begins anew after a new checkpoint.
+    pub(in crate::runtime) fn write_log(&mut self, translator: &Translator) -> Result<(), String> {
+        let (base, log) = translator.log();
+        let mut new = match self.log.take().filter(|new| new.base == base) {
+            Some(new) => new,
+            None => {
+                self.clear_log()?;
+                let writer = LogWriter::open(self.layout(), &self.recover()?.recovered);
+                NewLog { writer, base, written: None }
+            }
+        };
+        let end = Some((log.last(), log.hard_state));
+        if std::mem::replace(&mut new.written, end) != end {
+            let folder = self.data_dir.wal();
+            let mut carry_out = |op| disk::carry_out(&folder, op).map_err(segments::fault);
+            new.writer.write(log, &mut carry_out).map_err(|why| self.of_log(&why))?;
         }
+        self.log = Some(new);
         Ok(())
+    }
+
+    /// Deletes our log.
+    pub(in crate::runtime) fn clear_log(&mut self) -> Result<(), String> {
+        self.log = None;
+        let mut segments = fs::read_dir(self.data_dir.wal()).map_err(|why| self.of_log(&why))?;
+        segments.try_for_each(|it| fs::remove_file(it?.path())).map_err(|why| self.of_log(&why))
+    }
+
+    /// Completes the directory, and reads it back as a start does. Returns what members compare.
+    pub(in crate::runtime) fn seal(
+        &mut self,
+        translator: Translator,
+        members: &Members,
+    ) -> Result<Digests, String> {
+        self.check_quota(&translator)?;
+        self.write_log(&translator)?;
+        let ((base, log), data_dir) = (translator.log(), &self.data_dir);
+        mark_used(&data_dir.root).map_err(|why| self.of_log(&why))?;
+        let boot = self.recover()?;
+        if boot.entries != log.entries || boot.recovered.hard_state != log.hard_state {
+            return Err(self.of_log(&"it reads back differently; see to the disk"));
+        }
+        data_dir.save_digests(&log.digests)?;
+        let roster = Roster { members: members.clone().into(), as_of: Some(base), history: 0 };
+        save_mark(&data_dir.root, self.member().member_id, &Mark::Roster(roster), 0)?;
+        data_dir.seal()?;
+        log!(Info, "imported the store and the log of etcd", "store-index" => base.0,
+             "last-index" => log.last().0, "took-ms" => self.pace.ns() / 1_000_000);
+        Ok(translator.into_log().digests)
+    }
+
+    fn layout(&self) -> Layout {
+        Layout { lanes: 1, depth: 1, segment_bytes: self.config.wal_segment_bytes }
+    }
+
+    fn recover(&self) -> Result<Boot, String> {
+        let data_dir = &self.data_dir;
+        recovery::recover(data_dir, data_dir.shards(), &recovery::whose(data_dir), self.layout())
+    }
+
+    fn of_log(&self, why: &dyn std::fmt::Display) -> String {
+        format!("cannot write the log in {}: {why}", self.data_dir.wal().display())
     }
 }
 

@@ -23,4 +23,4 @@ mod rendezvous;
 pub use join::{join, recall};
 pub(in crate::runtime) use links::Links;
 pub(in crate::runtime) use port::{PeerPort, give_orderer, peer_setup};
-pub(in crate::runtime) use rendezvous::Rendezvous;
+pub(in crate::runtime) use rendezvous::{Rendezvous, stage_of_peer};

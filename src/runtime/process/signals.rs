@@ -5,8 +5,12 @@ use std::io::{self, Read};
 use std::num::NonZero;
 use std::ops::RangeInclusive;
 use std::os::unix::process::CommandExt;
-use std::process::Command;
+use std::process::{Child, Command};
 use std::sync::Arc;
+
+use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::unistd::{Pid, getppid};
 
 use crate::runtime::core::bell::{Bell, Promise};
 use crate::runtime::process::cgroup;
@@ -201,6 +205,50 @@ pub(in crate::runtime) fn restore_for(program: &mut Command) {
     unsafe {
         program.pre_exec(restore);
     }
+}
+
+/// Has the kernel kill a program when the thread ends that starts it.
+pub(in crate::runtime) fn tie_to_this_thread(program: &mut Command) {
+    let parent = Pid::this();
+    let tie = move || {
+        nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
+        // The parent may have ended before that.
+        if getppid() == parent { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
+    };
+    // SAFETY: the closure neither allocates nor locks.
+    #[expect(unsafe_code, reason = "it runs between fork and exec")]
+    unsafe {
+        program.pre_exec(tie);
+    }
+}
+
+/// The signals that tell the process to stop, for one that has no other thread.
+pub(in crate::runtime) struct StopSignals(SignalFd);
+
+impl StopSignals {
+    /// From now on they wait until they are taken.
+    pub(in crate::runtime) fn open() -> io::Result<StopSignals> {
+        block()?;
+        let set: SigSet =
+            STOP_SIGNALS.into_iter().filter_map(|it| Signal::try_from(it).ok()).collect();
+        Ok(StopSignals(SignalFd::with_flags(&set, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?))
+    }
+
+    pub(in crate::runtime) fn take(&self) -> Option<i32> {
+        self.0.read_signal().ok()?.map(|it| it.ssi_signo.cast_signed())
+    }
+}
+
+/// Whether a signal tells a process to stop.
+pub(in crate::runtime) fn is_stop(signal: i32) -> bool {
+    STOP_SIGNALS.contains(&signal)
+}
+
+/// Sends a signal to a child that was not waited for.
+pub(in crate::runtime) fn send(child: &Child, signal: i32) {
+    let pid = Pid::from_raw(child.id().cast_signed());
+    // A child that has ended needs none.
+    let _ = Signal::try_from(signal).and_then(|signal| nix::sys::signal::kill(pid, signal));
 }
 
 /// What people call a signal.

@@ -77,7 +77,8 @@ struct OrdererStart {
     peers: Option<PeerPort>,
 }
 
-/// Serves until told to stop. The exit code, or the signal to end with.
+/// Serves until told to stop. The exit code, or the signal to end with. A live move has bound the
+/// ports of `clients` already.
 ///
 /// # Errors
 /// A sentence, when the member cannot start.
@@ -85,6 +86,7 @@ pub fn serve(
     mut config: Config,
     data_dir: &mut DataDir,
     grant: &Grant,
+    clients: Option<ClientPorts>,
 ) -> Result<signals::ProcessEnd, String> {
     let cores = grant.cores;
     let processors = match &config.processors[..] {
@@ -105,7 +107,8 @@ pub fn serve(
     let topology = Arc::new(Topology::new(cores, router));
     let credentials = credentials(&config)?;
     let tokens = TokenProvider::load(&config.tokens)?;
-    let listeners = listeners(&config)?;
+    let ClientPorts(clients) = clients.map_or_else(|| ClientPorts::bind(&config), Ok)?;
+    let [metrics, peers] = listeners(&config)?;
     signals::block().map_err(|error| format!("cannot wait for signals: {error}"))?;
     memory::give_back()
         .map_err(|error| format!("cannot start the thread that gives memory back: {error}"))?;
@@ -115,7 +118,6 @@ pub fn serve(
     let made = (clock, passwords, grant);
     let start = Arc::new(start(&config, data_dir, topology, &boot, connections, made));
     let (snapshot_writer, mark_writer) = writers(&start, data_dir)?;
-    let [clients, metrics, peers] = listeners;
     let [client_tls, metrics_tls, peer_tls] = credentials;
     let metrics = (!metrics.is_empty()).then(|| accept(&start, metrics, metrics_tls, give(&start)));
     let ports = Ports {
@@ -219,15 +221,32 @@ pub(super) fn credentials(config: &Config) -> Result<[Option<PortTls>; 3], Strin
     Ok([clients.map(load).transpose()?, metrics.map(load).transpose()?, peers])
 }
 
-/// Binds the addresses of clients, of metrics and of members.
-pub(super) fn listeners(config: &Config) -> Result<[Vec<Listener>; 3], String> {
-    let has_http = !config.listen_client_http.is_empty();
-    let clients = if has_http { Serves::Grpc } else { Serves::Clients };
+/// The bound addresses of clients. Their connections wait there until the member serves.
+pub struct ClientPorts(Vec<Listener>);
+
+impl std::fmt::Debug for ClientPorts {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ClientPorts").finish_non_exhaustive()
+    }
+}
+
+impl ClientPorts {
+    pub(super) fn bind(config: &Config) -> Result<ClientPorts, String> {
+        let has_http = !config.listen_client_http.is_empty();
+        let clients = if has_http { Serves::Grpc } else { Serves::Clients };
+        let open =
+            |flag, urls, serves| listener::open(flag, urls, serves, config.socket_reuse_port);
+        let mut all = open("listen-client-urls", &config.listen_client, clients)?;
+        all.extend(open("listen-client-http-urls", &config.listen_client_http, Serves::Http)?);
+        Ok(ClientPorts(all))
+    }
+}
+
+/// Binds the addresses of metrics and of members.
+pub(super) fn listeners(config: &Config) -> Result<[Vec<Listener>; 2], String> {
     let open = |flag, urls, serves| listener::open(flag, urls, serves, config.socket_reuse_port);
-    let mut all = open("listen-client-urls", &config.listen_client, clients)?;
-    all.extend(open("listen-client-http-urls", &config.listen_client_http, Serves::Http)?);
     let metrics = open("listen-metrics-urls", &config.listen_metrics, Serves::Metrics)?;
-    Ok([all, metrics, open("listen-peer-urls", &config.listen_peer, Serves::Peers)?])
+    Ok([metrics, open("listen-peer-urls", &config.listen_peer, Serves::Peers)?])
 }
 
 /// Gives each connection to its home core.

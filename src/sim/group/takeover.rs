@@ -2,7 +2,7 @@
 //! new log with the entries and the vote of the old one. The member itself stands in for etcd.
 
 use super::Script;
-use crate::node::import::TranslatedLog;
+use crate::node::import::{LogWriter, TranslatedLog};
 use crate::shard::pages::{Extent, FileId, PageMedium, Superblock};
 use crate::shard::wal::ChainPoint;
 use crate::sim::disk::SimLogDisk;
@@ -32,7 +32,7 @@ impl Script {
         let mut log = TranslatedLog { entries, hard_state, digests: Digests::default() };
         spoil(&mut log);
         let empty = member.stored.take().expect("it has just looked");
-        let written = log.write((empty.layout, &empty.recovered), &mut |op| {
+        let written = LogWriter::open(empty.layout, &empty.recovered).write(&log, &mut |op| {
             let token = op.token;
             member.dir.log.begin(op);
             member.dir.log.finish(token);

@@ -25,6 +25,10 @@ pub mod path {
     pub const LEASE_REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
     /// Lease, both ways
     pub const LEASE_KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+    /// Lease
+    pub const LEASE_LEASES: &str = "/etcdserverpb.Lease/LeaseLeases";
+    /// Maintenance
+    pub const HASH_KV: &str = "/etcdserverpb.Maintenance/HashKV";
     /// Maintenance
     pub const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 }

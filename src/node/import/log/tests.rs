@@ -108,3 +108,35 @@ fn only_a_log_that_ends_with_its_first_snapshot_is_restored() {
         assert!(!read(1, &frames(records)).expect("a log").is_restored(1));
     }
 }
+
+#[test]
+fn a_growing_file_gives_each_committed_entry_once_wherever_a_read_ends() {
+    let (commit_6, commit_8) = ((STATE, [2, 0, 6]), (STATE, [3, 0, 8]));
+    let replaced = [entry(5, 2), entry(6, 2), entry(7, 2), commit_6, (SNAPSHOT, [6, 2, 0])];
+    let bytes =
+        frames(&[&replaced[..], &[entry(7, 3), entry(8, 3), entry(9, 3), commit_8]].concat());
+    let (mut log, mut at, mut taken) = (EtcdLog::new(5), 0, Vec::new());
+    log.follow(Term(2)).expect("a snapshot");
+    for written in 0..=bytes.len() {
+        let file = [&bytes[..written], &vec![0; bytes.len() - written]].concat();
+        let file = (&&file[..] as &dyn BoltSource, file.len() as u64);
+        at = log.read_on(file, at..at + 700, LogFileState::Growing).expect("no damage");
+        let (entries, _) = log.take_committed().expect("no gap");
+        taken.extend(entries.iter().map(|entry| [entry.index.0, entry.term.0]));
+    }
+    assert_eq!(taken, [[6, 2], [7, 3], [8, 3]]);
+    assert!(log.clone().rest(10).is_err(), "the store has an entry that the log lacks");
+    let rest = log.rest(9).expect("a tail");
+    assert_eq!((rest.base, rest.entries.len()), ((RaftIndex(8), Term(3)), 1));
+}
+
+#[test]
+fn entries_that_a_snapshot_from_the_leader_has_replaced_are_never_taken() {
+    let stale = [entry(5, 2), entry(6, 2), (SNAPSHOT, [9, 3, 0]), (STATE, [3, 0, 9])];
+    let forked = [entry(5, 1), entry(6, 1), (STATE, [1, 0, 6])];
+    for records in [&stale[..], &forked, &[entry(7, 2), (STATE, [2, 0, 7])]] {
+        let mut log = read(5, &frames(records)).expect("a log");
+        log.follow(Term(2)).expect("a snapshot");
+        assert!(log.take_committed().is_err(), "{records:?}");
+    }
+}

@@ -15,6 +15,7 @@
 //! <data-dir>/member/snap/db     not a bolt file, so that a real etcd refuses to start here
 //! <data-dir>/member/ringbolt/   the store; `ringbolt` is a link to it, see layout.rs
 //! <data-dir>/member/etcd-before/  etcd's files after a takeover, see fence.rs
+//! <data-dir>/member/ringbolt.move/  exists during a live move, see runtime/moving/folder.rs
 //! <data-dir>/ringbolt/identity  IDs of cluster and member, number of shards
 //! <data-dir>/ringbolt/lock      locked while a process runs; holds its process ID for operators
 //! <data-dir>/ringbolt/unsealed  exists during a restore: no server starts

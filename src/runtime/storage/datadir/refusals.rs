@@ -33,8 +33,9 @@ impl Folders<'_> {
         if let Some(what) = self.etcd_file()? {
             return Err(format!(
                 "{root} is the data directory of an etcd ({what}); nothing in it was touched: \
-                 to go on with its data, stop all members and start them with --take-over; or \
-                 give Ringbolt a directory of its own, which `ringbolt utl import` can fill"
+                 to go on with its data, add --move-from=PATH_OF_ETCD, or stop all members and \
+                 start them with --take-over; or give Ringbolt a directory of its own, which \
+                 `ringbolt utl import` can fill"
             ));
         }
         let decoy = self.at("member/snap/db");

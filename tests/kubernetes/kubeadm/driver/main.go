@@ -24,7 +24,7 @@ func main() {
 	flag.StringVar(&n.tools, "tools", "", "folder with kubeadm, ringbolt, etcdctl and etcdutl")
 	flag.StringVar(&n.logs, "logs", "", "folder for logs and backups")
 	flag.StringVar(&n.config, "config", "", "what kubeadm init is given")
-	flag.StringVar(&n.guide, "guide", "", "docs/migrate.md, whose service is started")
+	flag.StringVar(&n.guide, "guide", "", "docs/migrate.md, whose edit of etcd's manifest is tried")
 	flag.IntVar(&n.number, "number", 1, "of this node; the driver of the first starts the others")
 	flag.Parse()
 	klog.SetLogger(logr.Discard()) // What client-go has to say of a stopped server is expected.

@@ -29,7 +29,6 @@ type node struct {
 	started             time.Time
 
 	etcd      *pod
-	service   *process // Ringbolt without a pod
 	apiserver *pod
 	client    *kubernetes.Clientset
 	noted     objects // while the cluster migrates

@@ -4,25 +4,22 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
-	"time"
 )
 
 const (
-	etcdData     = "/var/lib/etcd"
-	ringboltData = "/var/lib/ringbolt"
+	etcdData = "/var/lib/etcd"
 	// What docs/backup.md skips when a Kubernetes cluster is restored.
 	skipped = 1_000_000_000
 )
 
 // prepare has kubeadm write what `kubeadm init` writes before the kubelet starts.
 func (n *node) prepare() {
-	for _, taken := range []string{"/etc/kubernetes", etcdData, ringboltData} {
+	for _, taken := range []string{"/etc/kubernetes", etcdData} {
 		if _, err := os.Lstat(taken); !errors.Is(err, os.ErrNotExist) {
 			must(fmt.Errorf("%s is there (%v): the trial wants a machine of its own", taken, err))
 		}
@@ -80,7 +77,7 @@ func (n *node) backUpAndRestore() {
 	must(n.etcd.stop())
 }
 
-// migrateThere is the first half of docs/migrate.md, from a new cluster on etcd.
+// migrateThere is docs/migrate.md, from a new cluster on etcd. kube-apiserver runs all the time.
 func (n *node) migrateThere() {
 	must(os.RemoveAll(etcdData))
 	must(os.RemoveAll(etcdData + ".old"))
@@ -88,12 +85,11 @@ func (n *node) migrateThere() {
 	n.startAPIServer()
 	n.noted = n.fill()
 	n.save("before.db")
-	must(n.apiserver.stop())
 	must(n.etcd.stop())
-	n.run("ringbolt utl", "import", "--from-data-dir", etcdData, "--data-dir", ringboltData)
-	n.say("all is stopped, and etcd's data taken over by ringbolt utl import")
-	n.startService()
-	n.startAPIServer()
+	n.editManifest()
+	n.startEtcd("ringbolt")
+	n.run("ringbolt utl move", "--data-dir", etcdData, "--wait", "--switch")
+	must(n.etcd.until(readyWithin, func() error { return n.etcd.probe(n.etcd.container.ReadinessProbe) }))
 	n.expect(n.noted)
 	n.delete(n.noted, deletedName)
 	n.create(n.noted, lateName)
@@ -101,16 +97,27 @@ func (n *node) migrateThere() {
 		deletedName, lateName)
 }
 
-// migrateBack is the other half.
+// editManifest runs the guide's command that adds --move-from, and keeps the old manifest.
+func (n *node) editManifest() {
+	guide, err := os.ReadFile(n.guide)
+	must(err)
+	_, rest, _ := strings.Cut(string(guide), "\nsed -e")
+	edit, _, _ := strings.Cut(rest, "```")
+	script := strings.NewReplacer("/root/", n.logs+"/", "/usr/local/bin/etcd.old", n.images+"/etcd/etcd").
+		Replace("manifest=" + manifests + "/etcd.yaml; cp $manifest /root/etcd.yaml; sed -e" + edit)
+	must(exec.Command("/bin/sh", "-e", "-c", script).Run())
+}
+
+// migrateBack is the runbook's way back to etcd.
 func (n *node) migrateBack() {
-	must(n.apiserver.stop())
-	back := n.save("back.db")
-	must(n.service.stop())
+	back := filepath.Join(n.logs, "back.db")
+	n.etcdctl("ringbolt ctl", "move-back", "--to=3.7", back)
+	must(n.etcd.stop())
 	must(os.Rename(etcdData, etcdData+".old"))
 	n.run("etcdutl", n.restoring(back)...)
-	n.say("all is stopped, and the snapshot restored by etcd's own etcdutl")
+	must(exec.Command("cp", filepath.Join(n.logs, "etcd.yaml"), manifests).Run())
+	n.say("Ringbolt is stopped, and its snapshot restored by etcd's own etcdutl")
 	n.startEtcd("etcd")
-	n.startAPIServer()
 	n.expect(n.noted)
 	n.create(n.noted, deletedName)
 	n.say("all is there as it was on Ringbolt, and writes go on")
@@ -136,33 +143,4 @@ func (n *node) restoring(file string) []string {
 		words = append(words, "--"+flag+"="+n.etcd.flag(flag))
 	}
 	return words
-}
-
-// startService starts Ringbolt as the guide's unit for systemd does.
-func (n *node) startService() {
-	guide, err := os.ReadFile(n.guide)
-	must(err)
-	_, unit, _ := strings.Cut(string(guide), "ExecStart=")
-	line, _, _ := strings.Cut(strings.ReplaceAll(unit, "\\\n", " "), "\n")
-	words := strings.Fields(line)
-	if len(words) == 0 || words[0] != "/usr/local/bin/ringbolt" {
-		must(fmt.Errorf("%s has no unit that starts ringbolt", n.guide))
-	}
-	began := time.Now()
-	n.service, err = start(n.logs, "ringbolt",
-		exec.Command(filepath.Join(n.tools, "ringbolt"), words[1:]...))
-	must(err)
-	must(n.service.until(readyWithin, func() error {
-		response, err := http.Get("http://127.0.0.1:2381/readyz")
-		if err != nil {
-			return err
-		}
-		response.Body.Close()
-		if response.StatusCode != http.StatusOK {
-			return errors.New(response.Status)
-		}
-		return nil
-	}))
-	n.say("Ringbolt runs as the guide's service and is ready after %.1f s",
-		time.Since(began).Seconds())
 }

@@ -2,6 +2,15 @@
 //!
 //! Members of etcd and of Ringbolt are two sides of a partition in one raft group, so a member may
 //! cross at any time. It waits for the others only to keep the way back open, and to compare.
+//! In a live move, `live` brings all members there at the same time.
+//!
+//! Tests: here and in `live`.
+
+mod live;
+mod note;
+
+pub use live::{LiveMove, MoveStatus};
+pub use note::{MoveStage, NOTE_PREFIX, Note};
 
 use crate::base::members::Members;
 use crate::base::{MemberId, RaftIndex, Term};
