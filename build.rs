@@ -5,7 +5,7 @@ use std::error::Error;
 use std::path::PathBuf;
 use std::{env, fs};
 
-const FILES: [&str; 8] = [
+const FILES: [&str; 9] = [
     "proto/auth.proto",
     "proto/kv.proto",
     "proto/rpc.proto",
@@ -14,6 +14,7 @@ const FILES: [&str; 8] = [
     "proto/health.proto",
     "proto/peer.proto",
     "proto/storage.proto",
+    "proto/insight.proto",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -47,6 +47,10 @@ impl Port for NodePort {
 
     fn drained(&self, _call: CallId, _bytes: usize) {}
 
+    fn client(&self, _: u32, _: &Credentials) -> Arc<str> {
+        Arc::default()
+    }
+
     fn took_long(&self, _connection: u32, _call: &SlowCall) {}
 
     fn now(&self) -> Tick {

@@ -19,6 +19,7 @@ mod compactor;
 pub mod config;
 mod lease;
 
+mod backup;
 pub mod node;
 pub mod peers;
 

@@ -45,6 +45,9 @@ fn main() {
     let code = if is_called("etcdctl") || args.next_if(|first| first == "ctl").is_some() {
         runtime::process::memory::allow_huge_pages();
         cli::ctl::main(args, std::env::vars_os(), streams)
+    } else if args.peek().is_some_and(|first| first == "backup") {
+        runtime::process::signals::adopt_rules_of_go();
+        cli::ctl::backup(args, std::env::vars_os(), streams)
     } else {
         // Not for etcdctl: the programs that it starts would inherit both.
         runtime::process::signals::adopt_rules_of_go();

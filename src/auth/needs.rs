@@ -67,6 +67,7 @@ impl<'a> Needs<'a> {
             | Request::ChangeMembers(_)
             | Request::Downgrade(_)
             | Request::Format
+            | Request::Insight(_)
             | Request::UpgradeFormat
             | Request::Snapshot(_) => needs.whose = RequiredCaller::Root,
             Request::Auth(request) => needs.whose = whose_auth(request),

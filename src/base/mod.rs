@@ -20,6 +20,7 @@ pub mod format;
 pub(crate) mod kube_key;
 pub(crate) mod kv_hashes;
 pub mod limits;
+pub mod load;
 pub mod log;
 pub(crate) mod members;
 pub(crate) mod metrics;
@@ -31,6 +32,7 @@ pub mod record;
 pub mod reject;
 pub mod secret;
 pub mod shared;
+pub mod usage;
 
 use std::fmt;
 

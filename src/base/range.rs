@@ -57,6 +57,17 @@ impl KeyRange {
         KeyRange { start: Bytes::new(), end: RangeEnd::Open }
     }
 
+    /// The keys that begin with a prefix.
+    #[must_use]
+    pub fn of_prefix(prefix: Bytes) -> KeyRange {
+        let end = prefix.iter().rposition(|byte| *byte < 0xff).map(|last| {
+            let mut end = prefix[..=last].to_vec();
+            end[last] += 1;
+            RangeEnd::Before(end.into())
+        });
+        KeyRange { start: prefix, end: end.unwrap_or(RangeEnd::Open) }
+    }
+
     /// The range that `key` and `range_end` of a request name: an empty end is the single key,
     /// an end of one zero byte is every key from `key` on.
     #[must_use]

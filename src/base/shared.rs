@@ -13,6 +13,7 @@ use super::answers::AnswerBudget;
 use super::batch::Batch;
 use super::kv_hashes::KvHashes;
 use super::limits::RING_BATCHES;
+use super::load::MemberLoad;
 use super::members::{MemberRole, Members};
 use super::previous::PreviousWatchers;
 use super::{CoreId, MemberId, RaftIndex, Revision, Term};
@@ -63,6 +64,8 @@ pub struct Shared {
     is_learner: AtomicBool,
     term: AtomicU64,
     is_lagging: AtomicBool,
+    is_lost: AtomicBool,
+    load: MemberLoad,
     page_waits: Vec<AtomicU64>,
     has_leader: AtomicBool,
     admitted: AtomicI64,
@@ -126,6 +129,8 @@ impl Shared {
             term: AtomicU64::new(0),
             has_leader: AtomicBool::new(false),
             is_lagging: AtomicBool::new(false),
+            is_lost: AtomicBool::new(false),
+            load: MemberLoad::default(),
             admitted: AtomicI64::new(0),
             answers: Arc::default(),
             kv_hashes: KvHashes::default(),
@@ -415,6 +420,23 @@ impl Shared {
         }
         self.in_flight_bytes.fetch_sub(bytes, Ordering::Relaxed);
         false
+    }
+
+    /// Who loads the member.
+    #[must_use]
+    pub fn load(&self) -> &MemberLoad {
+        &self.load
+    }
+
+    /// Says whether the member may have forgotten what it acknowledged.
+    pub fn set_lost(&self, is_lost: bool) {
+        self.is_lost.store(is_lost, Ordering::Relaxed);
+    }
+
+    /// That, for the metrics.
+    #[must_use]
+    pub fn is_lost(&self) -> bool {
+        self.is_lost.load(Ordering::Relaxed)
     }
 
     /// Bytes of room that are taken.

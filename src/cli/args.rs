@@ -21,6 +21,8 @@ const SHORT: [(char, &str); 5] = [
     ('l', "listen"),
     ('w', "write-out"),
 ];
+/// Commands that etcdctl lacks. They cannot be cut short, so `t` stays `txn` and `s` `snapshot`.
+const SPELLED_OUT: [&str; 3] = ["du", "slow", "top"];
 const HELP: ToolFlag = flag("help", "false", "say how a command is used");
 /// A command is suggested for a word within this edit distance of its name.
 const TYPOS_MAX: usize = 2;
@@ -171,7 +173,8 @@ impl CommandLine<'_> {
         };
         let mut left = pick(&|part| part == word);
         if left.is_empty() {
-            left = pick(&|part| !word.is_empty() && part.starts_with(word));
+            let may_be_short = |part: &str| !word.is_empty() && !SPELLED_OUT.contains(&part);
+            left = pick(&|part| may_be_short(part) && part.starts_with(word));
         }
         let Some((_, first)) = left.first().copied() else { return Err(self.unknown(word)) };
         if left.iter().any(|(_, verb)| part(verb) != part(&first)) {

@@ -85,7 +85,8 @@ impl FlagTarget {
     }
 
     fn is_own(self) -> bool {
-        matches!(self, FlagTarget::Flag(flag) if matches!(flag.support, Support::Own | Support::Hidden))
+        let FlagTarget::Flag(flag) = self else { return false };
+        matches!(flag.support, Support::Own | Support::Hidden)
     }
 
     fn is_switch(self) -> bool {

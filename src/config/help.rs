@@ -14,6 +14,7 @@ pub(super) fn usage() -> String {
      \x20 ringbolt -h | --help    list all flags\n\
      \x20 ringbolt ctl --help     etcdctl: one command against any server of the etcd API\n\
      \x20 ringbolt utl --help     commands on the files of a server that is stopped\n\
+     \x20 ringbolt backup --help  continuous backup, and a restore to any moment\n\
      \x20 ringbolt bench --help   a load generator for any server of the etcd API\n"
         .to_owned()
 }

@@ -166,6 +166,19 @@ impl Default for LogConfig {
     }
 }
 
+/// Where spans go, and which calls have them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Tracing {
+    /// The collector.
+    pub address: String,
+    /// The name of the service.
+    pub service: String,
+    /// The name of this member; may be empty.
+    pub instance: String,
+    /// Calls of a million that are traced, of those whose caller has no trace.
+    pub rate: u32,
+}
+
 /// Whom a member waits for before it takes over from etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TakeOver {
@@ -269,6 +282,8 @@ pub struct Config {
     pub host_whitelist: Option<Vec<String>>,
     /// Whether the histogram of calls is exported.
     pub extensive_metrics: bool,
+    /// `None`: no call is traced.
+    pub tracing: Option<Tracing>,
     /// The log.
     pub log: LogConfig,
     /// Requests that take longer to apply are logged and counted.

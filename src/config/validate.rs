@@ -14,7 +14,7 @@ use super::token;
 use super::url::{Url, join};
 use super::{
     AutoCompaction, Config, IoChoice, LogConfig, LogFormat, LogLevel, LogOutput, Membership,
-    QUOTA_BYTES_DEFAULT, TakeOver, WalSync, Warning,
+    QUOTA_BYTES_DEFAULT, TakeOver, Tracing, WalSync, Warning,
 };
 use crate::base::format::StorageFormat;
 use crate::base::limits::{self, BCRYPT_COST_MAX};
@@ -140,6 +140,7 @@ pub(super) fn config(
         pages_may_call: settings.is_given("cors"),
         has_gateway: flag_is_on(settings, "enable-grpc-gateway"),
         host_whitelist: unless_all(list_of(settings, "host-whitelist")),
+        tracing: tracing(settings)?,
         extensive_metrics: text_of(settings, "metrics") == "extensive",
         log,
         warn_apply_ns: u64::try_from(ns_of(settings, "warning-apply-duration")).unwrap_or(0),
@@ -192,6 +193,20 @@ fn membership(settings: &GivenSettings) -> Membership {
         is_forced: flag_is_on(settings, "force-new-cluster"),
         is_first_start: flag_is_on(settings, "first-start"),
     }
+}
+
+fn tracing(settings: &GivenSettings) -> Result<Option<Tracing>, String> {
+    if !flag_is_on(settings, "enable-distributed-tracing") {
+        return Ok(None);
+    }
+    let text = |name| text_of(settings, &format!("distributed-tracing-{name}"));
+    let rate = match settings.value("distributed-tracing-sampling-rate") {
+        FlagValue::Int(rate) => u32::try_from(rate).ok().filter(|rate| *rate <= 1_000_000),
+        other => unreachable!("the sampling rate is no number but {other:?}"),
+    };
+    let rate = rate.ok_or("--distributed-tracing-sampling-rate has to be from 0 to 1000000")?;
+    let (address, service, instance) = (text("address"), text("service-name"), text("instance-id"));
+    Ok(Some(Tracing { address, service, instance, rate }))
 }
 
 fn take_over(settings: &GivenSettings) -> Option<TakeOver> {

@@ -5,8 +5,8 @@ use bytes::Bytes;
 
 use super::machine::CallMachine;
 use super::services::{
-    auth, cluster, concurrency, health, kv, lease, maintenance, range_stream, snapshot, storage,
-    watch,
+    auth, cluster, concurrency, health, insight, kv, lease, maintenance, range_stream, snapshot,
+    storage, watch,
 };
 use super::settings::FrontendSettings;
 use super::status::{Code, Status};
@@ -79,6 +79,15 @@ pub const METHODS_COUNT: usize = METHODS.len();
 /// Number of `Range`.
 pub const RANGE: usize = 0;
 
+/// Number of `RangeStream`.
+pub const RANGE_STREAM: usize = 3;
+
+/// Numbers of the methods that read or write keys.
+pub const KEY_METHODS: std::ops::Range<usize> = 0..5;
+
+/// Number of `Watch`.
+pub const WATCH: usize = 6;
+
 /// Number of `Defragment`, whose answer is the only one without a header.
 pub const DEFRAGMENT: usize = 16;
 
@@ -86,7 +95,7 @@ pub const DEFRAGMENT: usize = 16;
 pub const SNAPSHOT: usize = 18;
 
 /// All methods. What is called most stands first.
-pub static METHODS: [Method; 54] = [
+pub static METHODS: [Method; 57] = [
     method!("etcdserverpb.KV", "Range", Unary, Serve::Unary(kv::range)),
     method!("etcdserverpb.KV", "Txn", Unary, Serve::Unary(kv::txn)),
     method!("etcdserverpb.KV", "Put", Unary, Serve::Unary(kv::put)),
@@ -186,6 +195,9 @@ pub static METHODS: [Method; 54] = [
     method!("grpc.health.v1.Health", "List", Unary, Serve::Absent),
     method!("ringbolt.Storage", "Format", Unary, Serve::Unary(storage::format)),
     method!("ringbolt.Storage", "Upgrade", Unary, Serve::Unary(storage::upgrade)),
+    method!("ringbolt.Insight", "Top", Unary, Serve::Unary(insight::top)),
+    method!("ringbolt.Insight", "Usage", Unary, Serve::Unary(insight::usage)),
+    method!("ringbolt.Insight", "Slow", Unary, Serve::Unary(insight::slow)),
 ];
 
 /// The method of a path.
@@ -234,6 +246,9 @@ mod tests {
         assert_eq!(find("/etcdserverpb.KV/range"), None);
         assert_eq!(METHODS[DEFRAGMENT].name, "Defragment");
         assert_eq!(METHODS[SNAPSHOT].name, "Snapshot");
+        assert_eq!([METHODS[RANGE_STREAM].name, METHODS[WATCH].name], ["RangeStream", "Watch"]);
+        let names: Vec<&str> = METHODS[KEY_METHODS].iter().map(|method| method.name).collect();
+        assert_eq!(names, ["Range", "Txn", "Put", "RangeStream", "DeleteRange"]);
     }
 
     #[test]

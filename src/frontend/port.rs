@@ -16,6 +16,7 @@ use super::grpc::wakes::Wakes;
 use super::meters::Meters;
 use super::settings::FrontendSettings;
 use super::slow::{LogSampler, SlowCall};
+use crate::base::load::CoreTally;
 use crate::base::shared::Shared;
 use crate::base::{CoreId, Tick, limits};
 use crate::wire::auth::Credentials;
@@ -40,6 +41,9 @@ pub trait Port {
 
     /// Logs a slow unary call.
     fn took_long(&self, connection: u32, call: &SlowCall);
+
+    /// The name of a connection's client: its user or certificate if it has one, and its address.
+    fn client(&self, connection: u32, credentials: &Credentials) -> Arc<str>;
 
     /// Now.
     fn now(&self) -> Tick;
@@ -120,6 +124,8 @@ pub struct FrontendContext {
     pub settings: FrontendSettings,
     /// This core's counters.
     pub meters: Arc<Meters>,
+    /// Who loads this core.
+    pub(super) load: Arc<CoreTally>,
     slots: RefCell<Vec<ConnectionSlot>>,
     rings: RefCell<Vec<Rc<Inbox>>>,
     stopping: Cell<bool>,
@@ -147,6 +153,7 @@ impl FrontendContext {
         meters: Arc<Meters>,
     ) -> FrontendContext {
         FrontendContext {
+            load: port.shared().load().add_core(),
             port,
             settings,
             meters,

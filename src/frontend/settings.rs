@@ -1,5 +1,8 @@
 //! What a member is and allows, as its connections see it.
 
+use std::sync::Arc;
+
+use super::spans::Tracer;
 use crate::base::MemberId;
 use crate::base::kube_key::KUBERNETES_PREFIX;
 use crate::base::limits;
@@ -46,6 +49,8 @@ pub struct FrontendSettings {
     pub warn_unary_ns: u64,
     /// --kubernetes-prefix.
     pub kubernetes_prefix: String,
+    /// `None`: no call is traced.
+    pub tracer: Option<Arc<Tracer>>,
 }
 
 impl Default for FrontendSettings {
@@ -65,6 +70,7 @@ impl Default for FrontendSettings {
             warn_apply_ns: 100_000_000,
             warn_unary_ns: 300_000_000,
             kubernetes_prefix: KUBERNETES_PREFIX.to_owned(),
+            tracer: None,
         }
     }
 }

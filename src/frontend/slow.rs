@@ -9,6 +9,7 @@ use super::message::PREFIX_BYTES;
 use super::methods::{METHODS, RANGE, Serve};
 use super::settings::FrontendSettings;
 use crate::base::Tick;
+use crate::base::load::Subject;
 use crate::wire::call::{Answer, Reply, Request};
 use crate::wire::etcdserverpb as pb;
 use pb::compare::TargetUnion;
@@ -148,6 +149,18 @@ impl SlowCall {
         call.response_bytes = 0;
         call.content = summary.content;
         call
+    }
+
+    /// The call with the first key and the bytes of a list that went in pieces, if it is one.
+    pub(super) fn of_list(mut self, subject: Option<&Subject>, bytes: u64) -> SlowCall {
+        if let Some(subject) = subject {
+            let mut out = ProtoText { text: String::new() };
+            // A key that is too long is cut.
+            let _ = out.bytes("key", subject.key());
+            (self.content, self.response_bytes) =
+                (out.text.trim_end().into(), size(bytes as usize));
+        }
+        self
     }
 
     /// Sets the size of the answer from that of the message with its prefix.

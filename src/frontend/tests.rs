@@ -69,6 +69,10 @@ impl Port for Rc<FakePort> {
         self.drained.borrow_mut().push((call, bytes));
     }
 
+    fn client(&self, _: u32, _: &Credentials) -> Arc<str> {
+        Arc::default()
+    }
+
     fn took_long(&self, _connection: u32, call: &SlowCall) {
         self.slow.borrow_mut().push(call.clone());
     }

@@ -1,5 +1,6 @@
 //! What a file of etcd holds beside the records: its other buckets, as it writes them.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -9,8 +10,10 @@ use serde::Serialize;
 
 use crate::base::access::Directory;
 use crate::base::effect::{AlarmKind, MOVE_BACK_ALARM};
-use crate::base::{MemberId, RaftIndex, Revision, Sub, Term};
+use crate::base::{LeaseId, MemberId, RaftIndex, Revision, Sub, Term};
+use crate::bolt::read::BoltSource;
 use crate::node::etcd_access;
+use crate::node::import::{EtcdFile, ImportError};
 use crate::node::member_state::SnapshotMeta;
 use crate::shard::mvcc::hash::bucket_key;
 use crate::wire::etcdserverpb as pb;
@@ -55,6 +58,24 @@ pub struct Contents {
 }
 
 impl Contents {
+    /// With the users and roles of a file, these leases, and no alarm. A restore names the members.
+    ///
+    /// # Errors
+    /// [`ImportError`]: the file is damaged.
+    pub fn of_file<S: BoltSource>(
+        file: &EtcdFile<S>,
+        leases: BTreeMap<LeaseId, i64>,
+        compact: Revision,
+    ) -> Result<Contents, ImportError> {
+        let applied = (RaftIndex(file.facts().consistent_index), file.facts().term);
+        let kept = SnapshotMeta {
+            applied,
+            leases: leases.into_iter().collect(),
+            alarms: Default::default(),
+        };
+        Ok(Contents { kept, directory: Arc::new(file.directory()?), members: Vec::new(), compact })
+    }
+
     /// The last entry that it is as of, and the compact revision there.
     #[must_use]
     pub fn as_of(&self) -> (RaftIndex, Revision) {

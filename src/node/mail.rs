@@ -16,6 +16,7 @@ use crate::base::record::Record;
 use crate::base::reject::Reject;
 use crate::base::secret::Secret;
 use crate::base::shared::RingIndex;
+use crate::base::usage::{UsageQuery, UsageTable};
 use crate::base::{CoreId, LeaseId, RaftIndex, Revision, ShardId, Term};
 use crate::lease::SharedDeadline;
 use crate::orderer::{Prepared, Proposal};
@@ -110,6 +111,8 @@ pub enum ReadWhat {
     Range(ShardAsk, bool),
     /// What a hash sums up.
     Hash(HashOf),
+    /// Keys and bytes by prefix.
+    Usage(UsageQuery),
     /// For a snapshot: records of keys after `after` that are live at a revision.
     Live {
         /// The revision.
@@ -137,6 +140,8 @@ pub enum ReadShare {
     NoRoom,
     /// To `Hash`: what counts, in order.
     Hash(Vec<HashedVersion>),
+    /// To `Usage`.
+    Usage(Box<UsageTable>),
     /// To `Live`: the next records, and whether there are no more.
     Live(Vec<Arc<Record>>, bool),
     /// To `History`: the next window of it.

@@ -23,6 +23,7 @@ mod downgrade;
 mod etcd_access;
 mod forwarding;
 pub mod import;
+mod insight;
 mod leadership;
 mod mail;
 mod marks;
@@ -348,6 +349,7 @@ impl Core {
                 self.reader.hash_kv(&mut self.ctx, origin, revision, out);
             }
             Request::Hash => self.reader.hash(&mut self.ctx, origin, out),
+            Request::Insight(request) => self.insight(origin, *request, out),
             Request::Defragment => {
                 self.ctx.send_orderer(ToOrderer::Defragment(origin), out);
             }

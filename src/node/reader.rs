@@ -18,6 +18,7 @@ use crate::base::limits::LIST_PIECE_KEYS;
 use crate::base::range::KeyRange;
 use crate::base::reject::{AuthReject, Reject};
 use crate::base::shared::RingIndex;
+use crate::base::usage::{UsageQuery, UsageTable};
 use crate::base::{LeaseId, Revision, ShardId, Tick};
 use crate::shard::eval::{self, Conditions, EvalStop, ReadKey, ReadSet, Write};
 use crate::shard::mvcc::hash::{HashOf, HashSum, HashedVersion};
@@ -28,6 +29,7 @@ use crate::shard::mvcc::source::AsOf;
 use crate::wire::call::{Answer, CallId, Reply, Request};
 use crate::wire::etcdserverpb::request_op::Request as Op;
 use crate::wire::etcdserverpb::{RangeRequest, TxnRequest};
+use crate::wire::insight::{InsightAnswer, InsightFinding};
 
 /// Versions that one slice of a hash sums up.
 const HASH_SLICE_RECORDS: usize = 200;
@@ -42,6 +44,7 @@ enum ReadKind {
     HashKv(HashOf, u64),
     HashList(HashOf, WhichHash, Vec<Vec<HashedVersion>>),
     HashSum(HashOf, WhichHash, Box<HashSum>),
+    Usage(Box<UsageTable>),
     /// A shard has no room for its share.
     NoRoom,
 }
@@ -218,6 +221,23 @@ impl Reader {
         self.begin(ctx, reading, asks, out);
     }
 
+    /// Counts keys and bytes by prefix. Each key counts as it is when its shard comes to it.
+    pub(super) fn usage(
+        &mut self,
+        ctx: &mut StepContext,
+        origin: Origin,
+        query: UsageQuery,
+        out: &mut Outbox,
+    ) {
+        let ((at, position), compact) = (ctx.shared.committed(), ctx.shared.compact_revision());
+        self.gone.extend(origin.call_on(ctx.core).map(|call| (call, Arc::default())));
+        let shards = ctx.topology.router().all().iter();
+        let asks = shards.map(|shard| (shard, ReadWhat::Usage(query.clone()))).collect();
+        let (kind, begun) = (ReadKind::Usage(Box::default()), ctx.now);
+        let reading = OpenRead { origin, kind, at, position, compact, held: at, awaited: 0, begun };
+        self.begin(ctx, reading, asks, out);
+    }
+
     /// A shard has answered.
     pub(super) fn share(
         &mut self,
@@ -244,6 +264,7 @@ impl Reader {
                 given.into_iter().for_each(|(ask, given)| gathered.give(ask, given));
                 held.into_iter().for_each(|held| gathered.hold(held));
             }
+            (ReadKind::Usage(sum), ReadShare::Usage(table)) => sum.merge(*table),
             (kind, ReadShare::NoRoom) => *kind = ReadKind::NoRoom,
             (ReadKind::NoRoom, _) => {}
             (kind, share) => unreachable!("{kind:?} was answered with {share:?}"),
@@ -405,6 +426,13 @@ impl Reader {
                 ReadStep::Sum
             }
             ReadKind::HashSum(..) => ReadStep::Sum,
+            ReadKind::Usage(table) => {
+                let finding = InsightFinding::Usage { table: std::mem::take(table), compact };
+                ReadStep::End(Ok(Answer::Insight(Box::new(InsightAnswer {
+                    revision: at,
+                    finding,
+                }))))
+            }
             ReadKind::NoRoom => ReadStep::End(Err(Reject::NoRoom)),
         }
     }

@@ -32,10 +32,16 @@ impl Clock {
     }
 
     /// Wall time in milliseconds since 1970, for what is shown.
-    #[expect(clippy::disallowed_methods, reason = "this is where time comes from")]
     #[must_use]
     pub fn unix_ms() -> u64 {
+        Clock::unix_ns() / 1_000_000
+    }
+
+    /// The same in nanoseconds.
+    #[expect(clippy::disallowed_methods, reason = "this is where time comes from")]
+    #[must_use]
+    pub fn unix_ns() -> u64 {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-        since.map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+        since.map_or(0, |since| u64::try_from(since.as_nanos()).unwrap_or(u64::MAX))
     }
 }

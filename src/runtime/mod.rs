@@ -9,6 +9,7 @@
 //!
 //! Tests: in its folders.
 
+pub(crate) mod archive;
 mod auth;
 pub mod client;
 pub(crate) mod clock;
@@ -24,3 +25,4 @@ pub mod process;
 pub(crate) mod routes;
 pub mod serve;
 pub(crate) mod storage;
+mod traces;

@@ -526,6 +526,7 @@ pub fn header(reply: &Reply) -> Option<Revision> {
         Answer::Downgrade(_)
         | Answer::LeaderMoved
         | Answer::Format(_)
+        | Answer::Insight(_)
         | Answer::MemberList(_)
         | Answer::MemberAdded(..)
         | Answer::Snapshot(_) => None,

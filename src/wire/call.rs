@@ -12,6 +12,7 @@ use prost::encoding::encoded_len_varint;
 
 use super::auth::{AuthAnswer, AuthRequest};
 use super::etcdserverpb as pb;
+use super::insight::{InsightAnswer, InsightRequest};
 use crate::base::effect::AlarmKind;
 use crate::base::format::StorageFormat;
 use crate::base::kube_key::KeyFlow;
@@ -123,6 +124,8 @@ pub enum Request {
     Snapshot(Arc<SnapshotTicket>),
     /// Users and roles.
     Auth(AuthRequest),
+    /// Who loads the member, and what fills its store.
+    Insight(Box<InsightRequest>),
 }
 
 impl Request {
@@ -289,6 +292,8 @@ pub enum Answer {
     },
     /// To `Snapshot`.
     Snapshot(SnapshotPart),
+    /// To `Insight`.
+    Insight(Box<InsightAnswer>),
 }
 
 /// To Format.

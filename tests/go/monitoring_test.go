@@ -183,3 +183,23 @@ func TestDashboard(t *testing.T) {
 		t.Errorf("the dashboard names %d figures", seen)
 	}
 }
+
+// TestAlertRules: every metric in them is one of a member or of a backup.
+func TestAlertRules(t *testing.T) {
+	s, a := start(t), newArchive(t)
+	s.call("Put", `key:"a"`)
+	a.run([]*server{s})
+	ofBackup, err := getText("http://" + a.metrics + "/metrics")
+	must(t, err)
+	rules, err := os.ReadFile("../../docs/deploy/alerts.yaml")
+	must(t, err)
+	names, known := regexp.MustCompile(`\b(?:etcd|ringbolt)_\w+`).FindAllString(string(rules), -1), s.scrape()+ofBackup
+	for _, name := range names {
+		if !strings.Contains(known, "\n# TYPE "+name+" ") {
+			t.Errorf("nothing is %s", name)
+		}
+	}
+	if len(names) < 9 {
+		t.Errorf("the rules name %d metrics", len(names))
+	}
+}

@@ -2,6 +2,7 @@
 //! endpoint that serves.
 
 use std::sync::{Arc, Mutex, PoisonError};
+use std::task::Poll;
 use std::time::Duration;
 
 use prost::Message;
@@ -54,7 +55,8 @@ impl Timeouts {
     fn read(args: &CtlArgs) -> Result<Timeouts, CtlError> {
         let bytes = |name, default| {
             let bytes = args.number(name)?;
-            Ok(usize::try_from(bytes).ok().filter(|bytes| *bytes > 0).unwrap_or(default))
+            let bytes = usize::try_from(bytes).ok().filter(|bytes| *bytes > 0);
+            Ok::<_, CtlError>(bytes.unwrap_or(default))
         };
         Ok(Timeouts {
             time: args.time("command-timeout")?,
@@ -192,6 +194,11 @@ impl Api {
         }
     }
 
+    /// Gives the calls that follow another time limit.
+    pub(super) fn allow(&mut self, time: Duration) {
+        self.limits.time = time;
+    }
+
     /// Ends the connection, for a command that makes many. All calls must have been dropped.
     pub(super) fn close(&self) {
         self.connection.lock().unwrap_or_else(PoisonError::into_inner).1.clone().close();
@@ -297,6 +304,15 @@ impl<A: Message + Default> CtlStream<A> {
     /// The next answer of a short command.
     pub(super) fn next_soon(&self) -> Result<Option<A>, CtlError> {
         self.next_within(Some(self.api.limits.time))
+    }
+
+    /// The next answer if it comes within this time. The end of the call is an error.
+    pub(super) fn poll(&self, time: Duration) -> Result<Option<A>, CtlError> {
+        match self.call.poll(time).map_err(failure)? {
+            Poll::Ready(Some(answer)) => self.api.decode(&answer).map(Some),
+            Poll::Ready(None) => Err(CtlError::lost("the server has ended the call")),
+            Poll::Pending => Ok(None),
+        }
     }
 
     fn next_within(&self, time: Option<Duration>) -> Result<Option<A>, CtlError> {

@@ -19,7 +19,8 @@ use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
 
-const CLUSTER: ToolFlag = flag("cluster", "false", "all members, not only those in --endpoints");
+pub(super) const CLUSTER: ToolFlag =
+    flag("cluster", "false", "all members, not only those in --endpoints");
 
 pub(super) const COMMANDS: [CtlCommand; 7] = [
     CtlCommand {
@@ -79,13 +80,13 @@ pub(super) const COMMANDS: [CtlCommand; 7] = [
 
 pub(super) const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
 const DEFRAGMENT: &str = "/etcdserverpb.Maintenance/Defragment";
-const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
+pub(super) const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
 const SHA256_BYTES: u64 = 32;
 const DISK_BLOCK_BYTES: u64 = 512;
 
 /// The servers that the command is about.
 fn asked(args: &CtlArgs) -> Result<Vec<String>, CtlError> {
-    if args.is_on("cluster") { all_endpoints(args) } else { endpoints(args) }
+    if args.is_on("cluster") { all_endpoints(args, true) } else { endpoints(args) }
 }
 
 fn connect(args: &CtlArgs, endpoint: &str) -> Result<Api, CtlError> {

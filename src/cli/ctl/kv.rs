@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::args::CtlArgs;
 use super::print::OutputFormat;
 use super::{BAD_ARGS, BAD_FEATURE, Ctl, CtlCommand, CtlError, ERROR, txn};
+use crate::base::range::{KeyRange, RangeEnd};
 use crate::cli::flag::flag;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
@@ -142,12 +143,15 @@ fn compact(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
 
 /// The end of all keys that begin with this one.
 pub(super) fn prefix_end(key: &[u8]) -> Bytes {
-    let Some(last) = key.iter().rposition(|byte| *byte < 0xff) else {
-        return Bytes::from_static(b"\0");
-    };
-    let mut end = key[..=last].to_vec();
-    end[last] += 1;
-    end.into()
+    match KeyRange::of_prefix(Bytes::copy_from_slice(key)).end {
+        RangeEnd::Before(end) => end,
+        _ => Bytes::from_static(b"\0"),
+    }
+}
+
+/// The key and the end of a request for all keys with a prefix, which may be empty.
+pub(super) fn prefix_range(prefix: &[u8]) -> (Bytes, Bytes) {
+    (Bytes::copy_from_slice(if prefix.is_empty() { b"\0" } else { prefix }), prefix_end(prefix))
 }
 
 /// What the words and `--prefix` or `--from-key` name: a key and an end.

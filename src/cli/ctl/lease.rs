@@ -47,7 +47,7 @@ pub(super) const COMMANDS: [CtlCommand; 5] = [
     },
 ];
 
-const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";
+pub(super) const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";
 
 /// The one lease that the words name.
 fn lease(args: &CtlArgs, command: &str) -> Result<i64, CtlError> {

@@ -207,8 +207,11 @@ fn downgrade(ctl: &mut Ctl<'_>, action: DowngradeAction, name: &str) -> Result<(
 }
 
 /// Where all members are reached by clients.
-pub(super) fn all_endpoints(args: &CtlArgs) -> Result<Vec<String>, CtlError> {
-    let answer = Api::connect(args).and_then(|api| ask_list(&api, true));
+pub(super) fn all_endpoints(
+    args: &CtlArgs,
+    is_linearizable: bool,
+) -> Result<Vec<String>, CtlError> {
+    let answer = Api::connect(args).and_then(|api| ask_list(&api, is_linearizable));
     let what = "failed to fetch endpoints from etcd cluster member list:";
     let wrong = |why: CtlError| CtlError::new(ERROR, format!("{what} {}", why.text));
     let members = answer.map_err(wrong)?.members;

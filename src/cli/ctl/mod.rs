@@ -14,9 +14,11 @@ mod about;
 mod api;
 mod args;
 mod auth;
+mod backup;
 mod check;
 mod dial;
 mod endpoint;
+mod insight;
 mod kv;
 mod lease;
 mod local_etcd;
@@ -54,13 +56,14 @@ const CLOSED: i32 = 141;
 type CtlCommand = program::Command<fn(&mut Ctl<'_>) -> Result<(), CtlError>>;
 
 /// All commands, by what they are about.
-const GROUPS: [(&str, &[CtlCommand]); 12] = [
+const GROUPS: [(&str, &[CtlCommand]); 13] = [
     ("Keys", &kv::COMMANDS),
     ("Watches", &[watch::COMMAND]),
     ("Leases", &lease::COMMANDS),
     ("Locks and elections", &lock::COMMANDS),
     ("Cluster", &member::COMMANDS),
     ("Servers", &endpoint::COMMANDS),
+    ("Load and space", &insight::COMMANDS),
     ("Storage", &storage::COMMANDS),
     ("Back to etcd", &[move_back::COMMAND]),
     ("Users and roles", &auth::COMMANDS),
@@ -68,6 +71,9 @@ const GROUPS: [(&str, &[CtlCommand]); 12] = [
     ("Checks", &check::COMMANDS),
     ("This program", &about::COMMANDS),
 ];
+
+/// The commands of `ringbolt backup`. They connect as those of etcdctl do.
+const BACKUP: (&str, &[CtlCommand]) = ("Backup", &backup::COMMANDS);
 
 /// Commands that etcdctl had once, and where they are now.
 const MOVED: [(&str, &str); 2] = [
@@ -85,11 +91,18 @@ fn program(commands: &[&'static CtlCommand]) -> Program {
         let has = |own: &&CtlCommand| commands.iter().any(|one| one.name == own.name);
         (*title, all.iter().filter(has).map(CtlCommand::verb).collect())
     };
+    let (name, about) = match commands.iter().all(|command| command.name.starts_with("backup ")) {
+        true => ("ringbolt", "Continuous backup, and a restore to any moment."),
+        false => (
+            "etcdctl",
+            "Client for servers of the etcd API. This program is ringbolt ctl, or ringbolt under \
+             the name etcdctl.",
+        ),
+    };
     Program {
-        name: "etcdctl",
-        about: "Client for servers of the etcd API. This program is ringbolt ctl, or ringbolt \
-                under the name etcdctl.",
-        chapters: GROUPS.iter().map(chapter).collect(),
+        name,
+        about,
+        chapters: GROUPS.iter().chain([&BACKUP]).map(chapter).collect(),
         common: &GLOBAL,
         moved: &MOVED,
     }
@@ -139,6 +152,16 @@ impl CtlError {
         CtlError { code, text: text.into(), is_lost: false }
     }
 
+    /// A connection has to be given up.
+    fn lost(text: &str) -> CtlError {
+        CtlError { is_lost: true, ..CtlError::new(ERROR, text) }
+    }
+
+    /// Whether the cluster is away or busy, and has not refused anything.
+    fn is_passing(&self) -> bool {
+        self.is_lost || self.text.starts_with("context deadline exceeded")
+    }
+
     /// The same, and what it made impossible.
     fn within(self, what: &str) -> CtlError {
         CtlError { text: format!("{what} ({})", self.text), ..self }
@@ -178,12 +201,30 @@ impl Ctl<'_> {
 pub fn main(
     words: impl Iterator<Item = OsString>,
     env: impl Iterator<Item = (OsString, OsString)>,
+    streams: (&mut dyn Write, &mut dyn Write),
+) -> i32 {
+    main_of(&commands(), words, env, streams)
+}
+
+/// The same for `ringbolt backup`. The words begin with `backup`.
+pub fn backup(
+    words: impl Iterator<Item = OsString>,
+    env: impl Iterator<Item = (OsString, OsString)>,
+    streams: (&mut dyn Write, &mut dyn Write),
+) -> i32 {
+    main_of(&BACKUP.1.iter().collect::<Vec<_>>(), words, env, streams)
+}
+
+fn main_of(
+    commands: &[&'static CtlCommand],
+    words: impl Iterator<Item = OsString>,
+    env: impl Iterator<Item = (OsString, OsString)>,
     (out, err): (&mut dyn Write, &mut dyn Write),
 ) -> i32 {
     // A variable that is no text cannot be one of ours.
     let env =
         env.filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    match run(words.map(OsString::into_encoded_bytes), env, out, err) {
+    match run(commands, words.map(OsString::into_encoded_bytes), env, out, err) {
         Ok(()) => 0,
         Err(CtlError { code, text, .. }) => {
             if !text.is_empty() {
@@ -195,6 +236,7 @@ pub fn main(
 }
 
 fn run(
+    commands: &[&'static CtlCommand],
     words: impl Iterator<Item = Vec<u8>>,
     env: impl Iterator<Item = (String, String)>,
     out: &mut dyn Write,
@@ -202,10 +244,10 @@ fn run(
 ) -> Result<(), CtlError> {
     let mut words = words.peekable();
     if words.next_if(|first| first == b"__complete").is_some() {
-        let _ = out.write_all(program(&commands()).complete(words).as_bytes());
+        let _ = out.write_all(program(commands).complete(words).as_bytes());
         return Ok(());
     }
-    let mut args = match CtlInvocation::parse(&commands(), words)? {
+    let mut args = match CtlInvocation::parse(commands, words)? {
         CtlInvocation::Run(args) => args,
         CtlInvocation::Help(text) => {
             let _ = out.write_all(text.as_bytes());

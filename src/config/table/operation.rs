@@ -4,7 +4,6 @@ use super::super::flag::Flag;
 use super::super::flag::FlagKind::{Bool, Dropped, Duration, Gates, Int, List, Text, Uint};
 use super::super::flag::Support::{Built, Ignored};
 
-const NO_TRACING: &str = "distributed tracing is not built yet";
 const NO_PASSES: &str = "a compaction does not scan the store";
 
 #[rustfmt::skip]
@@ -34,16 +33,16 @@ pub(super) const MONITORING: [Flag; 7] = [
         "Serve profiles below /debug/pprof/."),
     Flag::new("metrics", Text, "basic", Built,
         "\"extensive\" adds a histogram of calls."),
-    Flag::new("enable-distributed-tracing", Bool, "false", Ignored(NO_TRACING),
-        "Send spans to a collector."),
-    Flag::new("distributed-tracing-address", Text, "localhost:4317", Ignored(NO_TRACING),
+    Flag::new("enable-distributed-tracing", Bool, "false", Built,
+        "Send spans of calls to a collector, by OTLP over gRPC without TLS."),
+    Flag::new("distributed-tracing-address", Text, "localhost:4317", Built,
         "Address of the collector."),
-    Flag::new("distributed-tracing-service-name", Text, "etcd", Ignored(NO_TRACING),
+    Flag::new("distributed-tracing-service-name", Text, "etcd", Built,
         "Name of the service in spans."),
-    Flag::new("distributed-tracing-instance-id", Text, "", Ignored(NO_TRACING),
+    Flag::new("distributed-tracing-instance-id", Text, "", Built,
         "Name of this member in spans."),
-    Flag::new("distributed-tracing-sampling-rate", Int, "0", Ignored(NO_TRACING),
-        "Spans to keep of a million."),
+    Flag::new("distributed-tracing-sampling-rate", Int, "0", Built,
+        "Calls of a million that are traced. If the caller has a trace, the caller decides."),
 ];
 
 #[rustfmt::skip]

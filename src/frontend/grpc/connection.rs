@@ -9,7 +9,7 @@ use crate::frontend::header::Header;
 use crate::frontend::http_call::{HttpHandler, HttpStep, plain};
 use crate::frontend::machine::{CallMachine, MachineAction, MachineActions, SubcallId};
 use crate::frontend::message::{GrpcMessage, MESSAGE_BYTES_MAX};
-use crate::frontend::methods::{Flow, METHODS, RANGE};
+use crate::frontend::methods::RANGE;
 use crate::frontend::port::{Delivery, FrontendContext, Inbox};
 use crate::frontend::services::answer;
 
@@ -21,6 +21,7 @@ use super::wakes::Wakes;
 use crate::base::limits::REQUEST_REST_MS;
 use crate::base::reject::Reject;
 use crate::base::{CoreId, Tick};
+use crate::frontend::spans::EndedSpan;
 use crate::frontend::status::Status;
 use crate::wire::auth::Credentials;
 use crate::wire::call::{CallId, Reply, Request};
@@ -138,6 +139,9 @@ impl Connection {
         credentials: &Credentials,
         request: Request,
     ) {
+        if let Some(index) = slot {
+            self.count_request(index, &request);
+        }
         let is_admitted = crate::frontend::services::check::is_write(&request);
         let shared = self.ctx.port.shared();
         if is_admitted && !self.ctx.has_place(&request, shared.admit()) {
@@ -148,9 +152,11 @@ impl Connection {
             return;
         }
         let deadline = match request {
-            Request::Watch(_) | Request::Hash | Request::HashKv(_) | Request::Snapshot(_) => {
-                Tick(u64::MAX)
-            }
+            Request::Watch(_)
+            | Request::Hash
+            | Request::HashKv(_)
+            | Request::Snapshot(_)
+            | Request::Insight(_) => Tick(u64::MAX),
             // It is answered when pages are rewritten; etcd waits for that without end, too.
             Request::Compact(ref compact) if compact.physical => Tick(u64::MAX),
             _ => {
@@ -231,6 +237,7 @@ impl Connection {
                     let Some(NodeCall { slot: Some(index), sub, .. }) = call else {
                         continue;
                     };
+                    self.count_watched(index, &message);
                     self.run(index, |machine, out| machine.on_watch(sub, message, out));
                 }
             }
@@ -261,6 +268,7 @@ impl Connection {
         let Some(stream) = self.slots.stream(index) else {
             return;
         };
+        stream.tally.on_reply(&reply);
         let ns = self.now.since(stream.started);
         if let StreamKind::Grpc(RANGE, CallRole::Unary) = stream.kind {
             let meters = &self.ctx.meters;
@@ -276,6 +284,7 @@ impl Connection {
                 let settings = &self.ctx.settings;
                 let slow = self.ctx.slow_call(self.now, method, ns);
                 let mut slow = slow.map(|call| call.with_content(method, asked, &reply, settings));
+                let has_failed = reply.is_err();
                 match reply {
                     Ok(answer) => {
                         let message = answer::encode(method, &header, answer);
@@ -285,7 +294,7 @@ impl Connection {
                     }
                     Err(reject) => self.end(index, reject.into()),
                 }
-                slow.iter().for_each(|call| self.ctx.port.took_long(self.id, call));
+                slow.into_iter().for_each(|call| self.report_slow(index, call, has_failed));
             }
             StreamKind::Grpc(..) => {
                 self.run(index, |machine, out| machine.on_reply(call.sub, reply, out));
@@ -334,7 +343,10 @@ impl Connection {
     fn perform(&mut self, index: usize, credentials: &Credentials, action: MachineAction) {
         match action {
             MachineAction::Submit(sub, request) => match (&request, self.call_of(index, sub)) {
-                (Request::Watch(_), Some(number)) => self.ask(number, credentials, request),
+                (Request::Watch(_), Some(number)) => {
+                    self.count_request(index, &request);
+                    self.ask(number, credentials, request);
+                }
                 (_, known) => {
                     assert!(known.is_none(), "a machine used the name of a request under way");
                     self.submit(Some(index), sub, credentials, request);
@@ -433,23 +445,13 @@ impl Connection {
 
     /// Ends a call once its queue is written. What it has at the node is given up.
     pub(in crate::frontend) fn end(&mut self, index: usize, status: Status) {
+        self.report_if_slow(index, &status);
         let Some(stream) = self.slots.stream(index) else {
             return;
         };
         let subs = std::mem::take(&mut stream.subs);
         match &mut stream.kind {
-            StreamKind::Grpc(method, role) => {
-                let had_machine = matches!(role, CallRole::Machine(_));
-                *role = CallRole::Ended;
-                let ns = self.now.since(stream.started);
-                // Other unary calls are reported when the node answers.
-                if had_machine
-                    && METHODS[*method].flow == Flow::Unary
-                    && let Some(call) = self.ctx.slow_call(self.now, *method, ns)
-                {
-                    self.ctx.port.took_long(self.id, &call);
-                }
-            }
+            StreamKind::Grpc(_, role) => *role = CallRole::Ended,
             StreamKind::Http(_) => {
                 self.give_up(subs.into_iter().map(|(_, number)| number));
                 let code = http::StatusCode::PAYLOAD_TOO_LARGE;
@@ -509,6 +511,7 @@ impl Connection {
 
     /// Forgets a stream, whose call ended so.
     pub(in crate::frontend) fn remove(&mut self, index: usize, status: &Status) {
+        self.report_if_slow(index, status);
         let Some(mut stream) = self.slots.remove(index) else {
             return;
         };
@@ -518,6 +521,11 @@ impl Connection {
         if let StreamKind::Grpc(method, _) = stream.kind {
             let ns = self.now.since(stream.started);
             self.ctx.meters.methods[method].ended(status.code, ns);
+            self.count_end(&mut stream, ns);
+            if let (Some(span), Some(tracer)) = (stream.span, &self.ctx.settings.tracer) {
+                let (times, status) = ([stream.started, self.ctx.port.now()], status.clone());
+                tracer.end(EndedSpan { span, method, times, status });
+            }
         }
     }
 
@@ -559,6 +567,7 @@ impl Connection {
     }
 
     fn queue(&mut self, index: usize, queued: QueuedMessage) {
+        self.count_answer(index, queued.message.remaining());
         self.slots.queue(self.now, index, queued);
         self.list(index);
     }

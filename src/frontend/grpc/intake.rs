@@ -153,9 +153,16 @@ impl Connection {
             Ok((method, role, headers)) => {
                 let credentials = headers.credentials(self.common_name.as_ref());
                 let CallHeaders { requires_leader, timeout_ns, encoding, .. } = headers;
+                let span = self.ctx.settings.tracer.as_ref().and_then(|tracer| {
+                    let header = request.headers().get("traceparent").map(HeaderValue::as_bytes);
+                    tracer.begin(
+                        header,
+                        [self.now.0, self.id.into(), send.stream_id().as_u32().into()],
+                    )
+                });
                 let recv = request.into_body();
                 let mut stream = Stream::new(StreamKind::Grpc(method, role), recv, send);
-                stream.credentials = credentials;
+                (stream.credentials, stream.span) = (credentials, span);
                 stream.decoder = Decoder::new(encoding);
                 let slot = self.slots.insert(&self.wakes, stream);
                 self.set_call_limits(slot, requires_leader, timeout_ns);
@@ -340,6 +347,7 @@ impl Connection {
         };
         let method = *method;
         self.ctx.meters.methods[method].received.one();
+        stream.tally.request_bytes = message.len();
         if METHODS[method].flow != Flow::BidiStream {
             // What else the client may send is not looked at.
             stream.recv = None;

@@ -18,5 +18,6 @@ pub(super) mod overflow;
 pub(super) mod pipe;
 pub(super) mod room;
 pub(super) mod streams;
+mod tally;
 pub mod task;
 pub(super) mod wakes;

@@ -11,6 +11,7 @@ use h2::{RecvStream, SendStream};
 use smallvec::SmallVec;
 
 use super::frame::Decoder;
+use super::tally::Tally;
 use super::wakes::{SlotWake, Wakes};
 use crate::base::Tick;
 use crate::base::answers::{AnswerBudget, Reservation};
@@ -22,6 +23,7 @@ use crate::frontend::machine::{CallMachine, SubcallId};
 use crate::frontend::message::GrpcMessage;
 use crate::frontend::methods::{Flow, METHODS, SNAPSHOT};
 use crate::frontend::slow::RequestSummary;
+use crate::frontend::spans::CallSpan;
 use crate::frontend::status::Status;
 use crate::wire::auth::Credentials;
 use crate::wire::call::Request;
@@ -54,6 +56,9 @@ pub(in crate::frontend) struct Stream {
     pub(in crate::frontend) started: Tick,
     /// The request of a unary call, for the log.
     pub(in crate::frontend) asked: RequestSummary,
+    pub(in crate::frontend) tally: Tally,
+    /// Of a call that is traced.
+    pub(in crate::frontend) span: Option<Box<CallSpan>>,
     /// The client's own deadline.
     pub(in crate::frontend) deadline: Tick,
     pub(in crate::frontend) requires_leader: bool,
@@ -152,6 +157,8 @@ impl Stream {
             subs: SmallVec::new(),
             started: Tick(0),
             asked: RequestSummary::Nothing,
+            tally: Tally::default(),
+            span: None,
             deadline: Tick(u64::MAX),
             requires_leader: false,
             credentials: Credentials::None,

@@ -1,6 +1,6 @@
 //! Answers of the node as messages of the API.
 
-use super::{auth, cluster, kv, lease, maintenance, storage};
+use super::{auth, cluster, insight, kv, lease, maintenance, storage};
 use crate::frontend::header::Header;
 use crate::frontend::message::GrpcMessage;
 use crate::frontend::methods::DEFRAGMENT;
@@ -17,6 +17,7 @@ pub fn encode(method: usize, header: &Header, answer: Answer) -> GrpcMessage {
         Answer::Header(_) if method == DEFRAGMENT => maintenance::defragment_response(),
         Answer::Header(revision) | Answer::LeaseRevoke(revision) => header.alone(revision),
         Answer::Format(answer) => storage::format_response(header, answer),
+        Answer::Insight(answer) => insight::response(header, *answer),
         Answer::LeaderMoved => maintenance::move_leader_response(),
         Answer::Downgrade(revision) => maintenance::downgrade_response(header, revision),
         Answer::LeaseGrant { revision, id, ttl_s } => {

@@ -12,6 +12,7 @@ pub(crate) mod check;
 pub(super) mod cluster;
 pub(crate) mod concurrency;
 pub(super) mod health;
+pub(super) mod insight;
 pub(super) mod kv;
 pub(super) mod large_range;
 pub(super) mod lease;

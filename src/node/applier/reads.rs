@@ -16,7 +16,7 @@ use crate::shard::mvcc::cursor::Budget;
 use crate::shard::mvcc::live::LiveRecords;
 use crate::shard::mvcc::run::{ShardRange, SliceProgress};
 use crate::shard::mvcc::source::{AsOf, ReadStop};
-use crate::shard::store::{HashList, HistoryCursor, LeaseKeysAt, Store};
+use crate::shard::store::{HashList, HistoryCursor, LeaseKeysAt, Store, UsageScan};
 
 /// What a shard gathers of one answer in any case, and so many records however large they are.
 const ANSWER_FREE_BYTES: usize = 1 << 20;
@@ -26,6 +26,8 @@ const ANSWER_FREE_RECORDS: usize = 2;
 pub(super) const READ_SLICE_BYTES: usize = 1 << 20;
 /// Records that a shard gives to a snapshot at a time, in bytes. The last one may pass it.
 const SNAPSHOT_GATHER_BYTES: usize = 2 << 20;
+/// `du` counts so many keys in the time in which a list takes one.
+const USAGE_KEYS_PER_RECORD: usize = 8;
 
 /// A read under way.
 #[derive(Debug)]
@@ -33,6 +35,7 @@ pub(super) enum ReadJob {
     Asks(ReadId, Box<Asks>),
     Range(ReadId, Box<RangePart>),
     Hash(ReadId, Box<HashList>),
+    Usage(ReadId, Box<UsageScan>),
     HistoryWindow(CoreId, u64, Box<HistoryCursor>),
     Live(ReadId, Box<LiveRecords>),
     History(ReadId, Box<HistoryCursor>),
@@ -60,9 +63,10 @@ fn flow_of(what: &ReadWhat, prefix: &str) -> Option<KeyFlow> {
             ReadKey::Range(ask) => of(&ask.range),
             ReadKey::Key(_) | ReadKey::LeaseKeys(_) | ReadKey::LeaseRecords(_) => None,
         }),
-        ReadWhat::Hash(_) | ReadWhat::Live { .. } | ReadWhat::History { .. } => {
-            Some(KeyFlow::BACKGROUND)
-        }
+        ReadWhat::Hash(_)
+        | ReadWhat::Usage(_)
+        | ReadWhat::Live { .. }
+        | ReadWhat::History { .. } => Some(KeyFlow::BACKGROUND),
     }
 }
 
@@ -206,6 +210,7 @@ impl Applier {
                 )
             }
             ReadWhat::Hash(of) => ReadJob::Hash(ask.id, Box::new(HashList::new(of))),
+            ReadWhat::Usage(query) => ReadJob::Usage(ask.id, Box::new(UsageScan::new(query))),
             ReadWhat::Live { at, after } => {
                 ReadJob::Live(ask.id, Box::new(LiveRecords::new(at, after, SNAPSHOT_GATHER_BYTES)))
             }
@@ -238,7 +243,7 @@ impl Applier {
         let budget = Budget { keys, bytes: READ_SLICE_BYTES };
         let share = |id: ReadId, share| Some((id.core, ToCore::Share(id, self.shard.id, share)));
         Ok(match job {
-            ReadJob::Asks(id, _) | ReadJob::Range(id, _) if is_gone => {
+            ReadJob::Asks(id, _) | ReadJob::Range(id, _) | ReadJob::Usage(id, _) if is_gone => {
                 share(*id, ReadShare::NoRoom)
             }
             ReadJob::Asks(id, asks) => {
@@ -254,6 +259,10 @@ impl Applier {
                 }
                 false => None,
             },
+            ReadJob::Usage(id, scan) => {
+                let table = scan.step(&self.shard.store, keys * USAGE_KEYS_PER_RECORD)?;
+                table.and_then(|table| share(*id, ReadShare::Usage(Box::new(table))))
+            }
             ReadJob::Live(id, live) => {
                 let portion = live.step(&self.shard.store, budget)?;
                 portion.and_then(|(records, is_last)| share(*id, ReadShare::Live(records, is_last)))

@@ -15,12 +15,14 @@
 //! authRoles, authUsers: a name                  authpb.Role, authpb.User
 //! ```
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use prost::Message;
 
 use super::ImportError;
+use crate::base::access::Directory;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::limits::{
     ACCESS_BYTES_MAX, ACCESS_ENTRY_BYTES_MAX, ACCESS_NAME_BYTES_MAX, COUNT_MAX, LEASE_TTL_MAX_S,
@@ -31,7 +33,8 @@ use crate::base::{ChangeId, LeaseId, MemberId, Revision, Sub, Term};
 use crate::bolt::read::{BoltEntry, BoltReader, BoltSource, BucketCursor};
 use crate::node::etcd_access;
 use crate::wire::etcdserverpb::{AlarmMember, AlarmType};
-use crate::wire::mvccpb::KeyValue;
+use crate::wire::mvccpb::event::EventType;
+use crate::wire::mvccpb::{Event, KeyValue};
 
 /// Bytes of a key and its value together.
 pub(super) const PAIR_BYTES_MAX: usize = REQUEST_BYTES_CEILING;
@@ -124,6 +127,40 @@ impl<S: BoltSource> EtcdFile<S> {
         entry.map(|entry| change_of(&entry)).transpose()
     }
 
+    /// All records, in the order of their revisions.
+    ///
+    /// # Errors
+    /// [`ImportError`]: the file is damaged.
+    pub fn records(&self) -> Result<FileRecords<'_, S>, ImportError> {
+        Ok(FileRecords { file: self, cursor: self.changes()? })
+    }
+
+    /// The granted TTL of each lease.
+    ///
+    /// # Errors
+    /// [`ImportError`]: the file is damaged.
+    pub fn lease_ttls(&self) -> Result<BTreeMap<LeaseId, i64>, ImportError> {
+        let (mut leases, mut ttls) = (self.leases()?, BTreeMap::new());
+        while let Some(Effect::Grant { id, ttl_s }) = self.next_lease(&mut leases)? {
+            ttls.insert(id, ttl_s);
+        }
+        Ok(ttls)
+    }
+
+    /// Users and roles, with their state.
+    ///
+    /// # Errors
+    /// [`ImportError`]: the file is damaged.
+    pub fn directory(&self) -> Result<Directory, ImportError> {
+        let mut directory = Directory::new();
+        for effect in self.access()? {
+            if let Effect::Access(change) = effect {
+                directory.apply(&change);
+            }
+        }
+        Ok(directory)
+    }
+
     /// All leases, at their beginning; `None`: there is no place for any.
     pub(super) fn leases(&self) -> Result<Option<BucketCursor>, ImportError> {
         Ok(self.reader.bucket(b"lease")?)
@@ -181,6 +218,44 @@ impl<S: BoltSource> EtcdFile<S> {
         }
         Ok(found)
     }
+}
+
+/// A way through the records of a file.
+#[derive(Debug)]
+pub struct FileRecords<'f, S> {
+    file: &'f EtcdFile<S>,
+    cursor: BucketCursor,
+}
+
+type RevisionRecord = (Revision, Option<Arc<Record>>);
+
+impl<S: BoltSource> FileRecords<'_, S> {
+    /// The next one, with its revision. A revision that a restore has skipped to has no record.
+    ///
+    /// # Errors
+    /// [`ImportError`]: the file is damaged.
+    pub fn next_record(&mut self) -> Result<Option<RevisionRecord>, ImportError> {
+        Ok(self.file.next_change(&mut self.cursor)?.map(|change| (change.at.0, change.record)))
+    }
+}
+
+/// The record of an event at this place of its revision. `None`: no change makes such an event.
+#[must_use]
+pub fn record_of_event(event: &Event, sub: Sub) -> Option<Record> {
+    let (kv, is_tombstone) = (event.kv.as_ref()?, event.r#type() == EventType::Delete);
+    let revision = Some(Revision(kv.mod_revision))
+        .filter(|it| (1..=COUNT_MAX).contains(&it.0.cast_unsigned()))?;
+    is_possible(kv, revision, is_tombstone).then(|| record_of(kv, (revision, sub), is_tombstone))
+}
+
+/// Whether a change at this revision sets such fields.
+fn is_possible(kv: &KeyValue, revision: Revision, is_tombstone: bool) -> bool {
+    let KeyValue { key, create_revision, mod_revision, version, .. } = kv;
+    let is_put = *mod_revision == revision.0
+        && (1..=revision.0).contains(create_revision)
+        && (1..=COUNT_MAX).contains(&version.cast_unsigned())
+        && (*version > 1 || *create_revision == revision.0);
+    !key.is_empty() && (is_tombstone || is_put)
 }
 
 /// Reads a bucket about users and roles, whose entries are short.
@@ -280,13 +355,7 @@ fn change_of(entry: &BoltEntry) -> Result<ImportedChange, ImportError> {
     let record = record_of(&kv, (revision, sub), is_tombstone);
     // What is hashed has to be what etcd hashes; and fields have to be such as a change sets.
     let is_same = record.hashed_value() == &entry.value[..];
-    let KeyValue { key, create_revision, mod_revision, version, .. } = &kv;
-    let is_possible = is_tombstone
-        || (*mod_revision == revision.0
-            && (1..=revision.0).contains(create_revision)
-            && (1..=COUNT_MAX).contains(&version.cast_unsigned())
-            && (*version > 1 || *create_revision == revision.0));
-    if key.is_empty() || !is_same || !is_possible {
+    if !is_same || !is_possible(&kv, revision, is_tombstone) {
         return Err(wrong("a version that no change makes"));
     }
     Ok(ImportedChange { at: (revision, sub), record: Some(Arc::new(record)), bytes })

@@ -46,7 +46,7 @@ use crate::shard::store::Store;
 use crate::shard::wal::ChainPoint;
 
 pub use cluster::EtcdSnap;
-pub use etcd::{EtcdFile, Facts};
+pub use etcd::{EtcdFile, Facts, record_of_event};
 pub use hash::{FileHash, hash_kv};
 pub use log::{EtcdEntry, EtcdLog, EtcdTail, LogFileState};
 pub use request::note_of;

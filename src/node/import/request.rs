@@ -76,7 +76,7 @@ pub(super) fn decode(data: Bytes) -> Result<Option<(RequestHeader, Request)>, Un
     checked.map(|()| Some((header, request))).map_err(|_| "a request that Ringbolt's API refuses")
 }
 
-/// The note of a live move that an entry holds, whoever has written it.
+/// The note of a live move that an entry holds. Any client may have written it.
 #[must_use]
 pub fn note_of(entry: &EtcdEntry) -> Option<Note> {
     let data = entry.request.as_ref().filter(|data| data.len() <= NOTE_BYTES_MAX)?;

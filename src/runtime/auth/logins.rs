@@ -218,6 +218,17 @@ impl Passwords {
         address.map_or_else(|| "unix".to_owned(), |address| address.to_string())
     }
 
+    /// The name of a connection's client: `user@address`, or the address alone.
+    pub(in crate::runtime) fn client(&self, connection: u32, credentials: &Credentials) -> String {
+        let address = self.peers.borrow().get(&connection).copied().flatten();
+        let address =
+            address.map_or_else(|| "unix".into(), |it| it.ip().to_canonical().to_string());
+        match self.logins().caller(credentials) {
+            Caller::User(name, _) => format!("{name:.128}@{address}"),
+            _ => address,
+        }
+    }
+
     /// Takes work on. Its call comes in again, or is answered, through the event loop.
     pub(in crate::runtime) fn take(&self, event_loop: &Rc<EventLoop>, work: PasswordWork) {
         let (call, caller) = (work.call, work.caller.clone());

@@ -9,6 +9,7 @@
 pub(crate) mod child;
 pub(crate) mod client_poller;
 pub mod scrape;
+pub(crate) mod screen;
 pub(crate) mod terminal;
 
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
 use std::thread;
 use std::time::Duration;
 
@@ -237,26 +239,27 @@ impl ClientCall {
     /// # Errors
     /// The status it ended with, or that it took too long.
     pub fn next(&self, patience: Option<Duration>) -> Result<Option<Vec<u8>>, CallStatus> {
-        let told = match patience {
-            Some(patience) => self.told.recv_timeout(patience),
-            None => self.told.recv().map_err(RecvTimeoutError::from),
-        };
+        if let Poll::Ready(message) = self.poll(patience.unwrap_or(Duration::MAX))? {
+            return Ok(message);
+        }
+        let is_ready = self.sender.client.0.lock().connection.is_ready();
+        let why =
+            if is_ready { "did not answer" } else { "takes connections, but does not speak gRPC" };
         let patience = patience.unwrap_or_default();
-        match told {
-            Ok(CallEvent::Message(message)) => Ok(Some(message)),
-            Ok(CallEvent::End(status)) if status.is_ok() => Ok(None),
+        let why = format!("context deadline exceeded: the server {why} within {patience:?}");
+        Err(CallStatus::new(CallStatus::DEADLINE_EXCEEDED, why))
+    }
+
+    /// The same, but it is no error if nothing comes within the time.
+    ///
+    /// # Errors
+    /// The status it ended with.
+    pub fn poll(&self, time: Duration) -> Result<Poll<Option<Vec<u8>>>, CallStatus> {
+        match self.told.recv_timeout(time) {
+            Ok(CallEvent::Message(message)) => Ok(Poll::Ready(Some(message))),
+            Ok(CallEvent::End(status)) if status.is_ok() => Ok(Poll::Ready(None)),
             Ok(CallEvent::End(status)) => Err(status),
-            Err(RecvTimeoutError::Timeout) => {
-                let is_ready = self.sender.client.0.lock().connection.is_ready();
-                let why = if is_ready {
-                    "did not answer"
-                } else {
-                    "takes connections, but does not speak gRPC"
-                };
-                let why =
-                    format!("context deadline exceeded: the server {why} within {patience:?}");
-                Err(CallStatus::new(CallStatus::DEADLINE_EXCEEDED, why))
-            }
+            Err(RecvTimeoutError::Timeout) => Ok(Poll::Pending),
             Err(RecvTimeoutError::Disconnected) => {
                 Err(CallStatus::new(CallStatus::UNAVAILABLE, "the call is over"))
             }

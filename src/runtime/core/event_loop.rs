@@ -443,6 +443,10 @@ impl Port for EventLoop {
         );
     }
 
+    fn client(&self, connection: u32, credentials: &Credentials) -> Arc<str> {
+        self.passwords.client(connection, credentials).into()
+    }
+
     fn now(&self) -> Tick {
         self.clock.now()
     }

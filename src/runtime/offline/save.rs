@@ -5,15 +5,16 @@ use std::path::Path;
 
 use crate::base::Revision;
 use crate::base::members::{Member, Members};
-use crate::node::Loss;
+use crate::base::record::Record;
 use crate::node::offline::OfflineProgress;
 use crate::node::offline_snapshot::read_snapshot;
+use crate::node::{Bucket, Loss};
 use crate::runtime::offline::{OfflineEvent, ProgressReporter};
 use crate::runtime::storage::datadir::{DataDir, is_decoy};
 use crate::runtime::storage::file::TempFile;
 use crate::runtime::storage::page_files::PageDir;
 use crate::runtime::storage::recovery;
-use crate::runtime::storage::snapshot_writer::sort_beside;
+use crate::runtime::storage::snapshot_writer::{ExternalSort, sort_beside};
 use crate::shard::wal::Layout;
 
 /// Saves the store at `root`, with its log, to a file. Returns the revision. Progress is told about
@@ -30,9 +31,6 @@ pub fn save(
     let mut pace = ProgressReporter::new(interval_ms, told);
     let data_dir = DataDir::open_to_read(root)?;
     let marks = data_dir.marks(0);
-    if is_decoy(Path::new(path)) {
-        return Err(format!("{path} is part of a data directory: name another file"));
-    }
     if marks.loss != Loss::None {
         pace.note("this member was being repaired, so it may lack acknowledged writes");
     }
@@ -48,24 +46,60 @@ pub fn save(
     let member = Member { peer_urls: own.peer_urls.clone(), ..Member::default() };
     let founders = Members::founding([(own.member_id, member)]);
 
-    let mut file = TempFile::create(path)?;
-    let failed = |why: io::Error| format!("cannot sort the records beside {path}: {why}");
-    let (mut sort, mut bytes) = (sort_beside(Path::new(path)).map_err(failed)?, 0);
-    let files = PageDir::new(data_dir.shards());
+    let (mut file, files, mut bytes) =
+        (SnapshotFile::create(path)?, PageDir::new(data_dir.shards()), 0);
     let (contents, revision) = read_snapshot(boot, (&whose, founders), &files, &mut |records| {
         bytes += records.iter().map(|record| record.kv().len() as u64).sum::<u64>();
         pace.tell(OfflineProgress { bytes, bytes_total: None });
-        records.iter().try_for_each(|record| sort.add(record).map(drop)).map_err(failed)
+        records.iter().try_for_each(|record| file.add(record))
     })?;
-    sort.seal(contents.buckets()).map_err(failed)?;
-    bytes = 0;
-    loop {
-        let part = sort.part().map_err(failed)?;
-        file.write(&part.bytes)?;
-        if part.is_digest {
-            return file.finish().map(|()| revision);
+    let mut told = |bytes, all| pace.tell(OfflineProgress { bytes, bytes_total: Some(all) });
+    file.finish(contents.buckets(), &mut told).map(|()| revision)
+}
+
+/// A snapshot in the making, of records that come in any order. It has no name until it is whole.
+pub struct SnapshotFile<'p> {
+    path: &'p str,
+    file: TempFile,
+    sort: ExternalSort,
+}
+
+fn unsorted(path: &str, why: &io::Error) -> String {
+    format!("cannot sort the records beside {path}: {why}")
+}
+
+impl<'p> SnapshotFile<'p> {
+    /// Begins one. All errors are sentences.
+    pub fn create(path: &'p str) -> Result<SnapshotFile<'p>, String> {
+        if is_decoy(Path::new(path)) {
+            return Err(format!("{path} is part of a data directory: name another file"));
         }
-        bytes += part.bytes.len() as u64;
-        pace.tell(OfflineProgress { bytes, bytes_total: Some(bytes + part.remaining) });
+        let file = TempFile::create(path)?;
+        let sort = sort_beside(Path::new(path)).map_err(|why| unsorted(path, &why))?;
+        Ok(SnapshotFile { path, file, sort })
+    }
+
+    /// Takes a record.
+    pub fn add(&mut self, record: &Record) -> Result<(), String> {
+        self.sort.add(record).map(drop).map_err(|why| unsorted(self.path, &why))
+    }
+
+    /// Writes the file. `told` gets the bytes so far, and those of the whole file.
+    pub fn finish(
+        mut self,
+        buckets: Vec<Bucket>,
+        told: &mut dyn FnMut(u64, u64),
+    ) -> Result<(), String> {
+        self.sort.seal(buckets).map_err(|why| unsorted(self.path, &why))?;
+        let mut bytes = 0;
+        loop {
+            let part = self.sort.part().map_err(|why| unsorted(self.path, &why))?;
+            self.file.write(&part.bytes)?;
+            if part.is_digest {
+                return self.file.finish();
+            }
+            bytes += part.bytes.len() as u64;
+            told(bytes, bytes + part.remaining);
+        }
     }
 }

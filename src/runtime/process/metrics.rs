@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -17,6 +18,7 @@ use crate::frontend::http::metrics::{
     PeerMeters, ProcessSample, Sample, StoreSample, WatchSample,
 };
 use crate::frontend::meters::Meters;
+use crate::frontend::spans::Tracer;
 use crate::lease::LeaseMetrics;
 use crate::log;
 use crate::node::{Applied, MemberMetrics, NodeMetrics};
@@ -27,6 +29,9 @@ use crate::runtime::process::rlimits::open_files_max;
 use crate::runtime::storage::disk::DiskMetrics;
 use crate::runtime::storage::page_disk::PageMetrics;
 use crate::watch::WatchMetrics;
+
+/// Repairs are shown for a day after the start.
+const REPAIRS_END: Tick = Tick(86_400 * 1_000_000_000);
 
 /// Clock ticks per second in `/proc`, the same on every Linux that this runs on.
 const CLOCK_TICKS_PER_S: f64 = 100.0;
@@ -123,6 +128,9 @@ pub(in crate::runtime) struct ProcessMetrics {
     pub(in crate::runtime) gates: Gates,
     /// Whether the histogram of calls is shown.
     pub(in crate::runtime) is_extensive: bool,
+    /// Repairs at this start, and within the day before.
+    pub(in crate::runtime) repairs: u64,
+    pub(in crate::runtime) tracer: Option<Arc<Tracer>>,
 }
 
 /// Adds everything up for a scrape.
@@ -261,12 +269,15 @@ impl MetricsSource for Scraper {
         let reasons = MemberMetrics::PROMOTION_REFUSALS.map(|(_, reason)| reason);
         let refused =
             member.iter().flat_map(|member| &member.refused_promotions).map(Counter::value);
+        let tracer = self.metrics.tracer.as_ref();
         Sample {
             member_id: self.metrics.member,
             io: Some(self.metrics.io),
             command_line: std::env::args().collect(),
             gates: self.metrics.gates.all().collect(),
             is_extensive: self.metrics.is_extensive,
+            resources: shared.load().totals(),
+            dropped_spans: tracer.map(|tracer| tracer.dropped.load(Ordering::Relaxed)),
             meters: self.metrics.cores.iter().map(|core| Arc::clone(&core.frontend)).collect(),
             group: GroupSample {
                 has_leader: Some(shared.has_leader()),
@@ -284,6 +295,8 @@ impl MetricsSource for Scraper {
                 refused_promotions: reasons.into_iter().zip(refused).collect(),
                 is_disk_full: member.is_some_and(|member| member.is_disk_full.value() > 0),
                 is_lagging: shared.is_lagging(),
+                is_lost: shared.is_lost(),
+                repairs: if self.clock.now() < REPAIRS_END { self.metrics.repairs } else { 0 },
                 stalled_leads: member.map_or(0, |member| member.stalled_leads.value()),
                 held_log_bytes: member
                     .map_or(0, |member| member.held_log_bytes.value().unsigned_abs()),

@@ -41,6 +41,7 @@ use crate::runtime::process::{memory, rlimits, signals};
 use crate::runtime::storage::datadir::DataDir;
 use crate::runtime::storage::mark_writer::MarkWriter;
 use crate::runtime::storage::snapshot_writer::SnapshotWriter;
+use crate::runtime::traces;
 
 /// Handshakes under way for each core. One more: the oldest is hung up on.
 const HANDSHAKES_PER_CORE: usize = 256;
@@ -118,6 +119,9 @@ pub fn serve(
     let made = (clock, passwords, grant);
     let start = Arc::new(start(&config, data_dir, topology, &boot, connections, made));
     let (snapshot_writer, mark_writer) = writers(&start, data_dir)?;
+    if let (Some(tracing), Some(tracer)) = (&config.tracing, &start.settings.tracer) {
+        traces::export(tracing, Arc::clone(tracer), clock)?;
+    }
     let [client_tls, metrics_tls, peer_tls] = credentials;
     let metrics = (!metrics.is_empty()).then(|| accept(&start, metrics, metrics_tls, give(&start)));
     let ports = Ports {

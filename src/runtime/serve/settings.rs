@@ -13,6 +13,7 @@ use crate::compactor::Mode;
 use crate::config::{AutoCompaction, Config, TokenConfig, memtable_by_rule, page_cache_by_rule};
 use crate::frontend::http::GatewayAccess;
 use crate::frontend::settings::FrontendSettings;
+use crate::frontend::spans::Tracer;
 use crate::log;
 use crate::node::{Boot, HashCheckSettings, NodeConfig, StoreState, Topology};
 use crate::runtime::auth::logins::PasswordHasher;
@@ -41,6 +42,9 @@ pub(super) fn start(
 ) -> ServerContext {
     let identity = &data_dir.identity;
     let cores = u16::try_from(topology.all_cores().count()).expect("cores are few");
+    let tracer = config.tracing.as_ref();
+    let tracer = tracer.map(|it| Arc::new(Tracer::new(it.rate, signals::random_seed())));
+    let is_damaged = boot.log_damage.is_some() || boot.store_damage.is_some();
     ServerContext {
         shared: Arc::new(Shared::new(cores, topology.router().shards())),
         mailboxes: Arc::new(Mailboxes::new(cores)),
@@ -48,7 +52,7 @@ pub(super) fn start(
         starts: boot.starts.clone(),
         shards_dir: (boot.store == StoreState::Whole).then(|| data_dir.shards()),
         data_dir: data_dir.root.clone(),
-        settings: settings(config, data_dir),
+        settings: FrontendSettings { tracer: tracer.clone(), ..settings(config, data_dir) },
         clock,
         passwords,
         metrics: Arc::new(ProcessMetrics {
@@ -63,6 +67,8 @@ pub(super) fn start(
             quota_bytes: config.quota_bytes.unwrap_or(0),
             gates: config.gates.clone(),
             is_extensive: config.extensive_metrics,
+            repairs: boot.marks.repairs as u64 + u64::from(is_damaged),
+            tracer,
         }),
         cors: config.cors.clone(),
         callers: match (config.has_gateway, config.pages_may_call) {

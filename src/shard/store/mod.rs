@@ -27,6 +27,7 @@ mod separation;
 pub(in crate::shard) mod tests;
 mod throttle;
 mod undo_builder;
+mod usage;
 mod values;
 
 use std::cell::{Cell, RefCell};
@@ -58,6 +59,7 @@ pub use leases::{LeaseKeysAt, LeasedBelow};
 pub use overlaid::Overlaid;
 pub use read::NewestHead;
 pub use scrub::ScrubSettings;
+pub use usage::UsageScan;
 
 use allocator_scan::AllocatorScan;
 use checkpoint::StoreCheckpoint;

@@ -13,6 +13,7 @@ mod calls;
 mod names;
 mod peers;
 mod queues;
+mod resources;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ use super::super::meters::{CallDurations, Meters};
 use super::probe::HealthMeters;
 use crate::base::MemberId;
 use crate::base::effect::AlarmKind;
+use crate::base::load::LoadFigures;
 use crate::base::metrics::Histogram;
 pub use peers::PeerMeters;
 
@@ -49,6 +51,10 @@ pub struct Sample {
     pub is_extensive: bool,
     /// Each core's connections and calls.
     pub meters: Vec<Arc<Meters>>,
+    /// The load of each resource.
+    pub resources: Vec<(String, LoadFigures)>,
+    /// Calls whose spans were lost, if any are traced.
+    pub dropped_spans: Option<u64>,
     /// The group and its log.
     pub group: GroupSample,
     /// The store.
@@ -104,6 +110,10 @@ pub struct GroupSample {
     pub is_disk_full: bool,
     /// Whether this member cannot apply what the cluster commits.
     pub is_lagging: bool,
+    /// Whether it may have forgotten what it acknowledged.
+    pub is_lost: bool,
+    /// Its repairs at its start, and within the day before.
+    pub repairs: u64,
     /// Times that it gave up its lead because it made no progress.
     pub stalled_leads: u64,
     /// Bytes of log that only other members need.
@@ -316,6 +326,7 @@ pub fn exposition(sample: &Sample, health: &HealthMeters) -> String {
     names::write(sample, &mut text);
     peers::write(sample, &mut text);
     queues::write(sample, &mut text);
+    resources::write(sample, &mut text);
     calls::write(sample, &mut text);
     names::write_health(health, &mut text);
     text.out

@@ -63,7 +63,7 @@ const fn empty_ms<const N: usize, const FIRST_MS: u64>(
 use From::{Count, Empty, Real, Signed, Truth};
 
 #[rustfmt::skip]
-const FAMILIES: [Family; 98] = [
+const FAMILIES: [Family; 101] = [
     gauge("etcd_server_has_leader", Truth(|s| s.group.has_leader),
         "Whether a leader is known: 1 or 0."),
     gauge("etcd_server_is_leader", Truth(|s| s.group.is_leader),
@@ -187,6 +187,12 @@ const FAMILIES: [Family; 98] = [
         "1 while the log or a checkpoint finds no space."),
     gauge("ringbolt_lagging", Truth(|s| Some(s.group.is_lagging)),
         "1 while this member cannot apply what the cluster commits, and sends clients away."),
+    gauge("ringbolt_lost", Truth(|s| Some(s.group.is_lost)),
+        "1 while this member may have forgotten what it acknowledged, and so has no full vote."),
+    gauge("ringbolt_recent_repairs", Count(|s| Some(s.group.repairs)),
+        "Repairs of this member's log or store at its start or the day before; for a day."),
+    counter("ringbolt_tracing_dropped_calls_total", |s| s.dropped_spans,
+        "Traced calls whose spans have not reached the collector."),
     counter("ringbolt_leader_stalls_total", |s| Some(s.group.stalled_leads),
         "Times that this member gave up its lead because its disk or links made no progress."),
     counter("ringbolt_slow_log_dropped_lines_total",

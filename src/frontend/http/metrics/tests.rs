@@ -6,7 +6,7 @@ use super::super::super::methods::METHODS;
 use super::*;
 use crate::base::MemberId;
 
-fn full() -> Sample {
+fn two_cores() -> [Arc<Meters>; 2] {
     let meters = [Arc::new(Meters::default()), Arc::new(Meters::default())];
     let range = METHODS.iter().position(|method| method.name == "Range").expect("Range");
     for (core, ns) in meters.iter().zip([500_000, 3_000_000]) {
@@ -17,6 +17,11 @@ fn full() -> Sample {
         core.slow_ranges.one();
         core.clients.count(Some("3.7"), false);
     }
+    meters
+}
+
+fn full() -> Sample {
+    let meters = two_cores();
     let sync = Histogram::<14>::new(1_000_000);
     sync.observe_ns(700_000);
     sync.observe_ns(u64::from(u32::MAX) * 10);
@@ -26,6 +31,8 @@ fn full() -> Sample {
         io: Some(("epoll", "seccomp")),
         command_line: Vec::new(),
         is_extensive: true,
+        resources: Vec::new(),
+        dropped_spans: Some(0),
         gates: vec![("LeaseCheckpoint", "ALPHA", false), ("FastLeaseKeepAlive", "BETA", true)],
         meters: meters.to_vec(),
         group: GroupSample {

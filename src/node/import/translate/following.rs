@@ -14,7 +14,8 @@ use crate::shard::mvcc::hash::{HashOf, HashSum};
 use crate::shard::reshard::{ReshardOp, Side};
 use crate::shard::store::HashList;
 
-/// A translator with time to spare makes a checkpoint after so many bytes. So its last one is short.
+/// A translator with time to spare makes a checkpoint after so many bytes. So its last one is
+/// short.
 const SPARE_CHECKPOINT_BYTES: u64 = 16 << 20;
 /// Keys that one step of a hash looks at.
 const HASH_SLICE_KEYS: usize = 10_000;

@@ -30,7 +30,7 @@ use crate::runtime::core::mailbox::Mailboxes;
 use crate::runtime::process::signals::lower_priority;
 use crate::runtime::storage::file;
 
-use external_sort::ExternalSort;
+pub(in crate::runtime) use external_sort::ExternalSort;
 
 /// Records of a snapshot that are sorted in memory, in bytes.
 const SNAPSHOT_RUN_BYTES: usize = 32 << 20;
@@ -118,7 +118,7 @@ pub(in crate::runtime) fn sort_beside(path: &Path) -> io::Result<ExternalSort> {
 }
 
 /// A file that has no name any more: it goes when it is closed, by whom or what ever.
-fn nameless(path: &Path) -> io::Result<File> {
+pub(in crate::runtime) fn nameless(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     let file = options.read(true).write(true).create(true).truncate(true).mode(0o600).open(path)?;
     fs::remove_file(path)?;
@@ -126,7 +126,7 @@ fn nameless(path: &Path) -> io::Result<File> {
 }
 
 /// Bytes that the file's disk has left for this process.
-fn free_bytes(file: &File) -> io::Result<u64> {
+pub(in crate::runtime) fn free_bytes(file: &File) -> io::Result<u64> {
     // SAFETY: all zeros are a value of this struct of numbers; the call fills it and keeps nothing.
     #[expect(unsafe_code, reason = "std does not ask for free space")]
     let (result, found) = unsafe {

@@ -1,0 +1,66 @@
+# Prometheus rules for what only Ringbolt has. Keep etcd's own alerts beside them.
+groups:
+  - name: ringbolt
+    rules:
+      - alert: RingboltCopiesAStore
+        expr: etcd_server_snapshot_apply_in_progress_total > 0 and on (job, instance) ringbolt_version
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has been copying a store for 15 minutes."
+          description: It serves no clients meanwhile. Its log shows the progress; see docs/clusters.md.
+      - alert: RingboltRepairedItself
+        expr: ringbolt_recent_repairs > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has replaced a damaged store."
+          description: Its log names the damage. Check its disk and its memory.
+      - alert: RingboltMemberIsLost
+        expr: ringbolt_lost > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has lost its data, and does not vote."
+          description: It waits for a quorum of the other members. See docs/clusters.md.
+      - alert: RingboltRefusesCalls
+        expr: rate(ringbolt_resource_refusals_total[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} refuses calls for {{ $labels.resource }}."
+          description: Run `ringbolt ctl top --by namespace --sort refused`. See docs/slow-or-full.md.
+      - alert: RingboltRefusesLeases
+        expr: rate(ringbolt_queue_refusals_total{class="critical"}[2m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} refuses leases, so nodes may become NotReady."
+          description: Run `ringbolt ctl top --by namespace --prefix /registry/leases/`.
+  - name: ringbolt-backup
+    rules:
+      - alert: RingboltBackupLags
+        expr: ringbolt_backup_lag_seconds > 60
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "The newest state in the backup is {{ $value | humanizeDuration }} old."
+          description: The log of `ringbolt backup run` names the cause.
+      - alert: RingboltBackupIsDown
+        # Remove this rule if you run no continuous backup.
+        expr: absent(ringbolt_backup_lag_seconds)
+        for: 3m
+        labels: { severity: critical }
+        annotations:
+          summary: No `ringbolt backup run` answers.
+          description: Start it before the cluster compacts, or the backup gets a gap.
+      - alert: RingboltBackupHasAGap
+        expr: time() - ringbolt_backup_last_gap_timestamp_seconds < 3600
+        labels: { severity: warning }
+        annotations:
+          summary: The backup has a new gap.
+          description: "`ringbolt backup status` shows the times that cannot be restored."
+      - alert: RingboltBackupFailsVerification
+        expr: increase(ringbolt_backup_failed_verifications_total[12h]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: A base of the backup has failed its verification.
+          description: "`ringbolt backup verify` names the object."

@@ -1,0 +1,68 @@
+//! `top`, `du` and `slow`: who loads a cluster, what fills it, and which calls were slow.
+//!
+//! Invariants:
+//! - What a client has named reaches the terminal only escaped.
+//!
+//! Tests: in its files, and tests/go/insight_test.go.
+
+mod du;
+mod sampler;
+mod slow;
+mod top;
+
+use super::api::endpoints;
+use super::args::CtlArgs;
+use super::member::all_endpoints;
+use super::print::OutputFormat;
+use super::{BAD_ARGS, Ctl, CtlCommand, CtlError};
+
+pub(super) const COMMANDS: [CtlCommand; 3] = [top::COMMAND, du::COMMAND, slow::COMMAND];
+
+/// Users' bytes as printable ASCII.
+pub(super) fn escaped(bytes: &[u8]) -> String {
+    let escape = |byte: &u8| match byte {
+        b'"' | b'\'' => char::from(*byte).to_string(),
+        _ => byte.escape_ascii().to_string(),
+    };
+    bytes.iter().map(escape).collect()
+}
+
+/// The endpoints that are asked. The list of members is needed most when there is no quorum.
+fn asked(args: &CtlArgs) -> Result<Vec<String>, CtlError> {
+    if args.is_on("cluster") { all_endpoints(args, false) } else { endpoints(args) }
+}
+
+/// Whether the server is one without the service, such as etcd.
+fn is_unimplemented(why: &CtlError) -> bool {
+    why.text.starts_with("rpc error: code = Unimplemented")
+}
+
+/// Whether the output is JSON. Otherwise it is text.
+pub(super) fn wants_json(ctl: &Ctl<'_>) -> Result<bool, CtlError> {
+    match ctl.format.kind {
+        OutputFormat::Simple | OutputFormat::Table => Ok(false),
+        OutputFormat::Json => Ok(true),
+        _ => Err(ctl.format.unsupported()),
+    }
+}
+
+/// The value of a flag that counts something.
+fn positive(ctl: &Ctl<'_>, name: &str) -> Result<usize, CtlError> {
+    let number = usize::try_from(ctl.args.number(name)?).ok().filter(|number| *number > 0);
+    number.ok_or_else(|| CtlError::new(BAD_ARGS, format!("--{name} has to be at least 1")))
+}
+
+/// Lines with cells of ASCII in columns. The columns in `texts` stand left, the others right.
+pub(super) fn columns(rows: &[Vec<String>], texts: &dyn Fn(usize) -> bool) -> Vec<String> {
+    let width = |at: usize| rows.iter().map(|row| row[at].len()).max().unwrap_or(0);
+    let widths: Vec<usize> = (0..rows.first().map_or(0, Vec::len)).map(width).collect();
+    let line = |row: &Vec<String>| {
+        let cells =
+            row.iter().zip(&widths).enumerate().map(|(at, (cell, width))| match texts(at) {
+                true => format!("{cell:width$}"),
+                false => format!("{cell:>width$}"),
+            });
+        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
+    };
+    rows.iter().map(line).collect()
+}

@@ -1,0 +1,25 @@
+//! Answers `top`, `du` and `slow`, once access control has let the call in.
+
+use super::mail::Origin;
+use super::{Core, Outbox};
+use crate::wire::call::Answer;
+use crate::wire::insight::{InsightAnswer, InsightFinding, InsightRequest};
+
+impl Core {
+    pub(super) fn insight(&mut self, origin: Origin, request: InsightRequest, out: &mut Outbox) {
+        let (load, now) = (self.ctx.shared.load(), self.ctx.now);
+        let finding = match request {
+            InsightRequest::Usage(query) => {
+                return self.reader.usage(&mut self.ctx, origin, query, out);
+            }
+            InsightRequest::Slow => InsightFinding::Slow { calls: load.slow_calls(), now },
+            InsightRequest::Top { session, lifetime_ms, query } => {
+                let (rows, interval_ns) = load.top(now, (session, lifetime_ms), query);
+                InsightFinding::Top { rows, interval_ns }
+            }
+        };
+        let revision = self.ctx.shared.visible_revision();
+        let answer = Answer::Insight(Box::new(InsightAnswer { revision, finding }));
+        self.ctx.answer(origin, Ok(answer), out);
+    }
+}

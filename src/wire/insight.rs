@@ -1,0 +1,79 @@
+//! The Insight service between frontend and node.
+
+use super::ringbolt as pb;
+use crate::base::load::{SlowEntry, TopQuery, TopRow};
+use crate::base::usage::{Usage, UsageQuery, UsageTable};
+use crate::base::{Revision, Tick};
+
+/// What an operator asks.
+#[derive(Clone, Debug)]
+pub enum InsightRequest {
+    /// Who loads the member.
+    Top {
+        /// The client's number for what is counted.
+        session: u64,
+        /// How long to count on.
+        lifetime_ms: u64,
+        /// What to count.
+        query: TopQuery,
+    },
+    /// What fills the store.
+    Usage(UsageQuery),
+    /// Which calls were slow.
+    Slow,
+}
+
+/// The answer.
+#[derive(Clone, Debug)]
+pub struct InsightAnswer {
+    /// For the header.
+    pub revision: Revision,
+    /// The rest.
+    pub finding: InsightFinding,
+}
+
+/// What was found.
+#[derive(Clone, Debug)]
+pub enum InsightFinding {
+    /// To `Top`.
+    Top {
+        /// The heaviest first.
+        rows: Vec<TopRow>,
+        /// The time in which they were counted.
+        interval_ns: u64,
+    },
+    /// To `Usage`.
+    Usage {
+        /// The groups.
+        table: UsageTable,
+        /// The compact revision.
+        compact: Revision,
+    },
+    /// To `Slow`.
+    Slow {
+        /// The newest first.
+        calls: Vec<SlowEntry>,
+        /// For their ages.
+        now: Tick,
+    },
+}
+
+impl From<TopRow> for pb::TopRow {
+    fn from(TopRow { resource, name, figures, is_estimate }: TopRow) -> pb::TopRow {
+        let (resource, name) = (resource.into(), name.into());
+        pb::TopRow { resource, name, figures: figures.0.into(), is_estimate }
+    }
+}
+
+impl From<UsageTable> for pb::UsageResponse {
+    fn from(table: UsageTable) -> pb::UsageResponse {
+        let row = |(name, Usage { keys, bytes }): (Vec<u8>, Usage)| pb::UsageRow {
+            name: name.into(),
+            keys,
+            bytes,
+        };
+        let (rows, total, is_estimate) = table.finish();
+        let (rows, total) = (rows.into_iter().map(row).collect(), Some(row((Vec::new(), total))));
+        pb::UsageResponse { rows, total, is_estimate, ..pb::UsageResponse::default() }
+    }
+}

@@ -1,0 +1,239 @@
+package contract
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+type topRow struct {
+	Resource, Name           string
+	Writes, Conflicts, Reads int
+	Watched                  int `json:"watched_bytes"`
+}
+
+type usageRow struct {
+	Name        string
+	Keys, Bytes int
+}
+
+func (s *server) insight(words ...string) *exec.Cmd {
+	return exec.CommandContext(s.t.Context(), executable, append([]string{"ctl", "--endpoints=" + s.address}, words...)...)
+}
+
+// insightOf reads the JSON that a command prints.
+func insightOf[T any](s *server, words ...string) (answer T) {
+	s.t.Helper()
+	var stderr bytes.Buffer
+	command := s.insight(append(words, "-w", "json")...)
+	command.Stderr = &stderr
+	said, err := command.Output()
+	if err != nil || json.Unmarshal(said, &answer) != nil {
+		s.t.Errorf("%q: %v: %s%s", words, err, said, &stderr)
+	}
+	return answer
+}
+
+func needInsight(t *testing.T) {
+	if judge == "etcd" {
+		notChecked(t, "etcd has no such command")
+	}
+}
+
+// topDuring returns the sums of the rows that `top` shows while the load runs.
+func topDuring(s *server, load func(), flags ...string) map[string]topRow {
+	command := s.insight(append([]string{"top", "-w", "json", "--interval=200ms"}, flags...)...)
+	stdout, err := command.StdoutPipe()
+	must(s.t, err)
+	must(s.t, command.Start())
+	defer func() { _, _ = command.Process.Kill(), command.Wait() }()
+	lines, sums, done := json.NewDecoder(stdout), map[string]topRow{}, make(chan struct{})
+	for turn, quiet := 0, 0; quiet < 5; turn++ {
+		var sample struct{ Rows []topRow }
+		must(s.t, lines.Decode(&sample))
+		for _, row := range sample.Rows {
+			name := row.Resource + " " + row.Name
+			sum := sums[name]
+			sums[name] = topRow{"", "", sum.Writes + row.Writes, sum.Conflicts + row.Conflicts, sum.Reads + row.Reads, sum.Watched + row.Watched}
+			quiet = 0
+		}
+		if turn == 0 {
+			go func() { defer close(done); load() }()
+		}
+		select {
+		case <-done:
+			quiet++
+		default:
+		}
+	}
+	return sums
+}
+
+func TestTop(t *testing.T) {
+	needInsight(t)
+	members := runCluster(t, newCluster(t, 3))
+	leader(t, members)
+	events := members[2].client().Watch(t.Context(), "/registry/pods/", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+	<-events
+	load := func() {
+		for i := range 30 {
+			s := members[i%3]
+			s.call("Put", fmt.Sprintf(`key:"/registry/pods/shop/%d" value:"a secret"`, i))
+			s.call("Range", `key:"/registry/pods/shop/0"`)
+			s.call("Txn", `compare{key:"/registry/example.org/widgets/\x1b[2J\"/a" target:VERSION version:7} `+
+				`success{request_put{key:"/registry/example.org/widgets/x/a"}}`)
+		}
+	}
+	got := topDuring(members[0], load, "--cluster", "--by=namespace")
+	watched := got["pods *"].Watched
+	want := map[string]topRow{
+		"pods shop": {Writes: 30, Reads: 30}, "pods *": {Watched: watched},
+		`example.org/widgets \x1b[2J"`: {Writes: 30, Conflicts: 30},
+	}
+	if watched < 30*30 || !reflect.DeepEqual(got, want) {
+		t.Errorf("top shows %+v", got)
+	}
+	if got := topDuring(members[0], load, "--by=client", "--prefix=/registry/pods/"); got[" 127.0.0.1"].Writes != 10 {
+		t.Errorf("top shows %+v", got)
+	}
+	if got := sum(pick(members[0].scrapeRows(), "ringbolt_resource_writes_total", "resource=pods")); got != 20 {
+		t.Errorf("the member has counted %v writes of pods", got)
+	}
+}
+
+func TestInsightWithoutQuorum(t *testing.T) {
+	needInsight(t)
+	members := runCluster(t, newCluster(t, 2))
+	s, _ := leader(t, members)
+	for _, other := range members {
+		if other != s {
+			defer other.freeze()()
+		}
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 600*time.Millisecond)
+	defer cancel()
+	_, err := pb.NewKVClient(s.conn).Put(ctx, &pb.PutRequest{Key: []byte("abandoned")})
+	eventually(t, func() error {
+		said, _ := s.insight("slow", "--cluster").Output() // It fails for the other member.
+		if !regexp.MustCompile(`failed .* Put .*abandoned`).Match(said) {
+			return fmt.Errorf("after %v: %s", err, said)
+		}
+		return nil
+	})
+	if said, _ := s.insight("top", "--cluster", "--once").Output(); !bytes.Contains(said, []byte("RESOURCE")) {
+		t.Errorf("top shows %q", said)
+	}
+}
+
+func TestResourceLabelsAreBounded(t *testing.T) {
+	needInsight(t)
+	s := start(t)
+	for i := range 400 {
+		s.call("Range", fmt.Sprintf(`key:"/registry/r\n\"\\\xff%d/a"`, i))
+	}
+	rows := pick(s.scrapeRows(), "ringbolt_resource_reads_total")
+	if len(rows) > 257 || sum(rows) != 400 || len(pick(rows, rows[0].name, "resource=other")) != 1 {
+		t.Errorf("%d rows count %v reads", len(rows), sum(rows))
+	}
+}
+
+// TestDu compares with a scan of all keys, while checkpoints come and go and under NOSPACE.
+func TestDu(t *testing.T) {
+	needInsight(t)
+	for _, shards := range []string{"--shards=1", "--shards=4"} {
+		t.Run(shards, func(t *testing.T) {
+			s := start(t, shards, "--checkpoint-records=700")
+			c := s.client()
+			compare := func(words ...string) {
+				type usage struct {
+					Rows        []usageRow
+					Keys, Bytes int
+				}
+				words = append([]string{"du", "--limit=1000"}, words...)
+				got, want := insightOf[usage](s, words...), insightOf[usage](s, append(words, "--scan")...)
+				if !reflect.DeepEqual(got, want) || got.Keys == 0 {
+					t.Fatalf("%q shows\n%+v\nand a scan\n%+v", words, got, want)
+				}
+			}
+			for range 8 {
+				for range 5 {
+					var puts []clientv3.Op
+					for _, name := range rand.Perm(1500)[:100] {
+						key := fmt.Sprintf("/registry/r%d/%s%d", name%3, []string{"", "a/", "a-b/", "big/", "big/"}[name%5], name)
+						puts = append(puts, clientv3.OpPut(key, strings.Repeat("v", rand.IntN(3000))))
+					}
+					_, err := c.Txn(t.Context()).Then(puts...).Commit()
+					must(t, err)
+				}
+				_, err := c.Delete(t.Context(), fmt.Sprint("/registry/r1/big/", rand.IntN(10)), clientv3.WithPrefix())
+				must(t, err)
+				compare("/registry/", "--depth=2")
+				compare("--depth=2")
+			}
+			s.call("Alarm", fmt.Sprintf(`action:ACTIVATE memberID:%d alarm:NOSPACE`, s.member.ID))
+			await(t, s, "Put", `key:"a"`, `ResourceExhausted: etcdserver: mvcc: database space exceeded`)
+			compare("/registry/r1", "--depth=3")
+			compare("--largest=5")
+		})
+	}
+}
+
+func TestInsightNeedsRootAndShowsNoValue(t *testing.T) {
+	needInsight(t)
+	s := start(t, "--bcrypt-cost=4", "--warning-unary-request-duration=1ns")
+	enableUsers(t, s)[1].call("Put", `key:"k1\x1b[2J/a" value:"confidential"`)
+	for _, words := range [][]string{{"top", "--once", "--interval=100ms"}, {"du"}, {"slow"}} {
+		said, err := s.insight(append(words, "--user=half:secret")...).CombinedOutput()
+		if err == nil || !bytes.Contains(said, []byte("permission denied")) {
+			t.Errorf("%q without root: %v: %s", words, err, said)
+		}
+		said, err = s.insight(append(words, "--user=root:secret")...).CombinedOutput()
+		text, shown := string(said), map[string]string{"top": "RESOURCE", "du": `k1\x1b[2J/`, "slow": "half"}[words[0]]
+		if err != nil || !strings.Contains(text, shown) || strings.Contains(text, "\x1b") ||
+			strings.Contains(text, "confidential") || strings.Contains(text, "secret") {
+			t.Errorf("%q: %v: %s", words, err, said)
+		}
+	}
+}
+
+func TestInsightOfEtcd(t *testing.T) {
+	needInsight(t)
+	reference, err := filepath.Abs(envOr("ETCD_BIN", "bin/etcd"))
+	must(t, err)
+	if _, err := os.Stat(reference); err != nil {
+		notChecked(t, "there is no etcd: ", err)
+	}
+	t.Parallel()
+	s := startBinary(t, reference)
+	got := topDuring(s, func() {
+		var writers sync.WaitGroup
+		for i := range 20 {
+			writers.Go(func() { s.call("Put", fmt.Sprintf(`key:"/registry/events/ci/%d"`, i)) })
+		}
+		writers.Wait()
+		time.Sleep(time.Second)
+	}, "--by=namespace")
+	if !reflect.DeepEqual(got, map[string]topRow{"events ci": {Writes: 20}}) {
+		t.Errorf("top shows %+v", got)
+	}
+	if got := insightOf[struct{ Rows []usageRow }](s, "du", "/registry/").Rows; len(got) != 1 || got[0].Keys != 20 {
+		t.Errorf("du shows %+v", got)
+	}
+	if said, err := s.insight("slow").CombinedOutput(); err == nil || !bytes.Contains(said, []byte("search its log")) {
+		t.Errorf("slow: %v: %s", err, said)
+	}
+}
