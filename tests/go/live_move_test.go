@@ -280,3 +280,15 @@ func (l liveMove) inflict(victim *machine, fault string, pids *sync.Map) (heal f
 	_ = syscall.Kill(pid.(int), syscall.SIGSTOP)
 	return func() { time.Sleep(length); _ = syscall.Kill(pid.(int), syscall.SIGCONT) }
 }
+
+func TestLiveMoveCallsOnlyItsOwnEtcd(t *testing.T) {
+	eachEtcd(t, func(t *testing.T, folder, _ string) {
+		etcd := filepath.Join(folder, "etcd")
+		s, other := startBinary(t, etcd), startBinary(t, etcd)
+		s.terminate(time.Minute)
+		s.path, s.runsEtcd = executable, true
+		s.flags = []string{"--move-from=" + etcd, "env:ETCDCTL_ENDPOINTS=" + other.address}
+		s.run()
+		s.awaitLog("unset ETCDCTL_ENDPOINTS")
+	})
+}

@@ -53,6 +53,8 @@ func TestMoveGuide(t *testing.T) {
 				before := contents(t, first.server)
 
 				first.follow("1. Save a snapshot")
+				// A second run must not lose the way back.
+				first.follow("With " + kind)
 				first.follow("With " + kind)
 				first.follow("Back with " + kind)
 				if strings.Contains(first.log.text(), "etcd serves until the switch") {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -38,9 +39,26 @@ func swapAll(t *testing.T, members []*server) {
 	for _, s := range members {
 		s.terminate(time.Minute)
 		s.path, s.flags = executable, append(s.flags, "--move-from="+s.path)
-		s.run()
+		s.launch()
+		// With a large store, etcd starts more slowly than ready allows.
+		select {
+		case <-s.log.ready:
+		case <-s.exited:
+		}
+		s.ready()
 	}
 	succeed(t, moveCommand(t.Context(), members[0], "--wait"))
+}
+
+// logSwitch shows where the time of the pause has gone.
+func logSwitch(t *testing.T, members []*server) {
+	for _, s := range members {
+		_, text, _ := strings.Cut(s.log.text(), "preparing the switch")
+		text, _, _ = strings.Cut(text, "serving client traffic")
+		for _, line := range regexp.MustCompile(`"ts":"[^"]*T([0-9:.]{12})\d*Z","caller":"[^"]*\.rs:\d+","msg":"([^"]*)"`).FindAllStringSubmatch(text, 40) {
+			t.Logf("%s %s %.60s", s.name, line[1], line[2])
+		}
+	}
 }
 
 // podValue has 10 KB, of which a fifth does not compress.
@@ -84,8 +102,12 @@ func TestLiveMovePause(t *testing.T) {
 				period := count * time.Second / time.Duration(*moveRate)
 				pause(ctx, rand.N(period))
 				for turns := time.Tick(period); ctx.Err() == nil; <-turns {
-					pod := key(rand.IntN(*movePods))
-					if put, err := c.Put(ctx, pod, podValue()); err == nil {
+					// As in Kubernetes, most writes are small.
+					pod, value := fmt.Sprint("/registry/leases/node", rand.IntN(5000)), string(noise(700))
+					if rand.IntN(10) == 0 {
+						pod, value = key(rand.IntN(*movePods)), podValue()
+					}
+					if put, err := c.Put(ctx, pod, value); err == nil {
 						mutex.Lock()
 						gap.succeed()
 						writes, written[pod] = writes+1, max(written[pod], put.Header.Revision)
@@ -118,16 +140,17 @@ func TestLiveMovePause(t *testing.T) {
 		report("before the switch")
 		succeed(t, moveCommand(t.Context(), members[0], "--wait", "--switch"))
 		time.Sleep(10 * time.Second)
+		logSwitch(t, members)
 		if longest, _ := report("switched"); longest > 3*time.Second {
 			t.Errorf("writes have paused for %v", longest)
 		}
 		stop()
 		writers.Wait()
-		all, err := c.Get(t.Context(), "/registry/pods/", clientv3.WithPrefix(), clientv3.WithKeysOnly())
+		all, err := c.Get(t.Context(), "/registry/", clientv3.WithPrefix(), clientv3.WithKeysOnly())
 		must(t, err)
 		for _, kv := range all.Kvs {
-			if kv.ModRevision < written[string(kv.Key)] || len(all.Kvs) != *movePods {
-				t.Fatalf("of %d pods, %s has lost its write of revision %d", len(all.Kvs), kv.Key, written[string(kv.Key)])
+			if kv.ModRevision < written[string(kv.Key)] || len(all.Kvs) < *movePods {
+				t.Fatalf("of %d keys, %s has lost its write of revision %d", len(all.Kvs), kv.Key, written[string(kv.Key)])
 			}
 		}
 	})
@@ -178,6 +201,7 @@ func TestLiveMoveKeepsWatchCaches(t *testing.T) {
 		}
 		succeed(t, moveCommand(t.Context(), members[0], "--wait", "--switch"))
 		time.Sleep(15 * time.Second)
+		logSwitch(t, members)
 		stop()
 		writers.Wait()
 		for i, a := range apiservers {

@@ -307,7 +307,7 @@ impl LiveMove {
             None if self.lags_less(now, READY_MS) => "does not run with --move-from".to_owned(),
             None => "unknown until this member has caught up".to_owned(),
         };
-        let members = self.members.iter().map(|(id, it)| (it.name.clone(), describe(id)));
+        let members = self.members.iter().map(|(id, _)| (self.name_of(id), describe(id)));
         let mut members: Vec<_> = members.collect();
         members.sort();
         let waits_for = self.names(|id| self.stage_of(id, now) != Some(MoveStage::Ready));
@@ -319,10 +319,16 @@ impl LiveMove {
         self.members.voters().filter(|id| !self.crossed.contains(id))
     }
 
+    /// A member has no name before its first start.
+    fn name_of(&self, id: MemberId) -> String {
+        let name = self.members.get(id).map(|member| member.name.clone());
+        name.filter(|name| !name.is_empty()).unwrap_or_else(|| format!("{id:x}"))
+    }
+
     /// The sorted names of some of them.
     fn names(&self, is_named: impl Fn(MemberId) -> bool) -> Vec<String> {
-        let named = self.movers().filter(|id| is_named(*id)).filter_map(|id| self.members.get(id));
-        let mut names: Vec<_> = named.map(|member| member.name.clone()).collect();
+        let named = self.movers().filter(|id| is_named(*id));
+        let mut names: Vec<_> = named.map(|id| self.name_of(id)).collect();
         names.sort();
         names
     }

@@ -4,6 +4,9 @@
 //! cross at any time. It waits for the others only to keep the way back open, and to compare.
 //! In a live move, `live` brings all members there at the same time.
 //!
+//! Invariants:
+//! - Members whose states differ never decide to fence.
+//!
 //! Tests: here and in `live`.
 
 mod live;

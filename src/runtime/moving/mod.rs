@@ -6,8 +6,8 @@
 //! ```
 //!
 //! Invariants:
-//! - A translator that fails does not stop etcd. All members read the same entries, so one bad entry
-//!   would stop them all.
+//! - A translator that fails does not stop etcd. All members read the same entries, so one bad
+//!   entry would stop them all.
 //! - After the switch the supervisor starts etcd only if the directory is not fenced.
 //!
 //! Tests: node/moving/ has the decisions; tests/go/live_move_test.go has real processes.

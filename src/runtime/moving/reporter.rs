@@ -78,7 +78,7 @@ impl<'a> Reporter<'a> {
         path: &'static str,
         request: &impl prost::Message,
     ) -> Result<A, String> {
-        let etcd = self.etcd.take().map_or_else(|| (self.attempt.connect)(CALL_TIME), Ok)?;
+        let etcd = self.etcd.take().map_or_else(|| self.attempt.connect_to_own(CALL_TIME), Ok)?;
         let answer = ask(&*etcd, path, request)?;
         self.etcd = Some(etcd);
         Ok(answer)
@@ -122,7 +122,7 @@ impl<'a> Reporter<'a> {
     }
 
     /// One member can fence just as the others give up. If their etcds have a leader, they repeat
-    /// the switch together. Otherwise nobody serves, and this one takes over from etcd's files.
+    /// the switch together. Otherwise none serves, and this one takes over from etcd's files.
     fn look_for_crossed(&mut self) -> Result<(), TranslatorMessage> {
         let Attempt { config, clock, ids, .. } = self.attempt;
         if clock.now() < self.probe_at {

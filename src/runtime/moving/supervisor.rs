@@ -28,6 +28,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 const RETRY_MS: (u64, u64) = (1_000, 300_000);
 /// Time that a translator has while etcd is down. It gives up sooner by itself, unless it hangs.
 const SWITCH_MS: u64 = 10_000;
+/// The start of a problem that stays until the operator asks again.
+pub(super) const SWITCH_FAILED: &str = "the switch has failed, so etcd starts again";
 
 /// Runs the live move, if `--move-from` asks for one and the directory is etcd's. `args` are the
 /// flags. The process ends if etcd does. Otherwise the member is to start with the changed
@@ -51,7 +53,7 @@ pub fn supervise(
     fence.discard_new()?;
     let _running = folder.make()?;
     let failed = |why: io::Error| format!("cannot supervise etcd: {why}");
-    let mut supervisor = Supervisor {
+    let mut supervisor = MoveSupervisor {
         config,
         program: &program,
         args,
@@ -102,7 +104,7 @@ fn notice_socket() -> io::Result<(UnixDatagram, String)> {
     socket.set_nonblocking(true).map(|()| (socket, format!("@{name}")))
 }
 
-struct Supervisor<'a> {
+struct MoveSupervisor<'a> {
     config: &'a Config,
     program: &'a Path,
     args: &'a [String],
@@ -117,8 +119,9 @@ struct Supervisor<'a> {
     retry: (Option<Tick>, u64),
 }
 
-impl Supervisor<'_> {
+impl MoveSupervisor<'_> {
     fn run(&mut self) -> Result<Option<ClientPorts>, String> {
+        let mut after_switch_ms = RETRY_MS.0;
         loop {
             let mut etcd = self.start_etcd()?;
             let message = self.watch(&mut etcd);
@@ -136,10 +139,10 @@ impl Supervisor<'_> {
             if self.fence.stage()? != Some(FenceStage::Open) {
                 return Ok(ports);
             }
-            self.retry.1 = RETRY_MS.0;
-            self.end_attempt(Some(format!(
-                "the switch has failed, so etcd starts again: {failure}"
-            )));
+            // After another member has crossed, switches follow by themselves. Each stops etcd.
+            self.retry.1 = after_switch_ms;
+            after_switch_ms = RETRY_MS.1.min(4 * after_switch_ms);
+            self.end_attempt(Some(format!("{SWITCH_FAILED}: {failure}")));
         }
     }
 
@@ -247,7 +250,8 @@ impl Supervisor<'_> {
             log!(Warn, "this attempt to move has failed; etcd serves, and another attempt follows",
                  "error" => why.as_str(), "after-seconds" => wait_ms / 1_000);
             self.retry = (Some(self.clock.now().plus_ms(wait_ms)), RETRY_MS.1.min(2 * wait_ms));
-            self.folder.set_problem(Some(&why));
+            let told = format!("{why} (the next attempt was due {} s later)", wait_ms / 1_000);
+            self.folder.set_problem(Some(&told));
         }
         self.folder.clear_attempt();
     }

@@ -1,5 +1,5 @@
-//! One attempt at a live move: a process that imports a snapshot of the local etcd, follows its log,
-//! compares the result, and takes over at the switch. Any failure ends the process.
+//! One attempt at a live move: a process that imports a snapshot of the local etcd, follows its
+//! log, compares the result, and takes over at the switch. Any failure ends the process.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::{self, File};
@@ -9,9 +9,10 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::{self, park_timeout};
 use std::time::Duration;
 
-use super::etcd_api::ask;
+use super::etcd_api::{EtcdApi, ask};
 use super::log_files::{LogFiles, LogReader};
 use super::reporter::{DISK_RESERVE_BYTES, Reporter};
+use super::supervisor::SWITCH_FAILED;
 use super::{Assignment, Connect, MoveFolder, TRANSLATOR, TranslatorMessage};
 use crate::base::members::Members;
 use crate::base::{LeaseId, MemberId, RaftIndex, Tick};
@@ -52,7 +53,7 @@ const SWITCH_PATIENCE: Duration = Duration::from_secs(3);
 /// What the two threads of a translator share.
 pub(super) struct Attempt<'a> {
     pub(super) config: &'a Config,
-    pub(super) connect: Connect<'a>,
+    connect: Connect<'a>,
     pub(super) assignment: Assignment,
     pub(super) id: u64,
     /// Of the cluster and of this member.
@@ -128,6 +129,21 @@ impl<'a> Attempt<'a> {
         self.plan.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// A variable of the server may name the endpoint of another etcd.
+    pub(super) fn connect_to_own(&self, time: Duration) -> Result<Box<dyn EtcdApi>, String> {
+        let etcd = (self.connect)(time)?;
+        let status: pb::StatusResponse = ask(&*etcd, path::STATUS, &pb::StatusRequest {})?;
+        let header = status.header.unwrap_or_default();
+        if (header.cluster_id, MemberId(header.member_id)) != self.ids {
+            return Err(format!(
+                "member {:x} answers, and not this one: unset ETCDCTL_ENDPOINTS for the server, \
+                 or name this member there",
+                header.member_id
+            ));
+        }
+        Ok(etcd)
+    }
+
     /// Ends the process after the fence.
     fn run(&self) -> Result<(), TranslatorMessage> {
         self.is_served.wait();
@@ -183,7 +199,7 @@ impl<'a> Attempt<'a> {
             let due = begun.plus_ms(bytes.saturating_mul(1_000) / SNAPSHOT_BYTES_PER_S);
             park_timeout(Duration::from_nanos(due.0.saturating_sub(self.clock.now().0)));
         };
-        (self.connect)(LONG_CALL_TIME)?.save_snapshot(&path.to_string_lossy(), &mut told)?;
+        self.connect_to_own(LONG_CALL_TIME)?.save_snapshot(&path.to_string_lossy(), &mut told)?;
         let (file, handle) = (read_bolt(&path)?, File::options().write(true).open(&path));
         let handle = handle.and_then(|handle| fs::remove_file(&path).map(|()| handle));
         Ok((file, handle.map_err(|why| format!("{}: {why}", path.display()))?))
@@ -219,7 +235,9 @@ impl Follower<'_> {
             }
             due = attempt.clock.now().plus_ms(COMPARE_AGAIN_MS);
         }
-        attempt.folder.set_problem(None);
+        if !attempt.folder.problem().is_some_and(|why| why.starts_with(SWITCH_FAILED)) {
+            attempt.folder.set_problem(None);
+        }
         attempt.plan().set_stage(MoveStage::Ready);
         log!(Info, "the translated store equals etcd's; this member is ready for the switch");
         Ok(())
@@ -227,7 +245,7 @@ impl Follower<'_> {
 
     /// Compares HashKV and leases. False if etcd has compacted meanwhile.
     fn compare(&mut self) -> Result<bool, TranslatorMessage> {
-        let etcd = (self.attempt.connect)(LONG_CALL_TIME)?;
+        let etcd = self.attempt.connect_to_own(LONG_CALL_TIME)?;
         let (of, hash) = self.takeover.run(self.translator.hash())?.finish();
         // After this read etcd has applied all that is translated.
         let read = pb::RangeRequest { key: "move".into(), count_only: true, ..Default::default() };

@@ -102,6 +102,13 @@ impl Rendezvous {
             });
             let others = others.collect::<Result<Vec<_>, String>>()?;
             if may_fence(members, &others, wanted) {
+                // This port closes now. Members that have called learn from this call instead.
+                std::thread::scope(|scope| {
+                    for (id, _) in others.iter().filter(|(id, _)| self.last_call_of(*id).is_some())
+                    {
+                        scope.spawn(|| ask(config, &own, members, *id));
+                    }
+                });
                 return Ok(());
             }
             match patience {
