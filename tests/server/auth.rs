@@ -233,6 +233,9 @@ fn member_rows() -> Vec<(&'static str, Whose, Vec<u8>)> {
         ("Maintenance/Downgrade", Whose::Root, Vec::new()),
         ("ringbolt.Storage/Format", Whose::Root, Vec::new()),
         ("ringbolt.Storage/Upgrade", Whose::Root, Vec::new()),
+        ("ringbolt.Insight/Top", Whose::Root, Vec::new()),
+        ("ringbolt.Insight/Usage", Whose::Root, Vec::new()),
+        ("ringbolt.Insight/Slow", Whose::Root, Vec::new()),
     ]
 }
 
