@@ -24,6 +24,9 @@ const MARK_EVERY_MS: u64 = 1_000;
 const MARK_TIME_MS: u64 = 3_000;
 /// So is one whose watch is silent for so long while it has more.
 const SILENCE_MS: u64 = 10_000;
+/// Both times double with each watch that ends before it has caught up, up to this factor.
+/// Otherwise a revision that takes longer than they do would never arrive.
+const PATIENCE_MAX: u64 = 32;
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// Leases whose TTLs are remembered. With more, all are asked for again.
 const LEASES_MAX: usize = 100_000;
@@ -54,13 +57,23 @@ pub(super) struct ClusterFollower {
     lease_api: Option<Api>,
     trouble: LastingTrouble,
     has_followed: bool,
+    /// The factor of those times.
+    patience: u64,
 }
 
 impl ClusterFollower {
     pub(super) fn new(runner: Arc<Runner>, head: Option<Head>) -> ClusterFollower {
         let segmenter = head.map(|head| Segmenter::new(head, runner.writer, runner.clock.now()));
         let (ttls, trouble) = Default::default();
-        ClusterFollower { runner, segmenter, ttls, lease_api: None, trouble, has_followed: false }
+        ClusterFollower {
+            runner,
+            segmenter,
+            ttls,
+            lease_api: None,
+            trouble,
+            has_followed: false,
+            patience: 1,
+        }
     }
 
     /// Returns only with an error that the operator has to see to.
@@ -143,7 +156,8 @@ impl ClusterFollower {
             api.stream(path::WATCH, &pb::WatchRequest { request_union }, false)?;
         let (mut marker, mut open) =
             (Marker { asked: None, due: Tick(0), newest: revision }, Vec::new());
-        let mut heard = clock.now();
+        let (mut heard, mut patience) = (clock.now(), self.patience);
+        self.patience = PATIENCE_MAX.min(2 * patience);
         loop {
             if let Some(answer) = watch.poll(LOOK_EVERY)? {
                 self.take(cluster, answer, &mut open)?;
@@ -151,13 +165,17 @@ impl ClusterFollower {
             }
             let segmenter = self.segmenter.as_mut().expect("it was made above");
             let head = segmenter.head();
+            // The answer to a read waits for the events before it.
+            let overdue = heard.plus_ms(patience * MARK_TIME_MS);
             marker
-                .poll(api, clock.now(), head.revision)?
+                .poll(api, (clock.now(), overdue), head.revision)?
                 .into_iter()
                 .for_each(|it| segmenter.mark(it));
             if segmenter.is_confirmed() && marker.newest <= head.revision {
-                heard = clock.now();
-            } else if clock.now() > heard.plus_ms(SILENCE_MS) {
+                if marker.asked.is_none() {
+                    (heard, patience, self.patience) = (clock.now(), 1, 1);
+                }
+            } else if clock.now() > heard.plus_ms(patience * SILENCE_MS) {
                 let why = format!("revision {} has no changes any more", head.revision);
                 return Err(match segmenter.is_confirmed() || marker.newest > head.revision {
                     true => End::Lost(CtlError::lost("the watch has fallen silent")),
@@ -258,14 +276,19 @@ impl ClusterFollower {
 
 /// Reads the newest revision each second, on the connection of the watch and without waiting.
 struct Marker {
-    /// The read under way, its deadline, and the revision that the watch had before it.
+    /// The read under way, its earliest deadline, and the revision that the watch had before it.
     asked: Option<(CtlStream<pb::RangeResponse>, Tick, i64)>,
     due: Tick,
     newest: i64,
 }
 
 impl Marker {
-    fn poll(&mut self, api: &Api, now: Tick, reached: i64) -> Result<Option<TimeMark>, CtlError> {
+    fn poll(
+        &mut self,
+        api: &Api,
+        (now, overdue): (Tick, Tick),
+        reached: i64,
+    ) -> Result<Option<TimeMark>, CtlError> {
         let Some((read, deadline, before)) = &self.asked else {
             if now >= self.due {
                 let read = api.stream(path::RANGE, &newest_request(), true)?;
@@ -275,7 +298,7 @@ impl Marker {
             return Ok(None);
         };
         let Some(answer) = read.poll(Duration::ZERO)? else {
-            return if now < *deadline {
+            return if now < overdue.max(*deadline) {
                 Ok(None)
             } else {
                 Err(CtlError::lost("the member does not answer"))
