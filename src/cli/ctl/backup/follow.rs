@@ -144,23 +144,18 @@ impl ClusterFollower {
             false => segmenter.resume(cluster, revision).map_err(|why| End::Break(cluster, why))?,
         };
         let (key, range_end) = prefix_range(b"");
-        let create = pb::WatchCreateRequest {
-            key,
-            range_end,
-            start_revision,
-            fragment: true,
-            ..Default::default()
-        };
+        // No fragments: for a large deletion etcd takes minutes to make them.
+        let create =
+            pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
         let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
         let watch: CtlStream<pb::WatchResponse> =
             api.stream(path::WATCH, &pb::WatchRequest { request_union }, false)?;
-        let (mut marker, mut open) =
-            (Marker { asked: None, due: Tick(0), newest: revision }, Vec::new());
+        let mut marker = Marker { asked: None, due: Tick(0), newest: revision };
         let (mut heard, mut patience) = (clock.now(), self.patience);
         self.patience = PATIENCE_MAX.min(2 * patience);
         loop {
             if let Some(answer) = watch.poll(LOOK_EVERY)? {
-                self.take(cluster, answer, &mut open)?;
+                self.take(cluster, answer)?;
                 heard = clock.now();
             }
             let segmenter = self.segmenter.as_mut().expect("it was made above");
@@ -189,13 +184,8 @@ impl ClusterFollower {
         }
     }
 
-    /// Takes an answer of the watch. `open` has the events of a revision that fragments have begun.
-    fn take(
-        &mut self,
-        cluster: u64,
-        answer: pb::WatchResponse,
-        open: &mut Vec<Event>,
-    ) -> Result<(), End> {
+    /// Takes an answer of the watch. It has whole revisions.
+    fn take(&mut self, cluster: u64, answer: pb::WatchResponse) -> Result<(), End> {
         if answer.compact_revision != 0 {
             return Err(End::Break(
                 cluster,
@@ -207,24 +197,17 @@ impl ClusterFollower {
         self.has_followed = true;
         self.trouble.end("following the cluster again");
         let revision = |event: &Event| event.kv.as_ref().map(|kv| kv.mod_revision);
-        for event in answer.events {
-            if open.last().is_some_and(|last| revision(last) != revision(&event)) {
-                self.add(cluster, open)?;
-            }
-            open.push(event);
-        }
-        if answer.fragment || open.is_empty() { Ok(()) } else { self.add(cluster, open) }
+        let mut revisions = answer.events.chunk_by(|one, next| revision(one) == revision(next));
+        revisions.try_for_each(|events| self.add(cluster, events))
     }
 
-    fn add(&mut self, cluster: u64, events: &mut Vec<Event>) -> Result<(), End> {
+    fn add(&mut self, cluster: u64, events: &[Event]) -> Result<(), End> {
         let leases =
             events.iter().filter_map(|event| Some(event.kv.as_ref()?.lease)).filter(|id| *id != 0);
         let leases =
             leases.map(|id| Ok((id, self.ttl_of(id)?))).collect::<Result<_, CtlError>>()?;
         let segmenter = self.segmenter.as_mut().expect("a watch has a timeline");
-        segmenter.add(cluster, events, leases).map_err(|why| End::Break(cluster, why))?;
-        events.clear();
-        Ok(())
+        segmenter.add(cluster, events, leases).map_err(|why| End::Break(cluster, why))
     }
 
     /// The granted TTL of a lease; 0 if it is gone.
