@@ -79,7 +79,8 @@ impl Sampler {
         let answers = sampler.ask_all(interval + GRACE);
         if answers.iter().all(Result::is_err) {
             let mut failures = answers.into_iter().filter_map(Result::err);
-            let first = failures.next().expect("there is an endpoint");
+            let none = || CtlError::new(ERROR, "no member names a client URL: leave out --cluster");
+            let first = failures.next().ok_or_else(none)?;
             if !is_unimplemented(&first) && !failures.any(|why| is_unimplemented(&why)) {
                 return Err(first);
             }
