@@ -4,13 +4,15 @@
 //! Invariants:
 //! - Only the calls that the caller names are sent; nothing is retried.
 //!
-//! Tests: in its files; tests/server/bench.rs.
+//! Tests: tests.rs, and in its files; tests/server/bench.rs.
 
 pub(crate) mod child;
 pub(crate) mod client_poller;
 pub mod scrape;
 pub(crate) mod screen;
 pub(crate) mod terminal;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -207,14 +209,18 @@ pub struct CallSender {
 }
 
 impl CallSender {
-    /// Sends a message; `is_last` ends our side.
+    /// Sends a message; `is_last` ends our side. A server may end a call before its first message.
+    /// The message is then dropped, and the reader of the call gets the server's status.
     ///
     /// # Errors
-    /// When the call is over.
+    /// When too much is unsent.
     pub fn send(&self, message: &[u8], is_last: bool) -> Result<(), CallStatus> {
         let mut state = self.client.0.lock();
-        state.connection.send(self.stream, message, is_last).map_err(refused)?;
-        self.client.0.flush(&mut state);
+        match state.connection.send(self.stream, message, is_last) {
+            Ok(()) => self.client.0.flush(&mut state),
+            Err(SendRefusal::Over) => {}
+            Err(refusal) => return Err(refused(refusal)),
+        }
         Ok(())
     }
 }
@@ -229,7 +235,7 @@ impl ClientCall {
     /// Sends a message; `is_last` ends our side.
     ///
     /// # Errors
-    /// When the call is over.
+    /// When too much is unsent.
     pub fn send(&self, message: &[u8], is_last: bool) -> Result<(), CallStatus> {
         self.sender.send(message, is_last)
     }
