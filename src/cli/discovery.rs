@@ -1,7 +1,6 @@
 //! Asks DNS or a discovery service who the first members are.
 
 use std::sync::Arc;
-use std::thread::park_timeout;
 use std::time::Duration;
 
 use prost::Message as _;
@@ -12,6 +11,7 @@ use crate::config::discovery::{Discovery, FoundingState, Registration, Service};
 use crate::config::{Config, InitialCluster};
 use crate::log;
 use crate::runtime::client::{Client, Patience, SILENCE_MIN};
+use crate::runtime::clock::pause;
 use crate::runtime::endpoint::Endpoint;
 use crate::runtime::names;
 use crate::runtime::net::tls::client::Files;
@@ -68,13 +68,13 @@ fn register(service: &Service, own: &InitialCluster) -> Result<InitialCluster, S
     let endpoints = endpoints.collect::<Result<Vec<_>, _>>()?;
     let silence = service.silence.max(SILENCE_MIN);
     let patience = Patience { dial: service.dial, silence, ping: service.ping };
-    let mut pause = RETRY_MIN;
+    let mut retry = RETRY_MIN;
     loop {
         let mut refusals = Vec::new();
         for (endpoint, tls) in &endpoints {
             let why = match Client::connect(endpoint, tls.as_ref(), patience) {
                 Ok(client) => {
-                    let found = await_all(&client, service, &registration, &mut pause);
+                    let found = await_all(&client, service, &registration, &mut retry);
                     // Its thread would take signals that are meant for the server.
                     client.close();
                     match found {
@@ -98,9 +98,9 @@ fn register(service: &Service, own: &InitialCluster) -> Result<InitialCluster, S
                 refusals.join("; ")
             ));
         }
-        log!(Info, "trying discovery again after a pause", "seconds" => pause.as_secs());
-        park_timeout(pause);
-        pause = RETRY_MAX.min(pause * 2);
+        log!(Info, "trying discovery again after a pause", "seconds" => retry.as_secs());
+        pause(retry);
+        retry = RETRY_MAX.min(retry * 2);
     }
 }
 
@@ -122,7 +122,7 @@ fn await_all(
     client: &Client,
     service: &Service,
     registration: &Registration,
-    pause: &mut Duration,
+    retry: &mut Duration,
 ) -> Result<InitialCluster, DiscoveryError> {
     let user = service.user.clone();
     let login = user.map_or(UserCredentials::None, |(name, password)| {
@@ -143,12 +143,12 @@ fn await_all(
                 ask("/etcdserverpb.KV/Put", &registration.put().encode_to_vec())?;
             }
             FoundingState::Missing(missing) => {
-                *pause = RETRY_MIN;
+                *retry = RETRY_MIN;
                 if logged.replace(missing) != Some(missing) {
                     log!(Info, "waiting for other members to register", "missing" => missing);
                 }
             }
         }
-        park_timeout(LOOK);
+        pause(LOOK);
     }
 }

@@ -1,6 +1,6 @@
 //! The one clock of the process: monotonic, from its start.
 
-use std::time::{Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use crate::base::Tick;
 
@@ -43,5 +43,14 @@ impl Clock {
     pub fn unix_ns() -> u64 {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         since.map_or(0, |since| u64::try_from(since.as_nanos()).unwrap_or(u64::MAX))
+    }
+}
+
+/// Blocks the calling thread for this time. A core takes a timer of its reactor instead.
+pub(crate) fn pause(time: Duration) {
+    let clock = Clock::new();
+    // A parked thread may wake early.
+    while let Some(left) = time.checked_sub(Duration::from_nanos(clock.now().0)) {
+        std::thread::park_timeout(left);
     }
 }

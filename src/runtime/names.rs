@@ -11,7 +11,7 @@ use crate::base::Tick;
 use crate::config::Resolve;
 use crate::config::discovery::dns::{self, CLASS_IN, SrvRecord, TYPE_PTR, TYPE_SRV};
 use crate::log;
-use crate::runtime::clock::Clock;
+use crate::runtime::clock::{Clock, pause};
 
 /// Time for a name to get an address at a first start, as in etcd. A pod's name gets one late.
 const PATIENCE_MS: u64 = 30_000;
@@ -44,7 +44,7 @@ pub fn patiently<T>(check: impl Fn(Resolve<'_>) -> Result<T, String>) -> Result<
             (Err(_), Some(host)) => log!(Warn, "failed to resolve URL Host", "host" => host),
             (checked, _) => return checked,
         }
-        std::thread::park_timeout(Duration::from_secs(1));
+        pause(Duration::from_secs(1));
     }
 }
 

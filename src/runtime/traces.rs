@@ -22,7 +22,7 @@ use crate::frontend::spans::{Attribute, EndedSpan, Tracer};
 use crate::frontend::status::{CODE_NAMES, Code};
 use crate::log;
 use crate::runtime::client::{Client, Patience, SILENCE_MIN};
-use crate::runtime::clock::Clock;
+use crate::runtime::clock::{Clock, pause};
 use crate::runtime::endpoint::Endpoint;
 
 const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
@@ -73,7 +73,7 @@ impl Exporter {
         let mut is_failing = false;
         loop {
             if self.tracer.ended.len() < BATCH_CALLS_MAX || is_failing {
-                thread::park_timeout(BATCH_EVERY);
+                pause(BATCH_EVERY);
             }
             let ended = std::iter::from_fn(|| self.tracer.ended.pop()).take(BATCH_CALLS_MAX);
             let ended: Vec<EndedSpan> = ended.collect();

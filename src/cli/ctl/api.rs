@@ -10,7 +10,6 @@ use rustls::ClientConfig;
 
 use super::args::CtlArgs;
 use super::dial::{Dialed, EndpointDialer};
-use super::kv::pause;
 use super::member::MEMBER_LIST;
 use super::{BAD_ARGS, BAD_CONNECTION, CtlError, ERROR};
 use crate::cli::login::UserCredentials;
@@ -19,6 +18,7 @@ use crate::config::discovery::Domain;
 use crate::frontend::status::CODE_NAMES;
 use crate::runtime::client::scrape;
 use crate::runtime::client::{CallSender, Client, ClientCall, Patience, SILENCE_MIN};
+use crate::runtime::clock::pause;
 
 use crate::runtime::endpoint::Endpoint;
 use crate::runtime::names;

@@ -10,7 +10,7 @@ use rustls::ClientConfig;
 
 use super::{CtlError, ERROR};
 use crate::runtime::client::{Client, Patience, Unreached};
-use crate::runtime::clock::Clock;
+use crate::runtime::clock::{Clock, pause};
 use crate::runtime::endpoint::Endpoint;
 use crate::wire::client::CallStatus;
 use crate::wire::etcdserverpb as pb;
@@ -62,7 +62,7 @@ impl EndpointDialer {
                 let text = format!("context deadline exceeded: {all}");
                 return Err(CtlError { is_lost: true, ..CtlError::new(ERROR, text) });
             }
-            thread::park_timeout(RETRY.min(left()));
+            pause(RETRY.min(left()));
         }
     }
 

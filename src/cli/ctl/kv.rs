@@ -9,6 +9,7 @@ use super::print::OutputFormat;
 use super::{BAD_ARGS, BAD_FEATURE, Ctl, CtlCommand, CtlError, ERROR, txn};
 use crate::base::range::{KeyRange, RangeEnd};
 use crate::cli::flag::flag;
+use crate::runtime::clock::pause;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 use crate::wire::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -287,14 +288,4 @@ pub(super) fn lease_id(text: &str) -> Result<i64, CtlError> {
         CtlError::new(BAD_ARGS, format!("bad lease ID {text:?} ({why}), expecting ID in Hex"))
     };
     i64::from_str_radix(text, 16).map_err(wrong)
-}
-
-/// Lets time pass.
-pub(super) fn pause(time: std::time::Duration) {
-    let clock = crate::runtime::clock::Clock::new();
-    let until = clock.now().plus_ms(time.as_millis() as u64);
-    // A parked thread may wake early.
-    while clock.now() < until {
-        std::thread::park_timeout(std::time::Duration::from_nanos(until.since(clock.now())));
-    }
 }

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use super::api::Api;
 use super::args::CtlArgs;
-use super::kv::{lease_id, pause};
+use super::kv::lease_id;
 use super::print::OutputFormat;
 use super::print::simple::line;
 use super::{BAD_ARGS, BAD_CONNECTION, Ctl, CtlCommand, CtlError, ERROR};
 use crate::base::Tick;
 use crate::cli::flag::flag;
-use crate::runtime::clock::Clock;
+use crate::runtime::clock::{Clock, pause};
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 

@@ -1,14 +1,13 @@
 //! `move`: shows how far a live move is, and gives the order to switch.
 
 use std::path::Path;
-use std::thread::park_timeout;
 use std::time::Duration;
 
 use super::{UtlCommand, UtlError, UtlOutput, needed, no_words};
 use crate::cli::args::Args;
 use crate::cli::flag::flag;
 use crate::cli::progress::ProgressLine;
-use crate::runtime::clock::Clock;
+use crate::runtime::clock::{Clock, pause};
 use crate::runtime::moving::{MoveFolder, MoveReport};
 
 pub(super) const COMMAND: UtlCommand = UtlCommand {
@@ -54,7 +53,7 @@ fn run(args: &Args, streams: &mut UtlOutput<'_>) -> Result<String, UtlError> {
             progress.line(&text.trim_end().replace('\n', ";").replace("  ", " "));
             shown = text;
         }
-        park_timeout(10 * LOOK_EVERY);
+        pause(10 * LOOK_EVERY);
     };
     progress.end();
     if !args.flags.is_on("switch") {
@@ -81,7 +80,7 @@ fn switch(folder: &MoveFolder, attempt: u64) -> Result<(), String> {
         match failure {
             _ if folder.is_fenced() => return Ok(()),
             Some(why) => return Err(format!("this member has not switched: {why}")),
-            None => park_timeout(LOOK_EVERY),
+            None => pause(LOOK_EVERY),
         }
     }
     Err("the member does not answer, and may still switch: see its log".to_owned())

@@ -1,7 +1,6 @@
 //! The translator's second thread. It writes the notes, hears the operator, looks for members that
 //! have crossed, and ends the attempt before it takes the disk or the memory from etcd.
 
-use std::thread::park_timeout;
 use std::time::Duration;
 
 use super::etcd_api::ask;
@@ -10,6 +9,7 @@ use super::{EtcdApi, MoveReport, TranslatorMessage};
 use crate::base::{Revision, Tick};
 use crate::log;
 use crate::node::moving::{Note, PeerStage};
+use crate::runtime::clock::pause;
 use crate::runtime::peers::stage_of_peer;
 use crate::runtime::process::{memory, procfs};
 use crate::wire::client::message::path;
@@ -62,7 +62,7 @@ impl<'a> Reporter<'a> {
             }
             self.publish(revision.err());
             self.look_for_crossed()?;
-            park_timeout(NOTE_EVERY);
+            pause(NOTE_EVERY);
         }
         Ok(())
     }

@@ -7,14 +7,13 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::thread::park_timeout;
 use std::time::Duration;
 
 use super::{Assignment, MESSAGE_BYTES_MAX, MoveFolder, TRANSLATOR, TranslatorMessage};
 use crate::base::Tick;
 use crate::config::{self, Config, TakeOver};
 use crate::log;
-use crate::runtime::clock::Clock;
+use crate::runtime::clock::{Clock, pause};
 use crate::runtime::offline::etcd_files::{lock, read_bolt};
 use crate::runtime::peers::Rendezvous;
 use crate::runtime::process::notify;
@@ -205,7 +204,7 @@ impl MoveSupervisor<'_> {
     /// Waits a moment for a message. The end of the translator is one too.
     fn hear(&mut self) -> Option<TranslatorMessage> {
         let Some((translator, socket)) = &mut self.translator else {
-            park_timeout(LOOK_EVERY);
+            pause(LOOK_EVERY);
             return None;
         };
         let ended = translator.try_wait().ok().flatten();
@@ -225,7 +224,7 @@ impl MoveSupervisor<'_> {
         let _ = socket.send(b"stopped");
         let deadline = self.clock.now().plus_ms(SWITCH_MS);
         while matches!(translator.try_wait(), Ok(None)) && self.clock.now() < deadline {
-            park_timeout(Duration::from_millis(1));
+            pause(Duration::from_millis(1));
         }
         let has_ended = matches!(translator.try_wait(), Ok(Some(_)));
         let _ = translator.kill().and_then(|()| translator.wait());

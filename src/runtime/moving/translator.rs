@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixDatagram;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
-use std::thread::{self, park_timeout};
+use std::thread;
 use std::time::Duration;
 
 use super::etcd_api::{EtcdApi, ask};
@@ -22,7 +22,7 @@ use crate::node::Input;
 use crate::node::import::{EtcdFile, EtcdTail, LogFileState, Translator, note_of};
 use crate::node::moving::{LiveMove, MoveStage};
 use crate::node::offline::{Memory, OfflineProgress, OfflineWork};
-use crate::runtime::clock::Clock;
+use crate::runtime::clock::{Clock, pause};
 use crate::runtime::offline::etcd_files::{lock, read_bolt};
 use crate::runtime::offline::import::{Bytes, memory_of_shard};
 use crate::runtime::offline::takeover::{Takeover, cross};
@@ -197,7 +197,7 @@ impl<'a> Attempt<'a> {
         let mut told = |bytes: u64, left: u64| {
             self.plan().set_stage(MoveStage::Saving(percent(bytes, bytes.saturating_add(left))));
             let due = begun.plus_ms(bytes.saturating_mul(1_000) / SNAPSHOT_BYTES_PER_S);
-            park_timeout(Duration::from_nanos(due.0.saturating_sub(self.clock.now().0)));
+            pause(Duration::from_nanos(due.0.saturating_sub(self.clock.now().0)));
         };
         self.connect_to_own(LONG_CALL_TIME)?.save_snapshot(&path.to_string_lossy(), &mut told)?;
         let (file, handle) = (read_bolt(&path)?, File::options().write(true).open(&path));
@@ -323,7 +323,7 @@ impl Follower<'_> {
             notes.for_each(|note| attempt.plan().on_uncommitted(&note));
         }
         if !has_more && !self.translator.use_spare_time() {
-            park_timeout(READ_EVERY);
+            pause(READ_EVERY);
         }
         Ok(())
     }
@@ -332,7 +332,7 @@ impl Follower<'_> {
     fn switch(mut self, members: &Members) -> Result<(), String> {
         let Attempt { config, fence, clock, .. } = self.attempt;
         log!(Info, "switching from etcd to Ringbolt");
-        park_timeout(SWITCH_DELAY);
+        pause(SWITCH_DELAY);
         let stopped = supervisor().and_then(|socket| {
             socket.set_read_timeout(Some(SWITCH_PATIENCE))?;
             tell(&TranslatorMessage::Switch).and_then(|_| socket.recv(&mut [0; 16]))

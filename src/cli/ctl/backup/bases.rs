@@ -17,10 +17,9 @@ use crate::backup::{
 use crate::base::Tick;
 use crate::cli::ctl::api::{Api, endpoints};
 use crate::cli::ctl::endpoint::SNAPSHOT;
-use crate::cli::ctl::kv::pause;
 use crate::log;
 use crate::runtime::archive::random;
-use crate::runtime::clock::Clock;
+use crate::runtime::clock::{Clock, pause};
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 

@@ -17,12 +17,11 @@ use super::{ARCHIVE, KEY_FILE, NO_ENCRYPTION, S3_ENDPOINT, S3_ROLE, SCRATCH, Sto
 use crate::backup::{BaseHead, Head, Object, TimeMark, Timeline};
 use crate::base::Tick;
 use crate::cli::ctl::args::CtlArgs;
-use crate::cli::ctl::kv::pause;
 use crate::cli::ctl::{BAD_ARGS, Ctl, CtlCommand, CtlError};
 use crate::cli::flag::flag;
 use crate::log;
 use crate::runtime::archive::{Spool, serve_metrics};
-use crate::runtime::clock::Clock;
+use crate::runtime::clock::{Clock, pause};
 use crate::runtime::process::signals;
 
 pub(super) const COMMAND: CtlCommand = CtlCommand {

@@ -8,12 +8,11 @@ use super::sampler::{Row, Sampler, TopSample};
 use super::{columns, escaped, positive, wants_json};
 use crate::base::load::{LoadFigure, TopBy, TopQuery};
 use crate::cli::ctl::endpoint::CLUSTER;
-use crate::cli::ctl::kv::pause;
 use crate::cli::ctl::{BAD_ARGS, Ctl, CtlCommand, CtlError, ERROR};
 use crate::cli::flag::flag;
 use crate::cli::units;
 use crate::runtime::client::screen::{Gesture, Screen};
-use crate::runtime::clock::Clock;
+use crate::runtime::clock::{Clock, pause};
 
 pub(super) const COMMAND: CtlCommand = CtlCommand {
     name: "top",
