@@ -5,12 +5,17 @@ use std::collections::BTreeMap;
 use super::Archive;
 use super::name::{Object, ObjectKind, TimeMark, Timeline};
 
+/// Segments that one call finds expired. A runner's memory must not grow with its archive.
+pub const EXPIRED_SEGMENTS_MAX: usize = 500_000;
+
 /// The objects of one timeline, each kind in the order of revisions.
 #[derive(Debug, Default)]
 struct TimelineObjects {
     bases: Vec<Object>,
     verified: Vec<Object>,
     segments: Vec<Object>,
+    /// Segments that end before this were left out, and count as complete.
+    listed_from: TimeMark,
 }
 
 /// Revisions of one timeline that can all be restored, as far as names tell.
@@ -77,6 +82,42 @@ impl Catalog {
     /// # Errors
     /// Those of the archive.
     pub fn read(archive: &dyn Archive) -> Result<Catalog, String> {
+        Catalog::read_some(archive, |_| true)
+    }
+
+    /// Lists all bases, and no segment.
+    ///
+    /// # Errors
+    /// Those of the archive.
+    pub fn read_bases(archive: &dyn Archive) -> Result<Catalog, String> {
+        Catalog::read_some(archive, |_| false)
+    }
+
+    /// Lists what a runner needs: all bases, and of each timeline the segments since its last base
+    /// but one. Bases after `newest` do not count for that.
+    ///
+    /// # Errors
+    /// Those of the archive.
+    pub fn read_recent(archive: &dyn Archive, newest: Option<&Object>) -> Result<Catalog, String> {
+        let start = |(timeline, objects): (Timeline, TimelineObjects)| {
+            let counts =
+                |base: &&Object| newest.is_none_or(|it| it.timeline != timeline || *base <= it);
+            Some((timeline, objects.bases.iter().filter(counts).nth_back(1)?.mark))
+        };
+        let starts: BTreeMap<Timeline, TimeMark> =
+            Catalog::read_bases(archive)?.timelines.into_iter().filter_map(start).collect();
+        let is_recent = |it: &Object| starts.get(&it.timeline).is_none_or(|from| it.end() >= *from);
+        let mut catalog = Catalog::read_some(archive, is_recent)?;
+        for (timeline, objects) in &mut catalog.timelines {
+            objects.listed_from = starts.get(timeline).copied().unwrap_or_default();
+        }
+        Ok(catalog)
+    }
+
+    fn read_some(
+        archive: &dyn Archive,
+        wants_segment: impl Fn(&Object) -> bool,
+    ) -> Result<Catalog, String> {
         let mut catalog = Catalog::default();
         archive.list(&mut |name, bytes| {
             let Some(object) = Object::parse(name, bytes) else {
@@ -86,13 +127,20 @@ impl Catalog {
             match object.kind {
                 ObjectKind::Base => objects.bases.push(object),
                 ObjectKind::Verified => objects.verified.push(object),
-                ObjectKind::Segment { .. } => objects.segments.push(object),
+                ObjectKind::Segment { .. } => {
+                    objects.segments.extend(Some(object).filter(&wants_segment));
+                }
             }
         })?;
-        for TimelineObjects { bases, verified, segments } in catalog.timelines.values_mut() {
+        for TimelineObjects { bases, verified, segments, .. } in catalog.timelines.values_mut() {
             [bases, verified, segments].into_iter().for_each(|objects| objects.sort_unstable());
         }
         Ok(catalog)
+    }
+
+    /// Takes note of a [`ObjectKind::Verified`] that was stored after the listing.
+    pub fn add_verified(&mut self, verified: Object) {
+        self.timelines.entry(verified.timeline).or_default().verified.push(verified);
     }
 
     /// All objects.
@@ -190,9 +238,12 @@ impl Catalog {
     }
 
     /// What no state since `from_ms` needs, in the order in which it may be deleted. The newest
-    /// verified base before that time stays, and all that follows it.
-    #[must_use]
-    pub fn expired(&self, from_ms: u64) -> Vec<Object> {
+    /// verified base before that time stays, and all that follows it. At most
+    /// [`EXPIRED_SEGMENTS_MAX`] segments are named.
+    ///
+    /// # Errors
+    /// Those of the archive.
+    pub fn expired(&self, archive: &dyn Archive, from_ms: u64) -> Result<Vec<Object>, String> {
         let anchor = |objects: &TimelineObjects| {
             let is_fit = |base: &&Object| {
                 base.mark.time_ms <= from_ms && objects.verified_ms(base).is_some()
@@ -200,19 +251,31 @@ impl Catalog {
             objects.bases.iter().rfind(is_fit).map(|base| base.mark)
         };
         let newest_ms = self.timelines.values().filter_map(anchor).map(|it| it.time_ms).max();
-        let mut expired = Vec::new();
-        for objects in self.timelines.values() {
+        let kept_from = |(timeline, objects): (&Timeline, &TimelineObjects)| {
             let is_over = newest_ms.is_some_and(|newest_ms| objects.end_ms() < newest_ms);
-            let anchor = anchor(objects).unwrap_or_default();
+            // A runner may have gone on with this timeline since the listing.
+            let end = objects.states().chain(&objects.verified).map(Object::end).max();
+            let end = end.map(|end| TimeMark { time_ms: end.time_ms + 1, ..end });
+            Some((*timeline, if is_over { end } else { anchor(objects) }?))
+        };
+        let kept_from: BTreeMap<_, _> = self.timelines.iter().filter_map(kept_from).collect();
+        let (mut expired, mut segments) = (Vec::new(), Vec::new());
+        archive.list(&mut |name, bytes| {
+            let Some(object) = Object::parse(name, bytes) else { return };
             // An idle cluster adds bases and empty segments at the anchor's revision.
-            let is_expired = |object: &&Object| {
-                let end = TimeMark { revision: object.revisions().1, ..object.mark };
-                is_over || end < anchor
-            };
-            // Without its segments a base would seem to have a hole after it.
-            expired.extend(objects.states().chain(&objects.verified).filter(is_expired));
-        }
-        expired
+            if kept_from.get(&object.timeline).is_none_or(|from| object.end() >= *from) {
+                return;
+            }
+            if !matches!(object.kind, ObjectKind::Segment { .. }) {
+                expired.push(object);
+            } else if segments.len() < EXPIRED_SEGMENTS_MAX {
+                segments.push(object);
+            }
+        })?;
+        // Without its segments a base would seem to have a hole after it.
+        expired.sort_unstable();
+        expired.append(&mut segments);
+        Ok(expired)
     }
 }
 
@@ -283,7 +346,7 @@ impl TimelineObjects {
     fn spans(&self) -> Vec<Span> {
         let (mut spans, mut is_open) = (Vec::<Span>::new(), false);
         // A segment may begin before a base and end after it.
-        let mut reached = TimeMark::default();
+        let mut reached = self.listed_from;
         for object in self.in_order() {
             let ((first, last), is_base) = (object.revisions(), object.kind == ObjectKind::Base);
             is_open &= first <= reached.revision + i64::from(!is_base);

@@ -101,6 +101,12 @@ impl Object {
             ObjectKind::Base | ObjectKind::Verified => (self.mark.revision, self.mark.revision),
         }
     }
+
+    /// Its last revision, with its time.
+    #[must_use]
+    pub fn end(&self) -> TimeMark {
+        TimeMark { revision: self.revisions().1, ..self.mark }
+    }
 }
 
 impl fmt::Display for Object {

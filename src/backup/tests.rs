@@ -161,9 +161,19 @@ impl World {
         Catalog::read(&self.archive).expect("memory")
     }
 
+    /// What a runner lists.
+    fn recent(&self, newest: Option<&Object>) -> Catalog {
+        Catalog::read_recent(&self.archive, newest).expect("memory")
+    }
+
+    fn expired(&self, from_ms: u64) -> Vec<Object> {
+        self.recent(None).expired(&self.archive, from_ms).expect("memory")
+    }
+
     /// A runner that starts on the archive, and the next revision of its watch.
     fn start(&self, writer: u32) -> (Segmenter, i64) {
-        let head = self.replayer().head(self.catalog().newest().expect("a base")).expect("a head");
+        let head =
+            self.replayer().head(self.recent(None).newest().expect("a base")).expect("a head");
         let mut segmenter = Segmenter::new(head, writer, Tick(0));
         let next = segmenter.resume(0, self.newest()).expect("the same history");
         (segmenter, next)
@@ -223,8 +233,7 @@ fn every_kept_revision_restores_exactly_after_crashes_overlaps_and_retention() {
                 3 => {
                     kept_from = time_ms.saturating_sub(40_000);
                     // A crash may end the deletions anywhere.
-                    let expired =
-                        world.catalog().expired(kept_from).into_iter().take(10 * most as usize);
+                    let expired = world.expired(kept_from).into_iter().take(10 * most as usize);
                     expired.for_each(|it| world.archive.delete(&it.to_string()).expect("memory"));
                 }
                 _ => world.record(&mut runners[runner], time_ms, most),
@@ -246,6 +255,7 @@ fn every_kept_revision_restores_exactly_after_crashes_overlaps_and_retention() {
             assert!(plan.revision <= *newest, "{seed}: a later state than that of {time_ms}");
         }
         for pair in bases.windows(2) {
+            let catalog = world.recent(Some(&pair[1]));
             let digest =
                 |base| world.replayer().digest(&catalog.plan_from(base, pair[1].mark.revision)?);
             assert_eq!(digest(&pair[0]).expect("a state"), digest(&pair[1]).expect("a state"));
@@ -347,12 +357,35 @@ fn a_target_outside_names_the_nearest_and_one_in_two_timelines_names_both() {
 
     // The old timeline goes only for a verified base before the window. Other files never go.
     world.archive.put("00000007/notes.txt", &mut &b"mine"[..], 4).expect("memory");
-    assert_eq!(world.catalog().expired(10_000), []);
+    assert_eq!(world.expired(10_000), []);
     world.store(&Object { kind: ObjectKind::Verified, ..later }, &[]);
-    assert_eq!(
-        [world.catalog().expired(8_000), world.catalog().expired(10_000)],
-        [Vec::new(), objects]
-    );
+    let mut expired = world.expired(10_000);
+    assert_eq!(expired[0].kind, ObjectKind::Base);
+    expired.sort_by_key(|it| objects.iter().position(|object| object == it));
+    assert_eq!([world.expired(8_000), expired], [Vec::new(), objects]);
+}
+
+#[test]
+fn a_runner_lists_the_segments_of_two_bases_only_and_sees_no_gap_before_them() {
+    let mut world = World::new(0);
+    let mut runner = world.start(1);
+    for second in 1..=45 {
+        world.write();
+        world.record(&mut runner, 1_000 * second, 99);
+        if second % 10 == 0 {
+            world.take_base(1_000 * second + 1);
+        }
+    }
+    let segments = |catalog: &Catalog| {
+        catalog.objects().filter(|it| matches!(it.kind, ObjectKind::Segment { .. })).count()
+    };
+    let ends =
+        |catalog: &Catalog| Vec::from_iter(catalog.spans().iter().map(|it| (it.from, it.to)));
+    let (all, recent) = (world.catalog(), world.recent(None));
+    assert_eq!((segments(&all), segments(&recent)), (45, 15));
+    assert_eq!((ends(&recent), recent.newest()), (ends(&all), all.newest()));
+    let expired = world.expired(25_000);
+    assert_eq!(expired.len(), 2 * 2 + 20, "two bases, their verifications, and their segments");
 }
 
 #[test]
@@ -394,7 +427,7 @@ fn bases_of_an_idle_cluster_are_chosen_and_expire_by_their_time() {
     [4_000, 5_000, 6_000].into_iter().for_each(|time_ms| world.take_base(time_ms));
     let plan = |time_ms| world.catalog().plan(Target::Time(time_ms), None).expect("a plan");
     assert_eq!(plan(5_500).base.mark.time_ms, 5_000);
-    let expired = world.catalog().expired(5_500);
+    let expired = world.expired(5_500);
     let bases = expired.iter().filter(|it| it.kind == ObjectKind::Base);
     assert_eq!(bases.map(|it| it.mark.time_ms).max(), Some(4_000));
 

@@ -11,8 +11,8 @@ use super::follow::newest_request;
 use super::inspect::verify_base;
 use super::run::{LastingTrouble, RETRY, Runner};
 use crate::backup::{
-    BaseHead, Catalog, Head, Object, ObjectKind, ObjectWriter, Scratch, ScratchFile, Sequential,
-    TimeMark, Timeline, end_of_snapshot, seal,
+    BaseHead, Catalog, EXPIRED_SEGMENTS_MAX, Head, Object, ObjectKind, ObjectWriter, Scratch,
+    ScratchFile, Sequential, TimeMark, Timeline, end_of_snapshot, seal,
 };
 use crate::base::Tick;
 use crate::cli::ctl::api::{Api, endpoints};
@@ -86,7 +86,7 @@ impl Keeper {
         if storage.archive.get(&base.to_string(), 0..1).is_ok() {
             return Ok(());
         }
-        let catalog = storage.catalog()?;
+        let catalog = Catalog::read_bases(&*storage.archive)?;
         let (bases, mut state) = (catalog.bases(base.timeline), self.runner.state());
         state.base.take_if(|_| !bases.contains(&base));
         // With a later base, another runner has let this one expire.
@@ -129,9 +129,10 @@ impl Keeper {
                 .inspect(|it| state.on_archived(it.0, it.1));
         }
         if let Some((base, _)) = self.last().filter(|_| !self.is_verified) {
-            self.verify(&base)?;
+            let mut catalog = Catalog::read_recent(&*self.runner.storage.archive, Some(&base))?;
+            self.verify(&mut catalog, &base)?;
             self.is_verified = true;
-            self.expire()?;
+            self.expire(&catalog)?;
         }
         Ok(())
     }
@@ -243,16 +244,15 @@ impl Keeper {
     }
 
     /// An error is one of the archive's server. A base that fails is logged, and not marked.
-    fn verify(&self, base: &Object) -> Result<(), String> {
+    fn verify(&self, catalog: &mut Catalog, base: &Object) -> Result<(), String> {
         let storage = &self.runner.storage;
-        let catalog = storage.catalog()?;
-        let checked = verify_base(&storage.replayer(&|_| ()), &catalog, base);
+        let checked = verify_base(&storage.replayer(&|_| ()), catalog, base);
         // The archive may have gone down meanwhile, or its disk may have been taken away.
         if checked.is_err() {
             storage.archive.get(&base.to_string(), 0..1)?;
         }
         if let Err(why) =
-            checked.or_else(|_| verify_base(&storage.replayer(&|_| ()), &catalog, base))
+            checked.or_else(|_| verify_base(&storage.replayer(&|_| ()), catalog, base))
         {
             log!(Error, "a base has failed its verification, so nothing before it expires; run \
                          `ringbolt backup verify`", "error" => why.as_str());
@@ -260,22 +260,29 @@ impl Keeper {
             return Ok(());
         }
         let mark = TimeMark { time_ms: Clock::unix_ms().max(base.mark.time_ms), ..base.mark };
-        let name = Object { kind: ObjectKind::Verified, mark, ..*base }.to_string();
+        let verified = Object { kind: ObjectKind::Verified, mark, ..*base };
+        let name = verified.to_string();
         let sealed = seal((&storage.keys, random()?), &name, &[]).map_err(|why| why.to_string())?;
         storage.archive.put(&name, &mut &sealed[..], sealed.len() as u64)?;
+        catalog.add_verified(verified);
         self.runner.state().verified_ms = mark.time_ms;
         log!(Info, "verified a base", "revision" => mark.revision);
         Ok(())
     }
 
-    fn expire(&self) -> Result<(), String> {
-        let (Some(keep_ms), storage) = (self.keep_ms, &self.runner.storage) else { return Ok(()) };
-        let expired = storage.catalog()?.expired(Clock::unix_ms().saturating_sub(keep_ms));
-        expired.iter().try_for_each(|object| storage.archive.delete(&object.to_string()))?;
-        if !expired.is_empty() {
-            log!(Info, "deleted what has expired", "objects" => expired.len());
+    fn expire(&self, catalog: &Catalog) -> Result<(), String> {
+        let Some(keep_ms) = self.keep_ms else { return Ok(()) };
+        let archive = &*self.runner.storage.archive;
+        loop {
+            let expired = catalog.expired(archive, Clock::unix_ms().saturating_sub(keep_ms))?;
+            expired.iter().try_for_each(|object| archive.delete(&object.to_string()))?;
+            if !expired.is_empty() {
+                log!(Info, "deleted what has expired", "objects" => expired.len());
+            }
+            if expired.len() < EXPIRED_SEGMENTS_MAX {
+                return Ok(());
+            }
         }
-        Ok(())
     }
 }
 

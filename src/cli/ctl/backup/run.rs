@@ -14,7 +14,7 @@ use super::bases::Keeper;
 use super::follow::ClusterFollower;
 use super::inspect::gaps_between;
 use super::{ARCHIVE, KEY_FILE, NO_ENCRYPTION, S3_ENDPOINT, S3_ROLE, SCRATCH, Storage, length_ms};
-use crate::backup::{BaseHead, Head, Object, TimeMark, Timeline};
+use crate::backup::{BaseHead, Catalog, Head, Object, TimeMark, Timeline};
 use crate::base::Tick;
 use crate::cli::ctl::args::CtlArgs;
 use crate::cli::ctl::{BAD_ARGS, Ctl, CtlCommand, CtlError};
@@ -124,7 +124,8 @@ fn run(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     signals::on_stop(move || drop(signaled.send(Ok(()))))
         .map_err(|why| format!("cannot wait for signals: {why}"))?;
     let storage = Storage::open(&args, true)?;
-    let (spool, catalog) = (Spool::new(&storage.scratch)?, storage.catalog()?);
+    let spool = Spool::new(&storage.scratch)?;
+    let catalog = Catalog::read_recent(&*storage.archive, None)?;
     let head = catalog.newest().map(|last| storage.replayer(&|_| ()).head(last)).transpose();
     let head = head.map_err(|why| {
         format!("cannot go on after {why}; if it is damaged, move it out of the archive")
