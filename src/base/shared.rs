@@ -65,6 +65,7 @@ pub struct Shared {
     term: AtomicU64,
     is_lagging: AtomicBool,
     is_lost: AtomicBool,
+    is_copying: AtomicBool,
     load: MemberLoad,
     page_waits: Vec<AtomicU64>,
     has_leader: AtomicBool,
@@ -130,6 +131,7 @@ impl Shared {
             has_leader: AtomicBool::new(false),
             is_lagging: AtomicBool::new(false),
             is_lost: AtomicBool::new(false),
+            is_copying: AtomicBool::new(false),
             load: MemberLoad::default(),
             admitted: AtomicI64::new(0),
             answers: Arc::default(),
@@ -437,6 +439,17 @@ impl Shared {
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.is_lost.load(Ordering::Relaxed)
+    }
+
+    /// Says whether the member copies the store of another one.
+    pub fn set_copying(&self, is_copying: bool) {
+        self.is_copying.store(is_copying, Ordering::Relaxed);
+    }
+
+    /// That, for the metrics.
+    #[must_use]
+    pub fn is_copying(&self) -> bool {
+        self.is_copying.load(Ordering::Relaxed)
     }
 
     /// Bytes of room that are taken.

@@ -341,9 +341,13 @@ fn a_member_answers_probes_and_scrapes_while_it_copies() {
         ask("/livez").starts_with("HTTP/1.1 200") && ask("/readyz").starts_with("HTTP/1.1 503")
     );
     assert!(ask("/metrics").contains("\nringbolt_lagging 1\n"));
+    let is_copying =
+        || ask("/metrics").contains("\netcd_server_snapshot_apply_in_progress_total 1\n");
+    wait_for("the gauge of the copy", is_copying);
     assert!(!cluster.member(1).has_logged(COPIED));
     cluster.member(0).signal("CONT");
     cluster.member(1).wait_logged(READY);
+    assert!(!is_copying());
 }
 
 #[test]

@@ -147,6 +147,7 @@ impl Replica {
             self.health.lags() || self.copying.is_active() || self.admission.is_silent();
         let lags = !self.has_store() || is_behind && self.role.term().is_none() && !ctx.is_alone();
         ctx.shared.set_lost(self.admission.is_lost());
+        ctx.shared.set_copying(self.copying.is_active());
         if lags != ctx.shared.is_lagging() {
             ctx.shared.set_lagging(lags);
             out.notices.extend(self.rounds.has_caught_up().then_some(Notice::Lagging(lags)));

@@ -296,6 +296,7 @@ impl MetricsSource for Scraper {
                 is_disk_full: member.is_some_and(|member| member.is_disk_full.value() > 0),
                 is_lagging: shared.is_lagging(),
                 is_lost: shared.is_lost(),
+                is_copying: shared.is_copying(),
                 repairs: if self.clock.now() < REPAIRS_END { self.metrics.repairs } else { 0 },
                 stalled_leads: member.map_or(0, |member| member.stalled_leads.value()),
                 held_log_bytes: member

@@ -112,6 +112,8 @@ pub struct GroupSample {
     pub is_lagging: bool,
     /// Whether it may have forgotten what it acknowledged.
     pub is_lost: bool,
+    /// Whether it copies the store of another member.
+    pub is_copying: bool,
     /// Its repairs at its start, and within the day before.
     pub repairs: u64,
     /// Times that it gave up its lead because it made no progress.
