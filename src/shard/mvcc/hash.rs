@@ -97,30 +97,32 @@ impl HashSum {
 /// multiplication by a power of x modulo the polynomial. (The crate `crc32c` can do the same, a
 /// good ten times slower.)
 fn combine(first: u32, second: u32, len: u32) -> u32 {
-    let mut power = 1 << 31;
-    // x to the power of 8, 16, 32.. as the length's bits ask for them.
-    let mut square = ONE_BYTE;
-    let mut left = len;
+    let (mut moved, mut left) = (first, len);
     while left > 0 {
-        if left & 1 == 1 {
-            power = multiply(square, power);
-        }
-        square = multiply(square, square);
-        left >>= 1;
+        moved = multiply(BYTE_POWERS[left.trailing_zeros() as usize], moved);
+        left &= left - 1;
     }
-    multiply(power, first) ^ second
+    moved ^ second
 }
 
 /// The polynomial of CRC-32C, the highest power in the lowest bit.
 const POLYNOMIAL: u32 = 0x82F6_3B78;
-/// x to the eighth.
-const ONE_BYTE: u32 = 1 << 23;
+/// x to the power of 8, 16, 32 and so on: one for each bit of a length in bytes.
+const BYTE_POWERS: [u32; 32] = {
+    let (mut powers, mut bit) = ([1 << 23; 32], 1);
+    while bit < powers.len() {
+        powers[bit] = multiply(powers[bit - 1], powers[bit - 1]);
+        bit += 1;
+    }
+    powers
+};
 
 /// The product of two polynomials modulo that one, in the same order of bits.
-fn multiply(a: u32, mut b: u32) -> u32 {
+const fn multiply(mut a: u32, mut b: u32) -> u32 {
     let mut product = 0;
-    for bit in (0..32).rev() {
-        product ^= b & 0_u32.wrapping_sub(a >> bit & 1);
+    while a != 0 {
+        product ^= b & 0_u32.wrapping_sub(a >> 31);
+        a <<= 1;
         b = (b >> 1) ^ (POLYNOMIAL & 0_u32.wrapping_sub(b & 1));
     }
     product
@@ -149,6 +151,9 @@ mod sums {
             let len = u32::try_from(second.len()).expect("short");
             let sum = combine(crc32c::crc32c(first), crc32c::crc32c(second), len);
             assert_eq!(sum, crc32c::crc32c(&bytes), "cut at {cut}");
+        }
+        for len in [1 << 20, 0x5555_5555, u32::MAX] {
+            assert_eq!(combine(7, 9, len), crc32c::crc32c_combine(7, 9, len as usize), "{len}");
         }
     }
 }
