@@ -246,7 +246,7 @@ impl SimLogDisk {
 }
 
 /// The bytes of a write.
-pub(super) fn joined(blocks: &Blocks) -> Vec<u8> {
+pub(crate) fn joined(blocks: &Blocks) -> Vec<u8> {
     blocks.iter().map(|block| &block[..]).collect::<Vec<_>>().concat()
 }
 

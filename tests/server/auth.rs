@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
@@ -376,20 +377,10 @@ async fn prepare(root: &Caller) {
 
 /// Whether any file below a folder holds a text.
 fn holds(folder: &Path, text: &str) -> Option<String> {
-    for entry in fs::read_dir(folder).expect("a folder") {
-        let path = entry.expect("an entry").path();
-        let found = if path.is_dir() {
-            holds(&path, text)
-        } else {
-            let bytes = fs::read(&path).expect("a file");
-            let mut windows = bytes.windows(text.len());
-            windows.any(|window| window == text.as_bytes()).then(|| path.display().to_string())
-        };
-        if found.is_some() {
-            return found;
-        }
-    }
-    None
+    let mut grep = Command::new("grep");
+    let found = grep.args(["-rlF", "--", text]).arg(folder).output().expect("grep runs");
+    assert!(matches!(found.status.code(), Some(0 | 1)), "{found:?}");
+    found.status.success().then(|| String::from_utf8_lossy(&found.stdout).into_owned())
 }
 
 #[test]

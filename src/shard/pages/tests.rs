@@ -14,12 +14,12 @@ use bytes::{Buf, Bytes};
 
 use super::*;
 use crate::base::MemberId;
-use crate::base::block::Blocks;
 use crate::base::prng::Prng;
 use crate::base::{RaftIndex, Revision, ShardId, Term, Tick};
 use crate::shard::PageSizes;
 use crate::shard::disk::DiskFault;
 use crate::shard::wal::ChainPoint;
+use crate::sim::disk::joined;
 use crate::sim::page_disk::extend_with_zeros;
 
 const SECTOR_BYTES: usize = 512;
@@ -38,17 +38,13 @@ fn place() -> PageOwner {
     PageOwner { data_dir: IDENTITY.data_dir, shard: IDENTITY.shard }
 }
 
-fn flat(blocks: &Blocks) -> Vec<u8> {
-    blocks.iter().flatten().copied().collect()
-}
-
 /// A page's content that follows from its seed: a third of them do not compress.
 fn content(seed: u64, len: usize) -> Vec<u8> {
     let mut prng = Prng::new(seed);
     let mask = if seed.is_multiple_of(3) { u64::MAX } else { 0x0303_0303_0303_0303 };
-    let mut bytes = Vec::with_capacity(len + 8);
-    while bytes.len() < len {
-        bytes.extend_from_slice(&(prng.next_u64() & mask).to_le_bytes());
+    let mut bytes = vec![0; len.next_multiple_of(8)];
+    for word in bytes.as_chunks_mut().0 {
+        *word = (prng.next_u64() & mask).to_le_bytes();
     }
     bytes.truncate(len);
     bytes
@@ -81,7 +77,7 @@ impl Change {
         Some(match action {
             PageAction::Read { .. } | PageAction::Sync => return None,
             PageAction::Write { unit, blocks } => {
-                Change::Write { offset: *unit as usize * UNIT, bytes: flat(blocks) }
+                Change::Write { offset: *unit as usize * UNIT, bytes: joined(blocks) }
             }
             PageAction::Cut { units } => Change::Cut { bytes: *units as usize * UNIT },
             PageAction::Punch { extent } => {

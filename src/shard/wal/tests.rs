@@ -15,6 +15,7 @@ use bytes::Bytes;
 use super::frame::Glance;
 use super::*;
 use crate::base::prng::Prng;
+use crate::sim::disk::joined;
 use crate::sim::page_disk::extend_with_zeros;
 
 const DATA_DIR: u128 = 0x00c0_ffee_0000_0000_dead_0000_0000_beef;
@@ -72,7 +73,7 @@ impl MemoryDisk {
             LogAction::Sync => assert!(self.files.contains_key(segment), "sync of no file"),
             LogAction::Write { offset, blocks } => {
                 let file = self.files.get_mut(segment).expect("a write goes to a file");
-                let bytes: Vec<u8> = blocks.iter().flatten().copied().collect();
+                let bytes = joined(blocks);
                 let start = *offset as usize;
                 assert_eq!(start % 4096, 0, "an unaligned write");
                 assert!(start + bytes.len() <= file.len(), "a write grows a segment");
@@ -181,7 +182,7 @@ impl Rig {
                 continue;
             }
             self.noted_upto = *token;
-            let bytes: Vec<u8> = blocks.iter().flatten().copied().collect();
+            let bytes = joined(blocks);
             let mut at = 0;
             while at < bytes.len() {
                 let location = LogPosition { segment: *segment, offset: offset + at as u64 };

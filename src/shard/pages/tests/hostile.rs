@@ -46,7 +46,7 @@ fn pages() {
         let packed = codec.pack(&logical);
         let extent = Extent { unit: 40, units: packed.units() };
         let (mut at, blocks) = packed.seal(extent, round);
-        let mut bytes = flat(&blocks);
+        let mut bytes = joined(&blocks);
         mutate(&mut bytes[..at.stored as usize], &mut prng);
         at.checksum = crc32c::crc32c(&bytes[..at.stored as usize]);
         if let Ok(page) = codec.open(at, &bytes) {

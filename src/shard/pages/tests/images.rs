@@ -7,7 +7,7 @@ fn sealed(codec: &mut Codec, logical: &[u8]) -> (PageRef, Vec<u8>) {
     let packed = codec.pack(logical);
     let extent = Extent { unit: 40, units: packed.units() };
     let (at, blocks) = packed.seal(extent, 9);
-    (at, flat(&blocks))
+    (at, joined(&blocks))
 }
 
 #[test]

@@ -15,7 +15,7 @@ fn file(sequences: &[u64]) -> Vec<u8> {
     for sequence in sequences {
         let superblock = superblock(*sequence);
         let at = superblock.unit() as usize * UNIT;
-        file[at..at + 2 * UNIT].copy_from_slice(&flat(&superblock.blocks()));
+        file[at..at + 2 * UNIT].copy_from_slice(&joined(&superblock.blocks()));
     }
     file
 }
@@ -43,7 +43,7 @@ fn a_torn_slot_leaves_the_other_one() {
     for torn_at in (0..2 * UNIT).step_by(SECTOR_BYTES) {
         // Checkpoint 4 goes into the slot of checkpoint 2.
         let mut torn = file(&[2, 3]);
-        torn[..torn_at].copy_from_slice(&flat(&superblock(4).blocks())[..torn_at]);
+        torn[..torn_at].copy_from_slice(&joined(&superblock(4).blocks())[..torn_at]);
         // All fields stand in the first sector of a unit: a copy is whole with it.
         let expected = match torn_at {
             0 => (3, FileVerdict::Whole),
@@ -54,7 +54,7 @@ fn a_torn_slot_leaves_the_other_one() {
         // The same in a slot that held something else after its first sector.
         let mut torn = file(&[3]);
         torn[..2 * UNIT].fill(0xee);
-        torn[..torn_at].copy_from_slice(&flat(&superblock(4).blocks())[..torn_at]);
+        torn[..torn_at].copy_from_slice(&joined(&superblock(4).blocks())[..torn_at]);
         let sequence = if torn_at < UNIT { 3 } else { 4 };
         assert_eq!(opened(&torn), Ok((sequence, FileVerdict::Torn { slot: 0 })));
     }
@@ -164,7 +164,7 @@ fn a_state_that_no_store_comes_to_is_damage() {
         change(&mut superblock);
         let mut file = file(&[2]);
         let at = superblock.unit() as usize * UNIT;
-        file[at..at + 2 * UNIT].copy_from_slice(&flat(&superblock.blocks()));
+        file[at..at + 2 * UNIT].copy_from_slice(&joined(&superblock.blocks()));
         assert_eq!(opened(&file), Ok((2, FileVerdict::Torn { slot: 1 })), "{:?}", superblock.state);
     }
 }

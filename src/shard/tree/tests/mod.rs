@@ -36,7 +36,11 @@ struct Inner {
     written: usize,
     /// Merges write pages from this unit on again.
     moves_from: Option<u32>,
+    /// Leaves that were checked, by unit, with their bounds. Pages never change.
+    checked: RefCell<BTreeMap<u32, BoundedLeaf>>,
 }
+
+type BoundedLeaf = (Child, Vec<u8>, Option<Vec<u8>>);
 
 impl Pages for Disk {
     fn page(&self, at: PageRef) -> Option<Bytes> {
@@ -206,10 +210,16 @@ fn check_below(
         let all = entry.key_and_value();
         total.add(&measure_and_hash(kind, level, all, entry.key().len()).expect("checked"));
     };
-    let pages: Vec<Page> = child.pages().map(|at| check_page(inner, kind, level, at)).collect();
     for at in child.pages() {
         assert!(reached.insert(at.unit), "a page has one parent");
     }
+    if level == 0 {
+        let leaf = (*child, lower.to_vec(), upper.map(<[u8]>::to_vec));
+        if inner.checked.borrow_mut().insert(child.at.unit, leaf.clone()) == Some(leaf) {
+            return;
+        }
+    }
+    let pages: Vec<Page> = child.pages().map(|at| check_page(inner, kind, level, at)).collect();
     if level == 0 {
         // What stands in the patch stands before what is in the leaf.
         let mut entries = BTreeMap::new();

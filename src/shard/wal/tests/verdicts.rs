@@ -340,7 +340,7 @@ fn a_frame_out_of_its_lanes_order_is_damaged() {
     let head = FrameHeader { kind: FrameKind::Stamp, hard_state: hard_state(9, 9, 9), ..first };
     let mut blocks = Blocks::new();
     frame::seal(&place, head, Chunks::new()).write(&mut blocks);
-    let bytes: Vec<u8> = blocks.iter().flatten().copied().collect();
+    let bytes = joined(&blocks);
     rig.disk.bytes_mut(at, 4096).copy_from_slice(&bytes);
     let recovered = rig.recover().expect("no witness speaks against it");
     assert_eq!(recovered.last().index, RaftIndex(1));
