@@ -5,9 +5,6 @@ use std::collections::BTreeMap;
 use super::Archive;
 use super::name::{Object, ObjectKind, TimeMark, Timeline};
 
-/// Segments that one call finds expired. A runner's memory must not grow with its archive.
-pub const EXPIRED_SEGMENTS_MAX: usize = 500_000;
-
 /// The objects of one timeline, each kind in the order of revisions.
 #[derive(Debug, Default)]
 struct TimelineObjects {
@@ -238,12 +235,17 @@ impl Catalog {
     }
 
     /// What no state since `from_ms` needs, in the order in which it may be deleted. The newest
-    /// verified base before that time stays, and all that follows it. At most
-    /// [`EXPIRED_SEGMENTS_MAX`] segments are named.
+    /// verified base before that time stays, and all that follows it. At most `segments_max`
+    /// segments are named.
     ///
     /// # Errors
     /// Those of the archive.
-    pub fn expired(&self, archive: &dyn Archive, from_ms: u64) -> Result<Vec<Object>, String> {
+    pub fn expired(
+        &self,
+        archive: &dyn Archive,
+        from_ms: u64,
+        segments_max: usize,
+    ) -> Result<Vec<Object>, String> {
         let anchor = |objects: &TimelineObjects| {
             let is_fit = |base: &&Object| {
                 base.mark.time_ms <= from_ms && objects.verified_ms(base).is_some()
@@ -268,7 +270,7 @@ impl Catalog {
             }
             if !matches!(object.kind, ObjectKind::Segment { .. }) {
                 expired.push(object);
-            } else if segments.len() < EXPIRED_SEGMENTS_MAX {
+            } else if segments.len() < segments_max {
                 segments.push(object);
             }
         })?;

@@ -21,7 +21,7 @@ mod segmenter;
 #[cfg(test)]
 mod tests;
 
-pub use catalog::{Catalog, EXPIRED_SEGMENTS_MAX, Outside, Span, Target};
+pub use catalog::{Catalog, Outside, Span, Target};
 pub use contents::BaseHead;
 pub use keys::Keys;
 pub use name::{Object, ObjectKind, TimeMark, Timeline};

@@ -167,7 +167,7 @@ impl World {
     }
 
     fn expired(&self, from_ms: u64) -> Vec<Object> {
-        self.recent(None).expired(&self.archive, from_ms).expect("memory")
+        self.recent(None).expired(&self.archive, from_ms, usize::MAX).expect("memory")
     }
 
     /// A runner that starts on the archive, and the next revision of its watch.
@@ -384,8 +384,15 @@ fn a_runner_lists_the_segments_of_two_bases_only_and_sees_no_gap_before_them() {
     let (all, recent) = (world.catalog(), world.recent(None));
     assert_eq!((segments(&all), segments(&recent)), (45, 15));
     assert_eq!((ends(&recent), recent.newest()), (ends(&all), all.newest()));
-    let expired = world.expired(25_000);
-    assert_eq!(expired.len(), 2 * 2 + 20, "two bases, their verifications, and their segments");
+
+    // Two bases and their verifications go first. Their 20 segments go in batches.
+    let batches = [(); 4].map(|()| {
+        let expired = recent.expired(&world.archive, 25_000, 8).expect("memory");
+        expired.iter().for_each(|it| world.archive.delete(&it.to_string()).expect("memory"));
+        assert_eq!(world.catalog().holes(), [""; 0]);
+        expired.len()
+    });
+    assert_eq!(batches, [4 + 8, 8, 4, 0]);
 }
 
 #[test]

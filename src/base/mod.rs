@@ -20,21 +20,23 @@ pub mod format;
 pub(crate) mod kube_key;
 pub(crate) mod kv_hashes;
 pub mod limits;
-pub mod load;
+pub(crate) mod load;
 pub mod log;
 pub(crate) mod members;
 pub(crate) mod metrics;
 pub(crate) mod number_hasher;
-pub mod previous;
+pub(crate) mod previous;
 pub mod prng;
 pub mod range;
 pub mod record;
 pub mod reject;
 pub mod secret;
 pub mod shared;
-pub mod usage;
+pub(crate) mod usage;
 
 use std::fmt;
+
+use serde::{Deserialize, Serialize};
 
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident, $inner:ty) => {
@@ -96,7 +98,7 @@ number!(
 );
 
 /// A member of the cluster. It prints as hex, as in `etcdctl member list`. No member has the ID 0.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MemberId(pub u64);
 
 impl MemberId {

@@ -111,15 +111,6 @@ impl KeyRange {
     pub fn as_single(&self) -> Option<&Bytes> {
         matches!(self.end, RangeEnd::Single).then_some(&self.start)
     }
-
-    /// Whether the two ranges share a key.
-    #[must_use]
-    pub fn overlaps(&self, other: &KeyRange) -> bool {
-        !self.is_empty()
-            && !other.is_empty()
-            && !self.ends_before(&other.start)
-            && !other.ends_before(&self.start)
-    }
 }
 
 #[cfg(test)]
@@ -138,24 +129,5 @@ mod tests {
         assert!(range("b", "a").is_empty());
         assert!(range("a", "a").is_empty());
         assert!(!range("\0", "\0").is_empty());
-    }
-
-    #[test]
-    fn overlap_is_symmetric_and_exact_at_the_edges() {
-        let cases = [
-            (range("a", ""), range("a", ""), true),
-            (range("a", ""), range("b", ""), false),
-            (range("a", "c"), range("b", ""), true),
-            (range("a", "c"), range("c", ""), false),
-            (range("a", "c"), range("c", "e"), false),
-            (range("a", "c"), range("b", "e"), true),
-            (range("c", "\0"), range("a", "b"), false),
-            (range("c", "\0"), range("z", ""), true),
-            (range("c", "a"), range("a", "z"), false),
-        ];
-        for (a, b, expected) in cases {
-            assert_eq!(a.overlaps(&b), expected, "{a:?} {b:?}");
-            assert_eq!(b.overlaps(&a), expected, "{b:?} {a:?}");
-        }
     }
 }

@@ -24,7 +24,7 @@ pub(crate) mod services;
 pub mod settings;
 pub mod slow;
 pub(crate) mod sniff;
-pub mod spans;
+pub(crate) mod spans;
 pub(crate) mod status;
 
 /// The etcd release whose contract is kept.

@@ -12,7 +12,7 @@ pub mod auth;
 pub mod call;
 pub(crate) mod client;
 pub(crate) mod descriptors;
-pub mod insight;
+pub(crate) mod insight;
 pub(crate) mod json;
 mod secrets;
 

@@ -31,13 +31,13 @@ const (
 // TestMoveGuide runs the commands of docs/migrate.md: there, back, there again, and the switch.
 func TestMoveGuide(t *testing.T) {
 	cases := []string{"systemd/1", "kubeadm/1", "systemd/3", "kubeadm/3"}
-	if testing.Short() {
-		cases = cases[:2]
-	}
 	eachEtcd(t, func(t *testing.T, folder, version string) {
 		for _, name := range cases {
 			t.Run(name, func(t *testing.T) {
 				kind, count, _ := strings.Cut(name, "/")
+				if count != "1" && testing.Short() {
+					notChecked(t, "tests/move runs this test")
+				}
 				members := newCluster(t, int(count[0]-'0'))
 				var nodes []*guidedNode
 				for _, s := range members {

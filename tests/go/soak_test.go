@@ -48,7 +48,7 @@ type soak struct {
 // TestSoak runs for as long as its flags say. tests/soak starts it.
 func TestSoak(t *testing.T) {
 	if *soakDuration <= 0 {
-		t.Skip("tests/soak runs this test")
+		notChecked(t, "tests/soak runs this test")
 	}
 	if flag.NArg() > 0 {
 		t.Fatalf("%q is no flag: see tests/soak --help", flag.Arg(0))

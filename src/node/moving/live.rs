@@ -187,13 +187,7 @@ impl LiveMove {
         if self.sent.len() > NOTES_MAX {
             self.sent.pop_first();
         }
-        Note {
-            member: self.own.0,
-            attempt: self.attempt,
-            number,
-            stage: self.own_stage(now),
-            order,
-        }
+        Note { member: self.own, attempt: self.attempt, number, stage: self.own_stage(now), order }
     }
 
     fn order(&mut self, now: Tick) -> Result<Option<MoveOrder>, String> {
@@ -281,7 +275,7 @@ impl LiveMove {
             self.round = Some(Round { at, attempts: attempts.clone(), is_own, since: now });
             (self.stage, self.is_asked, self.ordered) = (MoveStage::Preparing, false, None);
         }
-        let member = MemberId(note.member);
+        let member = note.member;
         if self.members.get(member).is_some() {
             self.heard.insert(member, (note, self.read_up_to));
         }

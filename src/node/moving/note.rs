@@ -5,6 +5,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::MemberId;
+
 /// What the key of a note begins with. JSON follows.
 pub const NOTE_PREFIX: &[u8] = b"/ringbolt/move/";
 
@@ -12,7 +14,7 @@ pub const NOTE_PREFIX: &[u8] = b"/ringbolt/move/";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Note {
     /// Who has written it.
-    pub member: u64,
+    pub member: MemberId,
     /// A random number. A member that begins again draws a new one.
     pub attempt: u64,
     /// Counts the notes of that attempt.

@@ -87,6 +87,7 @@ impl Cache {
     }
 
     /// Bytes of all pages in it.
+    #[cfg(test)]
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }

@@ -452,8 +452,8 @@ impl PageFile {
     }
 
     /// Bytes of pages in the cache, expanded.
-    #[must_use]
-    pub fn cached_bytes(&self) -> usize {
+    #[cfg(test)]
+    pub(super) fn cached_bytes(&self) -> usize {
         self.cache.bytes()
     }
 

@@ -11,8 +11,8 @@ use super::follow::newest_request;
 use super::inspect::verify_base;
 use super::run::{LastingTrouble, RETRY, Runner};
 use crate::backup::{
-    BaseHead, Catalog, EXPIRED_SEGMENTS_MAX, Head, Object, ObjectKind, ObjectWriter, Scratch,
-    ScratchFile, Sequential, TimeMark, Timeline, end_of_snapshot, seal,
+    BaseHead, Catalog, Head, Object, ObjectKind, ObjectWriter, Scratch, ScratchFile, Sequential,
+    TimeMark, Timeline, end_of_snapshot, seal,
 };
 use crate::base::Tick;
 use crate::cli::ctl::api::{Api, endpoints};
@@ -34,6 +34,8 @@ const LOOK_EVERY_MS: u64 = 10_000;
 const RETRY_MS: (u64, u64) = (1_000, 60_000);
 /// Time for the next piece of a snapshot. Ringbolt sorts its store before the first one.
 const SNAPSHOT_TIME: Duration = Duration::from_secs(1_800);
+/// Expired segments that are listed at a time. The runner's memory must not grow with its archive.
+const EXPIRED_SEGMENTS_MAX: usize = 500_000;
 const PIECE_BYTES: u64 = 1 << 20;
 const SHA256_BYTES: usize = 32;
 
@@ -274,7 +276,8 @@ impl Keeper {
         let Some(keep_ms) = self.keep_ms else { return Ok(()) };
         let archive = &*self.runner.storage.archive;
         loop {
-            let expired = catalog.expired(archive, Clock::unix_ms().saturating_sub(keep_ms))?;
+            let from_ms = Clock::unix_ms().saturating_sub(keep_ms);
+            let expired = catalog.expired(archive, from_ms, EXPIRED_SEGMENTS_MAX)?;
             expired.iter().try_for_each(|object| archive.delete(&object.to_string()))?;
             if !expired.is_empty() {
                 log!(Info, "deleted what has expired", "objects" => expired.len());

@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::{asked, columns, escaped, is_unimplemented, positive, wants_json};
+use crate::base::MemberId;
 use crate::cli::ctl::api::Api;
 use crate::cli::ctl::endpoint::CLUSTER;
 use crate::cli::ctl::{Ctl, CtlCommand, CtlError, ERROR};
@@ -29,7 +30,7 @@ fn run(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
         let api = Api::connect_to(&ctl.args, std::slice::from_ref(&endpoint));
         match api.and_then(|api| api.ask::<SlowResponse>(SLOW, &SlowRequest {})) {
             Ok(answer) => {
-                let member = answer.header.map_or(0, |header| header.member_id);
+                let member = MemberId(answer.header.unwrap_or_default().member_id);
                 calls.retain(|(known, _)| *known != member);
                 calls.extend(answer.calls.into_iter().map(|call| (member, call)));
             }
@@ -56,7 +57,7 @@ fn run(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     result
 }
 
-fn cells((member, call): &(u64, SlowRow)) -> Vec<String> {
+fn cells((member, call): &(MemberId, SlowRow)) -> Vec<String> {
     vec![
         units::time(call.age_ns as f64),
         units::time(call.took_ns as f64),
@@ -69,7 +70,7 @@ fn cells((member, call): &(u64, SlowRow)) -> Vec<String> {
     ]
 }
 
-fn json_of((member, call): &(u64, SlowRow)) -> serde_json::Value {
+fn json_of((member, call): &(MemberId, SlowRow)) -> serde_json::Value {
     json!({
         "seconds_ago": call.age_ns as f64 / 1e9,
         "seconds": call.took_ns as f64 / 1e9,
