@@ -6,15 +6,21 @@
 //! ```
 //!
 //! A write is never sent twice: if no answer can come any more, the client is told that.
+//!
+//! Only a window of writes is under way at a time. Others wait here in fair queues, because nothing
+//! passes them on the link to the leader, or in the log that this member has to apply.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::mail::{Origin, Submission};
 use super::shards::route_write;
+use super::waiting_writes::{WINDOW_WRITE_BYTES_MIN, WaitingWrites, window, window_bytes};
 use super::{Outbox, PeerMessage, StepContext};
 use crate::auth::Rights;
 use crate::base::canary::{Canary, is_planted};
+use crate::base::kube_key::Class;
 use crate::base::limits::request_timeout_ms;
 use crate::base::reject::Reject;
 use crate::base::{MemberId, RaftIndex, Tick};
@@ -24,6 +30,8 @@ use crate::wire::call::{PeerCall, Reply, ReplyTo, Request};
 
 /// Calls of this member that the leader evaluates.
 const FORWARDED_MAX: usize = 10_000;
+/// A follower's window holds so many times the bytes of the leader's, and as many small writes.
+const WINDOW_TIMES: u64 = 4;
 
 /// A client's call on its way from a follower to the leader.
 #[derive(Clone, Debug)]
@@ -85,27 +93,105 @@ struct Forwarded {
     since: Tick,
     /// Ticks that another member has led since.
     deposed_ticks: usize,
+    place: Option<WindowPlace>,
+}
+
+/// What a write takes of the window until it is answered or given up.
+#[derive(Debug)]
+struct WindowPlace {
+    taken: Arc<AtomicU64>,
+    bytes: u64,
+}
+
+impl WindowPlace {
+    fn take(taken: &Arc<AtomicU64>, request: &Request) -> WindowPlace {
+        let bytes = (window_bytes(request) / WINDOW_TIMES).max(WINDOW_WRITE_BYTES_MIN);
+        taken.fetch_add(bytes, Ordering::Relaxed);
+        WindowPlace { taken: Arc::clone(taken), bytes }
+    }
+}
+
+impl Drop for WindowPlace {
+    fn drop(&mut self) {
+        self.taken.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
 }
 
 /// Calls of this member that another one evaluates.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct ForwardedCalls {
+    waiting: WaitingWrites,
+    /// What the writes to the present leader take of the window.
+    taken: Arc<AtomicU64>,
     calls: BTreeMap<u32, Forwarded>,
     next: u32,
     /// Calls that came back unevaluated. They wait for another leader, or for the next tick.
     returned: Vec<Submission>,
     /// Answers that wait until this member has applied as much as the leader had.
-    answers: BTreeMap<(RaftIndex, u32), (Origin, Reply)>,
+    answers: BTreeMap<(RaftIndex, u32), (Origin, Reply, Option<WindowPlace>)>,
+}
+
+impl Default for ForwardedCalls {
+    fn default() -> ForwardedCalls {
+        let (taken, calls, next, returned, answers) = Default::default();
+        ForwardedCalls { waiting: WaitingWrites::new(1), taken, calls, next, returned, answers }
+    }
 }
 
 impl ForwardedCalls {
     /// Calls that are not answered.
     pub(super) fn len(&self) -> usize {
-        self.calls.len() + self.answers.len() + self.returned.len()
+        self.waiting.len() + self.calls.len() + self.answers.len() + self.returned.len()
     }
 
-    /// Sends a call to the leader.
+    /// Sends a call to the leader, or lets a write wait for the window.
     pub(super) fn forward(
+        &mut self,
+        ctx: &mut StepContext,
+        member: MemberId,
+        submission: Submission,
+        out: &mut Outbox,
+    ) {
+        match submission {
+            Submission::Write(origin, _, request)
+                if self.waiting.len() > 0 || self.is_full(ctx) =>
+            {
+                self.waiting.push(ctx, (origin, request), out);
+            }
+            submission => self.send(ctx, member, submission, out),
+        }
+    }
+
+    fn is_full(&self, ctx: &StepContext) -> bool {
+        self.taken.load(Ordering::Relaxed) >= window(ctx)
+    }
+
+    /// Sends the writes whose turn it is. Without a leader to follow, all go back to their cores.
+    pub(super) fn send_waiting(
+        &mut self,
+        ctx: &mut StepContext,
+        leader: Option<MemberId>,
+        out: &mut Outbox,
+    ) {
+        while (leader.is_none() || !self.is_full(ctx))
+            && let Some((origin, request)) = self.waiting.pop(ctx, Class::Background, out)
+        {
+            let write = route_write(origin, request, ctx.topology.router());
+            match leader {
+                Some(leader) => self.send(ctx, leader, write, out),
+                None => ctx.send_back(None, write, out),
+            }
+        }
+    }
+
+    /// Another member leads, or none. The former one may never answer, so its calls hold up no
+    /// write.
+    pub(super) fn leader_changed(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        self.taken = Arc::default();
+        self.send_again(ctx, out);
+    }
+
+    fn send(
         &mut self,
         ctx: &mut StepContext,
         member: MemberId,
@@ -116,8 +202,13 @@ impl ForwardedCalls {
             return ctx.answer(submission.origin(), Err(Reject::TooManyRequests), out);
         }
         self.next = self.next.wrapping_add(1);
+        let place = match &submission {
+            Submission::Write(_, _, request) => Some(WindowPlace::take(&self.taken, request)),
+            _ => None,
+        };
+        let since = ctx.now;
         let call =
-            Forwarded { member, submission: submission.clone(), since: ctx.now, deposed_ticks: 0 };
+            Forwarded { member, submission: submission.clone(), since, deposed_ticks: 0, place };
         self.calls.insert(self.next, call);
         out.peers.push((member, PeerMessage::Call(ForwardedCall::new(self.next, submission))));
     }
@@ -133,7 +224,7 @@ impl ForwardedCalls {
         out: &mut Outbox,
     ) {
         let Some(call) = self.take(member, number) else { return };
-        self.answers.insert((applied, number), (call.submission.origin(), reply));
+        self.answers.insert((applied, number), (call.submission.origin(), reply, call.place));
         self.release(ctx, out);
     }
 
@@ -163,7 +254,7 @@ impl ForwardedCalls {
             if first.key().0 > visible && !is_planted(Canary::AnswerBeforeApply) {
                 return;
             }
-            let (origin, reply) = first.remove();
+            let (origin, reply, _) = first.remove();
             ctx.answer(origin, reply, out);
         }
     }

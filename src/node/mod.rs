@@ -16,6 +16,7 @@ mod access;
 mod applier;
 mod boot;
 mod buckets;
+mod classes;
 mod config;
 mod confirmations;
 pub(crate) mod copy;
@@ -49,6 +50,7 @@ mod stop;
 mod submissions;
 mod topology;
 mod view;
+mod waiting_writes;
 mod work;
 
 use std::collections::VecDeque;

@@ -11,7 +11,6 @@
 //! Tests: tests/sim/member.rs, tests/sim/write_path.rs.
 
 mod checkpoints;
-mod classes;
 mod evaluator;
 mod read_queue;
 mod reads;
@@ -144,7 +143,7 @@ impl Applier {
     /// A term of this member is open: writes are evaluated from now on.
     pub(super) fn open(&mut self, ctx: &mut StepContext, term: Term, out: &mut Outbox) {
         assert!(self.evaluator.is_none(), "a term was opened while another was evaluated");
-        let mut evaluator = Evaluator::new(&self.shard);
+        let mut evaluator = Evaluator::new(&self.shard, ctx);
         for write in std::mem::take(&mut self.early) {
             evaluator.take_write(&mut self.shard, ctx, write, out);
         }

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::classes::ClassQueues;
 use super::reads::{READ_SLICE_BYTES, ReadJob};
 use super::{Applier, Awaited, is_due};
 use crate::base::kube_key::{Class, KeyFlow};
+use crate::node::classes::ClassQueues;
 use crate::node::{Outbox, StepContext};
 
 /// A whole slice, in the unit of the budget.

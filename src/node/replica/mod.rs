@@ -208,6 +208,7 @@ impl Replica {
             moved = true;
         }
         self.forwarded.release(ctx, out);
+        self.forwarded.send_waiting(ctx, self.role.followed(), out);
         let follows = self.follows() && self.has_store() && !self.admission.is_silent();
         moved |= self.rounds.poll(ctx, &mut self.log, follows, out);
         self.logins.poll(ctx, out);

@@ -76,7 +76,7 @@ impl Replica {
             for core in ctx.topology.all_cores() {
                 ctx.send_core(core, ToCore::Follow(self.role.followed().is_some()), out);
             }
-            self.forwarded.send_again(ctx, out);
+            self.forwarded.leader_changed(ctx, out);
             self.rounds.ask(&mut self.log);
         }
         self.note_leader(ctx, out);

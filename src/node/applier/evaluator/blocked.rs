@@ -66,7 +66,7 @@ impl Evaluator {
         match until(shard, blocked, out) {
             Until::Page(awaited) if !holds_up => {
                 self.read_cache.get_mut().clear();
-                self.waiting.set_aside(&request);
+                self.window.set_aside(&request);
                 self.aside.push(Aside { awaited, origin, request });
             }
             until => {
@@ -104,7 +104,7 @@ impl Evaluator {
         out: &mut Outbox,
     ) {
         let applied = shard.applied;
-        self.waiting.applied(applied);
+        self.window.applied(applied);
         let is_due = |parked: &mut Parked| match parked.until {
             Until::Applied(wanted) => wanted <= applied,
             Until::Page(_) => false,
@@ -126,7 +126,7 @@ impl Evaluator {
         for at in (0..self.aside.len()).rev() {
             if is_due(self.aside[at].awaited, read) {
                 let Aside { origin, request, .. } = self.aside.swap_remove(at);
-                self.waiting.take_back(&request);
+                self.window.take_back(&request);
                 self.queue_first(origin, request);
             }
         }

@@ -8,8 +8,8 @@
 //!
 //! Tests: tests/sim/member.rs; tests/sim/write_path.rs.
 
-mod admission;
 mod blocked;
+mod window;
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
@@ -22,13 +22,14 @@ use crate::base::reject::Reject;
 use crate::base::{LeaseId, MemberId, Revision};
 use crate::node::mail::{DependsOn, OperationId, Origin, Release, Submission, ToOrderer};
 use crate::node::view::{Blocked, EvalView, Overlay, ReadCache};
+use crate::node::waiting_writes::{WaitingWrites, window_bytes, write_of};
 use crate::node::{Outbox, StepContext};
 use crate::orderer::{LogOrder, Proposal};
 use crate::shard::eval::{self, Conditions, EvalStop, Missing, ReadKey, ReadValue};
 use crate::wire::call::{Reply, Request};
 
-use admission::{WriteQueue, window_bytes, write_of};
 use blocked::{Aside, Parked};
+use window::WriteWindow;
 
 /// What waits for its turn to be evaluated.
 #[derive(Debug)]
@@ -56,7 +57,8 @@ pub(super) struct Evaluator {
     compact: Revision,
     latch: Option<Latch>,
     /// Writes that have not had their turn.
-    waiting: WriteQueue,
+    waiting: WaitingWrites,
+    window: WriteWindow,
     /// Latches, and writes that have had their turn and could not be evaluated then.
     queue: VecDeque<QueuedWork>,
     /// A latch came last, so a waiting write comes next.
@@ -69,14 +71,15 @@ pub(super) struct Evaluator {
 
 impl Evaluator {
     /// Of a term that opens: nothing is in flight.
-    pub(super) fn new(shard: &ShardState) -> Evaluator {
+    pub(super) fn new(shard: &ShardState, ctx: &StepContext) -> Evaluator {
         Evaluator {
             overlay: Overlay::default(),
             read_cache: RefCell::default(),
             alarms: shard.alarms.clone(),
             compact: shard.store.compact_revision(),
             latch: None,
-            waiting: WriteQueue::default(),
+            waiting: WaitingWrites::new(ctx.topology.router().shards()),
+            window: WriteWindow::default(),
             queue: VecDeque::new(),
             is_writes_turn: false,
             parked: None,
@@ -105,7 +108,7 @@ impl Evaluator {
             + usize::from(self.parked.is_some());
         [
             ("writes that wait for a shard", waiting),
-            ("writes in a window", self.waiting.in_flight()),
+            ("writes in a window", self.window.in_flight()),
             ("latches", usize::from(self.latch.is_some())),
             ("records in an overlay", self.overlay.records.len()),
             ("ends of leases in an overlay", self.overlay.leases_gone.len()),
@@ -121,7 +124,7 @@ impl Evaluator {
         out: &mut Outbox,
     ) {
         let is_free = self.latch.is_none() && self.parked.is_none() && !self.has_queued();
-        if is_free && self.waiting.has_window(ctx) && shard.store.has_room(self.overlay.bytes()) {
+        if is_free && self.window.has_room(ctx) && shard.store.has_room(self.overlay.bytes()) {
             self.queue_first(origin, request);
         } else {
             self.waiting.push(ctx, (origin, request), out);
@@ -163,7 +166,7 @@ impl Evaluator {
         };
         let least = if has_room { Class::Background } else { Class::Critical };
         if (self.is_writes_turn || !is_due)
-            && self.waiting.has_window(ctx)
+            && self.window.has_room(ctx)
             && let Some((origin, request)) = self.waiting.pop(ctx, least, out)
         {
             self.is_writes_turn = false;
@@ -243,7 +246,7 @@ impl Evaluator {
         }
         // From here to the send nothing refuses and nothing waits.
         let revision = ctx.shared.take_revision();
-        self.waiting.evaluated(revision, window_bytes(request));
+        self.window.evaluated(revision, window_bytes(request));
         let outcome = eval::materialise(&view, &plan, revision);
         let lacks_previous = view.has_omitted_value();
         let mut effects = Vec::with_capacity(outcome.changes.len());

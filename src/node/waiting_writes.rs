@@ -1,23 +1,20 @@
-//! Which write is evaluated next. A write that has a revision keeps its place for good, so writes
-//! wait here, where they can still be reordered, while a window of them is in flight.
+//! Writes that wait for a place in a window: at a shard of the leader, or at a follower. Here they
+//! can still be reordered.
 
-use std::collections::VecDeque;
-
-use crate::base::canary::{Canary, is_planted};
+use super::classes::ClassQueues;
+use super::mail::Origin;
+use super::{Outbox, StepContext};
+use crate::base::Tick;
 use crate::base::kube_key::{Class, KeyFlow};
 use crate::base::limits::request_timeout_ms;
 use crate::base::reject::Reject;
-use crate::base::{Revision, Tick};
-use crate::node::applier::classes::ClassQueues;
-use crate::node::mail::Origin;
-use crate::node::{Outbox, StepContext};
 use crate::shard::eval::{self, Write};
 use crate::wire::call::Request;
 
 /// Bytes of the writes that wait, of all shards. Above it the longest flow loses its newest write.
 const WAITING_BYTES_MAX: u64 = 256 << 20;
 /// The least that a write takes of the window, so that a window of 512 KiB holds 512 writes.
-const WINDOW_WRITE_BYTES_MIN: u64 = 1 << 10;
+pub(super) const WINDOW_WRITE_BYTES_MIN: u64 = 1 << 10;
 /// The window grows by its size for each such part of the round trip to the farthest member.
 const WINDOW_ROUND_TRIP_NS: u64 = 2_000_000;
 
@@ -29,14 +26,12 @@ struct WaitingWrite {
     since: Tick,
 }
 
-/// The writes of a shard that wait for their turn, and the window of those that have had it.
-#[derive(Debug, Default)]
-pub(super) struct WriteQueue {
+/// Writes in fair queues.
+#[derive(Debug)]
+pub(super) struct WaitingWrites {
     waiting: ClassQueues<WaitingWrite>,
-    /// Writes that are not applied yet, and what each takes of the window.
-    in_flight: VecDeque<(Revision, u64)>,
-    /// What they take together, with the writes that wait for a page.
-    window_bytes: u64,
+    /// So many of these share the member's limits.
+    queues: u16,
 }
 
 /// A request that one shard evaluates.
@@ -54,18 +49,22 @@ pub(super) fn window_bytes(request: &Request) -> u64 {
     (eval::credit_bytes(write_of(request)) as u64).max(WINDOW_WRITE_BYTES_MIN)
 }
 
-impl WriteQueue {
+/// Bytes of the member's window.
+pub(super) fn window(ctx: &StepContext) -> u64 {
+    match ctx.config.write_window_bytes {
+        0 => u64::MAX,
+        bytes => bytes.saturating_mul(1 + ctx.shared.round_trip_ns() / WINDOW_ROUND_TRIP_NS),
+    }
+}
+
+impl WaitingWrites {
+    pub(super) fn new(queues: u16) -> WaitingWrites {
+        WaitingWrites { waiting: ClassQueues::default(), queues }
+    }
+
     /// How many writes wait.
     pub(super) fn len(&self) -> usize {
         self.waiting.len()
-    }
-
-    /// Whether another write may be evaluated. An empty window takes one of any size.
-    pub(super) fn has_window(&self, ctx: &StepContext) -> bool {
-        let times = 1 + ctx.shared.round_trip_ns() / WINDOW_ROUND_TRIP_NS;
-        let most = ctx.config.write_window_bytes.saturating_mul(times);
-        let share = most.div_ceil(ctx.topology.router().shards().into());
-        most == 0 || self.window_bytes < share || is_planted(Canary::WindowIgnored)
     }
 
     /// Lets a write wait. If too many do, one of them is refused.
@@ -80,10 +79,9 @@ impl WriteQueue {
         let write = WaitingWrite { origin, request, class, since: ctx.now };
         ctx.metrics.classes[class as usize].waiting.add(1);
         self.waiting.insert(KeyFlow { class, id }, usize::MAX, cost, write);
-        let shards = ctx.topology.router().shards();
         let (writes_max, bytes_max) = (
-            ctx.config.writes_waiting_max.div_ceil(shards.into()),
-            WAITING_BYTES_MAX / u64::from(shards),
+            ctx.config.writes_waiting_max.div_ceil(self.queues.into()),
+            WAITING_BYTES_MAX / u64::from(self.queues),
         );
         while (self.waiting.len() > writes_max || self.waiting.cost() > bytes_max)
             && let Some(write) = self.waiting.pop_longest()
@@ -120,33 +118,6 @@ impl WriteQueue {
         let writes =
             writes.inspect(|write| ctx.metrics.classes[write.class as usize].waiting.add(-1));
         writes.map(|write| (write.origin, write.request)).collect()
-    }
-
-    /// A write has got its revision.
-    pub(super) fn evaluated(&mut self, revision: Revision, bytes: u64) {
-        self.in_flight.push_back((revision, bytes));
-        self.window_bytes += bytes;
-    }
-
-    /// The shard has applied all writes up to a revision.
-    pub(super) fn applied(&mut self, applied: Revision) {
-        let count = self.in_flight.partition_point(|(at, _)| *at <= applied);
-        self.window_bytes -= self.in_flight.drain(..count).map(|(_, bytes)| bytes).sum::<u64>();
-    }
-
-    /// A write waits for a page, and keeps its place in the window meanwhile.
-    pub(super) fn set_aside(&mut self, request: &Request) {
-        self.window_bytes += window_bytes(request);
-    }
-
-    /// Its page has come.
-    pub(super) fn take_back(&mut self, request: &Request) {
-        self.window_bytes -= window_bytes(request);
-    }
-
-    /// Writes that have their revision and are not applied.
-    pub(super) fn in_flight(&self) -> usize {
-        self.in_flight.len()
     }
 }
 

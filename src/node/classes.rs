@@ -1,4 +1,4 @@
-//! Work that waits at a shard. The classes share by their weights, and the flows of a class take
+//! Work that waits for its turn. The classes share by their weights, and the flows of a class take
 //! turns.
 
 use crate::base::fair_queue::FairQueue;

@@ -1,0 +1,50 @@
+//! A flood of writes that comes through a follower.
+
+use ringbolt::base::reject::Reject;
+use ringbolt::peers::Channel::Load;
+use ringbolt::sim::group::Script;
+use ringbolt::wire::auth::Caller;
+use ringbolt::wire::call::{Answer, CallId};
+
+use super::interleavings::{is_answered, put};
+
+/// Three members whose windows hold one write.
+fn narrow_group() -> Script {
+    Script::planned(3, |plan| {
+        (plan.node.write_window_bytes, plan.node.writes_waiting_max) = (1, 50);
+        plan.node.kubernetes_prefix = "/registry".into();
+    })
+}
+
+fn flood(group: &mut Script, count: usize) -> Vec<CallId> {
+    let event = |at| put(&format!("/registry/events/ci/{at}"));
+    (0..count).map(|at| group.call(1, Caller::Anonymous, event(at))).collect()
+}
+
+#[test]
+fn a_lease_passes_a_flood_at_a_follower_whose_link_is_slow() {
+    let mut group = narrow_group();
+    let before = group.revision(0);
+    group.hold(1, 0, Load);
+    let flood = flood(&mut group, 51);
+    group.run(5);
+    let lease = group.call(1, Caller::Anonymous, put("/registry/leases/nodes/a"));
+    group.run(5);
+    let mut replies: Vec<_> = flood.iter().map(|call| group.reply(*call, 0)).collect();
+    replies.retain(Option::is_some);
+    assert!(matches!(replies[..], [Some(Err(Reject::TooManyRequests))]), "{replies:?}");
+    group.release(1, 0, Load);
+    let Some(Ok(Answer::Put(renewed))) = group.reply(lease, 1_000) else { panic!("no renewal") };
+    assert!(renewed.revision.0 <= before.0 + 3, "{renewed:?} after {before}");
+}
+
+#[test]
+fn writes_that_wait_at_a_follower_go_to_the_next_leader() {
+    let mut group = narrow_group();
+    group.hold(1, 0, Load);
+    let flood = flood(&mut group, 10);
+    group.run(5);
+    group.kill(0);
+    let answered = flood.iter().filter(|call| is_answered(group.reply(**call, 5_000)));
+    assert_eq!(answered.count(), 9, "only the write that was sent may be lost");
+}
