@@ -31,7 +31,7 @@ use crate::node::Bucket;
 use crate::shard::mvcc::hash::bucket_key;
 use crate::wire::call::SnapshotPart;
 
-/// Bytes of a snapshot that are made at a time.
+/// Bytes of a snapshot that are made at a time. The last leaf of a part may pass it.
 const SNAPSHOT_PART_BYTES: usize = 1 << 20;
 /// Records that are compressed together in a scratch file, and of each run in memory while the runs
 /// are merged, in bytes.
@@ -49,9 +49,9 @@ type BucketKey = ([u8; 18], usize);
 pub(in crate::runtime) struct ExternalSort {
     file: File,
     end: u64,
-    /// Records that are not in the file yet: where each begins in `text`, and how long it is.
-    open: Vec<(ChangeId, usize, usize)>,
-    text: Vec<u8>,
+    /// Records that are not in the file yet, and their bytes in memory.
+    open: Vec<Record>,
+    open_bytes: usize,
     run_bytes: usize,
     /// Where each run begins and ends, and each run of heads.
     runs: Vec<(u64, u64)>,
@@ -86,7 +86,7 @@ impl ExternalSort {
             file,
             end: 0,
             open: Vec::new(),
-            text: Vec::new(),
+            open_bytes: 0,
             run_bytes,
             runs: Vec::new(),
             heads: Vec::new(),
@@ -106,17 +106,9 @@ impl ExternalSort {
 
     /// Takes a record. True if that wrote to the file.
     pub(in crate::runtime) fn add(&mut self, record: &Record) -> io::Result<bool> {
-        let value = record.hashed_value();
-        let start = self.text.len();
-        let (revision, sub) = record.at();
-        let len = u32::try_from(value.len()).map_err(|_| damaged("a record above 4 GiB"))?;
-        self.text.extend_from_slice(&revision.0.to_le_bytes());
-        self.text.extend_from_slice(&sub.0.to_le_bytes());
-        self.text.extend_from_slice(&len.to_le_bytes());
-        self.text.push(u8::from(record.is_tombstone()));
-        self.text.extend_from_slice(value);
-        self.open.push((record.at(), start, self.text.len()));
-        let is_full = self.text.len() >= self.run_bytes;
+        self.open.push(if record.shares_memory() { record.copied() } else { record.clone() });
+        self.open_bytes += size_of::<Record>() + record.log().len();
+        let is_full = self.open_bytes >= self.run_bytes;
         if is_full {
             self.close_run()?;
         }
@@ -127,13 +119,13 @@ impl ExternalSort {
         if self.open.is_empty() {
             return Ok(());
         }
-        self.open.sort_unstable();
+        self.open.sort_unstable_by_key(Record::at);
         let (records, heads) =
             (self.write_run(RunContent::Records)?, self.write_run(RunContent::Heads)?);
         self.runs.push(records);
         self.heads.push(heads);
         self.open.clear();
-        self.text.clear();
+        self.open_bytes = 0;
         Ok(())
     }
 
@@ -141,9 +133,16 @@ impl ExternalSort {
     fn write_run(&mut self, content: RunContent) -> io::Result<(u64, u64)> {
         let (begin, mut block) = (self.end, Vec::with_capacity(2 * SNAPSHOT_BLOCK_BYTES));
         for at in 0..self.open.len() {
-            let (_, start, end) = self.open[at];
-            let end = if content == RunContent::Records { end } else { start + HEAD_BYTES };
-            block.extend_from_slice(&self.text[start..end]);
+            let record = &self.open[at];
+            let ((revision, sub), value) = (record.at(), record.hashed_value());
+            let len = u32::try_from(value.len()).map_err(|_| damaged("a record above 4 GiB"))?;
+            block.extend_from_slice(&revision.0.to_le_bytes());
+            block.extend_from_slice(&sub.0.to_le_bytes());
+            block.extend_from_slice(&len.to_le_bytes());
+            block.push(u8::from(record.is_tombstone()));
+            if content == RunContent::Records {
+                block.extend_from_slice(value);
+            }
             if block.len() >= SNAPSHOT_BLOCK_BYTES || at + 1 == self.open.len() {
                 self.write_block(&mut block)?;
             }
@@ -170,7 +169,7 @@ impl ExternalSort {
     pub(in crate::runtime) fn seal(&mut self, buckets: Vec<Bucket>) -> io::Result<()> {
         self.close_run()?;
         // What a run took in memory is for the merge now.
-        (self.open, self.text) = (Vec::new(), Vec::new());
+        self.open = Vec::new();
         let mut sizes = ShapeBuilder::new();
         for bucket in &buckets {
             sizes.bucket(bucket.name.as_bytes());
@@ -211,16 +210,16 @@ impl ExternalSort {
 
     fn make_part(&mut self) -> io::Result<SnapshotPart> {
         let output = self.output.as_mut().ok_or(damaged("a part was asked for too early"))?;
+        output.pages.reserve(SNAPSHOT_PART_BYTES + SNAPSHOT_BLOCK_BYTES);
         while output.pages.len() < SNAPSHOT_PART_BYTES && output.writer.is_some() {
             output.go_on(&self.file, &self.runs)?;
         }
-        let len = output.pages.len().min(SNAPSHOT_PART_BYTES);
+        let len = output.pages.len();
         if len == 0 {
             let bytes = output.hasher.finish()?;
             return Ok(SnapshotPart { bytes, remaining: 0, is_digest: true });
         }
-        let bytes = Bytes::copy_from_slice(&output.pages[..len]);
-        output.pages.drain(..len);
+        let bytes = Bytes::from(std::mem::take(&mut output.pages));
         output.hasher.add(bytes.clone())?;
         output.taken += len as u64;
         let remaining = output.shape.bytes().checked_sub(output.taken);
