@@ -101,6 +101,8 @@ pub struct Outbox {
     pub log_reads: Vec<LogRead>,
     /// Operations of page files, of shards that are at home on this core.
     pub pages: Vec<(ShardId, pages::PageOp)>,
+    /// Pages that another thread may compress or expand. None has to be done, and none is answered.
+    pub page_jobs: Vec<pages::PageJob>,
     /// Work on scratch files of snapshots; only the orderer's core has any.
     pub saves: Vec<SaveOp>,
     /// Batches that became visible in this step; only the orderer's core has any.

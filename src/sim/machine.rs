@@ -245,6 +245,7 @@ pub struct Machine {
     pub disk: Vec<LogOp>,
     /// The same of page files.
     pub pages: Vec<(ShardId, pages::PageOp)>,
+    page_jobs: pages::JobRunner,
     /// Work for the keeper of snapshots.
     pub saves: Vec<SaveOp>,
     /// Messages to other members.
@@ -324,6 +325,7 @@ impl Machine {
             sent: Vec::new(),
             disk: Vec::new(),
             pages: Vec::new(),
+            page_jobs: pages::JobRunner::default(),
             saves: Vec::new(),
             peers: Vec::new(),
             replies: Vec::new(),
@@ -404,6 +406,8 @@ impl Machine {
         assert!(inputs.is_empty(), "a step takes all input");
         self.disk.append(&mut out.disk);
         self.pages.append(&mut out.pages);
+        // The shard itself does the others.
+        out.page_jobs.drain(..).rev().step_by(2).for_each(|job| self.page_jobs.run(&job));
         self.saves.append(&mut out.saves);
         out.applied.clear();
         assert!(out.passwords.is_empty(), "no simulated client has a password");

@@ -17,6 +17,8 @@ use crate::shard::wal::ChainPoint;
 const CHECKPOINT_RETRY_MS: u64 = 1_000;
 /// The part of its rests that a checkpoint keeps then.
 const AWAITED_PAUSE_SHARE: u64 = 8;
+/// Bytes of the pages that one step expands after they were read ahead.
+const EXPAND_SLICE_BYTES: usize = 512 << 10;
 
 /// The shard's sliced work on its pages.
 #[derive(Debug, Default)]
@@ -38,6 +40,8 @@ pub(super) struct PageWork {
     defragmentation: Option<DefragmentStage>,
     /// What the log and the metrics last said of the conversion.
     is_converting: bool,
+    /// The last step has left pages to expand.
+    has_deferred: bool,
 }
 
 /// How far a client's defragmentation has come.
@@ -98,9 +102,32 @@ impl Applier {
         result: Result<Bytes, DiskFault>,
         out: &mut Outbox,
     ) {
+        if result.as_ref().is_ok_and(|bytes| self.shard.store.defer_read(token, bytes)) {
+            return;
+        }
         let mut ops = Vec::new();
         let read = self.shard.store.on_read(token, result, &mut ops);
         self.shard.begin(ops, out);
+        self.end_read(ctx, read, out);
+    }
+
+    /// Takes a slice of the pages that were read ahead.
+    fn open_deferred(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        let (mut budget, mut ops) = (EXPAND_SLICE_BYTES, Vec::new());
+        while budget > 0
+            && let Some(read) = self.shard.store.open_deferred(&mut budget, &mut ops)
+        {
+            self.end_read(ctx, read, out);
+        }
+        self.shard.begin(ops, out);
+    }
+
+    fn end_read(
+        &mut self,
+        ctx: &mut StepContext,
+        read: Result<ReadOutcome, PageFault>,
+        out: &mut Outbox,
+    ) {
         match read {
             Ok(ReadOutcome::Page(at) | ReadOutcome::Void(at) | ReadOutcome::Checked(at)) => {
                 self.wake_for(ctx, Some(at), out);
@@ -212,6 +239,11 @@ impl Applier {
 
     /// Sliced work. True if there is more of it.
     pub(in crate::node) fn background(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
+        // Pages that have just come wait for the next step, so another thread can begin with them.
+        if self.work.has_deferred {
+            self.open_deferred(ctx, out);
+        }
+        self.work.has_deferred = self.shard.store.has_deferred();
         self.read_on(ctx, out);
         if self.work.retry_at.is_some_and(|at| at <= ctx.now) {
             self.work.retry_at = None;
@@ -233,7 +265,8 @@ impl Applier {
         if let Some(evaluator) = self.evaluator.as_mut().filter(|one| one.has_queued()) {
             evaluator.run(&mut self.shard, ctx, out);
         }
-        self.has_jobs() | more
+        self.shard.store.take_jobs(&mut out.page_jobs);
+        self.has_jobs() | more | self.work.has_deferred
     }
 
     fn note_conversion(&mut self, ctx: &StepContext, out: &mut Outbox) {

@@ -28,6 +28,7 @@ use crate::runtime::core::tasks::Task;
 use crate::runtime::log::{duration, time_before};
 use crate::runtime::peers::Links;
 use crate::runtime::process::metrics::ApplyMetrics;
+use crate::runtime::storage::codec_thread::CodecThread;
 use crate::runtime::storage::page_disk::PageDisk;
 use crate::wire::auth::{Caller, Credentials};
 use crate::wire::call::{CallId, Reply, Request};
@@ -48,6 +49,8 @@ pub(in crate::runtime) struct CoreParts {
     pub(in crate::runtime) passwords: Passwords,
     /// The disk of the page files, if the core has shards.
     pub(in crate::runtime) pages: Option<PageDisk>,
+    /// Compresses and expands their pages.
+    pub(in crate::runtime) codec: Option<CodecThread>,
     /// Moves the core away from a busy processor, if it is pinned.
     pub(in crate::runtime) mover: Option<Mover>,
 }
@@ -73,6 +76,7 @@ pub(in crate::runtime) struct EventLoop {
     clock: Clock,
     applies: Arc<ApplyMetrics>,
     pages: Option<RefCell<PageDisk>>,
+    codec: Option<CodecThread>,
     orderer: Option<OrdererIo>,
     /// The frontend owns this event loop, so `start` sets it.
     frontend: OnceCell<Weak<FrontendContext>>,
@@ -104,6 +108,7 @@ impl EventLoop {
             clock: parts.clock,
             applies: parts.applies,
             pages: parts.pages.map(RefCell::new),
+            codec: parts.codec,
             orderer: orderer(itself),
             frontend: OnceCell::new(),
             passwords: parts.passwords,
@@ -291,6 +296,9 @@ impl EventLoop {
             for (shard, op) in out.pages.drain(..) {
                 pages.borrow_mut().begin(shard, op);
             }
+        }
+        if let Some(codec) = &self.codec {
+            codec.offer(out.page_jobs.drain(..));
         }
         if let Some(why) = out.stop.take() {
             self.supervisor.stop(why);

@@ -285,6 +285,16 @@ pub(in crate::runtime) fn lower_priority() {
     let _ = unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICE) };
 }
 
+/// From now on the calling thread leaves its processor to any other one at once.
+pub(in crate::runtime) fn run_only_when_idle() {
+    let param = libc::sched_param { sched_priority: 0 };
+    // SAFETY: the call reads the struct and keeps nothing; 0 names the calling thread.
+    #[expect(unsafe_code, reason = "std knows no priorities")]
+    if unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &raw const param) } != 0 {
+        lower_priority();
+    }
+}
+
 /// A seed for what is chosen at random.
 #[must_use]
 pub fn random_seed() -> u64 {

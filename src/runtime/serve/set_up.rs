@@ -22,6 +22,7 @@ use crate::runtime::net::acceptor::Acceptor;
 use crate::runtime::net::connection::{ConnectionServer, Sites};
 use crate::runtime::process::metrics::Scraper;
 use crate::runtime::process::signals::ProcessEnd;
+use crate::runtime::storage::codec_thread::CodecThread;
 use crate::runtime::storage::disk::LogDisk;
 use crate::runtime::storage::page_disk::PageDisk;
 
@@ -137,6 +138,7 @@ fn core_parts(
         let metrics = Arc::clone(&start.metrics.cores[usize::from(id.0)].pages);
         PageDisk::new(dir, shards.iter(), start.clock, metrics)
     });
+    let codec = (!shards.is_empty()).then(CodecThread::start);
     let (topology, shared) = (Arc::clone(&start.topology), Arc::clone(&start.shared));
     let addresses = Peers::default();
     let parts = CoreParts {
@@ -149,6 +151,7 @@ fn core_parts(
         applies: Arc::clone(&start.metrics.applies),
         passwords: Passwords::new(Arc::clone(&start.passwords), Rc::clone(&addresses)),
         pages: pages.transpose().map_err(|error| not_started(id, error))?,
+        codec: codec.transpose().map_err(|error| not_started(id, error))?,
         mover: pin.and_then(Mover::new),
     };
     Ok((parts, addresses))

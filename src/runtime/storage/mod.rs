@@ -7,6 +7,7 @@
 //!
 //! Tests: in its files; tests/server/crash.rs, tests/server/full_disk.rs.
 
+pub(in crate::runtime) mod codec_thread;
 pub(crate) mod datadir;
 pub(in crate::runtime) mod direct;
 pub(in crate::runtime) mod disk;

@@ -1,10 +1,10 @@
 //! The page file of a shard: reads, checkpoints, and the space between them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
-use crate::base::limits::{PAGE_TRIM_UNITS, PAGES_AHEAD};
+use crate::base::limits::PAGE_TRIM_UNITS;
 use crate::shard::PageSizes;
 use crate::shard::disk::{DiskFault, Token, TokenCounter};
 
@@ -14,7 +14,8 @@ use super::checkpoint::{CheckpointEvent, FailedOperation, FileCheckpoint, FileSt
 use super::disk::{FileId, PageAction, PageFault, PageOp};
 use super::extent::{Extent, PageRef, UNIT_BYTES};
 use super::holes::Holes;
-use super::image::{Codec, PageOwner};
+use super::image::{Codec, PageDamage, PageOwner};
+use super::jobs::{Opening, Packing, PageJob};
 use super::reader::{PageReader, ReadPurpose};
 use super::superblock::{CheckpointState, Superblock};
 use super::{PageForm, PageSink, Pages};
@@ -74,6 +75,11 @@ pub struct PageFile {
 
     reader: PageReader,
     checkpoint: FileCheckpoint,
+    /// Pages that the checkpoint has announced, and pages that wait to be expanded. Oldest first.
+    packing: VecDeque<Packing>,
+    opening: VecDeque<(Token, Opening)>,
+    /// Their jobs that were not handed out yet.
+    jobs: Vec<PageJob>,
     newest: Superblock,
     /// Units of the file on disk, at least.
     disk_units: u32,
@@ -111,7 +117,20 @@ impl PageSink for PageFile {
         at
     }
 
+    fn announce(&mut self, page: &Bytes) {
+        if self.codec.expects_shrinking() {
+            let (packing, job) = Packing::new(&self.codec, page.clone());
+            self.packing.push_back(packing);
+            self.offer(job);
+        }
+    }
+
     fn prepare(&mut self, page: &Bytes) -> bool {
+        if self.packing.front().is_some_and(|packing| packing.is_of(page))
+            && let Some(packing) = self.packing.pop_front()
+        {
+            packing.finish(&mut self.codec);
+        }
         self.codec.prepare(page)
     }
 
@@ -156,6 +175,9 @@ impl PageFile {
             is_passing: form.is_passing,
             reader: PageReader::default(),
             checkpoint: FileCheckpoint::new(),
+            packing: VecDeque::new(),
+            opening: VecDeque::new(),
+            jobs: Vec::new(),
             newest,
             disk_units,
             has_grown: false,
@@ -184,7 +206,7 @@ impl PageFile {
     /// Asks for a page that the newest roots reach, or one of the checkpoint under way. False:
     /// too many are asked for; again when a read has ended.
     pub fn request_page(&mut self, at: PageRef) -> bool {
-        self.holds(at) || self.reader.request_page(at)
+        self.holds(at) || self.reader.request_page(at, ReadPurpose::Wish)
     }
 
     /// Asks for pages, the first of them above all, and says whether that was taken on: else it is
@@ -194,13 +216,17 @@ impl PageFile {
         // cache until they are asked for twice.
         let mut left = self.cache.bytes_max() / 10;
         let mut is_taken = false;
-        for (place, at) in wanted.iter().take(PAGES_AHEAD).enumerate() {
+        for (place, at) in wanted.iter().enumerate() {
             let bytes = at.logical as usize;
             if place > 0 && bytes > left {
                 break;
             }
             left = left.saturating_sub(bytes);
-            is_taken |= self.request_page(*at) && place == 0;
+            if place == 0 {
+                is_taken = self.request_page(*at);
+            } else if !self.holds(*at) {
+                self.reader.request_page(*at, ReadPurpose::Ahead);
+            }
         }
         is_taken
     }
@@ -225,6 +251,53 @@ impl PageFile {
         token: Token,
         result: Result<&[u8], DiskFault>,
     ) -> Result<ReadOutcome, PageFault> {
+        self.end_read(token, |codec, at| result.map(|bytes| codec.open(at, bytes)))
+    }
+
+    /// Takes what a read brought, if no request waits for it. [`PageFile::open_deferred`] ends the
+    /// read later. So another thread may expand the page meanwhile.
+    pub fn defer_read(&mut self, token: Token, bytes: &Bytes) -> bool {
+        let Some(at) = self.reader.page_ahead(token) else { return false };
+        let (opening, job) = Opening::new(&self.codec, at, bytes.clone());
+        self.opening.push_back((token, opening));
+        self.offer(job);
+        true
+    }
+
+    /// Whether a read is deferred.
+    #[must_use]
+    pub fn has_deferred(&self) -> bool {
+        !self.opening.is_empty()
+    }
+
+    /// Ends the oldest deferred read like [`PageFile::on_read`], if there is one. What this thread
+    /// has to expand for that comes off `budget`, in bytes.
+    pub fn open_deferred(&mut self, budget: &mut usize) -> Option<Result<ReadOutcome, PageFault>> {
+        let (token, opening) = self.opening.pop_front()?;
+        Some(self.end_read(token, |codec, at| {
+            if !opening.is_done() {
+                *budget = budget.saturating_sub(at.logical as usize);
+            }
+            Ok(opening.finish(codec))
+        }))
+    }
+
+    /// Hands out the jobs that another thread may do.
+    pub fn take_jobs(&mut self, out: &mut Vec<PageJob>) {
+        out.append(&mut self.jobs);
+    }
+
+    fn offer(&mut self, job: PageJob) {
+        // The offline tools take none.
+        self.jobs.retain(|job| !job.is_over());
+        self.jobs.push(job);
+    }
+
+    fn end_read(
+        &mut self,
+        token: Token,
+        open: impl FnOnce(&mut Codec, PageRef) -> Result<Result<Bytes, PageDamage>, DiskFault>,
+    ) -> Result<ReadOutcome, PageFault> {
         self.check_fault()?;
         let Some(reading) = self.reader.take(token) else {
             panic!("a read was answered with {token:?}, which is not under way");
@@ -233,16 +306,15 @@ impl PageFile {
         if reading.is_void {
             return Ok(ReadOutcome::Void(at));
         }
-        let bytes = result.map_err(|cause| {
+        let page = open(&mut self.codec, at).map_err(|cause| {
             let fault =
                 PageFault::Failed { file, what: "read of a page", at: Some(at.extent()), cause };
             self.fail(fault)
         })?;
-        let page = self.codec.open(at, bytes);
         let page = page.map_err(|damage| self.fail(PageFault::Damaged { file, at, damage }))?;
         Ok(match reading.purpose {
             ReadPurpose::Check => ReadOutcome::Checked(at),
-            ReadPurpose::Wish => {
+            ReadPurpose::Wish | ReadPurpose::Ahead => {
                 match (self.is_passing)(&page) {
                     true => self.cache.put_passing(at, page),
                     false => self.cache.put(at, page),
@@ -267,6 +339,7 @@ impl PageFile {
     pub fn begin(&mut self, may_move: bool) {
         assert!(self.is_idle(), "a checkpoint began on a file that is not idle");
         self.checkpoint.begin();
+        self.packing.clear();
         let loose = self.allocator.as_ref().filter(|_| may_move && self.is_loose());
         let slack = if self.is_defragmenting { 16 } else { 2 };
         self.moves_from =

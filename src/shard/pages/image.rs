@@ -185,6 +185,34 @@ impl Codec {
         }
     }
 
+    /// What [`Codec::new`] was given.
+    pub(super) fn settings(&self) -> (PageOwner, PageForm) {
+        (self.place, self.form)
+    }
+
+    /// Makes it the codec of another file.
+    pub(super) fn set_settings(&mut self, place: PageOwner, form: PageForm) {
+        (self.place, self.form) = (place, form);
+    }
+
+    /// Whether the next page is likely to shrink.
+    pub(super) fn expects_shrinking(&self) -> bool {
+        self.has_shrunk
+    }
+
+    /// The compressed body of a page, if that saves a unit.
+    pub(super) fn compressed(&mut self, page: &[u8]) -> Option<Bytes> {
+        let packed = self.pack(page);
+        (packed.form == ZSTD).then(|| Bytes::copy_from_slice(packed.body))
+    }
+
+    /// Takes what [`Codec::compressed`] has returned elsewhere. The page is prepared then.
+    pub(super) fn adopt(&mut self, page: &Bytes, body: Option<&[u8]>) {
+        self.scratch.clear();
+        self.scratch.extend_from_slice(body.unwrap_or_default());
+        self.prepared = Some((page.clone(), PackProgress::Done { is_packed: body.is_some() }));
+    }
+
     /// Compresses a page if that saves a unit: what is left of it, if it was prepared.
     pub fn pack<'a>(&'a mut self, logical: &'a [u8]) -> PackedPage<'a> {
         let len = logical.len();

@@ -33,6 +33,7 @@ mod extent;
 mod file;
 mod holes;
 mod image;
+mod jobs;
 mod reader;
 mod scrub;
 mod superblock;
@@ -48,6 +49,7 @@ pub use disk::{FileId, PageAction, PageFault, PageMedium, PageOp};
 pub use extent::{BadRef, Extent, PageRef, SUPERBLOCK_UNITS, UNIT_BYTES};
 pub use file::{HeldPages, PageCompletion, PageFile, ReadOutcome};
 pub use image::{Codec, HEADER_BYTES, PackedPage, PageDamage, PageOwner};
+pub use jobs::{JobRunner, PageJob};
 pub use scrub::Scrub;
 pub use superblock::{
     AGGREGATE_BYTES, CheckpointState, FileIdentity, FileVerdict, HEAD_BYTES, Opened,
@@ -88,6 +90,9 @@ pub trait PageSink: Pages {
     /// Gives a page its place. It can be read from now on, and is durable with the checkpoint.
     /// Unless `is_kept`, it leaves memory when it is on the disk.
     fn write(&mut self, logical: Bytes, is_kept: bool) -> PageRef;
+
+    /// The page will be written soon, after those that were announced before it.
+    fn announce(&mut self, _page: &Bytes) {}
 
     /// Does a part of the work that it takes to write a page: the same one until nothing is left
     /// but to write it, which it says.

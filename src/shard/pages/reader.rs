@@ -13,6 +13,8 @@ use super::extent::PageRef;
 pub(super) enum ReadPurpose {
     /// A request waits for it.
     Wish,
+    /// A request will probably come to it.
+    Ahead,
     /// To see whether it is intact; it does not enter the cache.
     Check,
 }
@@ -36,7 +38,7 @@ pub(super) struct PageReader {
 
 impl PageReader {
     /// Asks for a page. False: too many are asked for; again when a read has ended.
-    pub(super) fn request_page(&mut self, at: PageRef) -> bool {
+    pub(super) fn request_page(&mut self, at: PageRef, purpose: ReadPurpose) -> bool {
         if self.wished.contains(&at) {
             return true;
         }
@@ -44,7 +46,12 @@ impl PageReader {
             return false;
         }
         self.wished.insert(at);
-        self.waiting.push_back(PageRead { at, purpose: ReadPurpose::Wish, is_void: false });
+        // A page for which a request waits goes before those that are read ahead.
+        let place = match purpose {
+            ReadPurpose::Wish => self.waiting.partition_point(|read| read.purpose == purpose),
+            ReadPurpose::Ahead | ReadPurpose::Check => self.waiting.len(),
+        };
+        self.waiting.insert(place, PageRead { at, purpose, is_void: false });
         true
     }
 
@@ -65,6 +72,12 @@ impl PageReader {
             self.in_flight.insert(token, reading);
             out.push(PageOp { token, action: PageAction::Read { extent: reading.at.extent() } });
         }
+    }
+
+    /// The page of a read under way, if it is read ahead.
+    pub(super) fn page_ahead(&self, token: Token) -> Option<PageRef> {
+        let read = self.in_flight.get(&token)?;
+        (read.purpose == ReadPurpose::Ahead && !read.is_void).then_some(read.at)
     }
 
     /// Takes the read that ended.
@@ -96,7 +109,7 @@ impl PageReader {
             return;
         }
         match reading.purpose {
-            ReadPurpose::Wish => drop(self.wished.remove(&reading.at)),
+            ReadPurpose::Wish | ReadPurpose::Ahead => drop(self.wished.remove(&reading.at)),
             ReadPurpose::Check => self.is_checking = false,
         }
     }

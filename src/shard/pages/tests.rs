@@ -4,6 +4,7 @@
 mod allocation;
 mod hostile;
 mod images;
+mod jobs;
 mod lives;
 mod reads;
 mod superblocks;

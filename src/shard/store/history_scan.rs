@@ -354,13 +354,13 @@ impl HistoryScan {
     /// Adds the pages of the values that the next changes have replaced.
     fn read_ahead(&self, store: &Store, stop: ReadStop) -> ReadStop {
         let ReadStop::Wanted(pages) = stop else { return stop };
-        let mut ahead = ReadAhead::new(pages);
+        let mut ahead = ReadAhead::new(store);
         let mut next = self.changes.iter().rev().skip(self.rebuilt.len());
         next.all(|(_, undone)| match &undone.replaced {
-            Replaced::Whole { version, .. } => ahead.add(store, version.separated),
-            Replaced::Nothing | Replaced::Delta(_) => ahead.add(store, None),
+            Replaced::Whole { version, .. } => ahead.add(version.separated),
+            Replaced::Nothing | Replaced::Delta(_) => ahead.add(None),
         });
-        ahead.stop()
+        ahead.stop(store, pages)
     }
 
     fn finish(&mut self, store: &Store) -> HistoryWindow {

@@ -46,8 +46,8 @@ use crate::shard::PageSizes;
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::memtable::Memtable;
 use crate::shard::pages::{
-    PageFault, PageFile, PageOp, PageRef, ReadOutcome, SUPERBLOCK_UNITS, Separation, Superblock,
-    UNIT_BYTES,
+    PageFault, PageFile, PageJob, PageOp, PageRef, ReadOutcome, SUPERBLOCK_UNITS, Separation,
+    Superblock, UNIT_BYTES,
 };
 use crate::shard::tree::{self, Root, TreeKind, TreeReader};
 
@@ -170,6 +170,8 @@ pub struct Store {
     large_bytes: u64,
     /// Large values that were read since a checkpoint last wrote any.
     values_read: Cell<usize>,
+    /// The last value whose page was read ahead.
+    read_ahead_to: Cell<Option<u64>>,
     /// The last key that was converted in this run.
     converted: Option<Bytes>,
     /// The last checkpoint has left leaves of `values` to clean.
@@ -239,6 +241,7 @@ impl Store {
             format: state.roots.format(),
             large_bytes: 0,
             values_read: Cell::new(0),
+            read_ahead_to: Cell::new(None),
             converted: None,
             has_garbage: false,
             is_tight: false,
@@ -382,6 +385,33 @@ impl Store {
         let read = self.file.on_read(token, result.as_deref().map_err(|fault| *fault));
         self.file.submit_pending(out);
         read
+    }
+
+    /// See [`PageFile::defer_read`].
+    pub fn defer_read(&mut self, token: Token, bytes: &Bytes) -> bool {
+        self.file.defer_read(token, bytes)
+    }
+
+    /// Whether a read is deferred.
+    #[must_use]
+    pub fn has_deferred(&self) -> bool {
+        self.file.has_deferred()
+    }
+
+    /// See [`PageFile::open_deferred`].
+    pub fn open_deferred(
+        &mut self,
+        budget: &mut usize,
+        out: &mut Vec<PageOp>,
+    ) -> Option<Result<ReadOutcome, PageFault>> {
+        let read = self.file.open_deferred(budget)?;
+        self.file.submit_pending(out);
+        Some(read)
+    }
+
+    /// Hands out the jobs that another thread may do.
+    pub fn take_jobs(&mut self, out: &mut Vec<PageJob>) {
+        self.file.take_jobs(out);
     }
 
     /// The last entry of the log that its newest durable checkpoint covers.

@@ -416,15 +416,15 @@ impl Store {
         after: Option<&[u8]>,
         wanted: Vec<PageRef>,
     ) -> ReadStop {
-        let mut ahead = ReadAhead::new(wanted);
+        let mut ahead = ReadAhead::new(self);
         // The walk itself comes to what is missing or damaged here.
         let _ = self.walk_current(range, direction, after, &mut |entry| match ahead
-            .add(self, reference_of(entry.value()).ok().flatten())
+            .add(reference_of(entry.value()).ok().flatten())
         {
             true => ControlFlow::Continue(()),
             false => ControlFlow::Break(()),
         });
-        ahead.stop()
+        ahead.stop(self, wanted)
     }
 
     /// Passes over at most `budget` changes and takes the whole count when none is left.

@@ -1,14 +1,14 @@
 //! Reading the values that stand in the tree `values`.
 
 use super::Store;
-use crate::base::limits::PAGES_AHEAD;
 use crate::base::record::Record;
 use crate::shard::mvcc::source::ReadStop;
 use crate::shard::pages::PageRef;
 use crate::shard::tree::{StoredVersion, TreeKind, ValueRef, value_key};
 
-/// Values that a read looks at to find the pages that it needs next.
-const VALUES_AHEAD: usize = 128;
+/// Values that a read looks at to find the pages that it needs next, and the most of these.
+const VALUES_AHEAD: usize = 256;
+const VALUE_PAGES_AHEAD: usize = 64;
 
 impl Store {
     /// A version with its value.
@@ -20,29 +20,39 @@ impl Store {
     }
 }
 
-/// Gathers the missing pages of the values that a read comes to next.
+/// Gathers the values that a read comes to next.
 #[derive(Debug)]
 pub(super) struct ReadAhead {
-    wanted: Vec<PageRef>,
+    numbers: Vec<u64>,
     left: usize,
 }
 
 impl ReadAhead {
-    /// After the pages for which the read waits.
-    pub(super) fn new(wanted: Vec<PageRef>) -> ReadAhead {
-        ReadAhead { wanted, left: VALUES_AHEAD }
+    pub(super) fn new(store: &Store) -> ReadAhead {
+        // Each value may have a leaf of its own, and new pages get only a tenth of the cache.
+        let leaves = store.settings.cache_bytes / 10 / store.settings.sizes.leaf_bytes;
+        ReadAhead { numbers: Vec::new(), left: leaves.clamp(1, VALUES_AHEAD) }
     }
 
     /// Takes the next version's value. False if the read has looked far enough.
-    pub(super) fn add(&mut self, store: &Store, value: Option<ValueRef>) -> bool {
-        let tree = store.tree(TreeKind::Values);
-        let missing = value.and_then(|value| tree.missing(&value_key(value.number)));
-        self.wanted.extend(missing.filter(|at| !self.wanted.contains(at)));
+    pub(super) fn add(&mut self, value: Option<ValueRef>) -> bool {
+        self.numbers.extend(value.map(|value| value.number));
         self.left -= 1;
-        self.left > 0 && self.wanted.len() < PAGES_AHEAD
+        self.left > 0
     }
 
-    pub(super) fn stop(self) -> ReadStop {
-        ReadStop::Wanted(self.wanted)
+    /// Adds their missing pages to those for which the read waits. It goes on after the value at
+    /// which the last call has ended, if that is among them.
+    pub(super) fn stop(self, store: &Store, mut wanted: Vec<PageRef>) -> ReadStop {
+        let (tree, last) = (store.tree(TreeKind::Values), &store.read_ahead_to);
+        let known = self.numbers.iter().position(|number| Some(*number) == last.get());
+        for number in &self.numbers[known.map_or(0, |place| place + 1)..] {
+            if wanted.len() >= VALUE_PAGES_AHEAD {
+                break;
+            }
+            wanted.extend(tree.missing(&value_key(*number)).filter(|at| !wanted.contains(at)));
+            last.set(Some(*number));
+        }
+        ReadStop::Wanted(wanted)
     }
 }

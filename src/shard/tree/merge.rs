@@ -10,6 +10,7 @@
 //! few pages of each level.
 
 use std::cmp::Ordering;
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 
@@ -32,6 +33,11 @@ use crate::shard::pages::{PageRef, PageSink, Pages};
 /// A leaf of which a checkpoint changes less than this share gets what changes beside it, and is
 /// not written again until that came to as much.
 const PATCH_SHARE: usize = 4;
+
+/// In a row of new leaves, so many pages and bytes are made before the first of them is written.
+/// Another thread may compress them meanwhile.
+const MADE_PAGES_MAX: usize = 16;
+const MADE_BYTES_MAX: usize = 1 << 20;
 
 /// What it costs beside its bytes to make a delta of what was replaced.
 pub const REPLACED_COST_BYTES: usize = 512;
@@ -65,7 +71,8 @@ pub struct TreeMerge<I> {
     leaf: Option<OldLeaf>,
     /// What is built, leaves first.
     levels: Vec<Level>,
-    made: Option<NewPage>,
+    /// Oldest first.
+    made: VecDeque<NewPage>,
 }
 
 /// A page that is made and not written yet.
@@ -147,7 +154,7 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
             path,
             leaf: None,
             levels: vec![Level::new(kind, 0, &sizes)],
-            made: None,
+            made: VecDeque::new(),
         }
     }
 
@@ -196,11 +203,13 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
         take: &mut Take<'_>,
         left: usize,
     ) -> Result<MergeWork, ReadStop> {
-        if let Some(made) = self.made.take() {
+        if !self.may_make_more()
+            && let Some(made) = self.made.pop_front()
+        {
             return Ok(self.write(made, file));
         }
         if let Some(level) = self.levels.iter().position(Level::is_due) {
-            return Ok(self.make(level));
+            return Ok(self.make(level, file));
         }
         if let Some(leaf) = self.leaf.take() {
             return self.merge_leaf(leaf, take, left);
@@ -214,6 +223,16 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
             None if self.changes.peek().is_some() => Ok(self.append(take, left)),
             None => Ok(self.finish()),
         }
+    }
+
+    /// Whether the pages that are made may wait. All other work needs the levels above them.
+    fn may_make_more(&mut self) -> bool {
+        let bytes: usize = self.made.iter().map(|made| made.page.len()).sum();
+        if self.made.len() >= MADE_PAGES_MAX || bytes >= MADE_BYTES_MAX {
+            return false;
+        }
+        let is_appending = self.path.is_empty() && self.changes.peek().is_some();
+        is_appending || self.leaf.is_some() || self.levels[0].is_due()
     }
 
     // --- what is old ----------------------------------------------------------------------
@@ -575,17 +594,18 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
         self.levels[level].push(Item::new(&separator, &child.encode()));
     }
 
-    fn make(&mut self, level: usize) -> MergeWork {
+    fn make(&mut self, level: usize, file: &mut dyn PageSink) -> MergeWork {
         let packs = self.path.is_empty() && self.changes.peek().is_none();
         let (separator, page, total) = self.levels[level].make(packs);
         let cost = page.len();
-        self.made = Some(NewPage { level, separator, page, total });
+        file.announce(&page);
+        self.made.push_back(NewPage { level, separator, page, total });
         MergeWork::Cost(cost)
     }
 
     fn write(&mut self, made: NewPage, file: &mut dyn PageSink) -> MergeWork {
         if !file.prepare(&made.page) {
-            self.made = Some(made);
+            self.made.push_front(made);
             return MergeWork::Cost(PAGE_PACK_BYTES);
         }
         let NewPage { level, separator, page, total } = made;

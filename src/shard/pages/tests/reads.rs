@@ -4,7 +4,7 @@ use super::*;
 use crate::base::limits::{PAGE_READS_IN_FLIGHT_MAX, PAGE_WISHES_MAX};
 
 /// A file of so many pages, opened again with nothing in its cache.
-fn reopened(pages: u64, cache_bytes: usize) -> (Rig, Vec<PageRef>) {
+pub(super) fn reopened(pages: u64, cache_bytes: usize) -> (Rig, Vec<PageRef>) {
     let mut rig = Rig::new(0);
     let pages: Vec<Vec<u8>> = (0..pages).map(|seed| content(seed, 10_000)).collect();
     let refs = rig.checkpoint(&pages, &[]);

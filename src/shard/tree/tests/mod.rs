@@ -30,6 +30,9 @@ struct Inner {
     freed: BTreeSet<u32>,
     cached: VecDeque<u32>,
     cache_pages: usize,
+    /// Pages that were announced and not written yet, and the most of them so far.
+    announced: VecDeque<Bytes>,
+    announced_max: usize,
     units: u32,
     /// Levels of the pages that were read, in order.
     read: Vec<u8>,
@@ -62,6 +65,8 @@ impl PageSink for Disk {
     fn write(&mut self, logical: Bytes, _: bool) -> PageRef {
         let inner = &mut *self.0.borrow_mut();
         assert!(logical.len() <= PAGE_LOGICAL_BYTES_MAX, "a page of {} B", logical.len());
+        let is_next = inner.announced.pop_front().is_none_or(|page| page == logical);
+        assert!(is_next, "a page passes one that was announced");
         inner.units += 1;
         inner.written += 1;
         let stored = u32::try_from(HEADER_BYTES + logical.len()).unwrap();
@@ -74,6 +79,12 @@ impl PageSink for Disk {
         };
         inner.pages.insert(at.unit, (at, logical.clone()));
         at
+    }
+
+    fn announce(&mut self, page: &Bytes) {
+        let inner = &mut *self.0.borrow_mut();
+        inner.announced.push_back(page.clone());
+        inner.announced_max = inner.announced_max.max(inner.announced.len());
     }
 
     fn free(&mut self, at: PageRef) {

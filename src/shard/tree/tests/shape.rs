@@ -274,3 +274,11 @@ fn changes_out_of_order_are_a_bug() {
     let twice = vec![change(b"a", None::<Bytes>), change(b"a", None::<Bytes>)];
     merge(&disk, TreeKind::Meta, None, 0, twice, usize::MAX);
 }
+
+#[test]
+fn about_a_mebibyte_of_new_leaves_is_announced_before_it_is_written() {
+    let disk = Disk::new(4);
+    merge(&disk, TreeKind::Current, None, 0, puts(0..20_000, 2), 30_000);
+    let inner = disk.0.borrow();
+    assert_eq!((inner.announced_max, inner.announced.len()), (9, 0));
+}
