@@ -121,8 +121,8 @@ impl Drop for WindowPlace {
 #[derive(Debug)]
 pub(super) struct ForwardedCalls {
     waiting: WaitingWrites,
-    /// What the writes to the present leader take of the window.
-    taken: Arc<AtomicU64>,
+    /// What the writes to the present leader take of the window, by class.
+    taken: [Arc<AtomicU64>; 3],
     calls: BTreeMap<u32, Forwarded>,
     next: u32,
     /// Calls that came back unevaluated. They wait for another leader, or for the next tick.
@@ -154,7 +154,7 @@ impl ForwardedCalls {
     ) {
         match submission {
             Submission::Write(origin, _, request)
-                if self.waiting.len() > 0 || self.is_full(ctx) =>
+                if self.waiting.len() > 0 || self.admitted(ctx) != Some(Class::Background) =>
             {
                 self.waiting.push(ctx, (origin, request), out);
             }
@@ -162,8 +162,14 @@ impl ForwardedCalls {
         }
     }
 
-    fn is_full(&self, ctx: &StepContext) -> bool {
-        self.taken.load(Ordering::Relaxed) >= window(ctx)
+    /// The least urgent class whose writes may be sent now. Critical ones have a window of their own:
+    /// the leader lets them pass while it holds others back for a checkpoint.
+    fn admitted(&self, ctx: &StepContext) -> Option<Class> {
+        let taken = self.taken.each_ref().map(|taken| taken.load(Ordering::Relaxed));
+        if taken.iter().sum::<u64>() < window(ctx) {
+            return Some(Class::Background);
+        }
+        (taken[Class::Critical as usize] < window(ctx)).then_some(Class::Critical)
     }
 
     /// Sends the writes whose turn it is. Without a leader to follow, all go back to their cores.
@@ -173,8 +179,9 @@ impl ForwardedCalls {
         leader: Option<MemberId>,
         out: &mut Outbox,
     ) {
-        while (leader.is_none() || !self.is_full(ctx))
-            && let Some((origin, request)) = self.waiting.pop(ctx, Class::Background, out)
+        while self.waiting.len() > 0
+            && let Some(least) = leader.map_or(Some(Class::Background), |_| self.admitted(ctx))
+            && let Some((origin, request)) = self.waiting.pop(ctx, least, out)
         {
             let write = route_write(origin, request, ctx.topology.router());
             match leader {
@@ -187,7 +194,7 @@ impl ForwardedCalls {
     /// Another member leads, or none. The former one may never answer, so its calls hold up no
     /// write.
     pub(super) fn leader_changed(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
-        self.taken = Arc::default();
+        self.taken = Default::default();
         self.send_again(ctx, out);
     }
 
@@ -203,7 +210,10 @@ impl ForwardedCalls {
         }
         self.next = self.next.wrapping_add(1);
         let place = match &submission {
-            Submission::Write(_, _, request) => Some(WindowPlace::take(&self.taken, request)),
+            Submission::Write(_, _, request) => {
+                let class = request.flow(&ctx.config.kubernetes_prefix).class;
+                Some(WindowPlace::take(&self.taken[class as usize], request))
+            }
             _ => None,
         };
         let since = ctx.now;

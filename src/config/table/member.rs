@@ -109,6 +109,7 @@ pub(super) const OWN: [Flag; 19] = [
          More memory means fewer page writes, and a longer start after a crash."),
     Flag::new("write-window-bytes", Size, "524288", Own,
         "Bytes of the writes that are in flight at a time. Others wait in fair queues.\n\
+         A follower forwards four times as many bytes.\n\
          It grows with the distance between members. 0: no limit, so no write passes another."),
     Flag::new("kubernetes-prefix", Text, "/registry", Own,
         "The --etcd-prefix of the API servers. Below it leases come first and events last."),

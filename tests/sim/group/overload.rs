@@ -48,3 +48,17 @@ fn writes_that_wait_at_a_follower_go_to_the_next_leader() {
     let answered = flood.iter().filter(|call| is_answered(group.reply(**call, 5_000)));
     assert_eq!(answered.count(), 9, "only the write that was sent may be lost");
 }
+
+#[test]
+fn a_lease_passes_at_a_follower_while_the_leader_waits_for_its_checkpoint() {
+    let mut group = Script::planned(3, |plan| {
+        (plan.node.write_window_bytes, plan.node.memtable_bytes) = (4 << 10, 300_000);
+        plan.node.kubernetes_prefix = "/registry".into();
+    });
+    group.stall_pages(0);
+    let flood = flood(&mut group, 150);
+    group.run(300);
+    let lease = group.call(1, Caller::Anonymous, put("/registry/leases/nodes/a"));
+    assert!(is_answered(group.reply(lease, 50)));
+    assert!(group.reply(flood[149], 0).is_none(), "the leader holds nothing back");
+}
