@@ -299,9 +299,10 @@ impl Requests {
     }
 }
 
-/// A key of a large store.
+/// A key of a large store. These are in the order of their numbers, and of all three classes.
 fn numbered(number: u64) -> Bytes {
-    Bytes::from(format!("/pods/{number:04}"))
+    let resource = ["events", "leases"].get((4 * number / KEYS_MANY) as usize).unwrap_or(&"pods");
+    Bytes::from(format!("/{resource}/{number:04}"))
 }
 
 /// Short ones, ones that are like each other, and ones that are like nothing.

@@ -10,6 +10,7 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::thread;
 
 use crate::member;
 use crate::member::cluster::{ALL, Cluster};
@@ -107,6 +108,17 @@ fn await_conversion(member: &Member) {
     wait_for("the conversion", || lines.iter().all(|line| member.metrics().contains(line)));
 }
 
+/// Writes large values and reads them back. The old history has to stay the same meanwhile.
+async fn serve_until(member: &Member, last_hash: u32, is_done: impl Fn() -> bool) {
+    let client = member.client().await;
+    for number in (0..).take_while(|_| !is_done()) {
+        let (key, value) = (format!("/meanwhile/{}", number % 10), format!("{number:5000}"));
+        client.put(put(&key, &value)).await.expect("a put");
+        assert_eq!(client.range(get(&key)).await.expect("a range").kvs[0].value, value);
+        assert_eq!(hash(&client, REVISION).await, last_hash);
+    }
+}
+
 #[test]
 fn released_directories_open_whole_and_convert_when_asked() {
     for (release, kind, last_hash) in RELEASED {
@@ -126,8 +138,13 @@ fn released_directories_open_whole_and_convert_when_asked() {
         let mut member = Member::start(&folder.path, &ports, &[]);
         let said = |verb| ctl(&ports.client, &["storage", verb]).expect("an answer");
         assert!(said("status").starts_with("Storage format 1;"), "it stays as it was");
-        assert_eq!(said("upgrade"), "Storage format 2, the newest\n");
-        await_conversion(&member);
+        thread::scope(|scope| {
+            let upgrade = scope.spawn(|| {
+                assert_eq!(said("upgrade"), "Storage format 2, the newest\n");
+                await_conversion(&member);
+            });
+            run(serve_until(&member, last_hash, || upgrade.is_finished()));
+        });
         member.kill();
         let member = Member::start(&folder.path, &ports, &[]);
         assert_eq!(said("status"), "Storage format 2, the newest\n");

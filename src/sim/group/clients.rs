@@ -57,8 +57,10 @@ impl GroupClient {
     }
 }
 
+/// Keys of all three classes.
 fn key(number: u64) -> Bytes {
-    Bytes::from(format!("key/{number}"))
+    let resource = ["events", "leases", "pods"][number as usize % 3];
+    Bytes::from(format!("/{resource}/{number}"))
 }
 
 fn op(request: Op) -> pb::RequestOp {
