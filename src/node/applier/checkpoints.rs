@@ -240,7 +240,8 @@ impl Applier {
     /// Sliced work. True if there is more of it.
     pub(in crate::node) fn background(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
         // Pages that have just come wait for the next step, so another thread can begin with them.
-        if self.work.has_deferred {
+        let has_opened = self.work.has_deferred;
+        if has_opened {
             self.open_deferred(ctx, out);
         }
         self.work.has_deferred = self.shard.store.has_deferred();
@@ -266,7 +267,8 @@ impl Applier {
             evaluator.run(&mut self.shard, ctx, out);
         }
         self.shard.store.take_jobs(&mut out.page_jobs);
-        self.has_jobs() | more | self.work.has_deferred
+        // A write that has got its page here goes to the log with the next step.
+        self.has_jobs() | more | has_opened | self.work.has_deferred
     }
 
     fn note_conversion(&mut self, ctx: &StepContext, out: &mut Outbox) {

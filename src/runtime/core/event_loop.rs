@@ -298,7 +298,7 @@ impl EventLoop {
             }
         }
         if let Some(codec) = &self.codec {
-            codec.offer(out.page_jobs.drain(..));
+            codec.offer(&mut out.page_jobs);
         }
         if let Some(why) = out.stop.take() {
             self.supervisor.stop(why);

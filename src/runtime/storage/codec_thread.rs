@@ -2,26 +2,25 @@
 //! processor that has nothing else to do. No core waits for it, or for a lock that it holds.
 
 use std::io;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread::{self, Thread};
-
-use crossbeam::queue::ArrayQueue;
 
 use crate::runtime::process::{affinity, signals};
 use crate::shard::pages::{JobRunner, PageJob};
 
-/// Jobs that wait for the thread. With one more, the oldest is left to its shard.
-const JOBS_WAITING_MAX: usize = 128;
 /// A shard is done with a smaller page in about the time that it takes to wake the thread.
 const JOB_BYTES_MIN: usize = 16 << 10;
 
+/// Jobs that wait for the thread, the newest last. Each shard has only a few dozen at a time.
+type Jobs = Mutex<Vec<PageJob>>;
+
 /// The way to the thread, which ends when this is dropped.
 pub(in crate::runtime) struct CodecThread {
-    jobs: Arc<ArrayQueue<PageJob>>,
+    jobs: Arc<Jobs>,
     thread: Unpark,
 }
 
-/// Wakes the thread a last time, after its queue is gone.
+/// Wakes the thread a last time, after its jobs are gone.
 struct Unpark(Thread);
 
 impl Drop for Unpark {
@@ -32,32 +31,38 @@ impl Drop for Unpark {
 
 impl CodecThread {
     pub(in crate::runtime) fn start() -> io::Result<CodecThread> {
-        let jobs = Arc::new(ArrayQueue::new(JOBS_WAITING_MAX));
-        let queue = Arc::downgrade(&jobs);
+        let jobs = Arc::default();
+        let shared = Arc::downgrade(&jobs);
         let thread = thread::Builder::new().name("ringbolt-codec".to_owned()).spawn(move || {
             affinity::unpin();
             signals::run_only_when_idle();
-            work(&queue);
+            work(&shared);
         })?;
         Ok(CodecThread { jobs, thread: Unpark(thread.thread().clone()) })
     }
 
-    pub(in crate::runtime) fn offer(&self, jobs: impl Iterator<Item = PageJob>) {
-        let jobs = jobs.filter(|job| job.bytes() >= JOB_BYTES_MIN);
-        if jobs.map(|job| self.jobs.force_push(job)).count() > 0 {
-            self.thread.0.unpark();
+    /// Empties `new`. If the thread holds the lock, it may have lost its processor for long. Then
+    /// these jobs are left to their shards.
+    pub(in crate::runtime) fn offer(&self, new: &mut Vec<PageJob>) {
+        new.retain(|job| job.bytes() >= JOB_BYTES_MIN);
+        if new.is_empty() {
+            return;
         }
+        if let Ok(mut jobs) = self.jobs.try_lock() {
+            jobs.retain(|job| !job.is_over());
+            jobs.append(new);
+        }
+        new.clear();
+        self.thread.0.unpark();
     }
 }
 
-fn work(queue: &Weak<ArrayQueue<PageJob>>) {
-    let (mut runner, mut jobs) = (JobRunner::default(), Vec::new());
-    while let Some(queue) = queue.upgrade() {
-        jobs.extend(std::iter::from_fn(|| queue.pop()).take(JOBS_WAITING_MAX));
-        drop(queue);
-        jobs.retain(|job| !job.is_over());
-        match jobs.pop() {
-            Some(newest) => runner.run(&newest),
+fn work(jobs: &Weak<Jobs>) {
+    let mut runner = JobRunner::default();
+    let take = |jobs: Arc<Jobs>| jobs.lock().unwrap_or_else(PoisonError::into_inner).pop();
+    while let Some(newest) = jobs.upgrade().map(take) {
+        match newest {
+            Some(job) => runner.run(&job),
             None => thread::park(),
         }
     }

@@ -216,6 +216,8 @@ impl PageFile {
         // cache until they are asked for twice.
         let mut left = self.cache.bytes_max() / 10;
         let mut is_taken = false;
+        // These may be a leaf and its patch, which a request needs together.
+        let others = if wanted.len() <= 2 { ReadPurpose::Wish } else { ReadPurpose::Ahead };
         for (place, at) in wanted.iter().enumerate() {
             let bytes = at.logical as usize;
             if place > 0 && bytes > left {
@@ -225,7 +227,7 @@ impl PageFile {
             if place == 0 {
                 is_taken = self.request_page(*at);
             } else if !self.holds(*at) {
-                self.reader.request_page(*at, ReadPurpose::Ahead);
+                self.reader.request_page(*at, others);
             }
         }
         is_taken

@@ -40,25 +40,43 @@ impl PageReader {
     /// Asks for a page. False: too many are asked for; again when a read has ended.
     pub(super) fn request_page(&mut self, at: PageRef, purpose: ReadPurpose) -> bool {
         if self.wished.contains(&at) {
+            if purpose == ReadPurpose::Wish {
+                self.promote(at);
+            }
             return true;
         }
         if self.wished.len() >= PAGE_WISHES_MAX {
             return false;
         }
         self.wished.insert(at);
-        // A page for which a request waits goes before those that are read ahead.
-        let place = match purpose {
-            ReadPurpose::Wish => self.waiting.partition_point(|read| read.purpose == purpose),
-            ReadPurpose::Ahead | ReadPurpose::Check => self.waiting.len(),
-        };
-        self.waiting.insert(place, PageRead { at, purpose, is_void: false });
+        self.enqueue(at, purpose);
         true
+    }
+
+    /// Pages that are read ahead go last.
+    fn enqueue(&mut self, at: PageRef, purpose: ReadPurpose) {
+        let place = if purpose == ReadPurpose::Ahead { self.waiting.len() } else { self.urgent() };
+        self.waiting.insert(place, PageRead { at, purpose, is_void: false });
+    }
+
+    /// How many reads wait before those pages.
+    fn urgent(&self) -> usize {
+        self.waiting.partition_point(|read| read.purpose != ReadPurpose::Ahead)
+    }
+
+    /// A request has come to a page that may still wait among those that are read ahead.
+    fn promote(&mut self, at: PageRef) {
+        let urgent = self.urgent();
+        if let Some(place) = self.waiting.range(urgent..).position(|read| read.at == at) {
+            self.waiting.remove(urgent + place);
+            self.enqueue(at, ReadPurpose::Wish);
+        }
     }
 
     pub(super) fn check(&mut self, at: PageRef) {
         assert!(!self.is_checking, "pages are checked one at a time");
         self.is_checking = true;
-        self.waiting.push_back(PageRead { at, purpose: ReadPurpose::Check, is_void: false });
+        self.enqueue(at, ReadPurpose::Check);
     }
 
     pub(super) fn is_checking(&self) -> bool {

@@ -114,17 +114,20 @@ impl<'a> TreeReader<'a> {
         Ok(leaf.get(key)?.map(|entry| entry.value_bytes()))
     }
 
-    /// The first page on the way to `key` that is not in memory. That counts as no use of the leaf.
+    /// The first page on the way to `key` that is not in memory, and its level. That counts as no
+    /// use of the leaf.
     #[must_use]
-    pub fn missing(&self, key: &[u8]) -> Option<PageRef> {
+    pub fn missing(&self, key: &[u8]) -> Option<(PageRef, u8)> {
         let root = self.root?;
         let mut at = root.page;
-        for level in (1..=root.height).rev() {
+        let mut level = root.height;
+        while level > 0 {
             // The read that needs a damaged page reports it.
             let Ok(page) = open(self.pages, self.kind, at, level) else { break };
             at = page.child_of(key).and_then(|place| page.child(place)).ok()?.at;
+            level -= 1;
         }
-        Some(at).filter(|at| !self.pages.holds(*at))
+        (!self.pages.holds(at)).then_some((at, level))
     }
 
     /// Visits the entries of `range` above `after`, in order.

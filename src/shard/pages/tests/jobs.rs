@@ -69,20 +69,21 @@ fn pages_that_are_read_ahead_are_expanded_later_by_either_thread() {
 #[test]
 fn damage_is_reported_whoever_finds_it() {
     for has_thread in [false, true] {
-        let (mut rig, refs) = reopened(2, 8 << 20);
-        rig.disk.bytes[refs[1].unit as usize * UNIT + HEADER_BYTES] ^= 1;
+        let (mut rig, refs) = reopened(3, 8 << 20);
+        rig.disk.bytes[refs[2].unit as usize * UNIT + HEADER_BYTES] ^= 1;
         rig.file.wish_ahead(&refs);
-        assert_eq!(read_all(&mut rig), 1);
-        assert!(!has_thread || run_some(&mut rig.file) == 1);
+        assert_eq!(read_all(&mut rig), 2);
+        assert!(!has_thread || run_some(&mut rig.file) == 2);
+        assert!(rig.file.open_deferred(&mut 1).is_some_and(|read| read.is_ok()));
         let read = rig.file.open_deferred(&mut 1);
-        assert!(matches!(read, Some(Err(PageFault::Damaged { at, .. })) if at == refs[1]));
-        assert_eq!(rig.file.page(refs[1]), None);
+        assert!(matches!(read, Some(Err(PageFault::Damaged { at, .. })) if at == refs[2]));
+        assert_eq!(rig.file.page(refs[2]), None);
     }
 }
 
 #[test]
 fn a_deferred_page_whose_place_was_freed_is_void() {
-    let (mut rig, refs) = reopened(2, 8 << 20);
+    let (mut rig, refs) = reopened(3, 8 << 20);
     rig.file.adopt(refs.iter().map(|at| at.extent())).expect("no overlap");
     rig.file.wish_ahead(&refs);
     read_all(&mut rig);
@@ -97,7 +98,9 @@ fn a_page_for_which_a_request_waits_goes_before_those_that_are_read_ahead() {
     let (mut rig, refs) = reopened(2 * PAGE_READS_IN_FLIGHT_MAX as u64, 64 << 20);
     let (awaited, ahead) = refs.split_last().expect("pages");
     rig.file.wish_ahead(ahead);
+    let reached = ahead[ahead.len() - 1];
     rig.file.request_page(*awaited);
+    rig.file.request_page(reached);
     read_all(&mut rig);
-    assert_eq!(rig.reads, [refs[0], *awaited].map(ReadOutcome::Page));
+    assert_eq!(rig.reads, [refs[0], *awaited, reached].map(ReadOutcome::Page));
 }
