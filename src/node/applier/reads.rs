@@ -26,6 +26,9 @@ const ANSWER_FREE_RECORDS: usize = 2;
 pub(super) const READ_SLICE_BYTES: usize = 1 << 20;
 /// Records that a shard gives to a snapshot at a time, in bytes. The last one may pass it.
 const SNAPSHOT_GATHER_BYTES: usize = 2 << 20;
+/// Bytes of a snapshot's slice. A snapshot fills its core for long, and a write waits for a slice
+/// at each of its stages.
+const SNAPSHOT_SLICE_BYTES: usize = READ_SLICE_BYTES / 4;
 /// `du` counts so many keys in the time in which a list takes one.
 const USAGE_KEYS_PER_RECORD: usize = 8;
 
@@ -264,6 +267,7 @@ impl Applier {
                 table.and_then(|table| share(*id, ReadShare::Usage(Box::new(table))))
             }
             ReadJob::Live(id, live) => {
+                let budget = Budget { bytes: SNAPSHOT_SLICE_BYTES, ..budget };
                 let portion = live.step(&self.shard.store, budget)?;
                 portion.and_then(|(records, is_last)| share(*id, ReadShare::Live(records, is_last)))
             }
