@@ -162,7 +162,7 @@ impl ForwardedCalls {
         }
     }
 
-    /// The least urgent class whose writes may be sent now. Critical ones have a window of their own:
+    /// The least urgent class whose writes may be sent now. Critical ones have their own window:
     /// the leader lets them pass while it holds others back for a checkpoint.
     fn admitted(&self, ctx: &StepContext) -> Option<Class> {
         let taken = self.taken.each_ref().map(|taken| taken.load(Ordering::Relaxed));

@@ -253,8 +253,8 @@ impl Group {
     /// Clients work while faults happen.
     fn suffer(&mut self) {
         for at in 0..self.members.len() {
+            self.members[at].has_room = self.prng.percent(20);
             // One founder may come late, when the others have a log.
-            self.members[at].has_room = self.prng.percent(70);
             let longest_ms = if at == 0 && self.prng.percent(30) { 6_000 } else { 100 };
             self.within_ms(longest_ms, GroupEvent::Start(at));
         }

@@ -474,13 +474,15 @@ mod tests {
 
     #[test]
     fn what_the_disk_changes_is_noticed() {
-        let mut spool = spool(1_000);
-        for number in 0..100 {
-            spool.add(&record(2 + number, 0, b"value")).expect("room");
+        for content in [RunContent::Records, RunContent::Heads] {
+            let mut spool = spool(1_000);
+            for number in 0..100 {
+                spool.add(&record(2 + number, 0, b"value")).expect("room");
+            }
+            let runs = if content == RunContent::Records { &spool.runs } else { &spool.heads };
+            spool.file.write_all_at(b"xx", runs[1].1 - 2).expect("room");
+            assert!(spool.seal(buckets()).and_then(|()| spool.part()).is_err());
         }
-        spool.close_run().expect("room");
-        spool.file.write_all_at(b"x", spool.end / 2).expect("room");
-        assert!(spool.seal(buckets()).is_err());
     }
 
     #[test]

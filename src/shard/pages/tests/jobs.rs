@@ -28,7 +28,7 @@ fn read_all(rig: &mut Rig) -> usize {
 }
 
 #[test]
-fn a_page_is_the_same_whoever_compresses_it() {
+fn a_page_is_the_same_whichever_thread_compresses_it() {
     let page = |seed| Bytes::from(content(seed, 100_000));
     let pages = [1, 2, 4, 3, 5, 7].map(page);
     let written = [false, true].map(|has_thread| {
@@ -67,7 +67,7 @@ fn pages_that_are_read_ahead_are_expanded_later_by_either_thread() {
 }
 
 #[test]
-fn damage_is_reported_whoever_finds_it() {
+fn damage_is_reported_whichever_thread_finds_it() {
     for has_thread in [false, true] {
         let (mut rig, refs) = reopened(3, 8 << 20);
         rig.disk.bytes[refs[2].unit as usize * UNIT + HEADER_BYTES] ^= 1;
