@@ -11,6 +11,7 @@ use crate::backup::{Object, Scratch, ScratchFile};
 use crate::bolt::read::BoltSource;
 use crate::runtime::process::signals::random_seed;
 use crate::runtime::storage::snapshot_writer::{free_bytes, nameless};
+use crate::runtime::storage::write_back::WriteBack;
 
 /// Space that scratch files leave to others. A server's log may be on the same disk.
 const RESERVE_BYTES: u64 = 256 << 20;
@@ -45,11 +46,13 @@ fn check_room(file: &File, bytes: u64) -> io::Result<()> {
 struct Nameless {
     file: File,
     unchecked: u64,
+    write_back: WriteBack,
 }
 
 impl Scratch for ScratchDir {
     fn file(&self, bytes: u64) -> Result<Box<dyn ScratchFile>, String> {
-        Ok(Box::new(Nameless { file: self.open(bytes)?, unchecked: 0 }))
+        let file = self.open(bytes)?;
+        Ok(Box::new(Nameless { file, unchecked: 0, write_back: WriteBack::default() }))
     }
 }
 
@@ -61,7 +64,9 @@ impl Write for Nameless {
             self.unchecked = 0;
             check_room(&self.file, 0)?;
         }
-        self.file.write(bytes).inspect(|len| self.unchecked += *len as u64)
+        let len = self.file.write(bytes)?;
+        self.unchecked += len as u64;
+        self.write_back.appended(&self.file, len).map(|()| len)
     }
 
     fn flush(&mut self) -> io::Result<()> {

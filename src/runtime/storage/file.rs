@@ -8,9 +8,8 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
-
 use crate::base::limits::{PAGE_TRIM_REST_MS, PAGE_TRIM_UNITS};
+use crate::runtime::storage::write_back::WriteBack;
 use crate::shard::pages::UNIT_BYTES;
 
 /// Longest file that is read; a long run with many series has some megabytes.
@@ -73,10 +72,6 @@ fn empty(file: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// After so many bytes the kernel begins to write a file, and forgets what it has written. One sync
-/// of gigabytes would hold up the log of a server on the same disk.
-const WRITE_BACK_BYTES: usize = 8 << 20;
-
 /// A file that gets its name once it is whole and durable. Until then it has `.part` after it, and
 /// goes if it is dropped. It replaces plain files only: root could replace a device.
 #[derive(Debug)]
@@ -84,8 +79,7 @@ pub struct TempFile {
     file: File,
     path: String,
     has_name: bool,
-    /// Bytes since the kernel was last told to write.
-    unwritten: usize,
+    write_back: WriteBack,
 }
 
 impl TempFile {
@@ -107,7 +101,8 @@ impl TempFile {
             return Err(format!("another command is writing {path}: wait for it, or name another"));
         }
         file.set_len(0).map_err(failed)?;
-        Ok(TempFile { file, path: path.to_owned(), has_name: false, unwritten: 0 })
+        let write_back = WriteBack::uncached();
+        Ok(TempFile { file, path: path.to_owned(), has_name: false, write_back })
     }
 
     /// Writes the next bytes.
@@ -115,14 +110,9 @@ impl TempFile {
     /// # Errors
     /// A sentence.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), String> {
-        self.file.write_all(bytes).map_err(|error| self.failed(&error))?;
-        self.unwritten += bytes.len();
-        if self.unwritten >= WRITE_BACK_BYTES {
-            self.unwritten = 0;
-            // Only a hint: the sync at the end reports what has failed.
-            let _ = posix_fadvise(&self.file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
-        }
-        Ok(())
+        let written = self.file.write_all(bytes);
+        let written = written.and_then(|()| self.write_back.appended(&self.file, bytes.len()));
+        written.map_err(|error| self.failed(&error))
     }
 
     /// Makes the file durable and gives it its name.
@@ -181,6 +171,16 @@ fn refuse_special(path: &str) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::runtime::storage::write_back::tests::{BYTES, assert_written_back};
+
+    #[test]
+    fn a_draft_goes_to_the_disk_as_it_grows() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("draft").display().to_string();
+        let mut draft = TempFile::create(&path).expect("a draft");
+        vec![7; BYTES].chunks(100_000).try_for_each(|piece| draft.write(piece)).expect("room");
+        assert_written_back(&draft.file);
+    }
 
     #[test]
     fn what_cannot_be_written_is_said() {

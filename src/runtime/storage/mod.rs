@@ -19,3 +19,4 @@ pub(in crate::runtime) mod queue;
 pub(in crate::runtime) mod recovery;
 pub(in crate::runtime) mod segments;
 pub(in crate::runtime) mod snapshot_writer;
+pub(in crate::runtime) mod write_back;

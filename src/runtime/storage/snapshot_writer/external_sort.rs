@@ -28,6 +28,7 @@ use crate::base::record::Record;
 use crate::base::{ChangeId, Revision, Sub};
 use crate::bolt::write::{BoltShape, BoltWriter, ShapeBuilder};
 use crate::node::Bucket;
+use crate::runtime::storage::write_back::WriteBack;
 use crate::shard::mvcc::hash::bucket_key;
 use crate::wire::call::SnapshotPart;
 
@@ -49,6 +50,7 @@ type BucketKey = ([u8; 18], usize);
 pub(in crate::runtime) struct ExternalSort {
     file: File,
     end: u64,
+    write_back: WriteBack,
     /// Records that are not in the file yet, and their bytes in memory.
     open: Vec<Record>,
     open_bytes: usize,
@@ -85,6 +87,7 @@ impl ExternalSort {
         ExternalSort {
             file,
             end: 0,
+            write_back: WriteBack::default(),
             open: Vec::new(),
             open_bytes: 0,
             run_bytes,
@@ -162,7 +165,7 @@ impl ExternalSort {
         self.file.write_all_at(&out, self.end)?;
         self.end += out.len() as u64;
         block.clear();
-        Ok(())
+        self.write_back.appended(&self.file, out.len())
     }
 
     /// All records are there: finds out the file's shape, and begins it.
@@ -388,6 +391,7 @@ mod tests {
     use crate::base::LeaseId;
     use crate::base::prng::Prng;
     use crate::base::record::PutFields;
+    use crate::runtime::storage::write_back::tests::{BYTES, assert_written_back};
 
     fn record(revision: i64, sub: u32, value: &[u8]) -> Record {
         let (revision, sub) = (Revision(revision), Sub(sub));
@@ -470,6 +474,16 @@ mod tests {
             assert!(file == expected, "{count} records in runs of {run_bytes}");
             assert_eq!(digest, aws_lc_rs::digest::digest(&SHA256, &file).as_ref());
         }
+    }
+
+    #[test]
+    fn runs_go_to_the_disk_at_once() {
+        let (mut spool, mut prng) = (spool(100_000), Prng::new(5));
+        for number in 0..2 * BYTES as i64 / 10_000 {
+            let value = Vec::from_iter((0..10_000).map(|_| prng.below(256) as u8));
+            spool.add(&record(2 + number, 0, &value)).expect("room");
+        }
+        assert_written_back(spool.file());
     }
 
     #[test]
