@@ -143,7 +143,7 @@ pub const WATCH_STREAM_BYTES_MAX: usize = 4 << 20;
 pub const CATCH_UP_MESSAGE_BYTES: usize = 1 << 20;
 /// Changes that a history window looks at in one slice. From what layers hold a window is one
 /// slice, and ends early, never within a revision, and says how far it came.
-pub const STRETCH_CHANGES_MAX: usize = 8_192;
+pub const STRETCH_CHANGES_MAX: usize = 2_048;
 /// Catch-up windows that one hub has open or keeps at a time. For a further watcher one that is
 /// kept goes, or it waits for its turn.
 pub const CATCH_UP_WINDOWS_MAX: usize = 4;

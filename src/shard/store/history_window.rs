@@ -16,6 +16,9 @@ use crate::base::{ChangeId, Revision};
 use crate::shard::memtable::Versions;
 use crate::shard::mvcc::source::ReadStop;
 
+/// Changes that are as much work as to look up a version below the layers.
+const LOOK_UP_COST: usize = 16;
+
 /// What is asked for: the changes of a range above a revision and not above another, in order,
 /// each with the key's version below its revision. The shard has applied the latter.
 ///
@@ -106,13 +109,13 @@ impl HistoryCursor {
         changes: impl Iterator<Item = (&'a Arc<Record>, &'a Versions)>,
     ) -> Result<HistoryWindow, ReadStop> {
         let mut window = HistoryWindow { reached: self.ask.upto, changes: Vec::new() };
-        let (mut bytes, mut last) = (0, None);
+        let (mut bytes, mut work, mut last) = (0, 0, None);
         let mut wanted = Vec::new();
-        for (seen, (record, versions)) in changes.enumerate() {
+        for (record, versions) in changes {
             if record.revision > self.ask.upto {
                 break;
             }
-            let is_full = bytes >= self.ask.bytes_max || seen >= self.ask.changes_max;
+            let is_full = bytes >= self.ask.bytes_max || work >= self.ask.changes_max;
             match last {
                 // The first change of a revision is where a window may end.
                 Some(last) if is_full && last < record.revision => {
@@ -121,10 +124,11 @@ impl HistoryCursor {
                 }
                 _ => last = Some(record.revision),
             }
+            work += 1;
             if !self.ask.range.contains(record.key()) {
                 continue;
             }
-            let previous = match self.previous_of(store, record, versions) {
+            let previous = match self.previous_of(store, record, versions, &mut work) {
                 Ok(previous) => previous,
                 Err(ReadStop::Wanted(pages)) => {
                     wanted.extend(pages);
@@ -141,12 +145,13 @@ impl HistoryCursor {
         if wanted.is_empty() { Ok(window) } else { Err(ReadStop::Wanted(wanted)) }
     }
 
-    /// The key's version below a change's revision.
+    /// The key's version below a change's revision. A look-up adds to `work`.
     fn previous_of(
         &mut self,
         store: &Store,
         record: &Arc<Record>,
         versions: &Versions,
+        work: &mut usize,
     ) -> Result<Option<Arc<Record>>, ReadStop> {
         let before = record.revision.before();
         if before < store.floor {
@@ -159,6 +164,7 @@ impl HistoryCursor {
         if is_first && record.turn() == KeyTransition::Created {
             return Ok(None);
         }
+        *work += LOOK_UP_COST;
         if let Some(found) = self.previous.get(&record.at()) {
             return Ok(found.clone());
         }

@@ -197,3 +197,15 @@ fn history_from_the_compact_revision_passes_a_put_that_this_revision_deleted() {
         assert_eq!(changes.collect::<Vec<_>>(), [((at, Sub(1)), true)]);
     }
 }
+
+#[test]
+fn a_window_of_the_layers_looks_up_few_previous_versions() {
+    let mut pods = Pods::new(StorageFormat::Separated);
+    let filled = pods.revision;
+    (0..KEYS).for_each(|number| pods.put(number));
+    let mut cursor = HistoryCursor::new(KeyRange::all(), filled, pods.revision, usize::MAX);
+    let window = pods.shard.read(|store| cursor.step(store)).expect("one slice is enough");
+    assert!((64..=128).contains(&window.changes.len()), "{} changes", window.changes.len());
+    assert!(window.changes.iter().all(|change| change.previous.is_some()));
+    assert_eq!(window.changes.last().map(|change| change.record.revision), Some(window.reached));
+}
