@@ -285,7 +285,7 @@ pub fn generated(message: &impl prost::Message) -> GrpcMessage {
         writer.cut();
         writer.pieces.push_back(Piece::Bytes(message.encode_to_vec().into()));
     } else {
-        writer.raw(&message.encode_to_vec());
+        message.encode(&mut writer.out).expect("the buffer grows");
     }
     writer.finish()
 }
