@@ -10,6 +10,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use crate::backup::{Object, Scratch, ScratchFile};
 use crate::bolt::read::BoltSource;
 use crate::runtime::process::signals::random_seed;
+use crate::runtime::storage::file::let_go;
 use crate::runtime::storage::snapshot_writer::{free_bytes, nameless};
 use crate::runtime::storage::write_back::WriteBack;
 
@@ -57,6 +58,12 @@ impl Scratch for ScratchDir {
 }
 
 impl ScratchFile for Nameless {}
+
+impl Drop for Nameless {
+    fn drop(&mut self) {
+        self.file.try_clone().into_iter().for_each(let_go);
+    }
+}
 
 impl Write for Nameless {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

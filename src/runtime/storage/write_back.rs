@@ -34,9 +34,12 @@ impl WriteBack {
     pub(in crate::runtime) fn appended(&mut self, file: &File, bytes: usize) -> io::Result<()> {
         self.len += bytes as u64;
         while self.len - self.begun >= PIECE_BYTES {
-            sync_piece(file, self.begun, libc::SYNC_FILE_RANGE_WRITE)?;
-            if let Some(before) = self.begun.checked_sub(PIECE_BYTES) {
-                sync_piece(file, before, libc::SYNC_FILE_RANGE_WAIT_AFTER)?;
+            match sync_piece(file, self.begun, libc::SYNC_FILE_RANGE_WRITE) {
+                Err(error) if is_not_offered(&error) => {}
+                Err(error) => return Err(error),
+                Ok(()) => self.begun.checked_sub(PIECE_BYTES).map_or(Ok(()), |before| {
+                    sync_piece(file, before, libc::SYNC_FILE_RANGE_WAIT_AFTER)
+                })?,
             }
             self.begun += PIECE_BYTES;
             if self.drops_cache && self.begun.is_multiple_of(32 * PIECE_BYTES) {
@@ -48,19 +51,18 @@ impl WriteBack {
     }
 }
 
-/// Does nothing where a sandbox or the filesystem does not offer the call.
 fn sync_piece(file: &File, offset: u64, flags: libc::c_uint) -> io::Result<()> {
     let (offset, len) = (offset.cast_signed(), PIECE_BYTES.cast_signed());
     // SAFETY: the call takes numbers alone.
     #[expect(unsafe_code, reason = "neither std nor nix has the call")]
-    if unsafe { libc::sync_file_range(file.as_raw_fd(), offset, len, flags) } == 0 {
-        return Ok(());
-    }
-    let error = io::Error::last_os_error();
-    match error.raw_os_error() {
-        Some(libc::ENOSYS | libc::EPERM | libc::EINVAL | libc::EOPNOTSUPP) => Ok(()),
-        _ => Err(error),
-    }
+    let result = unsafe { libc::sync_file_range(file.as_raw_fd(), offset, len, flags) };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+/// Whether a sandbox or the filesystem has refused the call itself.
+fn is_not_offered(error: &io::Error) -> bool {
+    let refusals = [libc::ENOSYS, libc::EPERM, libc::EINVAL, libc::EOPNOTSUPP];
+    error.raw_os_error().is_some_and(|code| refusals.contains(&code))
 }
 
 #[cfg(test)]
@@ -88,12 +90,15 @@ pub(in crate::runtime) mod tests {
     /// Checks that the kernel's cache holds little of a temporary file that is not on the disk.
     pub(in crate::runtime) fn assert_written_back(file: &File) {
         assert!(file.metadata().expect("a file").len() >= BYTES as u64);
-        let mut plain = tempfile::tempfile().expect("a file");
-        plain.write_all(&vec![7; BYTES]).expect("room");
-        if unwritten_bytes(&plain).is_none_or(|bytes| bytes < BYTES as u64 / 2) {
-            return crate::sim::not_checked(
-                "the kernel counts no unwritten bytes of this filesystem",
-            );
+        let [plain, synced] = [(); 2].map(|()| {
+            let mut probe = tempfile::tempfile().expect("a file");
+            probe.write_all(&[7; PIECE_BYTES as usize]).expect("room");
+            probe
+        });
+        let _ = sync_piece(&synced, 0, libc::SYNC_FILE_RANGE_WRITE);
+        if (unwritten_bytes(&plain), unwritten_bytes(&synced)) != (Some(PIECE_BYTES), Some(0)) {
+            // So it is on tmpfs and overlayfs.
+            return crate::sim::not_checked("this filesystem does not write pieces of a file");
         }
         let unwritten = unwritten_bytes(file).expect("a count");
         assert!(unwritten <= 4 * PIECE_BYTES, "{unwritten} bytes were not on the disk");
