@@ -7,6 +7,7 @@ use super::Applier;
 use super::read_queue::QueuedRead;
 use crate::base::answers::Reservation;
 use crate::base::kube_key::KeyFlow;
+use crate::base::limits::STRETCH_CHANGES_MAX;
 use crate::base::range::KeyRange;
 use crate::base::{CoreId, Revision};
 use crate::node::mail::{CatchUp, ReadAsk, ReadId, ReadShare, ReadWhat, ToCore};
@@ -29,6 +30,8 @@ const SNAPSHOT_GATHER_BYTES: usize = 2 << 20;
 /// Bytes of a snapshot's slice. A snapshot fills its core for long, and a write waits for a slice
 /// at each of its stages.
 const SNAPSHOT_SLICE_BYTES: usize = READ_SLICE_BYTES / 4;
+/// Changes of a snapshot's slice. Its history has a fixed end, so it need not outrun the writes.
+const SNAPSHOT_SLICE_CHANGES: usize = STRETCH_CHANGES_MAX / 8;
 /// `du` counts so many keys in the time in which a list takes one.
 const USAGE_KEYS_PER_RECORD: usize = 8;
 
@@ -220,7 +223,7 @@ impl Applier {
             ReadWhat::History { after, upto } => {
                 let all = KeyRange::all();
                 let cursor = HistoryCursor::new(all, after, upto, SNAPSHOT_GATHER_BYTES);
-                ReadJob::History(ask.id, Box::new(cursor))
+                ReadJob::History(ask.id, Box::new(cursor.within(SNAPSHOT_SLICE_CHANGES)))
             }
         };
         self.begin_read(ctx, QueuedRead { job, flow, is_gone: ask.is_gone }, out);

@@ -17,7 +17,7 @@ use crate::shard::memtable::Versions;
 use crate::shard::mvcc::source::ReadStop;
 
 /// Changes that are as much work as to look up a version below the layers.
-const LOOK_UP_COST: usize = 16;
+const LOOK_UP_COST: usize = 4;
 
 /// What is asked for: the changes of a range above a revision and not above another, in order,
 /// each with the key's version below its revision. The shard has applied the latter.
@@ -57,9 +57,9 @@ impl HistoryCursor {
         HistoryCursor { ask, previous: BTreeMap::new(), gathered: None }
     }
 
-    /// As many changes may be looked at.
-    #[cfg(test)]
-    pub(in crate::shard) fn within(mut self, changes_max: usize) -> HistoryCursor {
+    /// As many changes may be looked at in one slice.
+    #[must_use]
+    pub fn within(mut self, changes_max: usize) -> HistoryCursor {
         self.ask.changes_max = changes_max;
         self
     }

@@ -203,9 +203,10 @@ fn a_window_of_the_layers_looks_up_few_previous_versions() {
     let mut pods = Pods::new(StorageFormat::Separated);
     let filled = pods.revision;
     (0..KEYS).for_each(|number| pods.put(number));
-    let mut cursor = HistoryCursor::new(KeyRange::all(), filled, pods.revision, usize::MAX);
+    let cursor = HistoryCursor::new(KeyRange::all(), filled, pods.revision, usize::MAX);
+    let mut cursor = cursor.within(500);
     let window = pods.shard.read(|store| cursor.step(store)).expect("one slice is enough");
-    assert!((64..=128).contains(&window.changes.len()), "{} changes", window.changes.len());
+    assert_eq!(window.changes.len(), 100);
     assert!(window.changes.iter().all(|change| change.previous.is_some()));
     assert_eq!(window.changes.last().map(|change| change.record.revision), Some(window.reached));
 }
