@@ -283,7 +283,7 @@ impl Links {
                     links.carry(hello, (channel, true), pipe).await;
                 }
                 Some(Err(why)) => {
-                    log!(Warn, "a member refuses this one, has hung up, or is another than expected",
+                    log!(Warn, "a member refuses this one, hangs up, or is another than expected",
                         "remote-peer-id" => format!("{member:x}"), "error" => why);
                     reactor::sleep(REFUSED_MS).await;
                 }

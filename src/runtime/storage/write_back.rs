@@ -1,7 +1,7 @@
 //! Sends a large file to the disk while it is written, in small pieces.
 //!
-//! The kernel would keep the file in its cache, and write all of it at a sync or after half a minute.
-//! A server's log on the same disk would wait for that.
+//! The kernel would keep the file in its cache, and write all of it at a sync or after half a
+//! minute. A server's log on the same disk would wait for that.
 
 use std::fs::File;
 use std::io;
