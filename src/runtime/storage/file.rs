@@ -1,7 +1,7 @@
 //! Files that a command reads and writes for its user, and those that are done with.
 
 use std::fs::{self, File, FileType};
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::base::limits::{PAGE_TRIM_REST_MS, PAGE_TRIM_UNITS};
-use crate::runtime::storage::write_back::WriteBack;
+use crate::runtime::storage::direct_writer::DirectWriter;
 use crate::shard::pages::UNIT_BYTES;
 
 /// Longest file that is read; a long run with many series has some megabytes.
@@ -79,7 +79,7 @@ pub struct TempFile {
     file: File,
     path: String,
     has_name: bool,
-    write_back: WriteBack,
+    writer: DirectWriter,
 }
 
 impl TempFile {
@@ -101,8 +101,8 @@ impl TempFile {
             return Err(format!("another command is writing {path}: wait for it, or name another"));
         }
         file.set_len(0).map_err(failed)?;
-        let write_back = WriteBack::uncached();
-        Ok(TempFile { file, path: path.to_owned(), has_name: false, write_back })
+        let writer = DirectWriter::new(&file);
+        Ok(TempFile { file, path: path.to_owned(), has_name: false, writer })
     }
 
     /// Writes the next bytes.
@@ -110,9 +110,7 @@ impl TempFile {
     /// # Errors
     /// A sentence.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), String> {
-        let written = self.file.write_all(bytes);
-        let written = written.and_then(|()| self.write_back.appended(&self.file, bytes.len()));
-        written.map_err(|error| self.failed(&error))
+        self.writer.write(&self.file, bytes).map_err(|error| self.failed(&error))
     }
 
     /// Makes the file durable and gives it its name.
@@ -121,7 +119,8 @@ impl TempFile {
     /// A sentence.
     pub fn finish(mut self) -> Result<(), String> {
         let folder = Path::new(&self.path).parent().filter(|path| !path.as_os_str().is_empty());
-        let done = self.file.sync_all().and_then(|()| {
+        let done = self.writer.finish(&self.file).and_then(|()| {
+            self.file.sync_all()?;
             fs::rename(part(&self.path), &self.path)?;
             self.has_name = true;
             File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
@@ -178,7 +177,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("draft").display().to_string();
         let mut draft = TempFile::create(&path).expect("a draft");
-        vec![7; BYTES].chunks(100_000).try_for_each(|piece| draft.write(piece)).expect("room");
+        vec![7; BYTES + 1].chunks(100_000).try_for_each(|piece| draft.write(piece)).expect("room");
         assert_written_back(&draft.file);
     }
 

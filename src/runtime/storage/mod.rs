@@ -10,6 +10,7 @@
 pub(in crate::runtime) mod codec_thread;
 pub(crate) mod datadir;
 pub(in crate::runtime) mod direct;
+mod direct_writer;
 pub(in crate::runtime) mod disk;
 pub(crate) mod file;
 pub(in crate::runtime) mod mark_writer;

@@ -7,8 +7,6 @@ use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
 
-use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
-
 /// At most two pieces are on their way to the disk, so a write of the log waits for no more.
 const PIECE_BYTES: u64 = 256 << 10;
 
@@ -18,15 +16,9 @@ pub(in crate::runtime) struct WriteBack {
     len: u64,
     /// The end of the last piece that the kernel was told to write.
     begun: u64,
-    drops_cache: bool,
 }
 
 impl WriteBack {
-    /// For a file that this process does not read. What is on the disk leaves the kernel's cache.
-    pub(in crate::runtime) fn uncached() -> WriteBack {
-        WriteBack { drops_cache: true, ..WriteBack::default() }
-    }
-
     /// So many bytes were appended to the file. Waits until all but its end is on the disk.
     ///
     /// # Errors
@@ -42,10 +34,6 @@ impl WriteBack {
                 })?,
             }
             self.begun += PIECE_BYTES;
-            if self.drops_cache && self.begun.is_multiple_of(32 * PIECE_BYTES) {
-                // Only a hint.
-                let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
-            }
         }
         Ok(())
     }
