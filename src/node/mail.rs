@@ -24,17 +24,16 @@ use crate::shard::eval::{ReadKey, ReadValue};
 use crate::shard::mvcc::hash::{HashOf, HashedVersion};
 use crate::shard::mvcc::run::{ShardAsk, ShardRun};
 use crate::shard::pages::HeldPages;
+use crate::shard::store::{LargeValue, LivePortion};
 use crate::shard::wal::ChainPoint;
 use crate::wire::auth::Caller;
-use crate::wire::call::{
-    CallId, InternalCall, PeerCall, Reply, ReplyTo, Request, SnapshotPart, SnapshotTicket,
-};
+use crate::wire::call::{CallId, InternalCall, PeerCall, Reply, ReplyTo, Request, SnapshotTicket};
 
 /// Rights that a call's leases have to be held against, if any.
 pub(super) type Guard = Option<Arc<Rights>>;
 
-/// What came of work on a snapshot: a part, if one was asked for.
-pub type Saved = Result<Option<SnapshotPart>, Reject>;
+/// What came of work on a snapshot.
+pub type Saved = Result<super::SaveReport, Reject>;
 
 /// Where a call comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -127,6 +126,8 @@ pub enum ReadWhat {
         /// Up to and including this one.
         upto: Revision,
     },
+    /// For a snapshot: values that `Live` has left out.
+    LargeValues(Vec<LargeValue>),
 }
 
 /// A shard's share of a read.
@@ -142,8 +143,10 @@ pub enum ReadShare {
     Hash(Vec<HashedVersion>),
     /// To `Usage`.
     Usage(Box<UsageTable>),
-    /// To `Live`: the next records, and whether there are no more.
-    Live(Vec<Arc<Record>>, bool),
+    /// To `Live`: the next versions.
+    Live(LivePortion),
+    /// To `LargeValues`: their versions.
+    LargeValues(Vec<Arc<Record>>),
     /// To `History`: the next window of it.
     History(HistoryWindow),
 }

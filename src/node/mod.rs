@@ -81,7 +81,7 @@ pub use replica::{BootError, Replica};
 pub use startup::{Disks, REPAIRS_MAX, StartupPlan, startup_plan};
 pub use step::{Input, LogRead, Outbox};
 pub use stop::{Rejoin, Stop};
-pub use work::{PasswordWork, SaveAction, SaveOp};
+pub use work::{PasswordWork, SaveAction, SaveOp, SaveReport, ValueDemand};
 
 pub use topology::Topology;
 

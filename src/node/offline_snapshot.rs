@@ -25,10 +25,9 @@ use crate::base::range::KeyRange;
 use crate::base::record::Record;
 use crate::router::Router;
 use crate::shard::mvcc::cursor::Budget;
-use crate::shard::mvcc::live::LiveRecords;
 use crate::shard::mvcc::source::ReadStop;
 use crate::shard::pages::{FileId, PageAction, PageMedium, PageOp};
-use crate::shard::store::{HistoryCursor, Store};
+use crate::shard::store::{HistoryCursor, LiveRecords, Store};
 
 /// Each shard's pages in memory. The log's end stays in memory as a whole, as at a start.
 const MEMORY: Memory = Memory { cache_bytes: 32 << 20, memtable_bytes: u64::MAX / 1_024 };
@@ -99,9 +98,9 @@ fn read_shard(
     let mut has_live = compact > Revision(0);
     while has_live {
         let portion = with_pages(store, (file, files), |store| live.step(store, SLICE))?;
-        if let Some((records, is_last)) = portion {
-            has_live = !is_last;
-            sink(&records)?;
+        if let Some(portion) = portion {
+            has_live = portion.more_after.is_some();
+            sink(&portion.records)?;
         }
     }
     // A watch from the compact revision sees the deletions of that revision.

@@ -461,6 +461,11 @@ impl Reader {
         *self.holds.entry(revision).or_default() += 1;
     }
 
+    /// Whether a compaction waits for the holds of this revision.
+    pub(super) fn delays_compaction(&self, held: Revision) -> bool {
+        self.releases.iter().any(|below| held < *below)
+    }
+
     /// Ends one hold.
     pub(super) fn release(&mut self, ctx: &mut StepContext, revision: Revision, out: &mut Outbox) {
         ctx.metrics.reads.add(-1);

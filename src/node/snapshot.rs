@@ -3,16 +3,17 @@
 //! The file is sorted by revision, and the shards' trees by key. So this module first collects all
 //! records: from each shard the keys that are live at the compact revision, then the changes since.
 //! The thread of `runtime/storage/snapshot_writer` sorts them and builds the file part by part.
+//! Large values of live keys are only announced to it. They are read while the file is sent.
 //!
 //! Invariants:
 //! - Revision, leases, alarms and users are read at one moment.
-//! - History is protected from compaction only while records are collected, however slow the client
-//!   is.
+//! - No compaction waits for a client. If one waits for a snapshot, its large values are read at
+//!   once, and go to the scratch file.
 //! - A snapshot has at most one read and one job for the scratch thread in progress.
 //!
 //! Tests: buckets.rs, tests/server/crash.rs, tests/go/snapshot_test.go.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -21,7 +22,7 @@ use super::mail::{Origin, ReadAsk, ReadId, ReadShare, ReadWhat, Saved, ToShard};
 use super::members::described;
 use super::reader::Reader;
 use super::replica::Replica;
-use super::{Contents, Outbox, SaveAction, SaveOp, StepContext};
+use super::{Contents, Outbox, SaveAction, SaveOp, SaveReport, StepContext, ValueDemand};
 use crate::base::change::HistoryWindow;
 use crate::base::limits::SNAPSHOT_IDLE_MS;
 use crate::base::record::Record;
@@ -29,6 +30,7 @@ use crate::base::reject::Reject;
 use crate::base::shared::RingIndex;
 use crate::base::{Revision, ShardId, Tick};
 use crate::shard::memtable::size_of_version;
+use crate::shard::store::LargeValue;
 use crate::wire::call::{Answer, SnapshotTicket};
 
 /// Snapshots under way at a time. One more is refused.
@@ -37,6 +39,8 @@ const SNAPSHOTS_MAX: usize = 2;
 const SNAPSHOT_LOOK_MS: u64 = 1_000;
 /// Records that may wait for the keeper, in bytes. So the shards read on while it writes a run.
 const SNAPSHOT_READY_BYTES: u64 = 24 << 20;
+/// Large values that a shard is asked for at a time, in bytes. The last one may pass it.
+const SNAPSHOT_VALUES_BYTES: u64 = 4 << 20;
 
 /// Snapshots under way.
 #[derive(Debug, Default)]
@@ -55,8 +59,15 @@ struct Saving {
     /// When a part was last asked for or answered.
     touched: Tick,
     begun: Tick,
-    /// Until everything is gathered.
+    /// Until everything is read.
     gathering: Option<Gathering>,
+    /// Until the keeper has or knows of all records.
+    contents: Option<Box<Contents>>,
+    /// Records and announcements that wait for the keeper.
+    ready: (Vec<Arc<Record>>, Vec<LargeValue>),
+    ready_bytes: u64,
+    /// What the keeper said last.
+    demand: ValueDemand,
     /// The number of the read under way.
     reading: Option<u64>,
     /// The keeper is at work on it.
@@ -76,10 +87,8 @@ struct Gathering {
     /// Shards that are not done with, the current one first.
     shards: VecDeque<ShardId>,
     next: SnapshotStep,
-    /// Records that wait for the keeper.
-    ready: Vec<Arc<Record>>,
-    ready_bytes: u64,
-    contents: Box<Contents>,
+    /// The large values that are not read yet, by shard and number.
+    unread: BTreeMap<ShardId, BTreeMap<u64, LargeValue>>,
 }
 
 /// What is read next of a shard.
@@ -101,33 +110,57 @@ impl Gathering {
         }
     }
 
-    fn add(&mut self, records: Vec<Arc<Record>>) {
-        self.ready_bytes += records.iter().map(|record| size_of_version(record)).sum::<u64>();
-        self.ready.extend(records);
+    /// Notes how far a share has come. Returns its records, and the values that it has left out.
+    fn take(&mut self, share: ReadShare) -> (Vec<Arc<Record>>, Vec<LargeValue>) {
+        match (share, self.shards.front()) {
+            (ReadShare::Live(portion), Some(shard)) => {
+                self.next = match portion.more_after {
+                    Some(last) => SnapshotStep::Live(Some(last)),
+                    None => SnapshotStep::History(self.compact.before()),
+                };
+                for large in &portion.large {
+                    self.unread.entry(*shard).or_default().insert(large.value.number, *large);
+                }
+                (portion.records, portion.large)
+            }
+            (ReadShare::History(window), Some(_)) => {
+                self.next = SnapshotStep::History(window.reached);
+                if window.reached >= self.at {
+                    self.shards.pop_front();
+                    self.next = Gathering::first(self.compact);
+                }
+                (changes_since(window, self.compact), Vec::new())
+            }
+            (ReadShare::LargeValues(records), None) => (records, Vec::new()),
+            other => unreachable!("a snapshot was answered with {other:?}"),
+        }
     }
 
-    fn take(&mut self, share: ReadShare) {
-        let is_shard_done = match share {
-            ReadShare::Live(records, is_ended) => {
-                self.next = match records.last() {
-                    Some(last) if !is_ended => SnapshotStep::Live(Some(last.key_bytes())),
-                    _ => SnapshotStep::History(self.compact.before()),
-                };
-                self.add(records);
-                false
-            }
-            ReadShare::History(window) => {
-                let reached = window.reached;
-                self.add(changes_since(window, self.compact));
-                self.next = SnapshotStep::History(reached);
-                reached >= self.at
-            }
-            other => unreachable!("a snapshot was answered with {other:?}"),
+    /// The next read of keys or changes.
+    fn next_records(&self) -> Option<(ShardId, ReadWhat)> {
+        let what = match self.next.clone() {
+            SnapshotStep::Live(after) => ReadWhat::Live { at: self.compact, after },
+            SnapshotStep::History(after) => ReadWhat::History { after, upto: self.at },
         };
-        if is_shard_done {
-            self.shards.pop_front();
-            self.next = Gathering::first(self.compact);
+        Some((*self.shards.front()?, what))
+    }
+
+    /// The next read of large values. Numbers grow from checkpoint to checkpoint, so the shard with
+    /// the oldest next value has those that the file needs first.
+    fn next_values(&mut self) -> Option<(ShardId, ReadWhat)> {
+        let oldest = |values: &BTreeMap<u64, LargeValue>| values.values().next().map(|it| it.at);
+        let (&shard, unread) = self.unread.iter_mut().min_by_key(|(_, values)| oldest(values))?;
+        let (mut values, mut bytes) = (Vec::new(), 0);
+        while bytes < SNAPSHOT_VALUES_BYTES
+            && let Some((_, large)) = unread.pop_first()
+        {
+            bytes += u64::from(large.value.kv_len);
+            values.push(large);
         }
+        if unread.is_empty() {
+            self.unread.remove(&shard);
+        }
+        Some((shard, ReadWhat::LargeValues(values)))
     }
 }
 
@@ -180,9 +213,7 @@ impl SnapshotBuilder {
             held,
             shards: ctx.topology.router().all().iter().collect(),
             next: Gathering::first(compact),
-            ready: Vec::new(),
-            ready_bytes: 0,
-            contents: Box::new(contents),
+            unread: BTreeMap::new(),
         };
         let mut saving = Saving {
             number: self.begun,
@@ -191,6 +222,10 @@ impl SnapshotBuilder {
             touched: ctx.now,
             begun: ctx.now,
             gathering: Some(gathering),
+            contents: Some(Box::new(contents)),
+            ready: Default::default(),
+            ready_bytes: 0,
+            demand: ValueDemand::Full,
             reading: None,
             is_worked_on: false,
             is_over: false,
@@ -224,7 +259,11 @@ impl SnapshotBuilder {
         if saving.is_over {
             saving.let_go(ctx, reader, out);
         } else if let Some(gathering) = &mut saving.gathering {
-            gathering.take(share);
+            let (records, large) = gathering.take(share);
+            saving.ready_bytes += records.iter().map(|record| size_of_version(record)).sum::<u64>();
+            saving.ready_bytes += size_of_val(&large[..]) as u64;
+            saving.ready.0.extend(records);
+            saving.ready.1.extend(large);
             saving.go_on(ctx, reader, out);
         }
         self.forget();
@@ -244,24 +283,28 @@ impl SnapshotBuilder {
         };
         saving.is_worked_on = false;
         match saved {
-            Ok(None) => saving.go_on(ctx, reader, out),
-            Ok(Some(part)) => {
-                saving.touched = ctx.now;
-                let is_last = part.is_digest;
-                if let Some(origin) = saving.waiting.take() {
-                    ctx.answer(origin, Ok(Answer::Snapshot(part)), out);
+            Ok(SaveReport { part, demand }) => {
+                saving.demand = demand;
+                if let Some(part) = part {
+                    saving.touched = ctx.now;
+                    let is_last = part.is_digest;
+                    if let Some(origin) = saving.waiting.take() {
+                        ctx.answer(origin, Ok(Answer::Snapshot(part)), out);
+                    }
+                    if is_last {
+                        ctx.metrics.snapshots.observe_ns(ctx.now.since(saving.begun));
+                        saving.end(ctx, reader, None, out);
+                    }
                 }
-                if is_last {
-                    ctx.metrics.snapshots.observe_ns(ctx.now.since(saving.begun));
-                    saving.end(ctx, reader, None, out);
-                }
+                saving.go_on(ctx, reader, out);
             }
             Err(reject) => saving.end(ctx, reader, Some(reject), out),
         }
         self.forget();
     }
 
-    /// Ends snapshots that are cancelled or have been idle for long.
+    /// Ends snapshots that are cancelled or have been idle for long. Others go on if a compaction
+    /// has begun to wait for them.
     pub(super) fn submit_pending(
         &mut self,
         ctx: &mut StepContext,
@@ -277,6 +320,7 @@ impl SnapshotBuilder {
             if is_idle || saving.ticket.strong_count() == 0 {
                 saving.end(ctx, reader, None, out);
             }
+            saving.go_on(ctx, reader, out);
         }
         self.forget();
         if !self.savings.is_empty() {
@@ -299,44 +343,50 @@ impl Saving {
         if self.is_over {
             return;
         }
-        let Some(gathering) = &mut self.gathering else {
-            if self.waiting.is_some() {
-                self.work(SaveAction::Part, out);
-            }
-            return;
-        };
-        if !self.is_worked_on && !gathering.ready.is_empty() {
-            let records = std::mem::take(&mut gathering.ready);
-            (gathering.ready_bytes, self.is_worked_on) = (0, true);
-            out.saves.push(SaveOp { number: self.number, action: SaveAction::Add(records) });
-        }
-        if self.reading.is_some() || gathering.ready_bytes >= SNAPSHOT_READY_BYTES {
-            return;
-        }
-        if let Some(shard) = gathering.shards.front() {
-            let number = reader.number();
-            self.reading = Some(number);
-            let what = match gathering.next.clone() {
-                SnapshotStep::Live(after) => ReadWhat::Live { at: gathering.compact, after },
-                SnapshotStep::History(after) => ReadWhat::History { after, upto: gathering.at },
-            };
-            let (at, position) = (gathering.at, gathering.position);
-            let id = ReadId { core: ctx.core, number };
-            let ask = ReadAsk { id, position, at, what, is_gone: None };
-            ctx.send_shard(*shard, ToShard::Read(ask), out);
-        } else if !self.is_worked_on {
-            let Gathering { contents, held, .. } =
-                self.gathering.take().expect("it was looked at just now");
-            reader.release(ctx, held, out);
-            self.work(SaveAction::Seal(contents), out);
-        }
-    }
-
-    fn work(&mut self, action: SaveAction, out: &mut Outbox) {
-        if !self.is_worked_on {
+        if !self.is_worked_on
+            && let Some(action) = self.next_work()
+        {
             self.is_worked_on = true;
             out.saves.push(SaveOp { number: self.number, action });
         }
+        if self.reading.is_none() && self.ready_bytes < SNAPSHOT_READY_BYTES {
+            self.read_on(ctx, reader, out);
+        }
+    }
+
+    /// What the keeper does next.
+    fn next_work(&mut self) -> Option<SaveAction> {
+        let is_sealed = self.contents.is_none();
+        if is_sealed && self.waiting.is_some() && self.demand != ValueDemand::Blocked {
+            return Some(SaveAction::Part);
+        }
+        if std::mem::take(&mut self.ready_bytes) > 0 {
+            let (records, large) = std::mem::take(&mut self.ready);
+            return Some(SaveAction::Add(records, large));
+        }
+        let is_gathered = self.gathering.as_ref().is_none_or(|it| it.shards.is_empty());
+        self.contents.take_if(|_| is_gathered).map(SaveAction::Seal)
+    }
+
+    fn read_on(&mut self, ctx: &mut StepContext, reader: &mut Reader, out: &mut Outbox) {
+        let Some(gathering) = &mut self.gathering else { return };
+        if gathering.shards.is_empty() && gathering.unread.is_empty() {
+            return self.let_go(ctx, reader, out);
+        }
+        let is_due = self.demand != ValueDemand::Full || reader.delays_compaction(gathering.held);
+        let next = match self.contents {
+            Some(_) => gathering.next_records(),
+            None => is_due.then(|| gathering.next_values()).flatten(),
+        };
+        let Some((shard, what)) = next else { return };
+        let (at, position, number) = (gathering.at, gathering.position, reader.number());
+        self.reading = Some(number);
+        let id = ReadId { core: ctx.core, number };
+        ctx.send_shard(
+            shard,
+            ToShard::Read(ReadAsk { id, position, at, what, is_gone: None }),
+            out,
+        );
     }
 
     /// Releases history, once no shard reads it any more.

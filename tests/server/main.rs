@@ -14,5 +14,6 @@ mod operator;
 mod power_cut;
 mod released;
 mod reshard;
+mod snapshot;
 mod tls;
 mod wire;

@@ -14,10 +14,11 @@ use crate::node::mail::{CatchUp, ReadAsk, ReadId, ReadShare, ReadWhat, ToCore};
 use crate::node::{Outbox, StepContext};
 use crate::shard::eval::{ReadKey, ReadValue};
 use crate::shard::mvcc::cursor::Budget;
-use crate::shard::mvcc::live::LiveRecords;
 use crate::shard::mvcc::run::{ShardRange, SliceProgress};
 use crate::shard::mvcc::source::{AsOf, ReadStop};
-use crate::shard::store::{HashList, HistoryCursor, LeaseKeysAt, Store, UsageScan};
+use crate::shard::store::{
+    HashList, HistoryCursor, LeaseKeysAt, LiveRecords, Store, UsageScan, ValueCursor,
+};
 
 /// What a shard gathers of one answer in any case, and so many records however large they are.
 const ANSWER_FREE_BYTES: usize = 1 << 20;
@@ -45,6 +46,7 @@ pub(super) enum ReadJob {
     HistoryWindow(CoreId, u64, Box<HistoryCursor>),
     Live(ReadId, Box<LiveRecords>),
     History(ReadId, Box<HistoryCursor>),
+    LargeValues(ReadId, Box<ValueCursor>),
 }
 
 impl ReadJob {
@@ -72,7 +74,8 @@ fn flow_of(what: &ReadWhat, prefix: &str) -> Option<KeyFlow> {
         ReadWhat::Hash(_)
         | ReadWhat::Usage(_)
         | ReadWhat::Live { .. }
-        | ReadWhat::History { .. } => Some(KeyFlow::BACKGROUND),
+        | ReadWhat::History { .. }
+        | ReadWhat::LargeValues(_) => Some(KeyFlow::BACKGROUND),
     }
 }
 
@@ -218,7 +221,11 @@ impl Applier {
             ReadWhat::Hash(of) => ReadJob::Hash(ask.id, Box::new(HashList::new(of))),
             ReadWhat::Usage(query) => ReadJob::Usage(ask.id, Box::new(UsageScan::new(query))),
             ReadWhat::Live { at, after } => {
-                ReadJob::Live(ask.id, Box::new(LiveRecords::new(at, after, SNAPSHOT_GATHER_BYTES)))
+                let live = LiveRecords::new(at, after, SNAPSHOT_GATHER_BYTES);
+                ReadJob::Live(ask.id, Box::new(live.without_large_values()))
+            }
+            ReadWhat::LargeValues(values) => {
+                ReadJob::LargeValues(ask.id, Box::new(ValueCursor::new(values)))
             }
             ReadWhat::History { after, upto } => {
                 let all = KeyRange::all();
@@ -272,7 +279,11 @@ impl Applier {
             ReadJob::Live(id, live) => {
                 let budget = Budget { bytes: SNAPSHOT_SLICE_BYTES, ..budget };
                 let portion = live.step(&self.shard.store, budget)?;
-                portion.and_then(|(records, is_last)| share(*id, ReadShare::Live(records, is_last)))
+                portion.and_then(|portion| share(*id, ReadShare::Live(portion)))
+            }
+            ReadJob::LargeValues(id, cursor) => {
+                let records = cursor.step(&self.shard.store, SNAPSHOT_SLICE_BYTES)?;
+                records.and_then(|records| share(*id, ReadShare::LargeValues(records)))
             }
             ReadJob::History(id, cursor) => {
                 let window = cursor.step(&self.shard.store)?;

@@ -35,9 +35,9 @@ use crate::orderer::Descriptor;
 use crate::router::Router;
 use crate::shard::eval::{ReadKey, ReadSet};
 use crate::shard::mvcc::cursor::Budget;
-use crate::shard::mvcc::live::LiveRecords;
 use crate::shard::mvcc::source::ReadStop;
 use crate::shard::reshard::{ReshardOp, Side};
+use crate::shard::store::LiveRecords;
 use crate::shard::wal::{self, ChainPoint};
 use crate::wire::peer::Digests;
 
@@ -203,12 +203,12 @@ impl Translator {
         match self.unsummed[place].step(&shard.store, SLICE) {
             Err(stop) => shard.request(stop, out).map_err(ImportError::Store)?,
             Ok(None) => {}
-            Ok(Some((records, is_last))) => {
-                for record in records {
+            Ok(Some(portion)) => {
+                for record in portion.records {
                     self.sum = self.sum.wrapping_add(xxh3_64(record.kv()));
                     self.summed_bytes += record.kv().len() as u64;
                 }
-                self.unsummed.truncate(place + usize::from(!is_last));
+                self.unsummed.truncate(place + usize::from(portion.more_after.is_some()));
             }
         }
         if self.unsummed.is_empty() {

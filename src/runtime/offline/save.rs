@@ -94,6 +94,7 @@ impl<'p> SnapshotFile<'p> {
         let mut bytes = 0;
         loop {
             let part = self.sort.part().map_err(|why| unsorted(self.path, &why))?;
+            let part = part.expect("no value was announced");
             self.file.write(&part.bytes)?;
             if part.is_digest {
                 return self.file.finish();

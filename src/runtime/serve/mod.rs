@@ -157,8 +157,9 @@ fn writers(
     data_dir: &DataDir,
 ) -> Result<(SnapshotWriter, MarkWriter), String> {
     let mailboxes = || Arc::clone(&start.mailboxes);
-    let snapshots = SnapshotWriter::start(data_dir.scratch(), mailboxes())
-        .map_err(|error| format!("cannot start the thread that saves snapshots: {error}"))?;
+    let snapshots =
+        SnapshotWriter::start(data_dir.scratch(), start.node.memtable_bytes, mailboxes())
+            .map_err(|error| format!("cannot start the thread that saves snapshots: {error}"))?;
     let marks = MarkWriter::start(data_dir.root.clone(), start.node.member, mailboxes())
         .map_err(|error| format!("cannot start the thread that writes marks: {error}"))?;
     Ok((snapshots, marks))

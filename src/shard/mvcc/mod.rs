@@ -11,7 +11,6 @@
 
 pub(crate) mod cursor;
 pub mod hash;
-pub(crate) mod live;
 pub(crate) mod range;
 pub(crate) mod remaining;
 pub mod run;

@@ -391,7 +391,7 @@ fn shown(record: &Arc<Record>, content: Content) -> Arc<Record> {
 }
 
 /// Gives a version memory of its own.
-pub(super) fn own(record: &mut Arc<Record>) {
+pub(in crate::shard) fn own(record: &mut Arc<Record>) {
     if record.shares_memory() {
         *record = Arc::new(record.copied());
     }

@@ -168,7 +168,8 @@ fn whole(
     let join = |version: &StoredVersion| {
         let Some(value) = version.separated else { return Ok(None) };
         let values = TreeReader::new(TreeKind::Values, root(file, TreeKind::Values), file);
-        version.join(values.get(&value_key(value.number))?.as_deref()).map(Some).map_err(damaged)
+        let found = values.get(&value_key(value.number))?;
+        value.join(version.record.at(), found.as_deref()).map(Some).map_err(damaged)
     };
     let stored = entry.value_bytes();
     let whole = match kind {

@@ -19,7 +19,7 @@ use crate::shard::mvcc::source::{
 use crate::shard::pages::PageRef;
 use crate::shard::tree::{
     Damaged, Delta, EntryVisitor, LeafEntry, Replaced, StoredVersion, TreeKind, UndoChain,
-    UndoRecord, reference_of, undo_key,
+    UndoRecord, ValueRef, reference_of, undo_key,
 };
 
 /// Reads of old versions that remember how far they have come while they wait for a page. With one
@@ -98,7 +98,7 @@ impl Store {
         let last = match self.in_layers_as_of(key, wanted.0) {
             Some(record) => Some(Arc::clone(record)),
             None => match self.current(key)? {
-                Some(newest) => self.back(newest, wanted)?.map(Arc::new),
+                Some(newest) => self.back(newest, wanted)?.map(|found| Arc::new(found.record)),
                 None => None,
             },
         };
@@ -150,12 +150,12 @@ impl Store {
         &self,
         (newest, chain): (StoredVersion, UndoChain),
         (as_of, content): (AsOf, Content),
-    ) -> Result<Option<Record>, ReadStop> {
+    ) -> Result<Option<StoredVersion>, ReadStop> {
         let is_complete = |it: &StoredVersion| it.separated.is_none() || content != Content::Values;
         let revision = match as_of {
             AsOf::At(revision) if revision < newest.record.revision => revision,
-            _ if is_complete(&newest) => return Ok(Some(newest.record)),
-            _ => return self.load(&newest).map(Some),
+            _ if is_complete(&newest) => return Ok(Some(newest)),
+            _ => return Ok(Some(self.load(&newest)?.into())),
         };
         let way = (newest.record.at(), revision);
         let reached = self.trails.borrow_mut().remove(&way);
@@ -163,9 +163,9 @@ impl Store {
         let stop = loop {
             match self.step_back(&mut trail, revision) {
                 Ok(true) => {}
-                Ok(false) if is_complete(&trail.version) => return Ok(Some(trail.version.record)),
+                Ok(false) if is_complete(&trail.version) => return Ok(Some(trail.version)),
                 Ok(false) => match self.load(&trail.version) {
-                    Ok(record) => return Ok(Some(record)),
+                    Ok(record) => return Ok(Some(record.into())),
                     Err(stop) => break stop,
                 },
                 Err(Gap::Beginning) => return Ok(None),
@@ -289,14 +289,12 @@ impl VersionSource for Store {
         range: &KeyRange,
         direction: Direction,
         after: Option<&[u8]>,
-        wanted @ (as_of, content): (AsOf, Content),
+        wanted: (AsOf, Content),
         visit: &mut VersionVisitor<'_>,
     ) -> Result<Walk, ReadStop> {
-        if let AsOf::At(revision) = as_of {
-            self.check_readable(revision);
-        }
         // A key by itself needs no page where a layer knows it.
         if let Some(key) = range.as_single() {
+            self.check_state(wanted.0);
             if after.is_some_and(|after| direction.compare(key, after).is_le()) {
                 return Ok(Walk::Ended);
             }
@@ -306,47 +304,7 @@ impl VersionSource for Store {
                 ControlFlow::Break(()) => Walk::Broken,
             });
         }
-        let mut above = self.above(range, direction, after).peekable();
-        let (mut stop, mut reached, mut loaded) = (None, None, 0);
-        let mut visit_below = |entry: LeafEntry<'_>| {
-            let is_before = |key: &[u8]| direction.compare(key, entry.key()).is_lt();
-            while let Some((key, found)) = above.next_if(|(key, _)| is_before(key)) {
-                if visit(key, in_layers(found, as_of).flatten()).is_break() {
-                    return ControlFlow::Break(());
-                }
-            }
-            let found = above.next_if(|(key, _)| *key == entry.key());
-            if let Some(live) = found.and_then(|(_, found)| in_layers(found, as_of)) {
-                return visit(entry.key(), live);
-            }
-            match self.version(&entry.value_bytes()).and_then(|newest| self.back(newest, wanted)) {
-                Ok(record) => {
-                    loaded += 1;
-                    let live = record.filter(|record| !record.is_tombstone()).map(Arc::new);
-                    visit(entry.key(), live.as_ref())
-                }
-                Err(why) => {
-                    (stop, reached) = (Some(why), Some(entry.key().to_vec()));
-                    ControlFlow::Break(())
-                }
-            }
-        };
-        let walked = self.walk_current(range, direction, after, &mut visit_below)?;
-        match stop {
-            // A walk that has just begun does not read ahead: it may end here.
-            Some(ReadStop::Wanted(pages)) if content == Content::Values && loaded > 0 => {
-                return Err(self.read_ahead(range, direction, reached.as_deref(), pages));
-            }
-            Some(why) => return Err(why),
-            None if walked == Walk::Broken => return Ok(Walk::Broken),
-            None => {}
-        }
-        for (key, found) in above {
-            if visit(key, in_layers(found, as_of).flatten()).is_break() {
-                return Ok(Walk::Broken);
-            }
-        }
-        Ok(Walk::Ended)
+        self.walk_stored(range, direction, after, wanted, |key, live, _| visit(key, live))
     }
 
     fn count_slice(
@@ -394,6 +352,66 @@ fn whole(count: u64) -> usize {
 }
 
 impl Store {
+    fn check_state(&self, as_of: AsOf) {
+        if let AsOf::At(revision) = as_of {
+            self.check_readable(revision);
+        }
+    }
+
+    /// Like [`VersionSource::walk`]. A version that comes without its value says where that is.
+    pub(super) fn walk_stored(
+        &self,
+        range: &KeyRange,
+        direction: Direction,
+        after: Option<&[u8]>,
+        wanted @ (as_of, content): (AsOf, Content),
+        mut visit: impl FnMut(&[u8], Option<&Arc<Record>>, Option<ValueRef>) -> ControlFlow<()>,
+    ) -> Result<Walk, ReadStop> {
+        self.check_state(as_of);
+        let mut above = self.above(range, direction, after).peekable();
+        let (mut stop, mut reached, mut loaded) = (None, None, 0);
+        let mut visit_below = |entry: LeafEntry<'_>| {
+            let is_before = |key: &[u8]| direction.compare(key, entry.key()).is_lt();
+            while let Some((key, found)) = above.next_if(|(key, _)| is_before(key)) {
+                if visit(key, in_layers(found, as_of).flatten(), None).is_break() {
+                    return ControlFlow::Break(());
+                }
+            }
+            let found = above.next_if(|(key, _)| *key == entry.key());
+            if let Some(live) = found.and_then(|(_, found)| in_layers(found, as_of)) {
+                return visit(entry.key(), live, None);
+            }
+            match self.version(&entry.value_bytes()).and_then(|newest| self.back(newest, wanted)) {
+                Ok(version) => {
+                    loaded += 1;
+                    let live = version.filter(|version| !version.record.is_tombstone());
+                    let (live, value) = live.map(|it| (Arc::new(it.record), it.separated)).unzip();
+                    visit(entry.key(), live.as_ref(), value.flatten())
+                }
+                Err(why) => {
+                    (stop, reached) = (Some(why), Some(entry.key().to_vec()));
+                    ControlFlow::Break(())
+                }
+            }
+        };
+        let walked = self.walk_current(range, direction, after, &mut visit_below)?;
+        match stop {
+            // A walk that has just begun does not read ahead: it may end here.
+            Some(ReadStop::Wanted(pages)) if content == Content::Values && loaded > 0 => {
+                return Err(self.read_ahead(range, direction, reached.as_deref(), pages));
+            }
+            Some(why) => return Err(why),
+            None if walked == Walk::Broken => return Ok(Walk::Broken),
+            None => {}
+        }
+        for (key, found) in above {
+            if visit(key, in_layers(found, as_of).flatten(), None).is_break() {
+                return Ok(Walk::Broken);
+            }
+        }
+        Ok(Walk::Ended)
+    }
+
     fn walk_current(
         &self,
         range: &KeyRange,

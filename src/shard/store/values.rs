@@ -1,6 +1,9 @@
 //! Reading the values that stand in the tree `values`.
 
+use std::sync::Arc;
+
 use super::Store;
+use crate::base::ChangeId;
 use crate::base::record::Record;
 use crate::shard::mvcc::source::ReadStop;
 use crate::shard::pages::PageRef;
@@ -12,13 +15,67 @@ const VALUE_BYTES_AHEAD: usize = 16 << 20;
 /// Pages that it asks for at a time.
 const VALUE_PAGES_AHEAD: usize = 64;
 
+/// Where the value of a version stands. That holds while the version's revision can be read.
+#[derive(Clone, Copy, Debug)]
+pub struct LargeValue {
+    /// The version.
+    pub at: ChangeId,
+    /// Its value.
+    pub value: ValueRef,
+}
+
 impl Store {
     /// A version with its value.
     pub(super) fn load(&self, version: &StoredVersion) -> Result<Record, ReadStop> {
         let Some(value) = version.separated else { return Ok(version.record.clone()) };
-        let found = self.tree(TreeKind::Values).get(&value_key(value.number))?;
+        let record = self.large_value(LargeValue { at: version.record.at(), value })?;
         self.values_read.set(self.values_read.get() + 1);
-        version.join(found.as_deref()).map_err(|what| self.damaged(TreeKind::Values, what))
+        Ok(record)
+    }
+
+    fn large_value(&self, LargeValue { at, value }: LargeValue) -> Result<Record, ReadStop> {
+        let found = self.tree(TreeKind::Values).get(&value_key(value.number))?;
+        value.join(at, found.as_deref()).map_err(|what| self.damaged(TreeKind::Values, what))
+    }
+}
+
+/// Reads the versions of some large values. In the order of their numbers, it reads each leaf once.
+#[derive(Debug)]
+pub struct ValueCursor {
+    values: Vec<LargeValue>,
+    records: Vec<Arc<Record>>,
+}
+
+impl ValueCursor {
+    /// At the first of them.
+    #[must_use]
+    pub fn new(values: Vec<LargeValue>) -> ValueCursor {
+        ValueCursor { records: Vec::with_capacity(values.len()), values }
+    }
+
+    /// Goes on for about so many bytes. Returns all versions after the last.
+    ///
+    /// # Errors
+    /// [`ReadStop`]. The versions of this slice are kept.
+    pub fn step(
+        &mut self,
+        store: &Store,
+        mut bytes: usize,
+    ) -> Result<Option<Vec<Arc<Record>>>, ReadStop> {
+        while let [value, later @ ..] = &self.values[self.records.len()..] {
+            if bytes == 0 {
+                return Ok(None);
+            }
+            let record = store.large_value(*value).map_err(|stop| {
+                let ReadStop::Wanted(pages) = stop else { return stop };
+                let mut ahead = ReadAhead::new(store);
+                later.iter().all(|next| ahead.add(Some(next.value)));
+                ahead.stop(store, pages)
+            })?;
+            bytes = bytes.saturating_sub(record.log().len());
+            self.records.push(Arc::new(record));
+        }
+        Ok(Some(std::mem::take(&mut self.records)))
     }
 }
 

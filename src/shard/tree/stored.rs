@@ -10,6 +10,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
+use crate::base::ChangeId;
 use crate::base::record::{Malformed, Record, RecordHeader};
 
 /// No log form begins with this byte.
@@ -93,16 +94,18 @@ impl StoredVersion {
     pub fn copied(&self) -> StoredVersion {
         StoredVersion { record: self.record.copied(), separated: self.separated }
     }
+}
 
-    /// The whole version, from what the tree `values` has under its number.
+impl ValueRef {
+    /// The whole version at `at`, from what the tree `values` has under this number.
     ///
     /// # Errors
     /// [`Malformed`]: that is nothing, or another version.
-    pub fn join(&self, value: Option<&[u8]>) -> Result<Record, Malformed> {
+    pub fn join(&self, at: ChangeId, value: Option<&[u8]>) -> Result<Record, Malformed> {
         let value = value.ok_or(Malformed("a value is missing that a version names"))?;
         // A copy: the neighbours of a value in its page are rarely wanted with it.
         let whole = Record::decode(Bytes::copy_from_slice(value))?;
-        let is_it = whole.at() == self.record.at() && whole.kv().len() == self.kv_len();
+        let is_it = whole.at() == at && whole.kv().len() == self.kv_len as usize;
         if is_it { Ok(whole) } else { Err(Malformed("a value of another version than names it")) }
     }
 }
@@ -147,8 +150,10 @@ mod tests {
         let stored = StoredVersion::decode(bytes.clone()).expect("own encoding");
         assert_eq!(stored.separated.map(|value| value.number), Some(77));
         assert_eq!(stored.record.kv(), whole.without_value().kv());
-        assert_eq!(stored.join(Some(whole.log())).expect("its value").log(), whole.log());
-        assert!(stored.join(Some(version(10).log())).is_err() && stored.join(None).is_err());
+        let join =
+            |value: Option<&[u8]>| stored.separated.expect("a number").join(whole.at(), value);
+        assert_eq!(join(Some(whole.log())).expect("its value").log(), whole.log());
+        assert!(join(Some(version(10).log())).is_err() && join(None).is_err());
         assert!((0..bytes.len()).all(|len| StoredVersion::decode(bytes.slice(..len)).is_err()));
         let with_value = [&bytes[..PREFIX_BYTES], whole.log()].concat();
         assert!(StoredVersion::decode(with_value.into()).is_err());

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use super::{MS, World, WorldEvent};
 use crate::base::record::Record;
 use crate::base::{ChangeId, CoreId};
-use crate::node::{Contents, Input, Mail, SaveAction, ToOrderer, Topology};
+use crate::node::{
+    Contents, Input, Mail, SaveAction, SaveReport, ToOrderer, Topology, ValueDemand,
+};
 use crate::wire::auth::Caller;
 use crate::wire::call::{CallId, Request, SnapshotPart, SnapshotTicket};
 
@@ -19,7 +21,25 @@ pub(super) struct Snapshots {
     /// While the client wants one.
     ticket: Option<Arc<SnapshotTicket>>,
     asked: u32,
-    gathered: BTreeMap<u64, BTreeMap<ChangeId, Arc<Record>>>,
+    files: BTreeMap<u64, ScratchFile>,
+}
+
+/// What the keeper has of one snapshot.
+#[derive(Debug, Default)]
+struct ScratchFile {
+    gathered: BTreeMap<ChangeId, Arc<Record>>,
+    /// Versions that have yet to come, and their lengths.
+    announced: BTreeMap<ChangeId, usize>,
+    /// From the seal on.
+    contents: Option<Box<Contents>>,
+}
+
+impl ScratchFile {
+    fn add(&mut self, record: Arc<Record>) {
+        let due = self.contents.as_ref().map(|_| record.kv().len());
+        assert_eq!(self.announced.remove(&record.at()), due, "after the seal, what was announced");
+        assert!(self.gathered.insert(record.at(), record).is_none(), "a version came twice");
+    }
 }
 
 impl World {
@@ -47,33 +67,38 @@ impl World {
     /// Takes on the keeper's work.
     pub(super) fn save(&mut self) {
         for op in std::mem::take(&mut self.machine.saves) {
-            let mut part = None;
+            let (file, mut part) = (self.snapshots.files.entry(op.number).or_default(), None);
             match op.action {
-                SaveAction::Add(records) => {
-                    let records = records.into_iter().map(|record| (record.at(), record));
-                    self.snapshots.gathered.entry(op.number).or_default().extend(records);
+                SaveAction::Add(records, large) => {
+                    records.into_iter().for_each(|record| file.add(record));
+                    file.announced.extend(large.iter().map(|it| (it.at, it.value.kv_len as usize)));
                 }
-                SaveAction::Seal(contents) => self.judge_snapshot(op.number, &contents),
+                SaveAction::Seal(contents) => file.contents = Some(contents),
                 // The rest of the file is the keeper's matter.
                 SaveAction::Part => {
                     part = Some(SnapshotPart { is_digest: true, ..SnapshotPart::default() });
                 }
                 SaveAction::End => {
-                    self.snapshots.gathered.remove(&op.number);
+                    self.snapshots.files.remove(&op.number);
                     continue;
                 }
             }
-            let saved = Mail::Orderer(ToOrderer::Saved(op.number, Ok(part)));
+            let is_blocked = file.contents.is_some() && !file.announced.is_empty();
+            let demand = if is_blocked { ValueDemand::Blocked } else { ValueDemand::Full };
+            if part.is_some() {
+                self.judge_snapshot(op.number);
+            }
+            let saved = Mail::Orderer(ToOrderer::Saved(op.number, Ok(SaveReport { part, demand })));
             let at = self.post.send(self.clock.now(), KEEPER, saved, MS);
             self.clock.at(at, WorldEvent::Mail(KEEPER.0, KEEPER.1));
         }
     }
 
     /// A snapshot has every version that can be read, and no other.
-    fn judge_snapshot(&mut self, number: u64, contents: &Contents) {
-        let (index, compact) = contents.as_of();
+    fn judge_snapshot(&mut self, number: u64) {
+        let ScratchFile { gathered, contents, .. } = &self.snapshots.files[&number];
+        let (index, compact) = contents.as_ref().expect("a part follows the seal").as_of();
         let expected = self.checker.readable(index, compact);
-        let gathered = self.snapshots.gathered.remove(&number).unwrap_or_default();
         let (found, due) = (gathered.len(), expected.len());
         let same = |(a, b): (&Arc<Record>, &Arc<Record>)| a.log() == b.log();
         let is_same = found == due && gathered.values().zip(expected.values()).all(same);

@@ -1,67 +1,66 @@
-//! Records on their way into a bolt file: sorted by revision in runs, compressed, in a scratch
-//! file. Each run is followed by a run of its heads alone. These are merged for the shape of the
-//! file, and then the runs themselves for its bytes.
+//! Records on their way into a bolt file: sorted by revision in runs, in a scratch file. Each run
+//! is followed by a run of its heads alone. These are merged for the shape of the file, and then
+//! the runs themselves for its bytes.
 //!
-//! ```text
-//! run: blocks, one after the other      block, 12 bytes and a zstd frame
-//!                                        offset  size  field
-//! record in a block, expanded                 0     4  bytes of the frame
-//! offset  size  field                         4     4  bytes expanded
-//!      0     8  revision                      8     4  CRC-32C of the frame
-//!      8     4  sub
-//!     12     4  bytes of the value
-//!     16     1  1: a tombstone
-//!     17        the value in etcd's form
-//! ```
+//! A record may be announced by its head alone. Its value then comes after the shape is known.
 
-use std::cmp::Reverse;
-use std::collections::{BinaryHeap, VecDeque};
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 
-use bytes::{Buf, Bytes};
-use zstd_safe::{CCtx, DCtx};
+use bytes::Bytes;
 
 use super::hasher::Hasher;
+use super::reorder::ReorderBuffer;
+use super::runs::{Head, Run, RunEntry, RunFile, RunMerge, damaged, entry_of};
+use crate::base::ChangeId;
 use crate::base::record::Record;
-use crate::base::{ChangeId, Revision, Sub};
 use crate::bolt::write::{BoltShape, BoltWriter, ShapeBuilder};
-use crate::node::Bucket;
-use crate::runtime::storage::write_back::WriteBack;
+use crate::node::{Bucket, ValueDemand};
 use crate::shard::mvcc::hash::bucket_key;
+use crate::shard::store::LargeValue;
 use crate::wire::call::SnapshotPart;
 
 /// Bytes of a snapshot that are made at a time. The last leaf of a part may pass it.
 const SNAPSHOT_PART_BYTES: usize = 1 << 20;
-/// Records that are compressed together in a scratch file, and of each run in memory while the runs
-/// are merged, in bytes.
-const SNAPSHOT_BLOCK_BYTES: usize = 64 << 10;
+/// Room for that leaf, if its values are of the usual size.
+const LEAF_BYTES: usize = 64 << 10;
 
-/// A level without entropy coding. The file lives only while it is read, so speed counts most.
-const LEVEL: i32 = -3;
-const HEAD_BYTES: usize = 17;
-const BLOCK_HEAD_BYTES: usize = 12;
-
-/// A record's key in the file, and how long it is.
-type BucketKey = ([u8; 18], usize);
+/// Bytes of a snapshot that stay in memory.
+#[derive(Clone, Copy)]
+pub(super) struct SortMemory {
+    /// Records that are sorted at a time.
+    pub(super) run_bytes: usize,
+    /// Announced values that are read ahead of the client.
+    pub(super) window_bytes: usize,
+}
 
 /// A snapshot's scratch file.
 pub(in crate::runtime) struct ExternalSort {
-    file: File,
-    end: u64,
-    write_back: WriteBack,
+    scratch: RunFile,
+    memory: SortMemory,
     /// Records that are not in the file yet, and their bytes in memory.
-    open: Vec<Record>,
+    open: Vec<OpenRecord>,
     open_bytes: usize,
-    run_bytes: usize,
-    /// Where each run begins and ends, and each run of heads.
-    runs: Vec<(u64, u64)>,
-    heads: Vec<(u64, u64)>,
-    compressor: CCtx<'static>,
+    runs: Vec<Run>,
+    heads: Vec<Run>,
     output: Option<BoltOutput>,
     /// The next part, if it was made before it was asked for.
     ahead: Option<io::Result<SnapshotPart>>,
+}
+
+enum OpenRecord {
+    Whole(Record),
+    Announced(Head),
+}
+
+impl OpenRecord {
+    fn entry(&self) -> RunEntry<'_> {
+        match self {
+            OpenRecord::Whole(record) => entry_of(record),
+            OpenRecord::Announced(head) => (*head, None),
+        }
+    }
 }
 
 /// The bolt file as it is made.
@@ -71,47 +70,59 @@ struct BoltOutput {
     buckets: VecDeque<Bucket>,
     entries: std::vec::IntoIter<(Bytes, Bytes)>,
     records: Option<RunMerge>,
+    values: ReorderBuffer,
+    /// The announced version without whose value the file cannot go on.
+    awaited: Option<ChangeId>,
     /// Pages that were made and not taken.
     pages: Vec<u8>,
     taken: u64,
     hasher: Hasher,
 }
 
-fn damaged(what: &'static str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
-}
-
 impl ExternalSort {
-    /// Over an empty file. So many bytes of records are sorted in memory.
-    pub(super) fn new(file: File, run_bytes: usize) -> ExternalSort {
+    /// Over an empty file.
+    pub(super) fn new(file: File, memory: SortMemory) -> ExternalSort {
         ExternalSort {
-            file,
-            end: 0,
-            write_back: WriteBack::default(),
+            scratch: RunFile::new(file),
+            memory,
             open: Vec::new(),
             open_bytes: 0,
-            run_bytes,
             runs: Vec::new(),
             heads: Vec::new(),
-            compressor: CCtx::create(),
             output: None,
             ahead: None,
         }
     }
 
     pub(super) fn into_file(self) -> File {
-        self.file
+        self.scratch.file
     }
 
     pub(super) fn file(&self) -> &File {
-        &self.file
+        &self.scratch.file
     }
 
-    /// Takes a record. True if that wrote to the file.
+    /// Takes a record; after the seal, one that was announced. True if that wrote to the file.
     pub(in crate::runtime) fn add(&mut self, record: &Record) -> io::Result<bool> {
-        self.open.push(if record.shares_memory() { record.copied() } else { record.clone() });
-        self.open_bytes += size_of::<Record>() + record.log().len();
-        let is_full = self.open_bytes >= self.run_bytes;
+        let record = if record.shares_memory() { record.copied() } else { record.clone() };
+        let Some(output) = &mut self.output else {
+            self.open_bytes += record.log().len();
+            return self.push(OpenRecord::Whole(record));
+        };
+        output.awaited.take_if(|at| *at == record.at());
+        output.values.add(record, &mut self.scratch)
+    }
+
+    /// Takes a version that will be added after the seal. True if that wrote to the file.
+    pub(super) fn announce(&mut self, LargeValue { at, value }: LargeValue) -> io::Result<bool> {
+        let head = Head { at, is_tombstone: false, len: value.kv_len as usize };
+        self.push(OpenRecord::Announced(head))
+    }
+
+    fn push(&mut self, record: OpenRecord) -> io::Result<bool> {
+        self.open.push(record);
+        self.open_bytes += size_of::<OpenRecord>();
+        let is_full = self.open_bytes >= self.memory.run_bytes;
         if is_full {
             self.close_run()?;
         }
@@ -119,56 +130,16 @@ impl ExternalSort {
     }
 
     fn close_run(&mut self) -> io::Result<()> {
-        if self.open.is_empty() {
-            return Ok(());
-        }
-        self.open.sort_unstable_by_key(Record::at);
-        let (records, heads) =
-            (self.write_run(RunContent::Records)?, self.write_run(RunContent::Heads)?);
-        self.runs.push(records);
-        self.heads.push(heads);
+        self.open.sort_unstable_by_key(|record| record.entry().0.at);
+        let entries = || self.open.iter().map(OpenRecord::entry);
+        self.runs.push(self.scratch.append(entries())?);
+        self.heads.push(self.scratch.append(entries().map(|(head, _)| (head, None)))?);
         self.open.clear();
         self.open_bytes = 0;
         Ok(())
     }
 
-    /// Returns where the run begins and ends.
-    fn write_run(&mut self, content: RunContent) -> io::Result<(u64, u64)> {
-        let (begin, mut block) = (self.end, Vec::with_capacity(2 * SNAPSHOT_BLOCK_BYTES));
-        for at in 0..self.open.len() {
-            let record = &self.open[at];
-            let ((revision, sub), value) = (record.at(), record.hashed_value());
-            let len = u32::try_from(value.len()).map_err(|_| damaged("a record above 4 GiB"))?;
-            block.extend_from_slice(&revision.0.to_le_bytes());
-            block.extend_from_slice(&sub.0.to_le_bytes());
-            block.extend_from_slice(&len.to_le_bytes());
-            block.push(u8::from(record.is_tombstone()));
-            if content == RunContent::Records {
-                block.extend_from_slice(value);
-            }
-            if block.len() >= SNAPSHOT_BLOCK_BYTES || at + 1 == self.open.len() {
-                self.write_block(&mut block)?;
-            }
-        }
-        Ok((begin, self.end))
-    }
-
-    fn write_block(&mut self, block: &mut Vec<u8>) -> io::Result<()> {
-        let mut frame = Vec::with_capacity(zstd_safe::compress_bound(block.len()));
-        let packed = self.compressor.compress(&mut frame, block, LEVEL);
-        packed.map_err(|code| io::Error::other(zstd_safe::get_error_name(code)))?;
-        let mut out = Vec::with_capacity(BLOCK_HEAD_BYTES + frame.len());
-        for word in [frame.len() as u32, block.len() as u32, crc32c::crc32c(&frame)] {
-            out.extend_from_slice(&word.to_le_bytes());
-        }
-        out.extend_from_slice(&frame);
-        self.file.write_all_at(&out, self.end)?;
-        self.end += out.len() as u64;
-        block.clear();
-        self.write_back.appended(&self.file, out.len())
-    }
-
-    /// All records are there: finds out the file's shape, and begins it.
+    /// All records are there or announced: finds out the file's shape, and begins it.
     pub(in crate::runtime) fn seal(&mut self, buckets: Vec<Bucket>) -> io::Result<()> {
         self.close_run()?;
         // What a run took in memory is for the merge now.
@@ -178,10 +149,10 @@ impl ExternalSort {
             sizes.bucket(bucket.name.as_bytes());
             bucket.entries.iter().for_each(|(key, value)| sizes.entry(key.len(), value.len()));
             if bucket.is_of_records() {
-                let mut merge = RunMerge::new(&self.file, &self.heads, RunContent::Heads)?;
-                while let Some((key, head, _)) = merge.first() {
-                    sizes.entry(key.1, head.len);
-                    merge.next(&self.file)?;
+                let mut merge = RunMerge::of(self.file(), &self.heads)?;
+                while let Some((head, _)) = merge.first() {
+                    sizes.entry(bucket_key(head.at, head.is_tombstone).1, head.len);
+                    merge.next(self.file())?;
                 }
             }
         }
@@ -194,6 +165,8 @@ impl ExternalSort {
             buckets: buckets.into(),
             entries: Vec::new().into_iter(),
             records: None,
+            values: ReorderBuffer::new(self.memory.window_bytes, self.memory.run_bytes),
+            awaited: None,
             pages,
             taken: 0,
             hasher: Hasher::start()?,
@@ -201,53 +174,75 @@ impl ExternalSort {
         Ok(())
     }
 
-    /// The next part of the file, and its digest after the last.
-    pub(in crate::runtime) fn part(&mut self) -> io::Result<SnapshotPart> {
-        self.ahead.take().unwrap_or_else(|| self.make_part())
+    /// How much it wants the values that were announced.
+    pub(super) fn demand(&self) -> ValueDemand {
+        match &self.output {
+            Some(output) if output.awaited.is_some() => ValueDemand::Blocked,
+            Some(output) if output.values.has_room() => ValueDemand::HasRoom,
+            _ => ValueDemand::Full,
+        }
+    }
+
+    /// The next part of the file, and its digest after the last. `None`: an announced value has to
+    /// come first.
+    pub(in crate::runtime) fn part(&mut self) -> io::Result<Option<SnapshotPart>> {
+        self.ahead.take().map_or_else(|| self.make_part(), |part| part.map(Some))
     }
 
     /// Makes the next part while the last one is on its way to the client.
     pub(super) fn work_ahead(&mut self) {
-        self.ahead = Some(self.part());
+        if self.output.as_ref().is_some_and(|output| output.writer.is_some()) {
+            self.ahead = self.part().transpose();
+        }
     }
 
-    fn make_part(&mut self) -> io::Result<SnapshotPart> {
+    fn make_part(&mut self) -> io::Result<Option<SnapshotPart>> {
         let output = self.output.as_mut().ok_or(damaged("a part was asked for too early"))?;
-        output.pages.reserve(SNAPSHOT_PART_BYTES + SNAPSHOT_BLOCK_BYTES);
+        output.pages.reserve((SNAPSHOT_PART_BYTES + LEAF_BYTES).saturating_sub(output.pages.len()));
         while output.pages.len() < SNAPSHOT_PART_BYTES && output.writer.is_some() {
-            output.go_on(&self.file, &self.runs)?;
+            if output.awaited.is_some() {
+                return Ok(None);
+            }
+            output.go_on(&self.scratch.file, &self.runs)?;
         }
         let len = output.pages.len();
         if len == 0 {
             let bytes = output.hasher.finish()?;
-            return Ok(SnapshotPart { bytes, remaining: 0, is_digest: true });
+            return Ok(Some(SnapshotPart { bytes, remaining: 0, is_digest: true }));
         }
         let bytes = Bytes::from(std::mem::take(&mut output.pages));
         output.hasher.add(bytes.clone())?;
         output.taken += len as u64;
         let remaining = output.shape.bytes().checked_sub(output.taken);
         let remaining = remaining.ok_or(damaged("the file came out longer than it was to be"))?;
-        Ok(SnapshotPart { bytes, remaining, is_digest: false })
+        Ok(Some(SnapshotPart { bytes, remaining, is_digest: false }))
     }
 }
 
 impl BoltOutput {
     /// Writes one entry more, or what follows after the last.
-    fn go_on(&mut self, file: &File, runs: &[(u64, u64)]) -> io::Result<()> {
+    fn go_on(&mut self, file: &File, runs: &[Run]) -> io::Result<()> {
         let writer = self.writer.as_mut().ok_or(damaged("the file was ended already"))?;
         if let Some((key, value)) = self.entries.next() {
             writer.entry(&key, &value, &mut self.pages);
         } else if let Some(merge) = &mut self.records {
-            if let Some(((key, key_len), _, value)) = merge.first() {
-                writer.entry(&key[..key_len], value, &mut self.pages);
-                merge.next(file)?;
-            } else {
+            let Some((head, value)) = merge.first() else {
                 self.records = None;
+                return Ok(());
+            };
+            let (key, key_len) = bucket_key(head.at, head.is_tombstone);
+            let mut write = |value: &[u8]| writer.entry(&key[..key_len], value, &mut self.pages);
+            if let Some(value) = value {
+                write(value);
+            } else if !self.values.take(head.at, file, write)? {
+                self.awaited = Some(head.at);
+                return Ok(());
             }
+            merge.next(file)?;
         } else if let Some(bucket) = self.buckets.pop_front() {
             writer.bucket(bucket.name.as_bytes(), &mut self.pages);
             if bucket.is_of_records() {
-                self.records = Some(RunMerge::new(file, runs, RunContent::Records)?);
+                self.records = Some(RunMerge::of(file, runs)?);
             }
             self.entries = bucket.entries.into_iter();
         } else {
@@ -260,138 +255,18 @@ impl BoltOutput {
     }
 }
 
-/// What a run holds of its records.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum RunContent {
-    Records,
-    Heads,
-}
-
-/// All runs side by side.
-struct RunMerge {
-    content: RunContent,
-    runs: Vec<SortedRun>,
-    /// The next record of each run that has one.
-    next: BinaryHeap<Reverse<(ChangeId, usize)>>,
-    last: Option<ChangeId>,
-    expander: DCtx<'static>,
-}
-
-/// A run as it is read.
-struct SortedRun {
-    at: u64,
-    end: u64,
-    block: Bytes,
-    head: RunHead,
-}
-
-#[derive(Clone, Copy, Default)]
-struct RunHead {
-    at: ChangeId,
-    is_tombstone: bool,
-    len: usize,
-    /// Bytes of the value that follow in this run.
-    stored: usize,
-}
-
-impl RunMerge {
-    fn new(file: &File, runs: &[(u64, u64)], content: RunContent) -> io::Result<RunMerge> {
-        let open = |(at, end): &(u64, u64)| SortedRun {
-            at: *at,
-            end: *end,
-            block: Bytes::new(),
-            head: RunHead::default(),
-        };
-        let mut merge = RunMerge {
-            content,
-            runs: runs.iter().map(open).collect(),
-            next: BinaryHeap::new(),
-            last: None,
-            expander: DCtx::create(),
-        };
-        for run in 0..merge.runs.len() {
-            merge.read(file, run)?;
-        }
-        Ok(merge)
-    }
-
-    /// The first record that is left: its key with its length, its head, and its value.
-    fn first(&self) -> Option<(BucketKey, RunHead, &[u8])> {
-        let Reverse((_, run)) = self.next.peek()?;
-        let SortedRun { block, head, .. } = &self.runs[*run];
-        Some((bucket_key(head.at, head.is_tombstone), *head, &block[..head.stored]))
-    }
-
-    /// Passes it.
-    fn next(&mut self, file: &File) -> io::Result<()> {
-        let Some(Reverse((at, run))) = self.next.pop() else { return Ok(()) };
-        if self.last.replace(at).is_some_and(|last| last >= at) {
-            return Err(damaged("two records of a snapshot have the same revision"));
-        }
-        let SortedRun { block, head, .. } = &mut self.runs[run];
-        block.advance(head.stored);
-        self.read(file, run)
-    }
-
-    /// Finds the next record of a run.
-    fn read(&mut self, file: &File, number: usize) -> io::Result<()> {
-        let run = &mut self.runs[number];
-        if run.block.is_empty() {
-            if run.at >= run.end {
-                return Ok(());
-            }
-            run.read_block(file, &mut self.expander)?;
-        }
-        let Some(mut head) = run.block.get(..HEAD_BYTES) else {
-            return Err(damaged("a record in the scratch file is cut short"));
-        };
-        let at = (Revision(head.get_i64_le()), Sub(head.get_u32_le()));
-        let len = head.get_u32_le() as usize;
-        let is_tombstone = head.get_u8() == 1;
-        run.block.advance(HEAD_BYTES);
-        let stored = if self.content == RunContent::Records { len } else { 0 };
-        if run.block.len() < stored {
-            return Err(damaged("a record in the scratch file is cut short"));
-        }
-        run.head = RunHead { at, is_tombstone, len, stored };
-        self.next.push(Reverse((at, number)));
-        Ok(())
-    }
-}
-
-impl SortedRun {
-    fn read_block(&mut self, file: &File, expander: &mut DCtx<'static>) -> io::Result<()> {
-        let mut head = [0; BLOCK_HEAD_BYTES];
-        file.read_exact_at(&mut head, self.at)?;
-        let mut head = &head[..];
-        let (stored, len, checksum) = (head.get_u32_le(), head.get_u32_le(), head.get_u32_le());
-        let begin = self.at + BLOCK_HEAD_BYTES as u64;
-        if begin + u64::from(stored) > self.end {
-            return Err(damaged("a block of the scratch file is longer than its run"));
-        }
-        let mut frame = vec![0; stored as usize];
-        file.read_exact_at(&mut frame, begin)?;
-        if crc32c::crc32c(&frame) != checksum {
-            return Err(damaged("the checksum of a block of the scratch file is wrong"));
-        }
-        let mut block = Vec::with_capacity(len as usize);
-        let expanded = expander.decompress(&mut block, &frame);
-        expanded.map_err(|code| io::Error::other(zstd_safe::get_error_name(code)))?;
-        self.at = begin + u64::from(stored);
-        self.block = block.into();
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::FileExt;
+
     use aws_lc_rs::digest::SHA256;
 
     use super::*;
-    use crate::base::LeaseId;
     use crate::base::prng::Prng;
     use crate::base::record::PutFields;
+    use crate::base::{LeaseId, Revision, Sub};
     use crate::runtime::storage::write_back::tests::{BYTES, assert_written_back};
+    use crate::shard::tree::ValueRef;
 
     fn record(revision: i64, sub: u32, value: &[u8]) -> Record {
         let (revision, sub) = (Revision(revision), Sub(sub));
@@ -438,42 +313,87 @@ mod tests {
 
     fn spool(run_bytes: usize) -> ExternalSort {
         let file = tempfile::tempfile().expect("a file");
-        ExternalSort::new(file, run_bytes)
+        ExternalSort::new(file, SortMemory { run_bytes, window_bytes: 4 * run_bytes })
+    }
+
+    fn records(count: i64, prng: &mut Prng) -> Vec<Record> {
+        let one = |number: i64| {
+            let value = vec![number as u8; prng.below(2_000) as usize];
+            record(2 + number / 3, (number % 3) as u32, &value)
+        };
+        (0..count).map(one).collect()
+    }
+
+    fn shuffle(records: &mut [Record], prng: &mut Prng) {
+        for at in (1..records.len()).rev() {
+            records.swap(at, prng.below(at as u64 + 1) as usize);
+        }
+    }
+
+    /// Adds the records, and seals the file. Returns those that were only announced.
+    fn gather(spool: &mut ExternalSort, records: &[Record], announced_above: usize) -> Vec<Record> {
+        let is_late = |it: &&Record| it.value().len() > announced_above;
+        let (late, whole): (Vec<_>, Vec<_>) = records.iter().partition(is_late);
+        for record in whole {
+            spool.add(record).expect("room");
+        }
+        for record in &late {
+            let value = ValueRef { number: 0, kv_len: record.kv().len() as u32, kv_crc: 0 };
+            spool.announce(LargeValue { at: record.at(), value }).expect("room");
+        }
+        spool.seal(buckets()).expect("a shape");
+        late.into_iter().cloned().collect()
+    }
+
+    /// Takes the whole file, and adds late records when they are wanted. True if one was spilled.
+    fn check(spool: &mut ExternalSort, late: &[Record], expected: &[u8], prng: &mut Prng) -> bool {
+        let (mut file, mut late, mut has_spilled) = (Vec::new(), late.iter(), false);
+        let digest = loop {
+            while spool.demand() != ValueDemand::Full
+                && let Some(record) = late.next()
+            {
+                has_spilled |= spool.add(record).expect("room");
+            }
+            assert_ne!(spool.demand(), ValueDemand::Blocked, "all values have come");
+            if prng.below(2) == 0 {
+                spool.work_ahead();
+            }
+            let Some(part) = spool.part().expect("a part") else { continue };
+            if part.is_digest {
+                break part.bytes;
+            }
+            file.extend_from_slice(&part.bytes);
+            assert_eq!(part.remaining, (expected.len() - file.len()) as u64);
+        };
+        assert!(file == expected);
+        assert_eq!(digest, aws_lc_rs::digest::digest(&SHA256, &file).as_ref());
+        has_spilled
     }
 
     #[test]
     fn records_in_any_order_come_out_by_revision() {
         let mut prng = Prng::new(5);
         for (count, run_bytes) in [(0, 1), (1, 1 << 20), (300, 1), (5_000, 100_000)] {
-            let mut records = Vec::new();
-            for number in 0..count {
-                let value = vec![b'v'; prng.below(2_000) as usize];
-                records.push(record(2 + number / 3, (number % 3) as u32, &value));
-            }
+            let mut records = records(count, &mut prng);
             let expected = expected(&records);
-            for at in (1..records.len()).rev() {
-                records.swap(at, prng.below(at as u64 + 1) as usize);
+            shuffle(&mut records, &mut prng);
+            for announced_above in [usize::MAX, 1_000, 0] {
+                let mut spool = spool(run_bytes);
+                let late = gather(&mut spool, &records, announced_above);
+                let has_spilled = check(&mut spool, &late, &expected, &mut prng);
+                assert_eq!(has_spilled, late.len() > 1, "{count} records in runs of {run_bytes}");
             }
-            let mut spool = spool(run_bytes);
-            for record in &records {
-                spool.add(record).expect("room");
-            }
-            spool.seal(buckets()).expect("a shape");
-            let mut file = Vec::new();
-            let digest = loop {
-                let part = spool.part().expect("a part");
-                if part.is_digest {
-                    break part.bytes;
-                }
-                if prng.below(2) == 0 {
-                    spool.work_ahead();
-                }
-                file.extend_from_slice(&part.bytes);
-                assert_eq!(part.remaining, (expected.len() - file.len()) as u64);
-            };
-            assert!(file == expected, "{count} records in runs of {run_bytes}");
-            assert_eq!(digest, aws_lc_rs::digest::digest(&SHA256, &file).as_ref());
         }
+    }
+
+    #[test]
+    fn values_that_come_nearly_in_order_stay_off_the_disk() {
+        let (mut spool, mut prng) = (spool(100_000), Prng::new(5));
+        let mut records = records(5_000, &mut prng);
+        let expected = expected(&records);
+        records.chunks_mut(350).for_each(|checkpoint| shuffle(checkpoint, &mut prng));
+        let late = gather(&mut spool, &records, 0);
+        assert!(!check(&mut spool, &late, &expected, &mut prng));
     }
 
     #[test]
@@ -488,13 +408,13 @@ mod tests {
 
     #[test]
     fn what_the_disk_changes_is_noticed() {
-        for content in [RunContent::Records, RunContent::Heads] {
+        for is_of_heads in [false, true] {
             let mut spool = spool(1_000);
             for number in 0..100 {
                 spool.add(&record(2 + number, 0, b"value")).expect("room");
             }
-            let runs = if content == RunContent::Records { &spool.runs } else { &spool.heads };
-            spool.file.write_all_at(b"xx", runs[1].1 - 2).expect("room");
+            let runs = if is_of_heads { &spool.heads } else { &spool.runs };
+            spool.file().write_all_at(b"xx", runs[1].end - 2).expect("room");
             assert!(spool.seal(buckets()).and_then(|()| spool.part()).is_err());
         }
     }

@@ -11,6 +11,8 @@
 
 mod external_sort;
 mod hasher;
+mod reorder;
+mod runs;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -23,17 +25,21 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
+use crate::base::limits::CHECKPOINT_LOG_BYTES;
 use crate::base::reject::Reject;
 use crate::log;
-use crate::node::{SaveAction, SaveOp, ToOrderer};
+use crate::node::{SaveAction, SaveOp, SaveReport, ToOrderer};
 use crate::runtime::core::mailbox::Mailboxes;
 use crate::runtime::process::signals::lower_priority;
 use crate::runtime::storage::file;
 
 pub(in crate::runtime) use external_sort::ExternalSort;
+use external_sort::SortMemory;
 
 /// Records of a snapshot that are sorted in memory, in bytes.
 const SNAPSHOT_RUN_BYTES: usize = 32 << 20;
+/// The window for large values holds those of one checkpoint, which this bounds too.
+const SNAPSHOT_WINDOW_BYTES_MAX: usize = CHECKPOINT_LOG_BYTES as usize;
 
 /// Space on the disk that a scratch file leaves to the log and the checkpoints. It is looked at
 /// after each run, so what is sorted in memory can always be saved.
@@ -46,10 +52,14 @@ impl SnapshotWriter {
     /// Starts the thread. It ends when the keeper is dropped.
     pub(in crate::runtime) fn start(
         folder: PathBuf,
+        memtable_bytes: u64,
         mailboxes: Arc<Mailboxes>,
     ) -> io::Result<SnapshotWriter> {
         let (sender, receiver) = channel();
-        let work = move || keep(&folder, &receiver, &mailboxes);
+        let window_bytes = usize::try_from(memtable_bytes / 2).unwrap_or(usize::MAX);
+        let window_bytes = window_bytes.min(SNAPSHOT_WINDOW_BYTES_MAX);
+        let memory = SortMemory { run_bytes: SNAPSHOT_RUN_BYTES, window_bytes };
+        let work = move || keep(&folder, memory, &receiver, &mailboxes);
         thread::Builder::new().name("ringbolt-save".to_owned()).spawn(work)?;
         Ok(SnapshotWriter(sender))
     }
@@ -61,7 +71,7 @@ impl SnapshotWriter {
     }
 }
 
-fn keep(folder: &Path, work: &Receiver<SaveOp>, mailboxes: &Mailboxes) {
+fn keep(folder: &Path, memory: SortMemory, work: &Receiver<SaveOp>, mailboxes: &Mailboxes) {
     lower_priority();
     let mut spools = BTreeMap::new();
     while let Ok(SaveOp { number, action }) = work.recv() {
@@ -69,52 +79,64 @@ fn keep(folder: &Path, work: &Receiver<SaveOp>, mailboxes: &Mailboxes) {
             spools.remove(&number).map(ExternalSort::into_file).into_iter().for_each(file::let_go);
             continue;
         }
-        let done = carry_out(folder, &mut spools, number, action);
+        let done = carry_out((folder, memory), &mut spools, number, action);
         let saved = done.map_err(|error| refusal(folder, &error));
-        let has_more = matches!(&saved, Ok(Some(part)) if !part.is_digest);
+        let has_failed = saved.is_err();
         mailboxes.report(ToOrderer::Saved(number, saved));
-        if let Some(spool) = spools.get_mut(&number).filter(|_| has_more) {
+        if let Some(spool) = spools.get_mut(&number).filter(|_| !has_failed) {
             spool.work_ahead();
         }
     }
 }
 
 fn carry_out(
-    folder: &Path,
+    (folder, memory): (&Path, SortMemory),
     spools: &mut BTreeMap<u64, ExternalSort>,
     number: u64,
     action: SaveAction,
-) -> io::Result<Option<crate::wire::call::SnapshotPart>> {
+) -> io::Result<SaveReport> {
     let spool = match spools.entry(number) {
         Entry::Occupied(known) => known.into_mut(),
         Entry::Vacant(free) => {
             let file = nameless(&folder.join("snapshot.scratch"))?;
             // The first run is written before space is looked at below.
-            if free_bytes(&file)? < DISK_LEFT_BYTES_MIN {
-                return Err(io::ErrorKind::StorageFull.into());
-            }
-            free.insert(ExternalSort::new(file, SNAPSHOT_RUN_BYTES))
+            check_space(&file)?;
+            free.insert(ExternalSort::new(file, memory))
         }
     };
+    let mut part = None;
     match action {
-        SaveAction::Add(records) => {
+        SaveAction::Add(records, announced) => {
             for record in &records {
-                if spool.add(record)? && free_bytes(spool.file())? < DISK_LEFT_BYTES_MIN {
-                    return Err(io::ErrorKind::StorageFull.into());
+                if spool.add(record)? {
+                    check_space(spool.file())?;
                 }
             }
-            Ok(None)
+            for value in announced {
+                if spool.announce(value)? {
+                    check_space(spool.file())?;
+                }
+            }
         }
-        SaveAction::Seal(contents) => spool.seal(contents.buckets()).map(|()| None),
-        SaveAction::Part => spool.part().map(Some),
-        SaveAction::End => Ok(None),
+        SaveAction::Seal(contents) => spool.seal(contents.buckets())?,
+        SaveAction::Part => part = spool.part()?,
+        SaveAction::End => {}
+    }
+    Ok(SaveReport { part, demand: spool.demand() })
+}
+
+fn check_space(file: &File) -> io::Result<()> {
+    match free_bytes(file)? < DISK_LEFT_BYTES_MIN {
+        true => Err(io::ErrorKind::StorageFull.into()),
+        false => Ok(()),
     }
 }
 
 /// Sorts the records of a snapshot in a scratch file beside the file that it is to become.
 pub(in crate::runtime) fn sort_beside(path: &Path) -> io::Result<ExternalSort> {
     let scratch = path.with_added_extension(format!("{}.scratch", std::process::id()));
-    Ok(ExternalSort::new(nameless(&scratch)?, SNAPSHOT_RUN_BYTES))
+    let memory = SortMemory { run_bytes: SNAPSHOT_RUN_BYTES, window_bytes: 0 };
+    Ok(ExternalSort::new(nameless(&scratch)?, memory))
 }
 
 /// A file that has no name any more: it goes when it is closed, by whom or what ever.

@@ -9,8 +9,9 @@ use crate::base::prng::Prng;
 use crate::base::range::{Direction, KeyRange};
 use crate::base::record::{PutFields, Record};
 use crate::base::{LeaseId, Revision, Sub};
+use crate::shard::mvcc::cursor::Budget;
 use crate::shard::mvcc::source::{AsOf, Content, VersionSource};
-use crate::shard::store::HistoryCursor;
+use crate::shard::store::{HistoryCursor, LivePortion, LiveRecords, ValueCursor};
 
 const KEYS: u64 = 300;
 const VALUE_BYTES: u64 = 5_000;
@@ -95,6 +96,15 @@ impl Pods {
     fn check(&mut self, at: Revision, expected: &[Option<Arc<Record>>]) {
         let (found, _) = self.list(at, Content::Values);
         assert!(found.iter().map(|it| it.log()).eq(expected.iter().flatten().map(|it| it.log())));
+    }
+
+    /// Reads all that `live` finds. Returns its portions, and the bytes that were read for that.
+    fn portions(&mut self, mut live: LiveRecords) -> (Vec<LivePortion>, u64) {
+        let (mut portions, before) = (Vec::<LivePortion>::new(), self.shard.read_bytes);
+        while portions.last().is_none_or(|last| last.more_after.is_some()) {
+            portions.extend(self.shard.read(|store| live.step(store, Budget::UNBOUNDED)));
+        }
+        (portions, self.shard.read_bytes - before)
     }
 
     /// The space in use, in percent of the live values.
@@ -209,4 +219,40 @@ fn a_window_of_the_layers_looks_up_few_previous_versions() {
     assert_eq!(window.changes.len(), 100);
     assert!(window.changes.iter().all(|change| change.previous.is_some()));
     assert_eq!(window.changes.last().map(|change| change.record.revision), Some(window.reached));
+}
+
+#[test]
+fn portions_stay_small_although_slices_end_at_missing_pages() {
+    let mut pods = Pods::new(StorageFormat::Separated);
+    let (portions, _) = pods.portions(LiveRecords::new(pods.revision, None, 200_000));
+    assert!(portions.iter().all(|portion| portion.records.len() <= 40));
+    let found = portions.iter().flat_map(|portion| &portion.records).map(|it| it.log());
+    assert!(found.eq(pods.newest.iter().flatten().map(|it| it.log())));
+}
+
+#[test]
+fn large_values_are_found_unread_and_then_read_once_although_they_are_replaced() {
+    let mut pods = Pods::new(StorageFormat::Separated);
+    for step in [3, 5] {
+        (0..KEYS).step_by(step).for_each(|number| pods.put(number));
+        pods.checkpoint();
+    }
+    let (at, mut expected) = (pods.revision, Vec::from_iter(pods.newest.iter().flatten().cloned()));
+    (0..KEYS).step_by(7).for_each(|number| pods.put(number));
+    pods.checkpoint();
+    let (portions, read) = pods.portions(LiveRecords::new(at, None, 10_000).without_large_values());
+    assert!(read < 10 * VALUE_BYTES && portions.iter().all(|it| it.records.is_empty()), "{read} B");
+
+    (0..KEYS).step_by(2).for_each(|number| pods.put(number));
+    pods.compact(at);
+    pods.checkpoint();
+    let mut large = Vec::from_iter(portions.into_iter().flat_map(|portion| portion.large));
+    large.sort_by_key(|large| large.value.number);
+    let (mut cursor, before) = (ValueCursor::new(large), pods.shard.read_bytes);
+    let mut slices = std::iter::repeat_with(|| pods.shard.read(|store| cursor.step(store, 20_000)));
+    let found = slices.find_map(|versions| versions).expect("the slices end");
+    expected.sort_by_key(|record| record.at());
+    assert!(found.iter().map(|it| it.log()).eq(expected.iter().map(|it| it.log())));
+    let read = pods.shard.read_bytes - before;
+    assert!(read < 2 * KEYS * VALUE_BYTES, "{read} B");
 }
