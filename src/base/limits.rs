@@ -117,6 +117,8 @@ pub const PAGE_READS_IN_FLIGHT_MAX: usize = 32;
 pub const PAGE_WISHES_MAX: usize = 4_096;
 /// Writes of pages in flight per page file. The next one waits.
 pub const PAGE_WRITES_IN_FLIGHT_MAX: usize = 16;
+/// Their bytes, which a write of the log may have to wait for. The last page may pass it.
+pub const PAGE_WRITE_BYTES_IN_FLIGHT_MAX: u64 = 512 << 10;
 /// Bytes of a page that are compressed at a time, before other work gets its turn.
 pub const PAGE_PACK_BYTES: usize = 64 << 10;
 /// Bytes of pages that wait to be written. Above it the checkpoint pauses.

@@ -32,6 +32,9 @@ use crate::wire::call::{PeerCall, Reply, ReplyTo, Request};
 const FORWARDED_MAX: usize = 10_000;
 /// A follower's window holds so many times the bytes of the leader's, and as many small writes.
 const WINDOW_TIMES: u64 = 4;
+/// Background writes take one part in so many of it. A lease shares each stage of its way with the
+/// writes in the window, and a full window of small ones doubles its time.
+const BACKGROUND_SHARE: u64 = 4;
 
 /// A client's call on its way from a follower to the leader.
 #[derive(Clone, Debug)]
@@ -167,7 +170,9 @@ impl ForwardedCalls {
     fn admitted(&self, ctx: &StepContext) -> Option<Class> {
         let taken = self.taken.each_ref().map(|taken| taken.load(Ordering::Relaxed));
         if taken.iter().sum::<u64>() < window(ctx) {
-            return Some(Class::Background);
+            let is_full =
+                taken[Class::Background as usize] >= window(ctx).div_ceil(BACKGROUND_SHARE);
+            return Some(if is_full { Class::Normal } else { Class::Background });
         }
         (taken[Class::Critical as usize] < window(ctx)).then_some(Class::Critical)
     }

@@ -35,6 +35,8 @@ use crate::wire::call::{CallId, Reply, Request};
 
 /// Steps of a node before the connections of its core have their turn.
 const STEPS_PER_TURN: usize = 4;
+/// After so long they have it at once. Each step may do a slice of long work.
+const TURN_NS: u64 = 500_000;
 
 /// What an event loop is made of, besides the I/O of the orderer's core.
 pub(in crate::runtime) struct CoreParts {
@@ -237,6 +239,9 @@ impl EventLoop {
             self.step();
             if self.supervisor.is_halted() {
                 return Poll::Ready(());
+            }
+            if self.out.borrow().more && self.clock.now().since(now) >= TURN_NS {
+                break;
             }
         }
         self.retry_unsent();

@@ -15,7 +15,7 @@ use crate::base::CoreId;
 use crate::runtime::clock::Clock;
 use crate::runtime::process::affinity;
 use crate::runtime::process::locked::REMEDY;
-use crate::runtime::process::signals::ProcessEnd;
+use crate::runtime::process::signals::{self, ProcessEnd};
 
 /// A core's thread.
 pub(in crate::runtime) type Executor = JoinHandle<ProcessEnd>;
@@ -40,6 +40,7 @@ pub(in crate::runtime) fn start<F: Future<Output = ProcessEnd> + 'static>(
     let (told, ready) = channel();
     let life = move || {
         pin.into_iter().for_each(|pin| affinity::pin(pin.processor));
+        signals::ask_for_short_slices();
         // The work is begun where it finds the reactor.
         run(clock, io, &bell, async { work(told.clone()).await }).unwrap_or_else(|error| {
             let _ = told.send(Err(not_started(core, error)));

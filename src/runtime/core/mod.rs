@@ -19,4 +19,5 @@ pub(in crate::runtime) mod supervisor;
 pub(in crate::runtime) mod tasks;
 pub(in crate::runtime) mod timerfd;
 pub(in crate::runtime) mod timers;
+mod turns;
 mod workers;

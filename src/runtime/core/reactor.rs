@@ -27,6 +27,7 @@ use super::backend::{Backend, FileOp, IoBackend, IoEnd, SocketSide, SocketWait};
 use super::bell::{Bell, Promise};
 use super::tasks::{self, Task};
 use super::timers::TimerQueue;
+use super::turns::TurnQueue;
 use super::workers::Workers;
 use crate::base::Tick;
 use crate::runtime::clock::Clock;
@@ -62,6 +63,7 @@ pub(in crate::runtime) struct Reactor {
     waits: RefCell<Slab<Arc<Wait>>>,
     disks: RefCell<Vec<Ends>>,
     timers: Rc<TimerQueue>,
+    turns: TurnQueue,
     bell: Arc<Bell>,
     blocking: Workers,
     /// Hears that a disk has done something, that the bell has rung, or that it is time.
@@ -82,6 +84,7 @@ impl Reactor {
             waits: RefCell::default(),
             disks: RefCell::default(),
             timers: TimerQueue::new(clock),
+            turns: TurnQueue::default(),
             bell: Arc::clone(bell),
             blocking: Workers::start("blocking", BLOCKING_THREADS_MAX)?,
             driver: RefCell::new(None),
@@ -142,7 +145,7 @@ impl Reactor {
     }
 
     fn turn(&self) {
-        let has_news = self.look();
+        let has_news = self.turns.begin_round() | self.look();
         if HAS_RUN.replace(false) || has_news {
             self.submit_soon();
         } else {
@@ -294,6 +297,12 @@ impl Drop for Readiness {
 pub(in crate::runtime) fn spawn(work: impl Future<Output = ()> + 'static) -> Task {
     let mut work = Box::pin(work);
     tasks::spawn(poll_fn(move |cx| run_once(cx, |cx| work.as_mut().poll(cx))))
+}
+
+/// Does the work of a client's connection, which takes turns with the others of this core.
+pub(in crate::runtime) async fn in_turns<T>(work: impl Future<Output = T>) -> T {
+    let reactor = Reactor::current();
+    reactor.turns.run(|| reactor.clock.now(), work).await
 }
 
 fn run_once<T>(cx: &mut Context<'_>, run: impl FnOnce(&mut Context<'_>) -> Poll<T>) -> Poll<T> {

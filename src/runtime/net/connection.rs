@@ -123,7 +123,7 @@ impl ConnectionServer {
     ) {
         let placement = self.event_loop.placement();
         let elsewhere = || Some(placement.core_for(facts.home)).filter(|core| *core != self.core);
-        if let Some(core) = connection.run(elsewhere).await {
+        if let Some(core) = reactor::in_turns(connection.run(elsewhere)).await {
             let connection = connection.detach(core, SocketPipe::release);
             self.event_loop.move_out(core, MovingConnection { facts, connection });
         } else {

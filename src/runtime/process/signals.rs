@@ -285,6 +285,26 @@ pub(in crate::runtime) fn lower_priority() {
     let _ = unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICE) };
 }
 
+/// The calling thread gets its share of a busy processor in short pieces, and so sooner after it
+/// has woken. Its share stays the same. Kernels before 6.12 ignore this.
+pub(in crate::runtime) fn ask_for_short_slices() {
+    const SLICE_NS: u64 = 250_000;
+    let size = size_of::<libc::sched_attr>();
+    // SAFETY: all zeros are a value of this struct of numbers. The first call fills so many bytes
+    // of it, the second reads them, and neither keeps anything. 0 names the calling thread.
+    #[expect(unsafe_code, reason = "std knows no priorities")]
+    unsafe {
+        let mut own: libc::sched_attr = std::mem::zeroed();
+        let is_known = libc::syscall(libc::SYS_sched_getattr, 0, &raw mut own, size, 0) == 0;
+        // Another policy is the operator's choice.
+        if is_known && own.sched_policy == libc::SCHED_OTHER.cast_unsigned() {
+            own.sched_runtime = SLICE_NS;
+            // Refused or not, the work is the same.
+            libc::syscall(libc::SYS_sched_setattr, 0, &raw const own, 0);
+        }
+    }
+}
+
 /// From now on the calling thread leaves its processor to any other one at once.
 pub(in crate::runtime) fn run_only_when_idle() {
     let param = libc::sched_param { sched_priority: 0 };

@@ -15,7 +15,9 @@ use bytes::Bytes;
 
 use crate::base::block::Blocks;
 use crate::base::canary::{Canary, is_planted};
-use crate::base::limits::{PAGE_QUEUE_BYTES_MAX, PAGE_WRITES_IN_FLIGHT_MAX};
+use crate::base::limits::{
+    PAGE_QUEUE_BYTES_MAX, PAGE_WRITE_BYTES_IN_FLIGHT_MAX, PAGE_WRITES_IN_FLIGHT_MAX,
+};
 use crate::shard::disk::{DiskFault, Token, TokenCounter};
 
 use super::disk::{PageAction, PageOp};
@@ -174,12 +176,22 @@ impl FileCheckpoint {
     }
 
     fn start_writes(&mut self, tokens: &mut TokenCounter, out: &mut Vec<PageOp>) {
-        while self.in_flight.len() < PAGE_WRITES_IN_FLIGHT_MAX {
+        while self.in_flight.len() < PAGE_WRITES_IN_FLIGHT_MAX
+            && self.bytes_in_flight() < PAGE_WRITE_BYTES_IN_FLIGHT_MAX
+        {
             let Some((at, blocks)) = self.queue.pop_front() else { return };
             self.queued_bytes -= blocks.padded_len();
             let action = PageAction::Write { unit: at.unit, blocks };
             self.start(CheckpointWork::Page(at), action, tokens, out);
         }
+    }
+
+    fn bytes_in_flight(&self) -> u64 {
+        let bytes = |work: &CheckpointWork| match work {
+            CheckpointWork::Page(at) => at.extent().bytes(),
+            _ => 0,
+        };
+        self.in_flight.values().map(bytes).sum()
     }
 
     fn write_superblock(&mut self, tokens: &mut TokenCounter, out: &mut Vec<PageOp>) {

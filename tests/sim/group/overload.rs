@@ -39,6 +39,23 @@ fn a_lease_passes_a_flood_at_a_follower_whose_link_is_slow() {
 }
 
 #[test]
+fn events_leave_most_of_a_followers_window_to_other_writes() {
+    let mut group = Script::planned(3, |plan| {
+        (plan.node.write_window_bytes, plan.node.writes_waiting_max) = (16 << 10, 50);
+        plan.node.kubernetes_prefix = "/registry".into();
+    });
+    let before = group.revision(0);
+    group.hold(1, 0, Load);
+    flood(&mut group, 40);
+    group.run(5);
+    let pod = group.call(1, Caller::Anonymous, put("/registry/pods/web/a"));
+    group.run(5);
+    group.release(1, 0, Load);
+    let Some(Ok(Answer::Put(written))) = group.reply(pod, 1_000) else { panic!("no answer") };
+    assert!(written.revision.0 <= before.0 + 5, "{written:?} after {before}");
+}
+
+#[test]
 fn writes_that_wait_at_a_follower_go_to_the_next_leader() {
     let mut group = narrow_group();
     group.hold(1, 0, Load);

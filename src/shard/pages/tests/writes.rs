@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::base::limits::{
-    PAGE_PUNCH_UNITS_MIN, PAGE_QUEUE_BYTES_MAX, PAGE_TRIM_UNITS, PAGE_WRITES_IN_FLIGHT_MAX,
+    PAGE_PUNCH_UNITS_MIN, PAGE_QUEUE_BYTES_MAX, PAGE_TRIM_UNITS, PAGE_WRITE_BYTES_IN_FLIGHT_MAX,
+    PAGE_WRITES_IN_FLIGHT_MAX,
 };
 
 fn kinds(rig: &Rig) -> Vec<&'static str> {
@@ -52,17 +53,20 @@ fn the_superblock_follows_the_pages() {
 
 #[test]
 fn writes_in_flight_are_bounded() {
-    let mut rig = Rig::new(1 << 20);
-    rig.file.begin(false);
-    let mut written = 0;
-    while rig.file.has_room() {
-        rig.file.write(content(3, logical_bytes_in(32)).into(), true);
-        written += 1;
+    let by_bytes = PAGE_WRITE_BYTES_IN_FLIGHT_MAX as usize / (32 * UNIT);
+    for (units, in_flight) in [(4, PAGE_WRITES_IN_FLIGHT_MAX), (32, by_bytes)] {
+        let mut rig = Rig::new(1 << 20);
+        rig.file.begin(false);
+        let mut written = 0;
+        while rig.file.has_room() {
+            rig.file.write(content(3, logical_bytes_in(units)).into(), true);
+            written += 1;
+        }
+        assert_eq!(written, PAGE_QUEUE_BYTES_MAX.div_ceil(units * UNIT));
+        rig.submit_pending();
+        assert_eq!(rig.pending.len(), in_flight);
+        assert!(rig.file.has_room());
     }
-    assert_eq!(written, PAGE_QUEUE_BYTES_MAX.div_ceil(32 * UNIT));
-    rig.submit_pending();
-    assert_eq!(rig.pending.len(), PAGE_WRITES_IN_FLIGHT_MAX);
-    assert!(rig.file.has_room());
 }
 
 #[test]
