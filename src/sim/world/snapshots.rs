@@ -32,6 +32,7 @@ struct ScratchFile {
     announced: BTreeMap<ChangeId, usize>,
     /// From the seal on.
     contents: Option<Box<Contents>>,
+    jobs: usize,
 }
 
 impl ScratchFile {
@@ -39,6 +40,22 @@ impl ScratchFile {
         let due = self.contents.as_ref().map(|_| record.kv().len());
         assert_eq!(self.announced.remove(&record.at()), due, "after the seal, what was announced");
         assert!(self.gathered.insert(record.at(), record).is_none(), "a version came twice");
+    }
+
+    /// The file is one part, whose bytes are the keeper's matter. While values are missing, the
+    /// keeper makes each demand in turn.
+    fn report(&mut self, number: u64, is_part: bool) -> SaveReport {
+        const DEMANDS: [ValueDemand; 3] =
+            [ValueDemand::Full, ValueDemand::HasRoom, ValueDemand::Blocked];
+        self.jobs += 1;
+        let lacks_values = self.contents.is_some() && !self.announced.is_empty();
+        let demand = match (lacks_values, is_part) {
+            (false, _) => ValueDemand::Full,
+            (true, true) => ValueDemand::Blocked,
+            (true, false) => DEMANDS[(number as usize + self.jobs) % DEMANDS.len()],
+        };
+        let digest = SnapshotPart { is_digest: true, ..SnapshotPart::default() };
+        SaveReport { part: (is_part && !lacks_values).then_some(digest), demand }
     }
 }
 
@@ -67,28 +84,25 @@ impl World {
     /// Takes on the keeper's work.
     pub(super) fn save(&mut self) {
         for op in std::mem::take(&mut self.machine.saves) {
-            let (file, mut part) = (self.snapshots.files.entry(op.number).or_default(), None);
+            let file = self.snapshots.files.entry(op.number).or_default();
+            let is_part = matches!(op.action, SaveAction::Part);
             match op.action {
                 SaveAction::Add(records, large) => {
                     records.into_iter().for_each(|record| file.add(record));
                     file.announced.extend(large.iter().map(|it| (it.at, it.value.kv_len as usize)));
                 }
                 SaveAction::Seal(contents) => file.contents = Some(contents),
-                // The rest of the file is the keeper's matter.
-                SaveAction::Part => {
-                    part = Some(SnapshotPart { is_digest: true, ..SnapshotPart::default() });
-                }
+                SaveAction::Part => {}
                 SaveAction::End => {
                     self.snapshots.files.remove(&op.number);
                     continue;
                 }
             }
-            let is_blocked = file.contents.is_some() && !file.announced.is_empty();
-            let demand = if is_blocked { ValueDemand::Blocked } else { ValueDemand::Full };
-            if part.is_some() {
+            let report = file.report(op.number, is_part);
+            if report.part.is_some() {
                 self.judge_snapshot(op.number);
             }
-            let saved = Mail::Orderer(ToOrderer::Saved(op.number, Ok(SaveReport { part, demand })));
+            let saved = Mail::Orderer(ToOrderer::Saved(op.number, Ok(report)));
             let at = self.post.send(self.clock.now(), KEEPER, saved, MS);
             self.clock.at(at, WorldEvent::Mail(KEEPER.0, KEEPER.1));
         }
