@@ -62,12 +62,12 @@ fn transfer(
     })
 }
 
-/// A snapshot begins with its size. So its checksum can begin only when all values were read.
+/// The lengths of all values are known without them, so the checksum begins at once.
 fn snapshot(leaves: &[Vec<u8>]) -> io::Result<()> {
-    expand(leaves, &mut io::sink())?;
     let mut file: File = tempfile::tempfile_in(env!("CARGO_TARGET_TMPDIR"))?;
     let (part, (hashed, parts)) = (&vec![7; PART_BYTES], sync_channel(4));
     thread::scope(|scope| {
+        scope.spawn(|| expand(leaves, &mut io::sink()).expect("a sink takes all"));
         scope.spawn(move || {
             let mut hash = Context::new(&SHA256);
             for _ in 0..PARTS {
@@ -88,5 +88,5 @@ pub fn report() -> io::Result<()> {
     };
     timed("expand", &|| expand(&leaves, &mut io::sink()))?;
     timed("expand and send", &|| transfer(|to| expand(&leaves, to), &mut io::sink()))?;
-    timed("expand; then hash, send and save", &|| snapshot(&leaves))
+    timed("expand, hash, send and save", &|| snapshot(&leaves))
 }
