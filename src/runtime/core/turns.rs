@@ -21,11 +21,11 @@ const ROUND_NS: u64 = 1_500_000;
 pub(super) struct TurnQueue {
     spent_ns: Cell<u64>,
     /// By the time at which each is due, and a number.
-    waiting: RefCell<BTreeMap<(Tick, u64), Waiter>>,
+    waiting: RefCell<BTreeMap<(Tick, u64), WaitingTurn>>,
     queued: Cell<u64>,
 }
 
-type Waiter = (Rc<Place>, Waker);
+type WaitingTurn = (Rc<Place>, Waker);
 
 /// What the queue knows of one connection.
 #[derive(Default)]

@@ -21,12 +21,12 @@ pub(super) struct Snapshots {
     /// While the client wants one.
     ticket: Option<Arc<SnapshotTicket>>,
     asked: u32,
-    files: BTreeMap<u64, ScratchFile>,
+    files: BTreeMap<u64, KeptSnapshot>,
 }
 
 /// What the keeper has of one snapshot.
 #[derive(Debug, Default)]
-struct ScratchFile {
+struct KeptSnapshot {
     gathered: BTreeMap<ChangeId, Arc<Record>>,
     /// Versions that have yet to come, and their lengths.
     announced: BTreeMap<ChangeId, usize>,
@@ -35,7 +35,7 @@ struct ScratchFile {
     jobs: usize,
 }
 
-impl ScratchFile {
+impl KeptSnapshot {
     fn add(&mut self, record: Arc<Record>) {
         let due = self.contents.as_ref().map(|_| record.kv().len());
         assert_eq!(self.announced.remove(&record.at()), due, "after the seal, what was announced");
@@ -110,7 +110,7 @@ impl World {
 
     /// A snapshot has every version that can be read, and no other.
     fn judge_snapshot(&mut self, number: u64) {
-        let ScratchFile { gathered, contents, .. } = &self.snapshots.files[&number];
+        let KeptSnapshot { gathered, contents, .. } = &self.snapshots.files[&number];
         let (index, compact) = contents.as_ref().expect("a part follows the seal").as_of();
         let expected = self.checker.readable(index, compact);
         let (found, due) = (gathered.len(), expected.len());

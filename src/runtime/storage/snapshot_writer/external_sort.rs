@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::hasher::Hasher;
 use super::reorder::ReorderBuffer;
-use super::runs::{Head, Run, RunEntry, RunFile, RunMerge, damaged, entry_of};
+use super::runs::{Run, RunEntry, RunFile, RunHead, RunMerge, damaged, entry_of};
 use crate::base::ChangeId;
 use crate::base::record::Record;
 use crate::bolt::write::{BoltShape, BoltWriter, ShapeBuilder};
@@ -51,7 +51,7 @@ pub(in crate::runtime) struct ExternalSort {
 
 enum OpenRecord {
     Whole(Record),
-    Announced(Head),
+    Announced(RunHead),
 }
 
 impl OpenRecord {
@@ -115,7 +115,7 @@ impl ExternalSort {
 
     /// Takes a version that will be added after the seal. True if that wrote to the file.
     pub(super) fn announce(&mut self, LargeValue { at, value }: LargeValue) -> io::Result<bool> {
-        let head = Head { at, is_tombstone: false, len: value.kv_len as usize };
+        let head = RunHead { at, is_tombstone: false, len: value.kv_len as usize };
         self.push(OpenRecord::Announced(head))
     }
 

@@ -40,7 +40,7 @@ pub(super) type Run = Range<u64>;
 
 /// All of a record but its value.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Head {
+pub(super) struct RunHead {
     pub(super) at: ChangeId,
     pub(super) is_tombstone: bool,
     /// Bytes of the value.
@@ -48,11 +48,14 @@ pub(super) struct Head {
 }
 
 /// A record as a run holds it: with its value, or without.
-pub(super) type RunEntry<'a> = (Head, Option<&'a [u8]>);
+pub(super) type RunEntry<'a> = (RunHead, Option<&'a [u8]>);
 
 pub(super) fn entry_of(record: &Record) -> RunEntry<'_> {
     let value = record.hashed_value();
-    (Head { at: record.at(), is_tombstone: record.is_tombstone(), len: value.len() }, Some(value))
+    (
+        RunHead { at: record.at(), is_tombstone: record.is_tombstone(), len: value.len() },
+        Some(value),
+    )
 }
 
 pub(super) fn damaged(what: &'static str) -> io::Error {
@@ -79,7 +82,7 @@ impl RunFile {
         entries: impl Iterator<Item = RunEntry<'a>>,
     ) -> io::Result<Run> {
         let (begin, mut block) = (self.end, Vec::with_capacity(2 * BLOCK_BYTES));
-        for (Head { at: (revision, sub), is_tombstone, len }, value) in entries {
+        for (RunHead { at: (revision, sub), is_tombstone, len }, value) in entries {
             let len = u32::try_from(len).map_err(|_| damaged("a record above 4 GiB"))?;
             block.extend_from_slice(&revision.0.to_le_bytes());
             block.extend_from_slice(&sub.0.to_le_bytes());
@@ -126,7 +129,7 @@ pub(super) struct RunMerge {
 struct RunReader {
     unread: Run,
     block: Bytes,
-    head: Head,
+    head: RunHead,
     has_value: bool,
 }
 
@@ -177,7 +180,7 @@ impl RunMerge {
         };
         let at = (Revision(head.get_i64_le()), Sub(head.get_u32_le()));
         let len = head.get_u32_le() as usize;
-        run.head = Head { at, is_tombstone: head.get_u8() == 1, len };
+        run.head = RunHead { at, is_tombstone: head.get_u8() == 1, len };
         run.has_value = head.get_u8() == 1;
         run.block.advance(HEAD_BYTES);
         if run.has_value && run.block.len() < len {
