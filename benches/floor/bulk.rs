@@ -1,13 +1,10 @@
 //! What it takes at least to hand out 150,000 pods that are compressed on disk. There is no store
 //! and no protocol here, and no replaced value. The disk is not read.
 
-use std::fs::File;
 use std::io::{self, Read, Write};
-use std::sync::mpsc::sync_channel;
 use std::thread;
 use std::time::Instant;
 
-use aws_lc_rs::digest::{Context, SHA256};
 use ringbolt::base::Tick;
 use ringbolt::cli::bench::values::{SizeRange, ValueShape, Values};
 
@@ -19,7 +16,6 @@ const LEAVES: usize = 150_000 / LEAF_PODS;
 /// Leaves that differ. They are used in turn.
 const SAMPLES: usize = 1_000;
 const PART_BYTES: usize = 1 << 20;
-const PARTS: usize = LEAVES * LEAF_PODS * POD_BYTES / PART_BYTES;
 
 fn leaves() -> Vec<Vec<u8>> {
     let mut values = Values::new(ValueShape::Object("Pod"), SizeRange::fixed(POD_BYTES), 1, 1);
@@ -62,24 +58,6 @@ fn transfer(
     })
 }
 
-/// The lengths of all values are known without them, so the checksum begins at once.
-fn snapshot(leaves: &[Vec<u8>]) -> io::Result<()> {
-    let mut file: File = tempfile::tempfile_in(env!("CARGO_TARGET_TMPDIR"))?;
-    let (part, (hashed, parts)) = (&vec![7; PART_BYTES], sync_channel(4));
-    thread::scope(|scope| {
-        scope.spawn(|| expand(leaves, &mut io::sink()).expect("a sink takes all"));
-        scope.spawn(move || {
-            let mut hash = Context::new(&SHA256);
-            for _ in 0..PARTS {
-                hash.update(part);
-                hashed.send(part).expect("the sender waits");
-            }
-        });
-        transfer(|to| parts.iter().try_for_each(|part| to.write_all(part)), &mut file)
-    })?;
-    file.sync_all()
-}
-
 pub fn report() -> io::Result<()> {
     let leaves = leaves();
     let timed = |what: &str, work: &dyn Fn() -> io::Result<()>| {
@@ -87,6 +65,5 @@ pub fn report() -> io::Result<()> {
         work().map(|()| println!("{what}: {:.1} s", start.elapsed().as_secs_f64()))
     };
     timed("expand", &|| expand(&leaves, &mut io::sink()))?;
-    timed("expand and send", &|| transfer(|to| expand(&leaves, to), &mut io::sink()))?;
-    timed("expand, hash, send and save", &|| snapshot(&leaves))
+    timed("expand and send", &|| transfer(|to| expand(&leaves, to), &mut io::sink()))
 }
