@@ -533,16 +533,24 @@ fn connections_move_between_cores_with_their_sessions_calls_and_watches() {
         let puts = (0..1_000).map(|key| clients[0].put(put(&format!("load/{key}"), "v")));
         futures_util::future::try_join_all(puts).await.expect("puts");
         // The core of the log is home to one of the five, so four move with each change.
-        tokio::time::sleep(Duration::from_millis(2_500)).await;
-        for is_busy in [true, false, true, false] {
+        // Other programs can make an idle core look busy. The connections then spread early, and
+        // the next load has none to move. Such a phase ends after a while, and does not count.
+        let (mut phases_with_moves, test_began) = ([0, 0], Instant::now());
+        for is_busy in [true, false].into_iter().cycle() {
+            if phases_with_moves.iter().all(|phases| *phases >= 2) {
+                break;
+            }
+            let is_in_time = test_began.elapsed().as_secs() < 120;
+            assert!(is_in_time, "idle and busy phases with moves: {phases_with_moves:?}");
             let (before, began) = (moves(), Instant::now());
+            let have_moved = || moves() >= before + 4;
             let busy = clients.iter().cycle().take(if is_busy { 20 } else { 0 });
             let stop = Arc::new(AtomicBool::new(false));
             let load =
                 busy.map(|client| tokio::spawn(keep_busy(client.clone(), Arc::clone(&stop))));
             let load: Vec<_> = load.collect();
-            for client in clients.iter().cycle().take_while(|_| moves() < before + 4) {
-                assert!(began.elapsed().as_secs() < 60, "nothing moves; busy: {is_busy}");
+            let goes_on = || !have_moved() && began.elapsed().as_secs() < 10;
+            for client in clients.iter().cycle().take_while(|_| goes_on()) {
                 let written = client.put(put("k", "v")).await.expect("a put");
                 for watch in &mut watches {
                     let events = watch.next().await.events.into_iter();
@@ -552,6 +560,7 @@ fn connections_move_between_cores_with_their_sessions_calls_and_watches() {
                 }
                 tokio::time::sleep(Duration::from_millis(200)).await;
             }
+            phases_with_moves[usize::from(is_busy)] += u32::from(have_moved());
             stop.store(true, Ordering::Relaxed);
             futures_util::future::try_join_all(load).await.expect("every call is answered");
         }
