@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 
 use super::methods::METHODS_COUNT;
 use super::status::Code;
-use crate::base::metrics::{Counter, Histogram};
+use crate::base::metrics::{Counter, Gauge, Histogram};
 
 /// API versions of clients that a core counts by name. Further ones are counted together.
 const CLIENT_VERSIONS_MAX: usize = 16;
@@ -156,6 +156,8 @@ pub struct Meters {
     pub connections_closed: Counter,
     /// Connections that went on at another core.
     pub connections_moved: Counter,
+    /// Connections of HTTP/2 that this core serves now.
+    pub http2_connections: Gauge,
     /// Connections closed for flooding.
     pub floods: Counter,
 }
@@ -175,6 +177,7 @@ impl Default for Meters {
             connections_opened: Counter::default(),
             connections_closed: Counter::default(),
             connections_moved: Counter::default(),
+            http2_connections: Gauge::default(),
             floods: Counter::default(),
         }
     }

@@ -515,11 +515,12 @@ fn connections_move_between_cores_with_their_sessions_calls_and_watches() {
     let metrics = Ports::free().client;
     let listen = format!("--listen-metrics-urls=http://{metrics}");
     let _member = site.start(&["--cores=3", "--shards=2", &listen]);
-    let moves = || -> u64 {
+    let metric = |name: &str| -> u64 {
         let page = http(TcpStream::connect(&metrics).expect("a port"), "/metrics").expect("a page");
-        let name = "ringbolt_client_connection_moves_total ";
         page.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()).expect("the metric")
     };
+    let moves = || metric("ringbolt_client_connection_moves_total ");
+    let spread = || metric("ringbolt_client_connections_spread ");
     run(async {
         let (mut clients, mut watches) = (Vec::new(), Vec::new());
         for _ in 0..5 {
@@ -533,24 +534,19 @@ fn connections_move_between_cores_with_their_sessions_calls_and_watches() {
         let puts = (0..1_000).map(|key| clients[0].put(put(&format!("load/{key}"), "v")));
         futures_util::future::try_join_all(puts).await.expect("puts");
         // The core of the log is home to one of the five, so four move with each change.
-        // Other programs can make an idle core look busy. The connections then spread early, and
-        // the next load has none to move. Such a phase ends after a while, and does not count.
-        let (mut phases_with_moves, test_began) = ([0, 0], Instant::now());
-        for is_busy in [true, false].into_iter().cycle() {
-            if phases_with_moves.iter().all(|phases| *phases >= 2) {
-                break;
-            }
-            let is_in_time = test_began.elapsed().as_secs() < 120;
-            assert!(is_in_time, "idle and busy phases with moves: {phases_with_moves:?}");
-            let (before, began) = (moves(), Instant::now());
-            let have_moved = || moves() >= before + 4;
+        // Other programs can make an idle core look busy. So a phase waits for the place of the
+        // connections, which may have gone there early.
+        for (phase, is_busy) in (1..).zip([false, true, false, true, false]) {
+            let began = Instant::now();
+            let is_placed = || if is_busy { spread() >= 4 } else { spread() == 0 };
+            let have_moved = || is_placed() && moves() >= 4 * phase;
             let busy = clients.iter().cycle().take(if is_busy { 20 } else { 0 });
             let stop = Arc::new(AtomicBool::new(false));
             let load =
                 busy.map(|client| tokio::spawn(keep_busy(client.clone(), Arc::clone(&stop))));
             let load: Vec<_> = load.collect();
-            let goes_on = || !have_moved() && began.elapsed().as_secs() < 10;
-            for client in clients.iter().cycle().take_while(|_| goes_on()) {
+            for client in clients.iter().cycle().take_while(|_| !have_moved()) {
+                assert!(began.elapsed().as_secs() < 60, "nothing moves; busy: {is_busy}");
                 let written = client.put(put("k", "v")).await.expect("a put");
                 for watch in &mut watches {
                     let events = watch.next().await.events.into_iter();
@@ -560,7 +556,6 @@ fn connections_move_between_cores_with_their_sessions_calls_and_watches() {
                 }
                 tokio::time::sleep(Duration::from_millis(200)).await;
             }
-            phases_with_moves[usize::from(is_busy)] += u32::from(have_moved());
             stop.store(true, Ordering::Relaxed);
             futures_util::future::try_join_all(load).await.expect("every call is answered");
         }

@@ -86,6 +86,7 @@ impl Connection {
         let inbox = Rc::new(Inbox::new(Arc::clone(&wakes)));
         let first_call = ctx.open(id, Rc::clone(&inbox));
         let room = Room::new(ctx.port.shared().answers());
+        ctx.meters.http2_connections.add(1);
         Connection {
             now: ctx.port.now(),
             ctx,
@@ -681,6 +682,7 @@ impl Drop for Connection {
         let admitted = self.calls.iter().filter(|(_, call)| call.is_admitted).count();
         self.ctx.port.shared().release(i64::try_from(admitted).unwrap_or(i64::MAX));
         self.set_unsent(0);
+        self.ctx.meters.http2_connections.add(-1);
         if let Some(core) = self.moved_to {
             self.ctx.forward(self.id, core);
             self.ctx.meters.connections_moved.one();

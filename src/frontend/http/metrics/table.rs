@@ -63,7 +63,7 @@ const fn empty_ms<const N: usize, const FIRST_MS: u64>(
 use From::{Count, Empty, Real, Signed, Truth};
 
 #[rustfmt::skip]
-const FAMILIES: [Family; 101] = [
+const FAMILIES: [Family; 102] = [
     gauge("etcd_server_has_leader", Truth(|s| s.group.has_leader),
         "Whether a leader is known: 1 or 0."),
     gauge("etcd_server_is_leader", Truth(|s| s.group.is_leader),
@@ -181,6 +181,8 @@ const FAMILIES: [Family; 101] = [
         "Connections of clients since the start."),
     counter("ringbolt_client_connection_moves_total", moved,
         "Moves of a connection to another core, because the load has changed."),
+    gauge("ringbolt_client_connections_spread", Signed(spread),
+        "Connections of HTTP/2 on other cores than core 0. Under low load there are none."),
     counter("ringbolt_client_floods_total", floods,
         "Connections closed because the client flooded them."),
     gauge("ringbolt_disk_full", Truth(|s| Some(s.group.is_disk_full)),
@@ -299,6 +301,10 @@ fn connections(sample: &Sample) -> Option<i64> {
 
 fn moved(sample: &Sample) -> Option<u64> {
     Some(sample.meters.iter().map(|core| core.connections_moved.value()).sum())
+}
+
+fn spread(sample: &Sample) -> Option<i64> {
+    Some(sample.meters.iter().skip(1).map(|core| core.http2_connections.value()).sum())
 }
 
 fn floods(sample: &Sample) -> Option<u64> {

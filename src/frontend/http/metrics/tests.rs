@@ -13,6 +13,7 @@ fn two_cores() -> [Arc<Meters>; 2] {
         core.methods[range].started.one();
         core.methods[range].ended(super::super::super::status::Code::Ok, ns);
         core.sent_bytes.add(10);
+        core.http2_connections.add(3);
         core.ranges[1].observe_ns(ns);
         core.slow_ranges.one();
         core.clients.count(Some("3.7"), false);
@@ -165,6 +166,7 @@ fn a_full_sample_is_well_formed_and_says_what_it_was_given() {
         ("etcd_debugging_mvcc_compact_revision", -1.0),
         ("etcd_debugging_auth_revision", 4.0),
         ("etcd_network_client_grpc_sent_bytes_total", 20.0),
+        ("ringbolt_client_connections_spread", 3.0),
         ("etcd_disk_wal_fsync_duration_seconds_bucket{le=\"0.001\"}", 1.0),
         ("etcd_disk_wal_fsync_duration_seconds_bucket{le=\"8.192\"}", 1.0),
         ("etcd_disk_wal_fsync_duration_seconds_bucket{le=\"+Inf\"}", 2.0),
