@@ -3,6 +3,7 @@ package contract
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"os/exec"
@@ -207,6 +208,30 @@ func under(t *testing.T, path string) string {
 	return script
 }
 
+// scheduling returns what the kernel says of the policy and the time slice of
+// core 0 and of the codec threads.
+func scheduling(t *testing.T, s *server) []string {
+	t.Helper()
+	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/sched", s.process.Process.Pid))
+	must(t, err)
+	var facts []string
+	for _, file := range files {
+		// Another thread may have ended meanwhile.
+		text, _ := os.ReadFile(file)
+		thread, _, _ := strings.Cut(string(text), " ")
+		if thread != "ringbolt-0" && thread != "ringbolt-codec" {
+			continue
+		}
+		for line := range strings.Lines(string(text)) {
+			if strings.HasPrefix(line, "policy") || strings.HasPrefix(line, "se.slice") {
+				facts = append(facts, thread+" "+strings.Join(strings.Fields(line), ""))
+			}
+		}
+	}
+	slices.Sort(facts)
+	return slices.Compact(facts)
+}
+
 // TestSeccomp: the profile for containers lets everything through that a server
 // does, and a server that insists on io_uring says what is missing.
 func TestSeccomp(t *testing.T) {
@@ -219,6 +244,14 @@ func TestSeccomp(t *testing.T) {
 		{call: "Defragment", req: ``},
 	})
 	s.scrape()
+	// The server goes on if the kernel refuses these wishes, so only the result shows a refusal.
+	free := startBinary(t, executable)
+	for began := time.Now(); !slices.Equal(scheduling(t, s), scheduling(t, free)); {
+		if time.Since(began) > 10*time.Second {
+			t.Fatalf("under the profile: %q; without: %q", scheduling(t, s), scheduling(t, free))
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
 	must(t, s.process.Process.Signal(syscall.SIGTERM))
 	select {
 	case <-s.exited:
