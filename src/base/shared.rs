@@ -44,7 +44,8 @@ pub struct Shared {
     slots: Vec<Mutex<RingSlot>>,
     kept: Mutex<RingUsage>,
     committed: AtomicU64,
-    committed_revision: AtomicI64,
+    /// The revision at each position of the ring. It is stored before K reaches that position.
+    revisions: Vec<AtomicI64>,
     visible: AtomicU64,
     visible_index: AtomicU64,
     visible_revision: AtomicI64,
@@ -115,7 +116,7 @@ impl Shared {
             slots: (0..batches).map(|_| Mutex::new(None)).collect(),
             kept: Mutex::default(),
             committed: AtomicU64::new(0),
-            committed_revision: AtomicI64::new(Revision::EMPTY.0),
+            revisions: (0..batches).map(|_| AtomicI64::new(Revision::EMPTY.0)).collect(),
             visible: AtomicU64::new(0),
             visible_index: AtomicU64::new(0),
             visible_revision: AtomicI64::new(Revision::EMPTY.0),
@@ -156,7 +157,7 @@ impl Shared {
     /// Where the store stands before the log's first entry: a core says so before its first step,
     /// and all say the same.
     pub fn begin_at(&self, revision: Revision, compact: Revision, index: RaftIndex) {
-        self.committed_revision.fetch_max(revision.0, Ordering::SeqCst);
+        self.revision_at(0).fetch_max(revision.0, Ordering::SeqCst);
         self.visible_revision.fetch_max(revision.0, Ordering::SeqCst);
         self.visible_compact.fetch_max(compact.0, Ordering::SeqCst);
         self.visible_index.fetch_max(index.0, Ordering::SeqCst);
@@ -186,9 +187,13 @@ impl Shared {
         *self.slot(position).lock().unwrap_or_else(PoisonError::into_inner) =
             Some((position, batch));
         self.forget_large(position, bytes);
+        self.revision_at(position).store(revision.max(self.committed().0).0, Ordering::Release);
         self.committed.store(position, Ordering::SeqCst);
-        self.committed_revision.fetch_max(revision.0, Ordering::SeqCst);
         position
+    }
+
+    fn revision_at(&self, position: RingIndex) -> &AtomicI64 {
+        &self.revisions[(position % self.ring_batches()) as usize]
     }
 
     /// Evicts the oldest batches before their turn while all that is kept is large. Only watchers
@@ -246,9 +251,14 @@ impl Shared {
     /// applied up to the position and reads as of the revision.
     #[must_use]
     pub fn committed(&self) -> (Revision, RingIndex) {
-        // The revision first: the position read after it covers at least that revision.
-        let revision = Revision(self.committed_revision.load(Ordering::SeqCst));
-        (revision, self.committed.load(Ordering::SeqCst))
+        loop {
+            let position = self.committed.load(Ordering::SeqCst);
+            let revision = Revision(self.revision_at(position).load(Ordering::Acquire));
+            // Otherwise the slot may have been reused.
+            if self.committed.load(Ordering::SeqCst) == position {
+                return (revision, position);
+            }
+        }
     }
 
     /// Moves V over every batch that is applied. Called by the shard that applied last; true if V
@@ -257,6 +267,9 @@ impl Shared {
         let mut moved = false;
         loop {
             let next = self.visible.load(Ordering::SeqCst) + 1;
+            if next > self.committed.load(Ordering::SeqCst) {
+                return moved;
+            }
             let Some(batch) = self.batch(next).filter(|batch| batch.is_applied()) else {
                 return moved;
             };
@@ -625,5 +638,31 @@ impl Shared {
     #[must_use]
     pub fn store_keys(&self) -> u64 {
         self.shard_keys.iter().map(|word| word.load(Ordering::Relaxed)).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::batch::ShardSet;
+
+    #[test]
+    fn the_revision_of_k_belongs_to_its_position() {
+        const BATCHES: u64 = 200_000;
+        let revision_at = |position: u64| Revision(position.cast_signed() + 1);
+        let shared = Shared::new(1, 1);
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                for position in 1..=BATCHES {
+                    let revisions = (revision_at(position - 1), revision_at(position));
+                    let entry = (RaftIndex(position), Term(1));
+                    let batch = Batch::new(entry, revisions, Vec::new(), ShardSet::default());
+                    shared.consumed_to(CoreId(0), shared.publish(Arc::new(batch)));
+                }
+            });
+            while let (revision, position @ ..BATCHES) = shared.committed() {
+                assert_eq!(revision, revision_at(position));
+            }
+        });
     }
 }
