@@ -53,7 +53,8 @@ pub fn read_snapshot(
     let router = Router::new(whose.hash_seed, whose.shards);
     let (first, oldest) = (boot.starts[0].clone(), boot.oldest().state.revision);
     let (mut leases, last) = (boot.leases().collect::<BTreeMap<_, _>>(), boot.recovered.last());
-    let batches = Vec::from(log_end(boot, whose.member, router).map_err(|why| why.to_string())?);
+    let batches = log_end(boot, last.index, whose.member, router);
+    let batches = Vec::from(batches.map_err(|why| why.to_string())?);
     let revision = batches.last().map_or(oldest, |batch| batch.last);
 
     let (mut alarms, mut directory) = (first.alarms().collect::<BTreeSet<_>>(), first.directory());

@@ -1,7 +1,7 @@
 //! Rewrites the store of a stopped member for another number of shards.
 //!
 //! Invariants:
-//! - The old store changes only as in a normal start: a checkpoint of what the log holds.
+//! - The old store changes only as in a normal start: a checkpoint of the committed entries.
 //! - The new store covers the same log entry as the old one, so the log continues unchanged.
 //! - Both stores exist side by side at the end. The caller decides which one counts.
 //!

@@ -1,4 +1,6 @@
-//! The old store as a start would make it: the log's end is applied and goes into pages.
+//! Applies the committed entries at the end of the log to the old store, and writes them to pages.
+//!
+//! Later entries stay in the log. Only the running member can learn whether they commit.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -50,7 +52,8 @@ impl Settle {
         let shards = ReplayedShard::open_all(&boot, settings)?;
         let points = boot.recovered.points().map(|point| (point.index, point)).collect();
         let oldest = boot.oldest().state;
-        let batches = log_end(boot, member, router)?;
+        let commit = boot.recovered.hard_state.commit.min(boot.recovered.last().index);
+        let batches = log_end(boot, commit, member, router)?;
         // A checkpoint ends with a batch; so does the log, with that one or a later one.
         let end = batches.back().map_or(oldest.applied.index, |batch| batch.index);
         let ahead = shards.iter().find(|shard| shard.stopped.store.checkpointed() > end);
@@ -91,7 +94,7 @@ impl Settle {
         Ok(true)
     }
 
-    /// Whether all of the log is in the pages.
+    /// Whether all committed entries are in the pages.
     pub(super) fn is_settled(&self) -> bool {
         self.is_settled
     }
@@ -177,13 +180,14 @@ impl ReplayedShard {
     }
 }
 
-/// What the log's end comes to, in order. An operation that was not written to its end comes to
-/// nothing, here as at a start.
+/// The batches of the log up to the entry `commit`, in order. An operation whose last entry comes
+/// later is left out.
 ///
 /// # Errors
 /// [`ReshardError`]: its entries are no effects of this format.
 pub fn log_end(
     boot: Boot,
+    commit: RaftIndex,
     member: MemberId,
     router: Router,
 ) -> Result<VecDeque<Arc<Batch>>, ReshardError> {
@@ -199,8 +203,6 @@ pub fn log_end(
         tail_bytes: 0,
         seed: 0,
     };
-    // A lone voter is the quorum, so everything that it has stored is committed.
-    let commit = boot.recovered.last().index;
     let hard_state = HardState { commit, ..boot.recovered.hard_state };
     let place = move |key: &[u8]| router.shard_of(key);
     let mut orderer = Orderer::recover(&group, hard_state, base, boot.entries, place)

@@ -208,7 +208,8 @@ fn states(
     pages: &SimPageDisk,
 ) -> Result<Vec<CheckpointState>, Refused> {
     let boot = Boot::recover(disk, pages, &plan.whose(true), plan.layout)?;
-    assert!(boot.entries.is_empty(), "the log was not applied to its end");
+    let (applied, commit) = (boot.recovered.base().index, boot.recovered.hard_state.commit);
+    assert_eq!(applied, commit, "the log was not applied up to its commit index");
     Ok(boot.starts.iter().map(|start| start.superblock.state).collect())
 }
 

@@ -70,7 +70,8 @@ impl World {
         self.checker.crashed();
         self.checker.began(boot.recovered.base().index);
         let router = Router::new(whose.hash_seed, whose.shards);
-        let batches = log_end(boot, whose.member, router).expect("a log of this program's own");
+        let last = boot.recovered.last().index;
+        let batches = log_end(boot, last, whose.member, router).expect("a well-formed log");
         for batch in batches {
             self.checker.committed(&batch, self.clock.now());
         }
