@@ -33,6 +33,7 @@ pub mod reject;
 pub mod secret;
 pub mod shared;
 pub(crate) mod usage;
+pub(crate) mod watcher_index;
 
 use std::fmt;
 

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use slab::Slab;
 
 use super::catch_up::CatchUpWindows;
-use super::index::WatcherIndex;
 use super::request::WaitingRequest;
 use super::watcher::{Handle, WatchStream, WatchStreams, Watcher, WatcherState};
 use super::{HubOutput, HubSettings, Interest, More, WatchMetrics};
 use crate::base::previous::KeyGroup;
 use crate::base::prng::Prng;
 use crate::base::shared::{RingIndex, Shared};
+use crate::base::watcher_index::WatcherIndex;
 use crate::base::{Revision, Tick};
 use crate::wire::call::{CallId, WatchBody, WatchMessage};
 

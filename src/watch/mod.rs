@@ -13,7 +13,6 @@
 mod catch_up;
 mod event;
 mod hub;
-mod index;
 mod matching;
 mod migration;
 mod request;

@@ -21,7 +21,7 @@ type IntervalEnd = Option<Bytes>;
 
 /// The live watchers of a hub by the keys that concern them.
 #[derive(Debug)]
-pub(super) struct WatcherIndex {
+pub(crate) struct WatcherIndex {
     singles: HashMap<Bytes, BTreeSet<usize>, Xxh3Builder>,
     nodes: Vec<IntervalNode>,
     free: Vec<u32>,
@@ -44,7 +44,7 @@ struct IntervalNode {
 }
 
 impl WatcherIndex {
-    pub(super) fn new(mut prng: Prng) -> WatcherIndex {
+    pub(crate) fn new(mut prng: Prng) -> WatcherIndex {
         WatcherIndex {
             singles: HashMap::with_hasher(Xxh3Builder::new().with_seed(prng.next_u64())),
             nodes: Vec::new(),
@@ -55,12 +55,12 @@ impl WatcherIndex {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
     /// Adds a watcher of `range`, which is not empty.
-    pub(super) fn insert(&mut self, range: &KeyRange, watcher: usize) {
+    pub(crate) fn insert(&mut self, range: &KeyRange, watcher: usize) {
         let added = match end_of(range) {
             None => self.singles.entry(range.start.clone()).or_default().insert(watcher),
             Some(end) => match self.find(&range.start, &end) {
@@ -76,7 +76,7 @@ impl WatcherIndex {
     }
 
     /// Takes a watcher of `range` out again.
-    pub(super) fn remove(&mut self, range: &KeyRange, watcher: usize) {
+    pub(crate) fn remove(&mut self, range: &KeyRange, watcher: usize) {
         let removed = match end_of(range) {
             None => {
                 let Some(watchers) = self.singles.get_mut(&range.start) else {
@@ -104,7 +104,7 @@ impl WatcherIndex {
     }
 
     /// Appends the watchers that `key` concerns to `hits`.
-    pub(super) fn stab(&self, key: &[u8], hits: &mut Vec<usize>) {
+    pub(crate) fn stab(&self, key: &[u8], hits: &mut Vec<usize>) {
         if let Some(watchers) = self.singles.get(key) {
             hits.extend(watchers);
         }
