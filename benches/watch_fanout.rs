@@ -55,7 +55,8 @@ fn run(watchers: u32, streams: u32, events: u64) -> f64 {
     let metrics = Arc::new(WatchMetrics::default());
     let settings =
         HubSettings { stream_bytes: usize::MAX, ..HubSettings::new(1, 600_000, 1 << 20) };
-    let mut hub = Hub::new(settings, Prng::new(1), (0, Revision::EMPTY), Arc::clone(&metrics));
+    let mut hub =
+        Hub::new(CoreId(0), settings, Prng::new(1), Revision::EMPTY, Arc::clone(&metrics));
     let mut out = HubOutput::default();
     for watcher in 0..watchers {
         let create = pb::WatchCreateRequest {
@@ -71,14 +72,13 @@ fn run(watchers: u32, streams: u32, events: u64) -> f64 {
     }
     let mut spent_ns = 0;
     for index in 0..BATCHES {
-        shared.publish(batch(index, events));
-        shared.advance_visible();
+        shared.publish(&batch(index, events), &mut drop);
+        shared.ring.advance_visible(drop);
         #[expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
         let start = std::time::Instant::now();
         while hub.advance(Tick(0), &shared, &mut out) == More::Yes {}
         spent_ns += start.elapsed().as_nanos();
         black_box(&mut out).messages.clear();
-        shared.consumed_to(CoreId(0), hub.position());
     }
     let sent = metrics.events.value();
     assert_eq!(sent, u64::from(watchers) * BATCHES * events, "every watcher sees every event");

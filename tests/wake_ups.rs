@@ -33,7 +33,7 @@ use ringbolt::wire::etcdserverpb as pb;
 const NOW: Tick = Tick(1);
 const CORES: u16 = 6;
 const SHARDS: u16 = 3;
-/// The smallest ring, so that it is often full.
+/// A small ring, so that it is often full.
 const RING: usize = 32;
 /// Far more than a round takes.
 const WATCHDOG: Duration = Duration::from_secs(30);
@@ -243,7 +243,7 @@ impl Member {
         self.rest.recv_timeout(WATCHDOG).expect("the cores come to rest");
         busy.fetch_add(1, SeqCst);
         assert_eq!(shared.visible(), shared.committed().1, "all sleep, and V is behind K");
-        assert!(!shared.wants_room(), "all sleep, and batches wait for room");
+        assert!(shared.ring.make_room(), "all sleep, and the ring is full");
         assert_eq!(unanswered.load(SeqCst), 0, "all sleep, and calls are not answered");
     }
 }
@@ -335,7 +335,7 @@ fn a_batch_of_several_shards_becomes_visible_whichever_applies_it_last() {
 }
 
 #[test]
-fn a_full_ring_goes_on_when_idle_cores_have_followed() {
+fn a_full_ring_goes_on_when_its_batches_are_applied() {
     repeat(|member| {
         let key = member.any_key();
         for _ in 0..=member.prng.below(2 * RING as u64) {

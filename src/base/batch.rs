@@ -1,12 +1,12 @@
 //! One raft entry's worth of effects, shared by every core once it is committed.
 
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use super::canary::{Canary, is_planted};
 use super::change::Change;
 use super::effect::Effect;
 use super::record::{KeyTransition, Record};
+use super::sync::atomic::{AtomicU32, Ordering};
 use super::{RaftIndex, Revision, ShardId, Term};
 
 /// A set of shards.
@@ -51,7 +51,8 @@ impl ShardSet {
 
     /// The shards, ascending.
     pub fn iter(self) -> impl Iterator<Item = ShardId> {
-        (0..64).map(ShardId).filter(move |shard| self.contains(*shard))
+        let end = (u64::BITS - self.0.leading_zeros()) as u16;
+        (0..end).map(ShardId).filter(move |shard| self.contains(*shard))
     }
 
     /// The shards of either set.
@@ -162,9 +163,9 @@ impl Batch {
 
     /// No entry of the log, but the place after one at which a checkpoint begins.
     #[must_use]
-    pub fn checkpoint(at: (RaftIndex, Term), revision: Revision) -> Batch {
-        let no_shards = ShardSet::default();
-        Batch { freezes: true, ..Batch::new(at, (revision, revision), Vec::new(), no_shards) }
+    pub fn checkpoint(at: (RaftIndex, Term), revision: Revision, all: ShardSet) -> Batch {
+        let empty = Batch::new(at, (revision, revision), Vec::new(), all);
+        Batch { freezes: true, shards: all, unapplied: AtomicU32::new(all.len()), ..empty }
     }
 
     /// One shard has applied its part. True for the last one.

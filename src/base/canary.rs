@@ -76,6 +76,12 @@ pub enum Canary {
     ValueFreedEarly,
     /// A shard evaluates writes though its window is full.
     WindowIgnored,
+    /// K's position moves before its revision does.
+    PositionBeforeRevision,
+    /// A hub goes to sleep although V has moved since it last looked.
+    HubMissesV,
+    /// A core's flag may become visible only after its read has loaded the compact revision.
+    ReadWithoutFence,
 }
 
 thread_local! {

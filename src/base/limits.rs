@@ -77,8 +77,8 @@ pub const OPERATIONS_MAX: usize = (ADMITTED_MAX + ADMITTED_RESERVE) as usize;
 pub const LEASE_WAITING_MAX: usize = 65_536;
 /// Records that one slice of a long read visits before other work gets its turn.
 pub const READ_SLICE_RECORDS: usize = 1_000;
-/// Committed batches that stay in the ring. The orderer publishes no more until all cores have
-/// passed the oldest; a watcher that falls behind it catches up from the shards.
+/// Committed batches that stay in the ring. The orderer publishes no more while a shard or a hub
+/// needs the oldest; a watcher that falls behind it catches up from the shards.
 pub const RING_BATCHES: usize = 1024;
 /// Effects of one raft entry in bytes; a larger operation spans several entries.
 pub const ENTRY_BYTES_MAX: usize = 1 << 20;

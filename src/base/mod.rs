@@ -32,6 +32,7 @@ pub mod record;
 pub mod reject;
 pub mod secret;
 pub mod shared;
+pub(crate) mod sync;
 pub(crate) mod usage;
 pub(crate) mod watcher_index;
 

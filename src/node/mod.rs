@@ -62,7 +62,7 @@ use crate::base::shared::Shared;
 use crate::base::{CoreId, LeaseId, MemberId, ShardId, Tick};
 use crate::shard::store;
 use crate::watch::{
-    AskId, Compacted, DetachedWatches, Hub, HubOutput, HubSettings, Interest, More, WatchMetrics,
+    AskId, Compacted, DetachedWatches, Hub, HubOutput, HubSettings, More, WatchMetrics,
 };
 use crate::wire::call::{Answer, CallId, MemberRequest, Reply, Request};
 
@@ -155,10 +155,18 @@ impl Core {
         };
         let prng = crate::base::prng::Prng::new(config.seed ^ u64::from(core.0));
         let watch_metrics = Arc::new(WatchMetrics::default());
-        let hub = Hub::new(settings, prng, (0, oldest.revision), Arc::clone(&watch_metrics));
-        let own = VecDeque::new();
-        let metrics = Arc::default();
-        let ctx = StepContext { core, now: Tick(0), topology, shared, config, metrics, own };
+        let hub = Hub::new(core, settings, prng, oldest.revision, Arc::clone(&watch_metrics));
+        let ctx = StepContext {
+            core,
+            now: Tick(0),
+            topology,
+            shared,
+            config,
+            metrics: Arc::default(),
+            own: VecDeque::new(),
+            batches_left: 0,
+            has_moved_visible: false,
+        };
         Core {
             ctx,
             shards,
@@ -206,7 +214,7 @@ impl Core {
 
     /// Takes out the watch streams of a connection that moves to another core.
     pub fn detach_watches(&mut self, connection: u32) -> DetachedWatches {
-        self.hub.detach(connection, &mut self.hub_out)
+        self.hub.detach(self.ctx.now, connection, &self.ctx.shared, &mut self.hub_out)
     }
 
     /// Goes on with the watch streams of a connection that has moved here. A step has to follow.
@@ -255,6 +263,7 @@ impl Core {
         self.ctx.now = now;
         out.wake_at = None;
         out.more = false;
+        self.ctx.batches_left = self.ctx.shared.ring.capacity() / 2;
         let page_ops = out.pages.len();
         if let Some(replica) = &mut self.replica {
             replica.begin_step(&self.ctx);
@@ -279,6 +288,8 @@ impl Core {
                 break;
             }
         }
+        out.more |= self.ctx.batches_left == 0;
+        self.ctx.has_moved_visible = false;
         self.background(out);
         self.hub_step(out);
         self.own_mail(out);
@@ -287,12 +298,12 @@ impl Core {
         // What that mail began.
         out.more |= self.reader.has_work() || self.shards.iter().any(Applier::has_jobs);
         out.more |= self.hub.has_turns() || !self.hub_out.messages.is_empty();
-        // Said before looking: what is published from here on rings this core.
-        let parked = self.shards.iter().any(Applier::awaits_revision);
-        self.ctx.shared.want_committed(self.ctx.core, parked);
-        let (_, committed) = self.ctx.shared.committed();
-        let behind = |role: &Applier| role.awaits_revision() && role.position() < committed;
-        out.more |= self.shards.iter().any(behind);
+        out.more |= self.ctx.has_moved_visible;
+        let StepContext { core, shared, .. } = &self.ctx;
+        for shard in self.shards.iter().filter(|shard| shard.awaits_revision()) {
+            out.more |= !shared.commit_waiters.register(*core, &shared.ring, shard.position());
+        }
+        shared.read_flags.end_step(*core, self.reader.holds());
         self.page_waits.begun(out.pages.len() - page_ops, &self.ctx);
     }
 
@@ -551,18 +562,11 @@ impl Core {
         if let Some(at) = self.hub.wake_at() {
             out.wake(at);
         }
-        let interested = !matches!(self.hub.interest(), Interest::None);
-        self.ctx.shared.want_visible(self.ctx.core, interested);
-        // V may have moved between the hub's look and the request: no core sent a wake-up for that.
-        out.more |= interested && self.ctx.shared.visible() > self.hub.position();
-        let shards = self.shards.iter().map(Applier::position);
-        let consumed = shards.chain([self.hub.position()]).min().unwrap_or(0);
-        let before = self.ctx.shared.consumed(self.ctx.core);
-        self.ctx.shared.consumed_to(self.ctx.core, consumed);
-        let makes_room = consumed > before && self.ctx.shared.wants_room();
-        if makes_room && self.ctx.core != Topology::ORDERER {
-            out.mail.push((Topology::ORDERER, Mail::Core(ToCore::Ring)));
+        if std::mem::take(&mut self.hub_out.wakes_orderer) {
+            match self.ctx.core {
+                Topology::ORDERER => out.more = true,
+                _ => out.wake_core(Topology::ORDERER),
+            }
         }
-        out.more |= makes_room && self.ctx.core == Topology::ORDERER;
     }
 }

@@ -17,7 +17,7 @@ use crate::base::kv_hashes::KvHash;
 use crate::base::limits::LIST_PIECE_KEYS;
 use crate::base::range::KeyRange;
 use crate::base::reject::{AuthReject, Reject};
-use crate::base::shared::RingIndex;
+use crate::base::shared::{ReadHolds, RingIndex, RingPoint};
 use crate::base::usage::{UsageQuery, UsageTable};
 use crate::base::{LeaseId, Revision, ShardId, Tick};
 use crate::shard::eval::{self, Conditions, EvalStop, ReadKey, ReadSet, Write};
@@ -78,10 +78,7 @@ struct OpenRead {
 pub(super) struct Reader {
     readings: BTreeMap<u64, OpenRead>,
     next: u64,
-    /// How many reads hold each revision.
-    holds: BTreeMap<Revision, usize>,
-    /// Compact revisions that wait until nothing below them is held.
-    releases: Vec<Revision>,
+    holds: ReadHolds,
     /// Hashes whose lists are complete and are summed up in slices.
     summing: Vec<u64>,
     /// What is left of lists that are read page by page.
@@ -93,7 +90,7 @@ pub(super) struct Reader {
 impl Reader {
     /// Reads, revisions that they hold, and compactions that wait for these.
     pub(super) fn under_way(&self) -> usize {
-        self.readings.len() + self.holds.len() + self.releases.len() + self.gone.len()
+        self.readings.len() + self.holds.outstanding() + self.gone.len()
     }
 
     /// The client of a call has left, so the shards stop reading for it.
@@ -109,8 +106,7 @@ impl Reader {
         request: RangeRequest,
         out: &mut Outbox,
     ) {
-        let (newest, position) = ctx.shared.committed();
-        let compact = ctx.shared.compact_revision();
+        let RingPoint { revision: newest, position, compact, .. } = ctx.begin_read();
         let at = match range::revision_of(request.revision, newest, compact) {
             Ok(at) => at,
             Err(reject) => return ctx.answer(origin, Err(reject), out),
@@ -141,8 +137,7 @@ impl Reader {
         txn: TxnRequest,
         out: &mut Outbox,
     ) {
-        let (at, position) = ctx.shared.committed();
-        let compact = ctx.shared.compact_revision();
+        let RingPoint { revision: at, position, compact, .. } = ctx.begin_read();
         let held = oldest_read(&txn, compact).unwrap_or(at).min(at);
         self.gone.extend(origin.call_on(ctx.core).map(|call| (call, Arc::default())));
         let kind = ReadKind::Txn(txn, ReadSet::new());
@@ -159,8 +154,7 @@ impl Reader {
         (ask, guard): (LeaseAsk, Guard),
         out: &mut Outbox,
     ) {
-        let (at, position) = ctx.shared.committed();
-        let compact = ctx.shared.compact_revision();
+        let RingPoint { revision: at, position, compact, .. } = ctx.begin_read();
         let of: Vec<ReadKey> = leases_of(&ask).iter().copied().map(ReadKey::LeaseKeys).collect();
         let shards = ctx.topology.router().all().iter();
         let asks = shards.map(|shard| (shard, ReadWhat::Asks(of.clone()))).collect();
@@ -178,8 +172,7 @@ impl Reader {
         asked: Revision,
         out: &mut Outbox,
     ) {
-        let (newest, position) = ctx.shared.committed();
-        let compact = ctx.shared.compact_revision();
+        let RingPoint { revision: newest, position, compact, .. } = ctx.begin_read();
         let revision = match range::revision_of(asked.0, newest, compact) {
             Ok(revision) => revision,
             Err(reject) => return ctx.answer(origin, Err(reject), out),
@@ -210,7 +203,7 @@ impl Reader {
 
     /// Hashes every version held, in etcd's record form, up to the newest revision.
     pub(super) fn hash(&mut self, ctx: &mut StepContext, origin: Origin, out: &mut Outbox) {
-        let (at, position) = ctx.shared.committed();
+        let RingPoint { revision: at, position, .. } = ctx.begin_read();
         let of = HashOf { revision: at, compact: Revision(-1), any_live: true };
         let shards = ctx.topology.router().all().iter();
         let asks = shards.map(|shard| (shard, ReadWhat::Hash(of))).collect();
@@ -229,7 +222,7 @@ impl Reader {
         query: UsageQuery,
         out: &mut Outbox,
     ) {
-        let ((at, position), compact) = (ctx.shared.committed(), ctx.shared.compact_revision());
+        let RingPoint { revision: at, position, compact, .. } = ctx.begin_read();
         self.gone.extend(origin.call_on(ctx.core).map(|call| (call, Arc::default())));
         let shards = ctx.topology.router().all().iter();
         let asks = shards.map(|shard| (shard, ReadWhat::Usage(query.clone()))).collect();
@@ -280,8 +273,7 @@ impl Reader {
         below: Revision,
         out: &mut Outbox,
     ) {
-        self.releases.push(below);
-        self.answer_releases(ctx, out);
+        self.holds.request_pruning(below, |below| allow_pruning(ctx, below, out));
     }
 
     /// Whether there is something to sum up.
@@ -458,36 +450,22 @@ impl Reader {
     /// Keeps compactions from what can be seen at `revision` and later, until it is released.
     pub(super) fn hold(&mut self, ctx: &StepContext, revision: Revision) {
         ctx.metrics.reads.add(1);
-        *self.holds.entry(revision).or_default() += 1;
+        self.holds.hold(revision);
     }
 
-    /// Whether a compaction waits for the holds of this revision.
-    pub(super) fn delays_compaction(&self, held: Revision) -> bool {
-        self.releases.iter().any(|below| held < *below)
+    pub(super) fn holds(&self) -> &ReadHolds {
+        &self.holds
     }
 
     /// Ends one hold.
     pub(super) fn release(&mut self, ctx: &mut StepContext, revision: Revision, out: &mut Outbox) {
         ctx.metrics.reads.add(-1);
-        let count = self.holds.get_mut(&revision).expect("what is released was held");
-        *count -= 1;
-        if *count == 0 {
-            self.holds.remove(&revision);
-            self.answer_releases(ctx, out);
-        }
+        self.holds.release(revision, |below| allow_pruning(ctx, below, out));
     }
+}
 
-    fn answer_releases(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
-        let oldest = self.holds.keys().next().copied();
-        let core = ctx.core;
-        self.releases.retain(|below| {
-            let held = oldest.is_some_and(|oldest| oldest < *below);
-            if !held {
-                ctx.send_orderer(ToOrderer::ReadersReleased(core, *below), out);
-            }
-            held
-        });
-    }
+fn allow_pruning(ctx: &mut StepContext, below: Revision, out: &mut Outbox) {
+    ctx.send_orderer(ToOrderer::ReadersReleased(ctx.core, below), out);
 }
 
 enum ReadStep {

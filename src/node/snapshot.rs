@@ -27,7 +27,7 @@ use crate::base::change::HistoryWindow;
 use crate::base::limits::SNAPSHOT_IDLE_MS;
 use crate::base::record::Record;
 use crate::base::reject::Reject;
-use crate::base::shared::RingIndex;
+use crate::base::shared::{RingIndex, RingPoint};
 use crate::base::{Revision, ShardId, Tick};
 use crate::shard::memtable::size_of_version;
 use crate::shard::store::LargeValue;
@@ -197,8 +197,7 @@ impl SnapshotBuilder {
         if self.savings.iter().filter(|saving| !saving.is_over).count() >= SNAPSHOTS_MAX {
             return ctx.answer(origin, Err(Reject::SnapshotsBusy), out);
         }
-        let (at, position) = ctx.shared.committed();
-        let compact = ctx.shared.compact_revision();
+        let RingPoint { revision: at, position, compact, .. } = ctx.begin_read();
         // History that a later compaction forgets is in the snapshot, so all of it is held.
         let held = compact.max(Revision(0));
         reader.hold(ctx, held);
@@ -373,7 +372,8 @@ impl Saving {
         if gathering.shards.is_empty() && gathering.unread.is_empty() {
             return self.let_go(ctx, reader, out);
         }
-        let is_due = self.demand != ValueDemand::Full || reader.delays_compaction(gathering.held);
+        let is_due =
+            self.demand != ValueDemand::Full || reader.holds().delays_compaction(gathering.held);
         let next = match self.contents {
             Some(_) => gathering.next_records(),
             None => is_due.then(|| gathering.next_values()).flatten(),

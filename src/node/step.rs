@@ -16,8 +16,9 @@ use super::peer_message::{Greeting, PeerMessage};
 use super::stop::Stop;
 use super::topology::Topology;
 use super::work::{PasswordWork, SaveOp};
+use crate::base::batch::Batch;
 use crate::base::members::Members;
-use crate::base::shared::Shared;
+use crate::base::shared::{RingIndex, RingPoint, Shared};
 use crate::base::{CopyId, CoreId, MemberId, RaftIndex, ShardId, Term, Tick};
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::pages::{self, HeldPages};
@@ -135,6 +136,11 @@ impl Outbox {
         why.add_to(&mut self.stop);
     }
 
+    /// Makes another core look at the ring.
+    pub(super) fn wake_core(&mut self, core: CoreId) {
+        self.mail.push((core, Mail::Core(ToCore::Ring)));
+    }
+
     pub(super) fn wake(&mut self, at: Tick) {
         self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
     }
@@ -151,6 +157,10 @@ pub(crate) struct StepContext {
     pub(crate) metrics: Arc<NodeMetrics>,
     /// Mail to this very core, delivered within the step.
     pub(crate) own: VecDeque<Mail>,
+    /// How many more batches this step may publish.
+    pub(crate) batches_left: usize,
+    /// This core has moved V, and its own replica and hub have yet to see that.
+    pub(crate) has_moved_visible: bool,
 }
 
 impl StepContext {
@@ -189,25 +199,39 @@ impl StepContext {
         Some(quota.saturating_sub(self.shared.store_bytes()))
     }
 
-    /// A shard of this core has applied something: moves V if that was the last to wait for.
-    /// The orderer's core has answers to release then, and hubs have events to match.
-    pub(crate) fn advance_visible(&mut self, out: &mut Outbox) {
-        let before = self.shared.visible();
-        if !self.shared.advance_visible() {
-            return;
-        }
-        let visible = self.shared.visible();
-        // A core that nothing concerns has to follow too, or the ring fills up behind it. It can
-        // pass what is visible and no more, so it is rung as V goes on: from half the ring on at
-        // every sixteenth batch.
-        let sixteenth = before / 16 != visible / 16;
-        let half = self.shared.ring_batches() / 2;
-        for core in self.topology.all_cores() {
-            let lags = sixteenth && visible.saturating_sub(self.shared.consumed(core)) >= half;
-            let due = core == Topology::ORDERER || lags || self.shared.wants_visible(core);
-            if core != self.core && due {
-                out.mail.push((core, Mail::Core(ToCore::Ring)));
+    /// The point at which a read begins. It has to hold its revision within this step.
+    pub(crate) fn begin_read(&self) -> RingPoint {
+        self.shared.read_flags.begin_read(self.core, &self.shared.ring)
+    }
+
+    /// Whether this step can publish another batch.
+    pub(crate) fn can_publish(&self) -> bool {
+        self.batches_left > 0 && self.shared.ring.make_room()
+    }
+
+    /// Publishes a committed batch, and wakes the other cores that have to apply it or wait for it.
+    pub(crate) fn publish(&mut self, batch: &Arc<Batch>, out: &mut Outbox) -> RingIndex {
+        self.batches_left -= 1;
+        let mut wake = |core| {
+            if core != self.core {
+                out.wake_core(core);
             }
+        };
+        batch.shards.iter().for_each(|shard| wake(self.topology.home(shard)));
+        self.shared.publish(batch, &mut wake)
+    }
+
+    /// Moves V after this core has published or applied a batch. The orderer then has answers to
+    /// release, and some hubs have events to send.
+    pub(crate) fn advance_visible(&mut self, out: &mut Outbox) {
+        let has_moved = self.shared.ring.advance_visible(|core| {
+            if core != self.core && core != Topology::ORDERER {
+                out.wake_core(core);
+            }
+        });
+        self.has_moved_visible |= has_moved;
+        if has_moved && self.core != Topology::ORDERER {
+            out.wake_core(Topology::ORDERER);
         }
     }
 

@@ -105,7 +105,6 @@ impl MachinePlan {
         let mut plan = MachinePlan::new(cores, shards, prng.next_u64());
         plan.layout.depth = 1 + prng.below(3) as usize;
         plan.layout.segment_bytes = 4096 * (24 + prng.below(40));
-        // One core may publish more in a step than a small ring shows to an observer.
         plan.ring = if cores == 1 { 1024 } else { [32, 64, 1024][prng.below(3) as usize] };
         plan.node.watch_stream_bytes = [300, 2_000, 4 << 20][prng.below(3) as usize];
         if prng.percent(70) {

@@ -322,7 +322,7 @@ impl World {
         let (_, committed) = self.machine.shared.committed();
         while self.observed < committed {
             self.observed += 1;
-            let batch = self.machine.shared.batch(self.observed);
+            let batch = self.machine.shared.ring.batch(self.observed);
             let batch = batch.expect("the ring shows what was published in one step");
             self.checker.committed(&batch, now);
             self.note(|_| format!("committed {} to revision {}", batch.index, batch.last));

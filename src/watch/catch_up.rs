@@ -130,18 +130,18 @@ impl Hub {
     /// watcher needs.
     fn ring_position(&self, shared: &Shared, watcher: &Watcher) -> Option<RingIndex> {
         let next = watcher.next;
-        let last = self.position + RingIndex::from(self.offset > 0);
+        let last = self.cursor.position() + RingIndex::from(self.offset > 0);
         let mut low = (last + 1).saturating_sub(RING_BATCHES as u64).max(1);
         let mut high = last + 1;
         // Batches that are overwritten meanwhile are the oldest ones.
         while low < high {
             let middle = low + (high - low) / 2;
-            match shared.batch(middle) {
+            match shared.ring.batch(middle) {
                 Some(batch) if batch.last >= next => high = middle,
                 _ => low = middle + 1,
             }
         }
-        let batch = shared.batch(low).filter(|_| low <= last)?;
+        let batch = shared.ring.batch(low).filter(|_| low <= last)?;
         (batch.before < next && watcher.can_replay(&batch)).then_some(low)
     }
 
@@ -157,10 +157,11 @@ impl Hub {
         let mut bundle = Bundle::default();
         let compact = shared.compact_revision();
         let (mut shown, mut seen, mut unsent) = (0, watcher.next.before(), None);
-        let last = self.position + RingIndex::from(self.offset > 0);
+        let last = self.cursor.position() + RingIndex::from(self.offset > 0);
         let turn = WATCH_TURN.min(self.settings.slice);
         'ring: for position in from..=last {
             let Some(batch) = shared
+                .ring
                 .batch(position)
                 .filter(|batch| batch.before <= seen && watcher.can_replay(batch))
             else {

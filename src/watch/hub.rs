@@ -6,21 +6,21 @@ use std::sync::Arc;
 use slab::Slab;
 
 use super::catch_up::CatchUpWindows;
+use super::interests::HubInterests;
 use super::request::WaitingRequest;
 use super::watcher::{Handle, WatchStream, WatchStreams, Watcher, WatcherState};
-use super::{HubOutput, HubSettings, Interest, More, WatchMetrics};
-use crate::base::previous::KeyGroup;
+use super::{HubOutput, HubSettings, More, WatchMetrics};
 use crate::base::prng::Prng;
-use crate::base::shared::{RingIndex, Shared};
+use crate::base::shared::{HubCursor, Shared};
 use crate::base::watcher_index::WatcherIndex;
-use crate::base::{Revision, Tick};
+use crate::base::{CoreId, Revision, Tick};
 use crate::wire::call::{CallId, WatchBody, WatchMessage};
 
 /// The watch streams of one core.
 ///
 /// Give it requests ([`Hub::on_request`]), ends of streams ([`Hub::on_gone`]), bytes that left
-/// ([`Hub::on_drained`]) and shards' answers ([`Hub::on_window`]); after any of them, when V has
-/// moved, and when [`Hub::wake_at`] has come, call [`Hub::advance`] until it says
+/// ([`Hub::on_drained`]) and shards' answers ([`Hub::on_window`]); after any of them, when the ring
+/// wakes it, and when [`Hub::wake_at`] has come, call [`Hub::advance`] until it says
 /// [`More::No`]. Time must not go backwards.
 #[derive(Debug)]
 pub struct Hub {
@@ -28,15 +28,14 @@ pub struct Hub {
     pub(super) metrics: Arc<WatchMetrics>,
     pub(super) prng: Prng,
     /// The last batch that was matched whole.
-    pub(super) position: RingIndex,
+    pub(super) cursor: HubCursor,
     /// How many effects of the batch after it were matched too: whole revisions.
     pub(super) offset: usize,
     /// Everything up to here was matched and nothing above.
     pub(super) revision: Revision,
     pub(super) streams: WatchStreams,
     pub(super) watchers: Slab<Watcher>,
-    /// Watchers of previous versions that have come or gone since the other cores were last told.
-    previous_changes: Vec<(KeyGroup, i64)>,
+    pub(super) interests: HubInterests,
     pub(super) watchers_made: u64,
     pub(super) index: WatcherIndex,
     /// Requests that wait until the hub is where K was, in the order of their positions.
@@ -52,27 +51,28 @@ pub struct Hub {
 }
 
 impl Hub {
-    /// A hub without streams that has matched all of the ring up to `position`, where the store
-    /// stands at `revision`.
+    /// The hub of a core, without streams. The ring begins at `revision`.
     #[must_use]
     pub fn new(
+        core: CoreId,
         settings: HubSettings,
         mut prng: Prng,
-        (position, revision): (RingIndex, Revision),
+        revision: Revision,
         metrics: Arc<WatchMetrics>,
     ) -> Hub {
         assert!(settings.slice > 0 && settings.shards > 0, "a hub without work or shards");
+        let seed = prng.next_u64();
         Hub {
-            index: WatcherIndex::new(Prng::new(prng.next_u64())),
+            index: WatcherIndex::new(Prng::new(seed)),
             streams: WatchStreams::new(settings.stream_bytes, settings.fragment_bytes),
             settings,
             metrics,
             prng,
-            position,
+            cursor: HubCursor::new(core, seed),
             offset: 0,
             revision,
             watchers: Slab::new(),
-            previous_changes: Vec::new(),
+            interests: HubInterests::default(),
             watchers_made: 0,
             waiting: VecDeque::new(),
             ticks: BTreeSet::new(),
@@ -83,25 +83,10 @@ impl Hub {
         }
     }
 
-    /// The ring up to here is no longer needed by this hub.
-    #[must_use]
-    pub fn position(&self) -> RingIndex {
-        self.position
-    }
-
     /// The revision up to which everything was matched.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.revision
-    }
-
-    /// Which batches have to wake the hub.
-    #[must_use]
-    pub fn interest(&self) -> Interest {
-        match self.watchers.is_empty() && self.waiting.is_empty() {
-            true => Interest::None,
-            false => Interest::All,
-        }
     }
 
     /// When [`Hub::advance`] has to be called though nothing came in.
@@ -156,13 +141,12 @@ impl Hub {
     /// Matches what became visible, answers requests whose turn has come, sends progress, lets
     /// watchers that are behind go on. Work per call is bounded.
     pub fn advance(&mut self, now: Tick, shared: &Shared, out: &mut HubOutput) -> More {
-        for (group, count) in self.previous_changes.drain(..) {
-            shared.previous_watchers().add(group, count);
-        }
         let unmatched = self.match_visible(now, shared, out);
         self.send_progress(now, out);
         let behind = self.take_turns(shared, out);
-        if unmatched || behind { More::Yes } else { More::No }
+        let after = self.cursor.release(&shared.ring);
+        out.wakes_orderer |= after.wakes_orderer;
+        if unmatched || behind || after.reads_again { More::Yes } else { More::No }
     }
 
     /// Progress of the streams whose tick has come.
@@ -233,13 +217,13 @@ impl Hub {
         stream.unpark(watcher.start);
         self.windows.forget(slot);
         self.metrics.watchers.add(-1);
-        self.previous_changes.extend(watcher.previous_group().map(|group| (group, -1)));
+        self.interests.remove(&watcher);
         watcher
     }
 
     /// Counts a watcher that has come.
     pub(super) fn count_watcher(&mut self, slot: usize) {
-        self.previous_changes.extend(self.watchers[slot].previous_group().map(|group| (group, 1)));
+        self.interests.add(&self.watchers[slot]);
         self.metrics.watchers.add(1);
     }
 

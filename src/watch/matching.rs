@@ -6,7 +6,7 @@ use crate::base::Revision;
 use crate::base::Tick;
 use crate::base::batch::Batch;
 use crate::base::effect::Effect;
-use crate::base::shared::Shared;
+use crate::base::shared::{HubStep, Shared};
 
 impl Hub {
     /// Matches batches up to V, a slice of work at most. True if some are left.
@@ -17,40 +17,36 @@ impl Hub {
         out: &mut HubOutput,
     ) -> bool {
         let mut budget = self.settings.slice;
-        while self.position < shared.visible() {
-            if self.index.is_empty() {
-                self.skip_visible(shared);
-                self.serve_waiting(now, shared, out);
-                continue;
+        loop {
+            self.interests.announce(&mut self.cursor, shared);
+            let step = match self.index.is_empty() {
+                true => self.cursor.skip_all(&shared.ring),
+                false => self.cursor.next(&shared.ring),
+            };
+            match step {
+                Some(HubStep::Batch(_)) if budget == 0 => return true,
+                Some(HubStep::Batch(batch)) if batch.before <= self.revision => {
+                    self.match_batch(&batch, shared.ring.visible().compact, &mut budget, out);
+                    self.flush(out);
+                }
+                // The next revisions are not in the ring.
+                Some(HubStep::Batch(_) | HubStep::Gap) => self.demote_all(),
+                Some(HubStep::Skipped(revision)) => {
+                    self.offset = 0;
+                    self.revision = self.revision.max(revision);
+                }
+                None => {
+                    let awaited = self.waiting.back().map_or(0, |request| request.target);
+                    if !self.cursor.claim_upto(&shared.ring, awaited) {
+                        return false;
+                    }
+                }
             }
-            if budget == 0 {
-                return true;
-            }
-            let batch = shared.batch(self.position + 1);
-            let batch = batch.expect("the ring holds what this core has not consumed");
-            if batch.before > self.revision {
-                // The store jumped; what lies between is not in the ring.
-                self.demote_all();
-                continue;
-            }
-            self.match_batch(&batch, shared.compact_revision(), &mut budget, out);
-            self.flush(out);
             self.serve_waiting(now, shared, out);
         }
-        false
     }
 
-    /// Goes to V without looking: no watcher is live.
-    fn skip_visible(&mut self, shared: &Shared) {
-        let visible = shared.visible();
-        let batch = shared.batch(visible);
-        let batch = batch.expect("the ring holds what this core has not consumed");
-        self.position = visible;
-        self.offset = 0;
-        self.revision = self.revision.max(batch.last);
-    }
-
-    /// Matches whole revisions of the batch after `position` until the budget is used up.
+    /// Matches whole revisions of the batch after the cursor until the budget is used up.
     fn match_batch(
         &mut self,
         batch: &Batch,
@@ -103,7 +99,7 @@ impl Hub {
         }
         self.hits = hits;
         self.offset = 0;
-        self.position += 1;
+        self.cursor.pass_batch();
         self.revision = self.revision.max(batch.last);
     }
 

@@ -30,7 +30,16 @@ struct DetachedStream {
 
 impl Hub {
     /// Takes all streams of a connection out.
-    pub fn detach(&mut self, connection: u32, out: &mut HubOutput) -> DetachedWatches {
+    pub fn detach(
+        &mut self,
+        now: Tick,
+        connection: u32,
+        shared: &Shared,
+        out: &mut HubOutput,
+    ) -> DetachedWatches {
+        // An idle hub may have slept through a compaction, which would cancel watchers that went on
+        // from its old revision.
+        self.match_visible(now, shared, out);
         let calls = CallId { connection, call: 0 }..=CallId { connection, call: u32::MAX };
         let slots: Vec<usize> = self.streams.by_call.range(calls).map(|(_, slot)| *slot).collect();
         let unsent = out.messages.extract_if(.., |(call, _)| call.connection == connection);
@@ -61,8 +70,8 @@ impl Hub {
     ) {
         // No header and no progress notification may go back.
         while !detached.streams.is_empty()
-            && self.revision < detached.revision
             && self.match_visible(now, shared, out)
+            && self.revision < detached.revision
         {}
         out.messages.extend(detached.unsent);
         for DetachedStream { stream: old, watchers, requests } in detached.streams {

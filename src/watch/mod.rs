@@ -13,6 +13,7 @@
 mod catch_up;
 mod event;
 mod hub;
+mod interests;
 mod matching;
 mod migration;
 mod request;
@@ -70,6 +71,8 @@ pub struct HubOutput {
     pub messages: Vec<(CallId, WatchMessage)>,
     /// Questions, each for every shard.
     pub asks: Vec<CatchUpAsk>,
+    /// The hub has made room in the ring, and the orderer waits for that.
+    pub wakes_orderer: bool,
 }
 
 /// Names a catch-up ask of one hub.
@@ -105,15 +108,6 @@ pub enum More {
     Yes,
     /// Nothing is left.
     No,
-}
-
-/// Which batches have to wake a hub.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Interest {
-    /// Every batch.
-    All,
-    /// None; the hub catches up when next asked.
-    None,
 }
 
 /// What a hub counts, for the core that scrapes it.

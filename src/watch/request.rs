@@ -24,7 +24,7 @@ const NO_WATCHER: i64 = -1;
 /// A request that waits until the hub has matched what was committed when it was read.
 #[derive(Debug)]
 pub(super) struct WaitingRequest {
-    target: RingIndex,
+    pub(super) target: RingIndex,
     /// Slot and serial of the stream.
     stream: (usize, u64),
     asked: ScreenedRequest,
@@ -67,7 +67,7 @@ impl Hub {
         let slot = self.streams.open(call);
         let (_, target) = shared.committed();
         let stream = &mut self.streams.all[slot];
-        if stream.waiting == 0 && self.position >= target {
+        if stream.waiting == 0 && self.cursor.position() >= target {
             self.serve(now, slot, asked, shared, out);
         } else if stream.waiting < WATCH_REQUESTS_WAITING_MAX {
             stream.waiting += 1;
@@ -112,7 +112,7 @@ impl Hub {
     /// Serves the requests that waited for what is matched now.
     pub(super) fn serve_waiting(&mut self, now: Tick, shared: &Shared, out: &mut HubOutput) {
         while let Some(first) = self.waiting.front() {
-            if first.target > self.position {
+            if first.target > self.cursor.position() {
                 return;
             }
             let Some(WaitingRequest { stream: (slot, serial), asked, .. }) =

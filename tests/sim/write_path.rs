@@ -19,6 +19,7 @@ use ringbolt::wire::etcdserverpb::request_op::Request as Op;
 
 mod access;
 mod checkpoints;
+mod idle_cores;
 mod leases;
 mod peers;
 mod reads;

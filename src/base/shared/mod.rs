@@ -1,10 +1,22 @@
-//! The few words that all cores share, and the ring of committed batches. Nothing else in this
-//! process is written by one core and read by another, but for mail.
+//! The state that the cores share, besides their mail.
 //!
-//! **K** is what is committed: published before any shard applies it. **V** is what is visible:
-//! the end of the contiguous run of batches that every shard they touch has applied.
+//! Invariants: each file states that of its protocol.
+//!
+//! Tests: tests/wake_ups.rs.
 
-use std::collections::VecDeque;
+mod claims;
+mod commit_waiters;
+mod hub_cursor;
+mod read_holds;
+mod ring;
+mod subscriptions;
+
+pub use claims::AfterRelease;
+pub use commit_waiters::CommitWaiters;
+pub use hub_cursor::{HubCursor, HubStep};
+pub use read_holds::{ReadFlags, ReadHolds};
+pub use ring::{BatchRing, RingIndex, RingPoint, ShardStep};
+
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -20,36 +32,16 @@ use super::{CoreId, MemberId, RaftIndex, Revision, Term};
 
 /// Bytes of writes that hold a revision and are not visible yet. Above it: too many requests.
 const IN_FLIGHT_BYTES_MAX: i64 = 256 << 20;
-/// Bytes of the batches in the ring. Above it those that all cores have passed go before their
-/// turn.
-const RING_BYTES_MAX: u64 = 64 << 20;
-
-/// A batch's place in the ring: 1 for the first published since the process began.
-pub type RingIndex = u64;
-
-/// A place of the ring: what was published last among the positions that share it.
-type RingSlot = Option<(RingIndex, Arc<Batch>)>;
-
-/// What the ring's batches take of memory; the publisher's own.
-#[derive(Debug, Default)]
-struct RingUsage {
-    /// Of each, the newest last.
-    bytes: VecDeque<u64>,
-    sum: u64,
-}
 
 /// Shared words and the ring.
 #[derive(Debug)]
 pub struct Shared {
-    slots: Vec<Mutex<RingSlot>>,
-    kept: Mutex<RingUsage>,
-    committed: AtomicU64,
-    /// The revision at each position of the ring. It is stored before K reaches that position.
-    revisions: Vec<AtomicI64>,
-    visible: AtomicU64,
-    visible_index: AtomicU64,
-    visible_revision: AtomicI64,
-    visible_compact: AtomicI64,
+    /// The committed batches, with K and V.
+    pub ring: BatchRing,
+    /// Cores that wait for K to move.
+    pub commit_waiters: CommitWaiters,
+    /// Cores whose reads a compaction has to wait for.
+    pub read_flags: ReadFlags,
     /// The newest revision taken by an evaluation.
     counter: AtomicI64,
     /// The auth revision while access is controlled, else 0: what a call that needs no permission
@@ -73,16 +65,8 @@ pub struct Shared {
     admitted: AtomicI64,
     answers: Arc<AnswerBudget>,
     kv_hashes: KvHashes,
-    /// Position up to which each core has consumed the ring, shards and hub both.
-    consumed: Vec<AtomicU64>,
-    /// Whether a core's hub has anyone to tell when V moves.
-    wants_visible: Vec<AtomicBool>,
     /// Watchers on all cores that want previous versions.
     previous_watchers: PreviousWatchers,
-    /// Whether a core has a write that waits for a revision in flight to be applied.
-    wants_committed: Vec<AtomicBool>,
-    /// Whether committed batches wait for room in the ring.
-    wants_room: AtomicBool,
     /// How much of what makes the next checkpoint due is published, in thousandths, and how much
     /// too late the one under way has begun.
     log_ahead: AtomicU64,
@@ -107,20 +91,13 @@ impl Shared {
         Shared::with_ring(cores, shards, RING_BATCHES)
     }
 
-    /// As `new`, with a ring of another size; at least 32 batches, so that a core that lags is
-    /// woken.
+    /// As `new`, with a ring of another size, which is a power of two.
     #[must_use]
     pub fn with_ring(cores: u16, shards: u16, batches: usize) -> Shared {
-        assert!((32..=RING_BATCHES).contains(&batches), "a ring of {batches} batches");
         Shared {
-            slots: (0..batches).map(|_| Mutex::new(None)).collect(),
-            kept: Mutex::default(),
-            committed: AtomicU64::new(0),
-            revisions: (0..batches).map(|_| AtomicI64::new(Revision::EMPTY.0)).collect(),
-            visible: AtomicU64::new(0),
-            visible_index: AtomicU64::new(0),
-            visible_revision: AtomicI64::new(Revision::EMPTY.0),
-            visible_compact: AtomicI64::new(-1),
+            ring: BatchRing::new(batches),
+            commit_waiters: CommitWaiters::default(),
+            read_flags: ReadFlags::new(cores),
             counter: AtomicI64::new(Revision::EMPTY.0),
             access: AtomicU64::new(0),
             decided_access: AtomicU64::new(0),
@@ -137,12 +114,8 @@ impl Shared {
             admitted: AtomicI64::new(0),
             answers: Arc::default(),
             kv_hashes: KvHashes::default(),
-            consumed: (0..cores).map(|_| AtomicU64::new(0)).collect(),
             page_waits: (0..cores).map(|_| AtomicU64::new(0)).collect(),
-            wants_visible: (0..cores).map(|_| AtomicBool::new(false)).collect(),
             previous_watchers: PreviousWatchers::default(),
-            wants_committed: (0..cores).map(|_| AtomicBool::new(false)).collect(),
-            wants_room: AtomicBool::new(false),
             log_ahead: AtomicU64::new(0),
             round_trip_ns: AtomicU64::new(0),
             full_layers: AtomicU64::new(0),
@@ -157,201 +130,59 @@ impl Shared {
     /// Where the store stands before the log's first entry: a core says so before its first step,
     /// and all say the same.
     pub fn begin_at(&self, revision: Revision, compact: Revision, index: RaftIndex) {
-        self.revision_at(0).fetch_max(revision.0, Ordering::SeqCst);
-        self.visible_revision.fetch_max(revision.0, Ordering::SeqCst);
-        self.visible_compact.fetch_max(compact.0, Ordering::SeqCst);
-        self.visible_index.fetch_max(index.0, Ordering::SeqCst);
+        self.ring.begin_at(revision, compact, index);
         self.counter.fetch_max(revision.0, Ordering::SeqCst);
     }
 
-    // --- the ring -------------------------------------------------------------------------
-
-    /// Whether a batch can be published: every core has consumed the slot it would take.
-    #[must_use]
-    pub fn has_room(&self) -> bool {
-        let next = self.committed.load(Ordering::Acquire) + 1;
-        self.slowest() + self.ring_batches() > next
-    }
-
-    /// How many batches the ring holds.
-    #[must_use]
-    pub fn ring_batches(&self) -> u64 {
-        self.slots.len() as u64
-    }
-
-    /// Publishes a committed batch and moves K. Called by the orderer alone, with room.
-    pub fn publish(&self, batch: Arc<Batch>) -> RingIndex {
-        assert!(self.has_room(), "a batch was published into a full ring");
-        let position = self.committed.load(Ordering::Relaxed) + 1;
-        let (revision, bytes) = (batch.last, batch.bytes);
-        *self.slot(position).lock().unwrap_or_else(PoisonError::into_inner) =
-            Some((position, batch));
-        self.forget_large(position, bytes);
-        self.revision_at(position).store(revision.max(self.committed().0).0, Ordering::Release);
-        self.committed.store(position, Ordering::SeqCst);
+    /// Publishes a committed batch, and passes the cores that wait for any batch to `wake`. Only
+    /// the orderer calls this, after it has made room in the ring.
+    pub fn publish(&self, batch: &Arc<Batch>, wake: &mut dyn FnMut(CoreId)) -> RingIndex {
+        let position = self.ring.push(batch);
+        self.commit_waiters.wake_all(wake);
         position
     }
 
-    fn revision_at(&self, position: RingIndex) -> &AtomicI64 {
-        &self.revisions[(position % self.ring_batches()) as usize]
-    }
-
-    /// Evicts the oldest batches before their turn while all that is kept is large. Only watchers
-    /// look for what every core has consumed, and they read it from the shards then.
-    fn forget_large(&self, newest: RingIndex, bytes: u64) {
-        let consumed = self.slowest();
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.bytes.push_back(bytes);
-        kept.sum += bytes;
-        loop {
-            let oldest = newest + 1 - kept.bytes.len() as u64;
-            let is_overwritten = kept.bytes.len() as u64 > self.ring_batches();
-            let is_large = kept.sum > RING_BYTES_MAX && oldest <= consumed;
-            if oldest == newest || !(is_overwritten || is_large) {
-                return;
-            }
-            kept.sum -= kept.bytes.pop_front().unwrap_or(0);
-            if !is_overwritten {
-                *self.slot(oldest).lock().unwrap_or_else(PoisonError::into_inner) = None;
-            }
-        }
-    }
-
-    /// The batch at `position`, while the ring still holds it.
-    #[must_use]
-    pub fn batch(&self, position: RingIndex) -> Option<Arc<Batch>> {
-        let slot = self.slot(position).lock().unwrap_or_else(PoisonError::into_inner);
-        slot.as_ref().filter(|(held, _)| *held == position).map(|(_, batch)| Arc::clone(batch))
-    }
-
-    fn slot(&self, position: RingIndex) -> &Mutex<RingSlot> {
-        let index = (position % self.ring_batches()) as usize;
-        &self.slots[index]
-    }
-
-    /// A core says how far it has consumed the ring.
-    pub fn consumed_to(&self, core: CoreId, position: RingIndex) {
-        self.consumed[core.0 as usize].store(position, Ordering::SeqCst);
-    }
-
-    /// How far a core has consumed the ring.
-    #[must_use]
-    pub fn consumed(&self, core: CoreId) -> RingIndex {
-        self.consumed[core.0 as usize].load(Ordering::Acquire)
-    }
-
-    fn slowest(&self) -> RingIndex {
-        let consumed = self.consumed.iter().map(|word| word.load(Ordering::SeqCst));
-        consumed.min().unwrap_or(0)
-    }
-
-    // --- K and V --------------------------------------------------------------------------
-
-    /// K: a revision, and a position that covers it. A reader at K waits until its shard has
-    /// applied up to the position and reads as of the revision.
+    /// K: its revision and its position.
     #[must_use]
     pub fn committed(&self) -> (Revision, RingIndex) {
-        loop {
-            let position = self.committed.load(Ordering::SeqCst);
-            let revision = Revision(self.revision_at(position).load(Ordering::Acquire));
-            // Otherwise the slot may have been reused.
-            if self.committed.load(Ordering::SeqCst) == position {
-                return (revision, position);
-            }
-        }
-    }
-
-    /// Moves V over every batch that is applied. Called by the shard that applied last; true if V
-    /// moved.
-    pub fn advance_visible(&self) -> bool {
-        let mut moved = false;
-        loop {
-            let next = self.visible.load(Ordering::SeqCst) + 1;
-            if next > self.committed.load(Ordering::SeqCst) {
-                return moved;
-            }
-            let Some(batch) = self.batch(next).filter(|batch| batch.is_applied()) else {
-                return moved;
-            };
-            // Two cores may pass here for the same batch: maxima make the second a repetition.
-            if let Some(compact) = batch.compact {
-                self.visible_compact.fetch_max(compact.0, Ordering::SeqCst);
-            }
-            self.visible_index.fetch_max(batch.index.0, Ordering::SeqCst);
-            self.visible_revision.fetch_max(batch.last.0, Ordering::SeqCst);
-            self.visible.fetch_max(next, Ordering::SeqCst);
-            moved = true;
-        }
+        let committed = self.ring.committed();
+        (committed.revision, committed.position)
     }
 
     /// The raft index at K.
     #[must_use]
     pub fn committed_index(&self) -> RaftIndex {
-        let newest = self.batch(self.committed.load(Ordering::SeqCst));
-        newest.map_or(RaftIndex(0), |batch| batch.index)
+        self.ring.committed().index
     }
 
-    /// V: the position up to which everything is applied.
+    /// The position of V.
     #[must_use]
     pub fn visible(&self) -> RingIndex {
-        self.visible.load(Ordering::SeqCst)
+        self.ring.visible().position
     }
 
     /// The revision at V.
     #[must_use]
     pub fn visible_revision(&self) -> Revision {
-        Revision(self.visible_revision.load(Ordering::SeqCst))
+        self.ring.visible().revision
     }
 
     /// The raft index at V.
     #[must_use]
     pub fn visible_index(&self) -> RaftIndex {
-        RaftIndex(self.visible_index.load(Ordering::SeqCst))
+        self.ring.visible().index
     }
 
-    /// The compact revision at V; -1 if there never was a compaction.
+    /// The compact revision at V.
     #[must_use]
     pub fn compact_revision(&self) -> Revision {
-        Revision(self.visible_compact.load(Ordering::SeqCst))
-    }
-
-    /// A core says whether its hub has anyone to tell when V moves.
-    pub fn want_visible(&self, core: CoreId, wanted: bool) {
-        self.wants_visible[core.0 as usize].store(wanted, Ordering::SeqCst);
-    }
-
-    /// Whether a core's hub has anyone to tell when V moves.
-    #[must_use]
-    pub fn wants_visible(&self, core: CoreId) -> bool {
-        self.wants_visible[core.0 as usize].load(Ordering::SeqCst)
+        self.ring.visible().compact
     }
 
     /// The watchers that want previous versions.
     #[must_use]
     pub fn previous_watchers(&self) -> &PreviousWatchers {
         &self.previous_watchers
-    }
-
-    /// A core says whether one of its shards waits for the next batches, whomever they concern.
-    pub fn want_committed(&self, core: CoreId, wanted: bool) {
-        self.wants_committed[core.0 as usize].store(wanted, Ordering::SeqCst);
-    }
-
-    /// Whether one of a core's shards waits for the next batches.
-    #[must_use]
-    pub fn wants_committed(&self, core: CoreId) -> bool {
-        self.wants_committed[core.0 as usize].load(Ordering::SeqCst)
-    }
-
-    /// The orderer says whether committed batches wait for room in the ring.
-    pub fn want_room(&self, wanted: bool) {
-        self.wants_room.store(wanted, Ordering::SeqCst);
-    }
-
-    /// Whether committed batches wait for room in the ring.
-    #[must_use]
-    pub fn wants_room(&self) -> bool {
-        self.wants_room.load(Ordering::SeqCst)
     }
 
     /// The orderer says how much of what makes the next checkpoint due is published, in
@@ -638,31 +469,5 @@ impl Shared {
     #[must_use]
     pub fn store_keys(&self) -> u64 {
         self.shard_keys.iter().map(|word| word.load(Ordering::Relaxed)).sum()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::base::batch::ShardSet;
-
-    #[test]
-    fn the_revision_of_k_belongs_to_its_position() {
-        const BATCHES: u64 = 200_000;
-        let revision_at = |position: u64| Revision(position.cast_signed() + 1);
-        let shared = Shared::new(1, 1);
-        std::thread::scope(|scope| {
-            scope.spawn(|| {
-                for position in 1..=BATCHES {
-                    let revisions = (revision_at(position - 1), revision_at(position));
-                    let entry = (RaftIndex(position), Term(1));
-                    let batch = Batch::new(entry, revisions, Vec::new(), ShardSet::default());
-                    shared.consumed_to(CoreId(0), shared.publish(Arc::new(batch)));
-                }
-            });
-            while let (revision, position @ ..BATCHES) = shared.committed() {
-                assert_eq!(revision, revision_at(position));
-            }
-        });
     }
 }

@@ -25,7 +25,7 @@ use crate::base::effect::{AlarmKind, Effect};
 use crate::base::limits::OPERATIONS_MAX;
 use crate::base::record::Record;
 use crate::base::reject::Reject;
-use crate::base::shared::RingIndex;
+use crate::base::shared::{RingIndex, ShardStep};
 use crate::base::{MemberId, Revision, ShardId, Term};
 use crate::shard::eval::ReadKey;
 use crate::shard::pages::PageRef;
@@ -147,7 +147,7 @@ impl Applier {
         for write in std::mem::take(&mut self.early) {
             evaluator.take_write(&mut self.shard, ctx, write, out);
         }
-        debug_assert!(term > self.closed, "{term:?} was opened after it had ended");
+        assert!(term > self.closed, "{term:?} was opened after it had ended");
         self.evaluator = Some(evaluator);
     }
 
@@ -210,23 +210,24 @@ impl Applier {
 
     /// Applies what is committed. True if anything was consumed.
     pub(super) fn follow_ring(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
-        let (_, committed) = ctx.shared.committed();
+        // Later batches wait for the next call, so that a busy orderer cannot keep the core here.
+        let committed = ctx.shared.ring.committed().position;
         if self.shard.position == committed {
             return false;
         }
         while self.shard.position < committed {
-            let batch = ctx.shared.batch(self.shard.position + 1);
-            let batch = batch.expect("the ring keeps what a shard has not consumed");
-            if batch.shards.contains(self.shard.id) {
+            let ShardStep { position, revision, batch } =
+                ctx.shared.ring.next_for_shard(self.shard.position);
+            if let Some(batch) = batch.filter(|batch| batch.shards.contains(self.shard.id)) {
                 self.apply(ctx, &batch);
+                if batch.freezes {
+                    self.shard.store.freeze(batch.last);
+                    self.work.has_asked = false;
+                }
                 batch.applied_by_one();
             }
-            if batch.freezes {
-                self.shard.store.freeze(batch.last);
-                self.work.has_asked = false;
-            }
-            self.shard.applied = self.shard.applied.max(batch.last);
-            self.shard.position += 1;
+            self.shard.applied = self.shard.applied.max(revision);
+            self.shard.position = position;
         }
         self.tell_size(ctx);
         if self.shard.store.wants_checkpoint() {

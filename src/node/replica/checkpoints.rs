@@ -126,7 +126,7 @@ impl Checkpoints {
         ctx.shared.set_log_ahead(due_permille + self.overdue);
         // Only an entry of this life lies after all that a crash has voided.
         let is_due = self.wanted || (self.newest().0 > self.found && due_permille >= 1000);
-        is_due && self.under_way.is_empty() && ctx.shared.has_room()
+        is_due && self.under_way.is_empty() && ctx.can_publish()
     }
 
     /// Begins one in all shards. `is_lent`: its pages are held for a member that copies them.
@@ -142,7 +142,8 @@ impl Checkpoints {
         if is_planted(Canary::LogReleasedEarly) {
             wal.release(at.0, &mut out.disk);
         }
-        let position = ctx.shared.publish(Arc::new(Batch::checkpoint(at, revision)));
+        let marker = Batch::checkpoint(at, revision, ctx.topology.router().all());
+        let position = ctx.publish(&Arc::new(marker), out);
         self.overdue = self.due_permille(ctx.config.checkpoint_behind).saturating_sub(1000);
         (self.records, self.bytes, self.wanted) = (0, 0, false);
         ctx.shared.set_log_ahead(self.overdue);

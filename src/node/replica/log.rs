@@ -14,7 +14,7 @@ use crate::base::members::Members;
 use crate::base::record::Malformed;
 use crate::base::shared::RingIndex;
 use crate::base::{CoreId, RaftIndex, Term};
-use crate::node::mail::{Mail, ToCore};
+use crate::node::mail::ToCore;
 use crate::node::member_metrics::{Applied, MemberMetrics};
 use crate::node::{Boot, NodeConfig, Outbox, StepContext, Topology};
 use crate::orderer::{Base, Committed, GroupConfig, Orderer, OrdererOutput, Prepared, Proposals};
@@ -230,7 +230,7 @@ impl MemberLog {
     /// term that this member leads.
     pub(super) fn publish(
         &mut self,
-        ctx: &StepContext,
+        ctx: &mut StepContext,
         committed: Committed,
         leading: Option<Term>,
         out: &mut Outbox,
@@ -240,15 +240,8 @@ impl MemberLog {
         let evaluated = (Some(batch.term) == leading).then_some(&answers[..]);
         let is_new = batch.index > self.found;
         let applied = is_new.then(|| Applied::of(ctx.now, &batch.effects, evaluated));
-        let shards = batch.shards;
-        let position = ctx.shared.publish(batch);
+        let position = ctx.publish(&batch, out);
         self.awaiting.push_back(PublishedBatch { position, answers, credit, applied });
-        for core in ctx.topology.all_cores().filter(|core| *core != ctx.core) {
-            let concerned = ctx.topology.shards_on(core).iter().any(|s| shards.contains(s));
-            if concerned || ctx.shared.wants_committed(core) {
-                out.mail.push((core, Mail::Core(ToCore::Ring)));
-            }
-        }
         position
     }
 

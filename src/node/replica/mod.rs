@@ -239,7 +239,7 @@ impl Replica {
     /// Publishes committed batches, in order, while the ring has room.
     fn publish(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
         let mut moved = false;
-        while ctx.shared.has_room()
+        while ctx.can_publish()
             && let Some(committed) = self.log.group.committed.pop_front()
         {
             moved = true;
@@ -261,12 +261,10 @@ impl Replica {
             self.state.metrics.batches.one();
         }
         self.state.publish_access(ctx);
-        // Said before looking again: a core that makes room from here on rings this core.
-        ctx.shared.want_room(!self.log.group.committed.is_empty());
         if moved {
             ctx.advance_visible(out);
         }
-        moved || !self.log.group.committed.is_empty() && ctx.shared.has_room()
+        moved
     }
 
     /// Takes from a committed batch what this core keeps for itself.

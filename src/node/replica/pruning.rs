@@ -45,7 +45,8 @@ impl Pruning {
 
     /// A compaction is committed.
     pub(super) fn compacted(&mut self, ctx: &StepContext, at: Revision) {
-        self.readers.insert(at, ctx.topology.all_cores().collect());
+        // This core is always asked, so that there is an answer to go on from.
+        self.readers.insert(at, BTreeSet::from([ctx.core]));
     }
 
     /// A client waits until the history that it has compacted is gone.
@@ -60,15 +61,16 @@ impl Pruning {
         !self.answers.is_empty() && self.shards.values().any(is_late)
     }
 
-    /// A compaction is visible: every core is asked when its older reads have ended.
+    /// Once a compaction is visible, asks the cores that read to say when their older reads end.
     pub(super) fn ask_readers(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
-        let visible = ctx.shared.compact_revision();
-        let asked = self.asked;
-        let due: Vec<Revision> = self.readers.keys().copied().collect();
-        for below in due.into_iter().filter(|below| asked < *below && *below <= visible) {
-            self.asked = below;
-            for core in ctx.topology.all_cores() {
-                ctx.send_core(core, ToCore::ReleaseReaders(below), out);
+        let visible = ctx.shared.ring.visible().compact;
+        for (below, cores) in self.readers.range_mut(..=visible) {
+            if *below > self.asked {
+                self.asked = *below;
+                cores.extend(ctx.shared.read_flags.reading_cores());
+                for core in cores.iter() {
+                    ctx.send_core(*core, ToCore::ReleaseReaders(*below), out);
+                }
             }
         }
     }
@@ -110,13 +112,23 @@ impl Pruning {
         checkpoints: &mut Checkpoints,
         out: &mut Outbox,
     ) {
-        let Pruning { readers, shards, answers, .. } = self;
-        let Some(cores) = readers.get_mut(&below) else { return };
+        let Some(cores) = self.readers.get_mut(&below) else { return };
         cores.remove(&core);
-        if !cores.is_empty() {
-            return;
+        // Different cores are asked each time, so a later compaction can be ready first.
+        while let Some(oldest) = self.readers.first_entry().filter(|cores| cores.get().is_empty()) {
+            let (below, _) = oldest.remove_entry();
+            self.prune(ctx, below, checkpoints, out);
         }
-        readers.remove(&below);
+    }
+
+    fn prune(
+        &mut self,
+        ctx: &mut StepContext,
+        below: Revision,
+        checkpoints: &mut Checkpoints,
+        out: &mut Outbox,
+    ) {
+        let Pruning { shards, answers, .. } = self;
         out.notices.push(Notice::Compacted(below));
         // A checkpoint begins now if a client waits for the space, or if enough was written to pay
         // for one.

@@ -375,7 +375,7 @@ impl SimMember {
         let shared = &self.machine.as_ref()?.shared;
         (self.observed < shared.committed().1).then(|| {
             self.observed += 1;
-            shared.batch(self.observed).expect("the ring shows what one step publishes")
+            shared.ring.batch(self.observed).expect("the ring shows what one step publishes")
         })
     }
 

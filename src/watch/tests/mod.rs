@@ -30,6 +30,8 @@ pub(super) struct Store {
     newest: BTreeMap<Vec<u8>, Arc<Record>>,
     revision: Revision,
     published: u64,
+    /// How often the ring has woken the hub.
+    pub(super) wake_ups: usize,
     /// Batches published and not yet applied.
     unapplied: Vec<Arc<Batch>>,
 }
@@ -46,6 +48,7 @@ impl Store {
             newest: BTreeMap::new(),
             revision: Revision::EMPTY,
             published: 0,
+            wake_ups: 0,
             unapplied: Vec::new(),
         }
     }
@@ -84,7 +87,7 @@ impl Store {
         let at = (RaftIndex(self.published), Term(1));
         let all = ShardSet::all(self.shards);
         let batch = Arc::new(Batch::new(at, (before, self.revision), effects, all));
-        self.shared.publish(Arc::clone(&batch));
+        self.shared.publish(&batch, &mut drop);
         self.unapplied.push(batch);
     }
 
@@ -112,7 +115,7 @@ impl Store {
                 batch.applied_by_one();
             }
         }
-        self.shared.advance_visible();
+        self.shared.ring.advance_visible(|_| self.wake_ups += 1);
     }
 
     pub(super) fn write(&mut self, txns: &[Vec<Op<'_>>]) {
@@ -177,8 +180,8 @@ impl Rig {
         let mut settings = HubSettings::new(shards, 1_000, 1 << 20);
         change(&mut settings);
         let metrics = Arc::new(WatchMetrics::default());
-        let at = (0, Revision::EMPTY);
-        let hub = Hub::new(settings, Prng::new(5), at, Arc::clone(&metrics));
+        let hub =
+            Hub::new(CoreId(0), settings, Prng::new(5), Revision::EMPTY, Arc::clone(&metrics));
         Rig { store: Store::new(shards), hub, now: Tick(0), metrics, out: HubOutput::default() }
     }
 
@@ -189,9 +192,7 @@ impl Rig {
 
     /// One call of advance.
     pub(super) fn advance(&mut self) -> More {
-        let more = self.hub.advance(self.now, &self.store.shared, &mut self.out);
-        self.store.shared.consumed_to(CoreId(0), self.hub.position());
-        more
+        self.hub.advance(self.now, &self.store.shared, &mut self.out)
     }
 
     pub(super) fn answer(

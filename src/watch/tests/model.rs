@@ -146,7 +146,7 @@ impl World {
                 self.rig.advance();
             }
         }
-        if !self.rig.store.shared.has_room() {
+        if !self.rig.store.shared.ring.make_room() {
             self.rig.store.apply();
             while self.rig.advance() == More::Yes {}
         }
@@ -154,26 +154,26 @@ impl World {
         self.drain();
     }
 
-    /// All connections move to a hub that stands before or after the present one.
+    /// All connections move to a hub that has slept since the start.
     fn change_hub(&mut self) {
         let Rig { store, hub, now, metrics, out } = &mut self.rig;
-        let position = store.shared.visible().saturating_sub(self.prng.below(8));
-        let Some(batch) = store.shared.batch(position) else { return };
         // Its messages are still in `out`.
         hub.advance(*now, &store.shared, out);
         let (before, has_streams) = (hub.revision(), metrics.streams.value() > 0);
         if !has_streams {
             return;
         }
-        let detached: Vec<_> = (0..STREAMS).map(|one| hub.detach(one, out)).collect();
+        let detached: Vec<_> =
+            (0..STREAMS).map(|one| hub.detach(*now, one, &store.shared, out)).collect();
         assert!(out.messages.is_empty() && hub.wake_at().is_none());
         assert_eq!((metrics.watchers.value(), metrics.streams.value()), (0, 0));
+        hub.advance(*now, &store.shared, out);
         out.asks.clear();
         self.asks.clear();
-        *hub = Hub::new(hub.settings, Prng::new(1), (position, batch.last), Arc::clone(metrics));
+        *hub =
+            Hub::new(CoreId(0), hub.settings, Prng::new(1), Revision::EMPTY, Arc::clone(metrics));
         detached.into_iter().for_each(|one| hub.attach(*now, one, &store.shared, out));
         assert!(hub.revision() >= before, "seed {}: headers go back", self.seed);
-        store.shared.consumed_to(CoreId(0), hub.position());
     }
 
     fn commit(&mut self) {

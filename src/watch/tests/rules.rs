@@ -105,7 +105,60 @@ fn ids_are_given_from_zero_and_refused_when_taken() {
     rig.hub.on_gone(OTHER);
     assert_eq!(rig.metrics.watchers.value(), 0);
     assert_eq!(rig.metrics.streams.value(), 0);
-    assert_eq!(rig.hub.interest(), super::super::Interest::None);
+    rig.advance();
+    rig.store.wake_ups = 0;
+    rig.store.write(&[vec![("a", Some(b"1"))]]);
+    assert_eq!(rig.store.wake_ups, 0, "the watchers are gone");
+}
+
+#[test]
+fn a_hub_sleeps_through_writes_and_compactions_of_other_keys() {
+    for moves in [false, true] {
+        let mut rig = Rig::new(1, |_| {});
+        rig.send(CALL, watch("a", "b", 0, &[]));
+        assert_eq!(rig.told(), ["0@1 created"]);
+        for _ in 0..3_000 {
+            rig.store.write(&[vec![("b", Some(b"1"))]]);
+        }
+        rig.store.commit(&[], Some(Revision(3_000)));
+        rig.store.apply();
+        assert_eq!(rig.store.wake_ups, 0);
+        if moves {
+            let Rig { store, hub, now, out, .. } = &mut rig;
+            let detached = hub.detach(*now, CALL.connection, &store.shared, out);
+            hub.attach(*now, detached, &store.shared, out);
+            assert!(rig.told().is_empty());
+        }
+        rig.store.write(&[vec![("a", Some(b"1"))]]);
+        assert_eq!(rig.store.wake_ups, 1);
+        assert_eq!(rig.told(), ["0@3002 put a=1 r3002"]);
+    }
+}
+
+#[test]
+fn a_new_watcher_misses_nothing_if_the_ring_wraps_before_its_subscription() {
+    let mut rig = Rig::new(1, |_| {});
+    rig.send(CALL, watch("a", "", 0, &[]));
+    rig.store.write(&[vec![("a", Some(b"1"))]]);
+    for _ in 0..2_000 {
+        rig.store.write(&[vec![("b", Some(b"1"))]]);
+    }
+    assert_eq!(rig.told(), ["0@1 created", "0@2002 put a=1 r2"]);
+}
+
+#[test]
+fn a_stalled_hub_holds_no_more_than_the_ring_allows() {
+    let mut rig = Rig::new(1, |_| {});
+    rig.send(CALL, watch("a", "", 0, &[]));
+    rig.settle();
+    let value = vec![0; 1 << 20];
+    while rig.store.shared.ring.make_room() {
+        rig.store.write(&[vec![("a", Some(&value))]]);
+        // Each batch also holds the previous value.
+        assert!(rig.store.history.len() <= 33, "the ring holds more than 64 MiB");
+    }
+    rig.advance();
+    assert!(rig.out.wakes_orderer && rig.store.shared.ring.make_room());
 }
 
 #[test]
@@ -415,7 +468,7 @@ fn a_large_batch_is_matched_in_slices_of_whole_revisions() {
     assert_eq!(rig.advance(), More::Yes);
     let middle = rig.hub.revision();
     assert!(middle > Revision(1) && middle < rig.store.revision());
-    assert_eq!(rig.hub.position(), 0);
+    assert_eq!(rig.hub.cursor.position(), 0);
     let messages = rig.settle();
     let mut seen: BTreeMap<i64, Vec<i64>> = BTreeMap::new();
     for (_, message) in &messages {

@@ -58,7 +58,6 @@ impl Evaluator {
     pub(super) fn wait(
         &mut self,
         shard: &mut ShardState,
-        ctx: &StepContext,
         (blocked, holds_up): (Blocked, bool),
         (origin, request): (Origin, Request),
         out: &mut Outbox,
@@ -71,7 +70,7 @@ impl Evaluator {
             }
             until => {
                 self.queue_first(origin, request);
-                self.set_parked(ctx, Parked { until, asks: Vec::new() });
+                self.parked = Some(Parked { until, asks: Vec::new() });
             }
         }
     }
@@ -80,20 +79,12 @@ impl Evaluator {
     pub(super) fn park(
         &mut self,
         shard: &mut ShardState,
-        ctx: &StepContext,
         blocked: Blocked,
         asks: Vec<ReadKey>,
         out: &mut Outbox,
     ) {
         let until = until(shard, blocked, out);
-        self.set_parked(ctx, Parked { until, asks });
-    }
-
-    fn set_parked(&mut self, ctx: &StepContext, parked: Parked) {
-        if matches!(parked.until, Until::Applied(_)) {
-            ctx.shared.want_committed(ctx.core, true);
-        }
-        self.parked = Some(parked);
+        self.parked = Some(Parked { until, asks });
     }
 
     /// Something was applied.

@@ -188,7 +188,7 @@ impl Evaluator {
                 Some(QueuedWork::Write(origin, request)) => {
                     match self.evaluate(shard, ctx, origin, &request, out) {
                         Ok(()) => self.read_cache.get_mut().clear(),
-                        Err(blocked) => self.wait(shard, ctx, blocked, (origin, request), out),
+                        Err(blocked) => self.wait(shard, blocked, (origin, request), out),
                     }
                 }
             }
@@ -323,7 +323,7 @@ impl Evaluator {
             asks.iter().map(|ask| view.give(ask)).collect();
         if given.iter().any(Result::is_err) {
             let blocked = view.blocked();
-            return self.park(shard, ctx, blocked, asks, out);
+            return self.park(shard, blocked, asks, out);
         }
         let rests = view.rests();
         let given = asks.into_iter().zip(given.into_iter().flatten()).collect();
