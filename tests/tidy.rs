@@ -16,8 +16,9 @@ const LINE_COLUMNS_MAX: usize = 100;
 /// hdrhistogram and what its log format needs (deflate, a parser) are six; zstd and what builds
 /// its sources are four; JSON by descriptors is two on top of what the build needs anyway; SHA-256
 /// of snapshots is one; TLS with making certificates is 47, of which half are named by features
-/// and never built; hashes of passwords are five; S3, the terminal and OTLP's messages are 78.
-const PACKAGES_MAX: usize = 361;
+/// and never built; hashes of passwords are five; S3, the terminal and OTLP's messages are 78; the
+/// model checker is nine.
+const PACKAGES_MAX: usize = 370;
 
 /// Functions above the bar, each with its reason.
 const LONG_FUNCTIONS: [(&str, &str, &str); 1] =

@@ -82,6 +82,8 @@ pub enum Canary {
     HubMissesV,
     /// A core's flag may become visible only after its read has loaded the compact revision.
     ReadWithoutFence,
+    /// A core goes to sleep although it was notified after its last look for input.
+    SleepsThoughNotified,
 }
 
 thread_local! {

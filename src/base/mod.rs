@@ -9,7 +9,7 @@
 //! Tests: at the end of each file.
 
 pub mod access;
-pub(crate) mod answers;
+pub mod answers;
 pub mod batch;
 pub mod block;
 pub mod canary;
@@ -18,14 +18,14 @@ pub mod effect;
 pub(crate) mod fair_queue;
 pub mod format;
 pub(crate) mod kube_key;
-pub(crate) mod kv_hashes;
+pub mod kv_hashes;
 pub mod limits;
-pub(crate) mod load;
+pub mod load;
 pub mod log;
-pub(crate) mod members;
+pub mod members;
 pub(crate) mod metrics;
 pub(crate) mod number_hasher;
-pub(crate) mod previous;
+pub mod previous;
 pub mod prng;
 pub mod range;
 pub mod record;
@@ -34,7 +34,7 @@ pub mod secret;
 pub mod shared;
 pub(crate) mod sync;
 pub(crate) mod usage;
-pub(crate) mod watcher_index;
+pub mod watcher_index;
 
 use std::fmt;
 

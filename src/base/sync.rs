@@ -5,7 +5,8 @@
 
 use std::sync::{MutexGuard, PoisonError};
 
-pub(crate) use std::sync::{Mutex, atomic};
+pub(crate) use std::sync::{Mutex, OnceLock, atomic};
+pub(crate) use std::thread;
 
 /// Locks a mutex. A panic ends the server, so poisoning is ignored.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -19,9 +19,9 @@ const NIL: u32 = u32::MAX;
 /// Where a range ends, `None` for nowhere.
 type IntervalEnd = Option<Bytes>;
 
-/// The live watchers of a hub by the keys that concern them.
+/// Numbers by the keys that they watch: a hub's live watchers, or the cores.
 #[derive(Debug)]
-pub(crate) struct WatcherIndex {
+pub struct WatcherIndex {
     singles: HashMap<Bytes, BTreeSet<usize>, Xxh3Builder>,
     nodes: Vec<IntervalNode>,
     free: Vec<u32>,
@@ -44,7 +44,9 @@ struct IntervalNode {
 }
 
 impl WatcherIndex {
-    pub(crate) fn new(mut prng: Prng) -> WatcherIndex {
+    /// An empty index.
+    #[must_use]
+    pub fn new(mut prng: Prng) -> WatcherIndex {
         WatcherIndex {
             singles: HashMap::with_hasher(Xxh3Builder::new().with_seed(prng.next_u64())),
             nodes: Vec::new(),
@@ -55,12 +57,14 @@ impl WatcherIndex {
         }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Whether it has no watcher.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
     /// Adds a watcher of `range`, which is not empty.
-    pub(crate) fn insert(&mut self, range: &KeyRange, watcher: usize) {
+    pub fn insert(&mut self, range: &KeyRange, watcher: usize) {
         let added = match end_of(range) {
             None => self.singles.entry(range.start.clone()).or_default().insert(watcher),
             Some(end) => match self.find(&range.start, &end) {
@@ -76,7 +80,7 @@ impl WatcherIndex {
     }
 
     /// Takes a watcher of `range` out again.
-    pub(crate) fn remove(&mut self, range: &KeyRange, watcher: usize) {
+    pub fn remove(&mut self, range: &KeyRange, watcher: usize) {
         let removed = match end_of(range) {
             None => {
                 let Some(watchers) = self.singles.get_mut(&range.start) else {
@@ -104,7 +108,7 @@ impl WatcherIndex {
     }
 
     /// Appends the watchers that `key` concerns to `hits`.
-    pub(crate) fn stab(&self, key: &[u8], hits: &mut Vec<usize>) {
+    pub fn stab(&self, key: &[u8], hits: &mut Vec<usize>) {
         if let Some(watchers) = self.singles.get(key) {
             hits.extend(watchers);
         }

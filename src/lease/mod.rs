@@ -15,21 +15,8 @@ mod table;
 use crate::base::limits::LEASE_TTL_MAX_S;
 use crate::base::metrics::{Counter, Histogram};
 
-pub use shared_deadline::SharedDeadline;
+pub use shared_deadline::{Renewal, SharedDeadline};
 pub use table::LeaseTable;
-
-/// What a keep-alive comes to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Renewal {
-    /// The lease lives on for this TTL in seconds.
-    Renewed(i64),
-    /// There is no such lease.
-    Missing,
-    /// The lease is about to end: wait for the outcome and ask again.
-    Going,
-    /// This member does not lead and has no deadlines: ask the leader.
-    NotLeading,
-}
 
 /// Why a lease is about to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,14 +1,27 @@
 //! A lease's deadline as one word, so that any core can renew the lease without asking another.
+//!
+//! Invariant: if a renewal and an expiry race, exactly one of them succeeds.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
-use super::Renewal;
 use crate::base::Tick;
+use crate::base::sync::atomic::{AtomicU64, Ordering};
 
 /// This member does not lead.
 const NONE: u64 = 0;
 /// The lease is going, or gone.
 const ENDING: u64 = u64::MAX;
+
+/// What a keep-alive comes to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Renewal {
+    /// The lease lives on for this TTL in seconds.
+    Renewed(i64),
+    /// There is no such lease.
+    Missing,
+    /// The lease is about to end: wait for the outcome and ask again.
+    Going,
+    /// This member does not lead and has no deadlines: ask the leader.
+    NotLeading,
+}
 
 /// What all cores share of a lease. The table alone starts and ends it; everyone moves it on.
 #[derive(Debug)]
@@ -66,7 +79,8 @@ impl SharedDeadline {
 
     /// From here on nothing renews it.
     pub(super) fn end(&self) {
-        self.deadline.store(ENDING, Ordering::Release);
+        // A store would do, but loom does not order one against a concurrent compare-and-swap.
+        self.deadline.swap(ENDING, Ordering::AcqRel);
     }
 
     /// The same, unless a renewal was faster. True if it ended.
@@ -78,42 +92,4 @@ impl SharedDeadline {
 
 pub(super) fn after(now: Tick, ttl_s: i64) -> Tick {
     now.plus_ms(ttl_s.unsigned_abs().saturating_mul(1_000))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn at_ms(ms: u64) -> Tick {
-        Tick(0).plus_ms(ms)
-    }
-
-    #[test]
-    fn nothing_is_renewed_before_its_time_or_after_its_end() {
-        let line = SharedDeadline::new(5);
-        assert_eq!(line.renew(at_ms(1)), Renewal::NotLeading);
-        line.set(Some(at_ms(9_000)));
-        assert_eq!(line.renew(at_ms(1_000)), Renewal::Renewed(5));
-        assert_eq!(line.deadline(), Some(at_ms(9_000)), "more was promised");
-        assert_eq!(line.renew(at_ms(5_000)), Renewal::Renewed(5));
-        assert_eq!(line.deadline(), Some(at_ms(10_000)));
-        line.end();
-        assert_eq!(line.renew(at_ms(5_000)), Renewal::Going);
-        assert_eq!(line.deadline(), None);
-    }
-
-    /// Either the renewal or the end wins, whichever cores they come from.
-    #[test]
-    fn a_renewal_and_an_expiry_never_both_succeed() {
-        for _ in 0..2_000 {
-            let line = SharedDeadline::new(5);
-            line.set(Some(at_ms(1_000)));
-            let (renewed, ended) = std::thread::scope(|scope| {
-                let renewal = scope.spawn(|| line.renew(at_ms(1_000)));
-                let ended = line.end_if_due(at_ms(1_000));
-                (renewal.join().expect("a renewal"), ended)
-            });
-            assert_eq!(renewed == Renewal::Going, ended, "{renewed:?}");
-        }
-    }
 }

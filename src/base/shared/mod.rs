@@ -2,13 +2,14 @@
 //!
 //! Invariants: each file states that of its protocol.
 //!
-//! Tests: tests/wake_ups.rs.
+//! Tests: tests/models/, tests/wake_ups.rs.
 
 mod claims;
 mod commit_waiters;
 mod hub_cursor;
 mod read_holds;
 mod ring;
+mod sleep;
 mod subscriptions;
 
 pub use claims::AfterRelease;
@@ -16,6 +17,7 @@ pub use commit_waiters::CommitWaiters;
 pub use hub_cursor::{HubCursor, HubStep};
 pub use read_holds::{ReadFlags, ReadHolds};
 pub use ring::{BatchRing, RingIndex, RingPoint, ShardStep};
+pub use sleep::SleepState;
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -8,21 +8,18 @@ use std::fs::File;
 use std::future::poll_fn;
 use std::io::{self, Write as _};
 use std::os::fd::{AsRawFd, FromRawFd, RawFd};
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Poll, Waker};
 
 use crossbeam::queue::SegQueue;
 use futures_util::task::AtomicWaker;
 
-const AWAKE: u8 = 0;
-const RUNG: u8 = 1;
-const ASLEEP: u8 = 2;
+use crate::base::shared::SleepState;
 
 /// One core's bell.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct Bell {
-    state: AtomicU8,
+    state: SleepState,
     /// Ends the core's sleep. There is none before the core runs, and then it does not sleep.
     event: OnceLock<File>,
     /// Tasks of the core that other threads have something for.
@@ -32,7 +29,7 @@ pub(in crate::runtime) struct Bell {
 impl Bell {
     /// Makes the core look around, and wakes it if it sleeps.
     pub(in crate::runtime) fn ring(&self) {
-        if self.state.swap(RUNG, Ordering::SeqCst) == ASLEEP
+        if self.state.notify()
             && let Some(mut event) = self.event.get()
         {
             // It fails only if the count is full, and then the core is awake.
@@ -53,21 +50,18 @@ impl Bell {
 
     /// For the core: whether it was rung since it last asked. Wakes the tasks that were called.
     pub(super) fn answer(&self) -> bool {
-        // Others write here rarely, and a core looks often.
-        if self.state.load(Ordering::SeqCst) == AWAKE {
+        if !self.state.take_notification() {
             return false;
         }
-        let is_rung = self.state.swap(AWAKE, Ordering::SeqCst) == RUNG;
         while let Some(task) = self.called.pop() {
             task.wake();
         }
-        is_rung
+        true
     }
 
     /// For the core: from now on `ring` ends its sleep. False if it was rung already.
     pub(super) fn fall_asleep(&self) -> bool {
-        let order = Ordering::SeqCst;
-        self.state.compare_exchange(AWAKE, ASLEEP, order, order).is_ok()
+        self.state.try_sleep()
     }
 }
 

@@ -2,9 +2,10 @@
 //! processor that has nothing else to do. No core waits for it, or for a lock that it holds.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::thread::{self, Thread};
+use std::sync::{Arc, Weak};
 
+use crate::base::sync::thread::{self, Thread};
+use crate::base::sync::{Mutex, lock};
 use crate::runtime::process::{affinity, signals};
 use crate::shard::pages::{JobRunner, PageJob};
 
@@ -59,7 +60,7 @@ impl CodecThread {
 
 fn work(jobs: &Weak<Jobs>) {
     let mut runner = JobRunner::default();
-    let take = |jobs: Arc<Jobs>| jobs.lock().unwrap_or_else(PoisonError::into_inner).pop();
+    let take = |jobs: Arc<Jobs>| lock(&jobs).pop();
     while let Some(newest) = jobs.upgrade().map(take) {
         match newest {
             Some(job) => runner.run(&job),

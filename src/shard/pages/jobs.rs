@@ -2,15 +2,18 @@
 //!
 //! The shard never waits for that thread. It takes its jobs oldest first, and does a job itself if
 //! the result is not there. The thread takes the newest first, so the two rarely meet.
+//!
+//! Invariant: the shard gets either the whole result of a job, or none.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 
 use super::PageForm;
 use super::extent::PageRef;
 use super::image::{Codec, PageDamage, PageOwner};
+use crate::base::sync::OnceLock;
+use crate::base::sync::atomic::{AtomicBool, Ordering};
 
 /// A page that has to be compressed or expanded.
 #[derive(Debug)]
