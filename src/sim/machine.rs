@@ -59,7 +59,12 @@ impl MachinePlan {
             cores,
             shards,
             ring: 64,
-            layout: Layout { lanes: shards, depth: 1, segment_bytes: 64 * 4096 },
+            layout: Layout {
+                lanes: shards,
+                depth: 1,
+                large_write_bytes: 0,
+                segment_bytes: 64 * 4096,
+            },
             page_no_space_percent: 0,
 
             node: NodeConfig {

@@ -9,6 +9,7 @@ use ringbolt::base::limits;
 use ringbolt::base::reject::Reject;
 use ringbolt::base::{CoreId, LeaseId, Revision};
 use ringbolt::node::{Input, Mail, ToOrderer, ToShard};
+use ringbolt::shard::wal::Layout;
 use ringbolt::sim::machine::MachinePlan;
 use ringbolt::sim::model::{Model, shown};
 use ringbolt::sim::rig::Rig;
@@ -444,4 +445,25 @@ fn what_waits_at_a_latch_is_bounded() {
     rig.run();
     assert_eq!((revision(rig.reply(both)), revision(rig.reply(waiting[0]))), (2, 3));
     assert_eq!(revision(Some(rig.ask(1, put(&b, "v")))), 3 + waiting.len() as i64);
+}
+
+#[test]
+fn small_writes_share_a_log_write_and_large_ones_use_further_lanes() {
+    for (value_bytes, expected) in [(1_000, [1, 1]), (600_000, [4, 0])] {
+        let mut plan = MachinePlan::new(1, 4, 1);
+        plan.layout = Layout { segment_bytes: 8 << 20, ..Layout::new(4, 1) };
+        let mut rig = Rig::new(plan);
+        for shard in 0..4 {
+            rig.call(0, put(&rig.key(shard, 0), &"v".repeat(value_bytes)));
+            rig.step(0);
+        }
+        let in_flight = [(); 2].map(|()| {
+            let writes = rig.disk.pending().into_iter().filter(|op| rig.disk.is_write(*op)).count();
+            rig.sync();
+            rig.step(0);
+            writes
+        });
+        assert_eq!(in_flight, expected, "values of {value_bytes} B");
+        assert_eq!(rig.machine.shared.ring.visible().revision, Revision(5));
+    }
 }

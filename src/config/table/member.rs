@@ -97,7 +97,7 @@ pub(super) const OWN: [Flag; 19] = [
     Flag::new("wal-sync", Choice(&["dsync", "fdatasync"]), "dsync", Own,
         "How the log becomes durable: writes with O_DSYNC, or a write and an fdatasync."),
     Flag::new("wal-depth", Uint32, "1", Own,
-        "Concurrent log writes for each shard, 1 to 16."),
+        "Concurrent log writes, 1 to 16. For writes of 512 KiB or more, per shard."),
     Flag::new("wal-segment-bytes", Size, "16777216", Hidden,
         "Size of a log segment."),
     Flag::new("page-cache-bytes", Size, "0", Own,

@@ -271,7 +271,7 @@ impl<'a> Takeover<'a> {
     }
 
     fn layout(&self) -> Layout {
-        Layout { lanes: 1, depth: 1, segment_bytes: self.config.wal_segment_bytes }
+        Layout { segment_bytes: self.config.wal_segment_bytes, ..Layout::new(1, 1) }
     }
 
     fn recover(&self) -> Result<Boot, String> {

@@ -52,9 +52,8 @@ pub(super) fn open(
 
 fn plan(config: &Config, data_dir: &DataDir, marks: Marks) -> Result<StartupPlan, String> {
     let layout = Layout {
-        lanes: data_dir.identity.member.shards,
-        depth: config.wal_depth,
         segment_bytes: config.wal_segment_bytes,
+        ..Layout::new(data_dir.identity.member.shards, config.wal_depth)
     };
     let (log, files) = (SegmentDir::new(data_dir.wal()), PageDir::new(data_dir.shards()));
     let (disks, is_forced) = (Disks { log: &log, files: &files }, config.membership.is_forced);

@@ -17,6 +17,7 @@ use crate::base::RaftIndex;
 use crate::base::block::Blocks;
 
 use super::disk::{LogAction, LogFault, LogOp, SegmentId};
+use super::frame::FRAME_BYTES_MAX;
 use super::scan::SegmentState;
 use crate::base::log::HardState;
 use crate::shard::disk::{DiskFault, Token, TokenCounter};
@@ -95,6 +96,7 @@ pub(super) type WriteFrames = Vec<(Option<RaftIndex>, u64)>;
 pub(super) struct LaneWrite {
     pub(super) token: Token,
     segment: u64,
+    pub(super) bytes: u64,
     pub(super) frames: WriteFrames,
     /// The hard state that its frames carry.
     pub(super) hard_state: HardState,
@@ -214,13 +216,13 @@ impl Lane {
         out: &mut Vec<LogOp>,
     ) {
         let current = self.current.as_mut().expect("a run is written where it was placed");
-        let offset = current.offset;
-        current.offset += blocks.padded_len() as u64;
-        self.write_bytes = (7 * self.write_bytes + blocks.padded_len() as u64) / 8;
+        let (offset, bytes) = (current.offset, blocks.padded_len() as u64);
+        current.offset += bytes;
+        self.write_bytes = (7 * self.write_bytes + bytes) / 8;
         current.newest = frames.last().map_or(current.newest, |(_, sequence)| *sequence);
         let indexes = frames.iter().filter_map(|(index, _)| *index);
         current.last_index = indexes.fold(current.last_index, RaftIndex::max);
-        self.writes.push(LaneWrite { token, segment: current.sequence, frames, hard_state });
+        self.writes.push(LaneWrite { token, segment: current.sequence, bytes, frames, hard_state });
         let segment = SegmentId { lane: self.id, sequence: current.sequence };
         out.push(LogOp { token, segment, action: LogAction::Write { offset, blocks } });
     }
@@ -315,7 +317,7 @@ impl Lane {
         }
         let spare = self.full.iter().take_while(|full| self.is_released(full, released)).count();
         let spare_max = if self.is_retired { 0 } else { released.spare_max };
-        let wants_one = !self.is_retired && self.ready.len() < SEGMENTS_AHEAD;
+        let wants_one = !self.is_retired && !self.is_unused() && self.ready.len() < SEGMENTS_AHEAD;
         let is_blank = self.unprepared.is_empty() || self.is_out_of_space;
         let oldest = self.full.front().filter(|_| spare > 0);
         // A recycled file's blocks are written already; old frames in it are told by their number.
@@ -329,6 +331,13 @@ impl Lane {
             let sequence = self.number();
             self.start(sequence, SegmentWork::Create, tokens, out);
         }
+    }
+
+    /// Most loads need only the first lane. Another one gets no spare segment before its first
+    /// write, if its own segment leaves room for a second write.
+    fn is_unused(&self) -> bool {
+        let is_empty = self.current.as_ref().is_some_and(|current| current.offset == 0);
+        self.id > 0 && is_empty && self.room() >= 2 * FRAME_BYTES_MAX
     }
 
     fn take_oldest(&mut self, work: SegmentWork, tokens: &mut TokenCounter, out: &mut Vec<LogOp>) {

@@ -59,13 +59,19 @@ use lane::{Lane, LaneCompletion, Released};
 /// An idle leader stamps `durable_upto` this long after its last batch.
 const STAMP_IDLE_MS: u64 = 100;
 
+/// While a smaller write is in flight, new entries wait and share the next write. Starting one on
+/// each free lane would undo group commit on a disk that limits operations per second.
+const LARGE_WRITE_BYTES: u64 = WAL_RUN_BYTES_MAX / 2;
+
 /// How a log is laid out from now on. What it finds on disk may be laid out otherwise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
     /// Lanes to write to.
     pub lanes: u16,
-    /// Writes in flight per lane.
+    /// Writes in flight per lane, and small writes in flight in all lanes together.
     pub depth: usize,
+    /// A write of fewer bytes is small.
+    pub large_write_bytes: u64,
     /// Bytes of a new segment, a multiple of 4 KiB. No frame may be larger.
     pub segment_bytes: u64,
 }
@@ -74,7 +80,7 @@ impl Layout {
     /// `lanes` lanes of full-sized segments.
     #[must_use]
     pub fn new(lanes: u16, depth: usize) -> Layout {
-        Layout { lanes, depth, segment_bytes: SEGMENT_BYTES }
+        Layout { lanes, depth, large_write_bytes: LARGE_WRITE_BYTES, segment_bytes: SEGMENT_BYTES }
     }
 }
 
@@ -120,7 +126,7 @@ impl Wal {
         now: Tick,
         out: &mut Vec<LogOp>,
     ) -> Wal {
-        let Layout { lanes, depth, segment_bytes } = layout;
+        let Layout { lanes, depth, segment_bytes, .. } = layout;
         assert!((1..=WAL_LANES_MAX).contains(&lanes), "a log of {lanes} lanes was asked for");
         assert!((1..=WAL_DEPTH_MAX).contains(&depth), "a depth of {depth} was asked for");
         assert!(
@@ -375,6 +381,11 @@ impl Wal {
     // --- within -----------------------------------------------------------------------------
 
     fn free_lane(&self) -> Option<usize> {
+        let writes = self.lanes.iter().flat_map(|lane| &lane.writes);
+        let small = writes.filter(|write| write.bytes < self.layout.large_write_bytes);
+        if small.count() >= self.layout.depth {
+            return None;
+        }
         let len = FRAME_BYTES_MAX.min(self.layout.segment_bytes);
         let is_free = |lane: &Lane| lane.is_free(self.layout.depth, len);
         self.lanes.iter().position(is_free).filter(|_| self.fault.is_none())

@@ -124,7 +124,7 @@ struct Rig {
 }
 
 fn layout(lanes: u16, depth: usize) -> Layout {
-    Layout { lanes, depth, segment_bytes: 16 * 4096 }
+    Layout { lanes, depth, large_write_bytes: 0, segment_bytes: 16 * 4096 }
 }
 
 fn known(base: ChainPoint, is_used: bool) -> LogExpectation {

@@ -100,7 +100,7 @@ struct Log {
 
 impl Log {
     fn open(files: Files, recovered: &Recovered, lanes: u16) -> Log {
-        let layout = Layout { lanes, depth: 1, segment_bytes: SEGMENT_BYTES };
+        let layout = Layout { lanes, depth: 1, large_write_bytes: 0, segment_bytes: SEGMENT_BYTES };
         let mut ops = Vec::new();
         let wal = Wal::open(layout, recovered, Tick(0), &mut ops);
         let mut log = Log { files, wal, ops };

@@ -460,3 +460,14 @@ fn no_file_is_made_after_one_that_could_not_be_made() {
     rig.wal.release(RaftIndex(0), &mut rig.pending);
     assert!(rig.pending.is_empty(), "{:?}", rig.pending);
 }
+
+#[test]
+fn a_further_lane_gets_its_spare_segment_when_it_is_first_used() {
+    let mut rig = Rig::new(Layout { large_write_bytes: 0, ..Layout::new(3, 1) });
+    let lanes = |rig: &Rig| rig.disk.files.keys().map(|segment| segment.lane).collect::<Vec<_>>();
+    assert_eq!(lanes(&rig), [0, 0, 1, 2]);
+    rig.stamp(None);
+    rig.stamp(None);
+    rig.finish_all();
+    assert_eq!(lanes(&rig), [0, 0, 1, 1, 2]);
+}
