@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::hub::Hub;
 use super::watcher::{Bundle, Cut, Handle, Watcher, WatcherState};
 use super::{AskId, CatchUpAsk, Compacted, HubOutput, event};
+use crate::base::answers::Reservation;
 use crate::base::batch::ShardSet;
 use crate::base::change::{Change, HistoryWindow};
 use crate::base::effect::Effect;
@@ -16,6 +17,8 @@ use crate::base::{Revision, ShardId};
 
 /// Values of one catch-up window of one watcher, whatever its stream has credit for.
 const CATCH_UP_WINDOW_BYTES: usize = 16 << 20;
+/// Bytes of the windows of all hubs. Above it a new window is as small as one message.
+const CATCH_UP_BYTES_MAX: usize = 128 << 20;
 /// Effects that a watcher behind the hub is shown before the next one has its turn.
 const WATCH_TURN: usize = 1_024;
 
@@ -43,6 +46,7 @@ struct CatchUpWindow {
     reached: Revision,
     changes: Vec<Change>,
     compacted: Option<Revision>,
+    memory: Reservation,
 }
 
 /// What is left of a window that all shards have answered.
@@ -52,6 +56,7 @@ struct WindowRest {
     reached: Revision,
     /// In order; those below the watcher's next revision were sent.
     changes: Vec<Change>,
+    _memory: Reservation,
 }
 
 impl CatchUpWindows {
@@ -240,6 +245,10 @@ impl Hub {
             return;
         }
         let reserved_bytes = credit.clamp(CATCH_UP_MESSAGE_BYTES, CATCH_UP_WINDOW_BYTES);
+        let room = CATCH_UP_BYTES_MAX.saturating_sub(shared.catch_up_memory.held());
+        let window_bytes = room.clamp(CATCH_UP_MESSAGE_BYTES, CATCH_UP_WINDOW_BYTES);
+        let mut memory = Reservation::new(&shared.catch_up_memory);
+        memory.set(window_bytes);
         self.windows.asked += 1;
         let id = AskId(self.windows.asked);
         let window = CatchUpWindow {
@@ -251,13 +260,14 @@ impl Hub {
             reached: self.revision,
             changes: Vec::new(),
             compacted: None,
+            memory,
         };
         out.asks.push(CatchUpAsk {
             id,
             range: watcher.range.clone(),
             after: window.after,
             upto: window.reached,
-            bytes_max: CATCH_UP_WINDOW_BYTES.div_ceil(usize::from(self.settings.shards)),
+            bytes_max: window_bytes.div_ceil(usize::from(self.settings.shards)),
         });
         self.streams.all[slot].reserved_bytes += reserved_bytes;
         self.windows.open.insert(id, window);
@@ -327,14 +337,14 @@ impl Hub {
         // Each shard's run is in order; what lies beyond the shortest is asked for again.
         window.changes.retain(|change| change.record.revision <= window.reached);
         window.changes.sort_by_key(|change| change.record.at());
-        let CatchUpWindow { watcher, reached, changes, .. } = window;
-        self.hand_out(WindowRest { watcher, reached, changes }, out);
+        let CatchUpWindow { watcher, reached, changes, memory, .. } = window;
+        self.hand_out(WindowRest { watcher, reached, changes, _memory: memory }, out);
     }
 
     /// Sends a watcher what its stream has credit for, and keeps the rest. How many changes were
     /// looked at comes back.
     fn hand_out(&mut self, kept: WindowRest, out: &mut HubOutput) -> usize {
-        let WindowRest { watcher, reached, changes } = &kept;
+        let WindowRest { watcher, reached, changes, .. } = &kept;
         let below = |next| changes.partition_point(|change| change.record.revision < next);
         let from = below(self.watchers[watcher.slot].next);
         let unsent = self.show(*watcher, &changes[from..], out);

@@ -44,6 +44,8 @@ pub struct Shared {
     pub commit_waiters: CommitWaiters,
     /// Cores whose reads a compaction has to wait for.
     pub read_flags: ReadFlags,
+    /// Memory of the history that hubs read for watchers that are behind.
+    pub catch_up_memory: Arc<AnswerBudget>,
     /// The newest revision taken by an evaluation.
     counter: AtomicI64,
     /// The auth revision while access is controlled, else 0: what a call that needs no permission
@@ -99,6 +101,7 @@ impl Shared {
         Shared {
             ring: BatchRing::new(batches),
             commit_waiters: CommitWaiters::default(),
+            catch_up_memory: Arc::default(),
             read_flags: ReadFlags::new(cores),
             counter: AtomicI64::new(Revision::EMPTY.0),
             access: AtomicU64::new(0),
