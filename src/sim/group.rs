@@ -176,6 +176,7 @@ pub fn run(seed: u64, sink: Option<fn(&str)>) -> GroupReport {
     for plan in &mut plans {
         vary(plan, &mut prng);
         plan.draw_load(seed);
+        plan.draw_many_cores(seed);
     }
     let voters_min = [None, None, Some(3), Some(1)][prng.below(4) as usize];
     let mut group = Group { sink, voters_min, has_faults: true, ..Group::new(plans, prng) };

@@ -25,6 +25,7 @@ use crate::shard::wal::{Layout, LogOp, LogVerdict};
 use crate::wire::call::{CallId, Reply, WatchMessage};
 
 const LOAD_SALT: u64 = 0xe_0000_0000;
+const CORES_SALT: u64 = 0x11_0000_0000;
 /// The id of every simulated data directory.
 pub const DATA_DIR: u128 = 0x5eed_0000_0000_0000_0000_0000_0000_5eed;
 /// The seed that places keys on shards, in every simulated member.
@@ -208,6 +209,25 @@ impl MachinePlan {
         if prng.percent(10) {
             node.writes_waiting_max = 1 + prng.below(4) as usize;
         }
+    }
+
+    /// Gives a quarter of the seeds a large machine, by draws of their own. The roles of the cores
+    /// change at 8 and at 16.
+    pub fn draw_many_cores(&mut self, seed: u64) {
+        if !Prng::new(seed ^ CORES_SALT).percent(25) {
+            return;
+        }
+        // The members of one cluster differ.
+        let mut prng = Prng::new(self.node.seed ^ CORES_SALT);
+        self.cores = [8, 16, 32, 3 + prng.below(30) as u16][prng.below(4) as usize];
+        if prng.percent(50) {
+            let empty_bytes = self.empty_bytes();
+            self.reshard(crate::config::shards_by_rule(self.cores));
+            let quota = self.node.quota_bytes;
+            self.node.quota_bytes = quota.map(|quota| quota - empty_bytes + self.empty_bytes());
+        }
+        self.ring = [8, 32, 1024][prng.below(3) as usize];
+        self.layout.large_write_bytes = [0, 8 << 10, u64::MAX][prng.below(3) as usize];
     }
 
     /// More cores than shards, so that reads can wait where the coordinator's mail does not;
