@@ -66,6 +66,8 @@ impl Checkpoints {
 
     /// A batch is published.
     pub(super) fn passed(&mut self, batch: &Batch) {
+        let (last, _) = self.newest();
+        assert!(batch.index > last, "entry {} is published after entry {last}", batch.index);
         self.last = ((batch.index, batch.term), batch.last);
         let is_record =
             |placed: &&crate::base::batch::Placed| matches!(placed.effect, Effect::Record(_));
@@ -138,6 +140,7 @@ impl Checkpoints {
         out: &mut Outbox,
     ) {
         let (at, revision) = self.last;
+        assert!(!self.is_under_way(), "a checkpoint begins before the last one has ended");
         let point = wal.point(at.0).expect("the log holds what no checkpoint covers");
         if is_planted(Canary::LogReleasedEarly) {
             wal.release(at.0, &mut out.disk);

@@ -236,6 +236,12 @@ impl MemberLog {
         out: &mut Outbox,
     ) -> RingIndex {
         let Committed { batch, answers, credit } = committed;
+        let (index, durable) = (batch.index, self.wal.durable());
+        assert!(index <= self.committed(), "entry {index} is published before it is committed");
+        assert!(
+            index <= durable || is_planted(Canary::AcknowledgedBeforeSync),
+            "entry {index} is published, but the log is durable only up to {durable}"
+        );
         self.checkpoints.passed(&batch);
         let evaluated = (Some(batch.term) == leading).then_some(&answers[..]);
         let is_new = batch.index > self.found;

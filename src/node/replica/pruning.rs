@@ -128,6 +128,8 @@ impl Pruning {
         checkpoints: &mut Checkpoints,
         out: &mut Outbox,
     ) {
+        let visible = ctx.shared.ring.visible().compact;
+        assert!(below <= visible, "history below {below} is pruned while reads may begin there");
         let Pruning { shards, answers, .. } = self;
         out.notices.push(Notice::Compacted(below));
         // A checkpoint begins now if a client waits for the space, or if enough was written to pay
