@@ -3,19 +3,32 @@
 
 use super::driver::Driver;
 use super::{Message, MessageKind, decode_body};
-use crate::base::ShardId;
 use crate::base::record::Malformed;
+use crate::base::{ShardId, Term};
+
+/// The largest term or index that is accepted from a peer or a disk. No cluster counts this far,
+/// and adding to it cannot overflow.
+pub const RAFT_NUMBER_MAX: u64 = 1 << 62;
 
 impl Message {
-    /// Whether its entries are whole and in order.
+    /// Checks that its numbers are in range, and that its entries are whole and in order.
     ///
     /// # Errors
     /// [`Malformed`] says what is wrong with them.
     pub fn check(&self) -> Result<(), Malformed> {
+        let terms = self.term.max(self.log_term).max(self.commit_term);
+        let indexes = self.index.max(self.commit).max(self.reject_hint);
+        if terms.0.max(indexes.0) > RAFT_NUMBER_MAX {
+            return Err(Malformed("a term or an index that is out of range"));
+        }
+        // Raft skips its term checks for term 0, and panics if it forwards a ReadIndex with a term.
+        if (self.term == Term(0)) != (self.kind == MessageKind::ReadIndex) {
+            return Err(Malformed("a raft message whose term does not match its kind"));
+        }
         if !self.entries.is_empty() && self.kind != MessageKind::Append {
             return Err(Malformed("entries in a message that has none"));
         }
-        let (mut index, mut term) = (self.index, self.log_term);
+        let (mut index, mut term) = (self.index, self.log_term.max(Term(1)));
         for entry in &self.entries {
             if entry.index != index.next() || entry.term < term || entry.term > self.term {
                 return Err(Malformed("entries that do not follow one another"));
@@ -35,6 +48,9 @@ pub(super) enum Contradiction {
     /// An acknowledgement of entries that this log does not hold. A leader sends entries before it
     /// stores them, so it may lose them in a crash.
     Stale,
+    /// An append after an entry of term 0 that this log does not hold. Raft reports term 0 for a
+    /// missing entry, so it would take that for a match.
+    BeyondLog,
     /// The two members have different histories.
     Diverged(&'static str),
 }
@@ -62,6 +78,9 @@ impl Driver {
                 Some(Contradiction::Diverged(
                     "the leader has other entries than this member had already applied",
                 ))
+            }
+            MessageKind::Append if message.log_term == Term(0) && message.index > last => {
+                Some(Contradiction::BeyondLog)
             }
             MessageKind::AppendResponse if !message.reject && message.index > last => {
                 Some(Contradiction::Stale)

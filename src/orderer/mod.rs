@@ -38,6 +38,7 @@ use crate::base::{MemberId, RaftIndex, Revision, ShardId, Term};
 use crate::wire::call::{Reply, ReplyTo};
 
 pub use descriptor::Descriptor;
+pub use guard::RAFT_NUMBER_MAX;
 pub use message::{Message, MessageKind};
 pub use proposals::{EntryDraft, Proposals};
 pub use sequencer::{LogOrder, Proposal};
@@ -531,7 +532,7 @@ impl Orderer {
                     self.driver.step(&message);
                     self.fetch_from(message.entries, out);
                 }
-                None | Some(Contradiction::Stale) => {}
+                None | Some(Contradiction::Stale | Contradiction::BeyondLog) => {}
                 Some(Contradiction::Forgotten) => out.has_forgotten = true,
                 Some(Contradiction::Diverged(why)) => out.contradiction = Some(why),
             }

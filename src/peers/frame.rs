@@ -11,6 +11,7 @@ use crate::base::record::Malformed;
 use crate::base::secret::Secret;
 use crate::base::{MemberId, RaftIndex, Revision, ShardId, Term};
 use crate::node::{PeerMessage, SharedToken};
+use crate::orderer::RAFT_NUMBER_MAX;
 use crate::shard::pages::Extent;
 use crate::wire::peer as pb;
 use pb::frame::Message;
@@ -193,6 +194,9 @@ impl FrameDecoder {
             Message::Unevaluated(number) => PeerMessage::Unevaluated { call: number },
             Message::Admit(_) => PeerMessage::Admit,
             Message::Admitted(pb::Admitted { term, barrier }) => {
+                if term.max(barrier) > RAFT_NUMBER_MAX {
+                    return Err(Malformed("an admission whose term or index is out of range"));
+                }
                 PeerMessage::Admitted(Term(term), RaftIndex(barrier))
             }
             Message::OutOfReach(index) => PeerMessage::OutOfReach(RaftIndex(index)),

@@ -8,6 +8,7 @@ use crate::base::log::Entry;
 use crate::base::record::Malformed;
 use crate::base::{MemberId, RaftIndex, Term};
 use crate::orderer::Message;
+use crate::shard::wal::fits_a_frame;
 use crate::wire::peer as pb;
 
 /// The message, and the entries whose chunks follow it.
@@ -59,6 +60,9 @@ pub(super) fn decode(
     }
     if !body.is_empty() {
         return Err(Malformed("a frame of a member with bytes that no entry names"));
+    }
+    if !entries.iter().all(fits_a_frame) {
+        return Err(Malformed("an entry of a member that is too large for the log"));
     }
     let message = Message {
         kind: needed(kind_of(raft.kind))?,
