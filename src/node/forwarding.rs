@@ -14,6 +14,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use prost::Message as _;
+
 use super::mail::{Origin, Submission};
 use super::shards::route_write;
 use super::waiting_writes::{WINDOW_WRITE_BYTES_MIN, WaitingWrites, window, window_bytes};
@@ -21,9 +23,10 @@ use super::{Outbox, PeerMessage, StepContext};
 use crate::auth::Rights;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::kube_key::Class;
-use crate::base::limits::request_timeout_ms;
+use crate::base::limits::{REQUEST_BYTES_CEILING, REQUEST_OVERHEAD_BYTES, request_timeout_ms};
 use crate::base::reject::Reject;
 use crate::base::{MemberId, RaftIndex, Tick};
+use crate::frontend::services::check;
 use crate::router::Router;
 use crate::wire::auth::Caller;
 use crate::wire::call::{PeerCall, Reply, ReplyTo, Request};
@@ -86,6 +89,26 @@ impl ForwardedCall {
             (Warrant::None, request) => Submission::Coordinate(origin, request),
         }
     }
+}
+
+/// Repeats the follower's validation of a request, because evaluation and the log rely on it. The
+/// follower may have other flags, so only the limits that no flag can raise apply.
+fn validated(mut request: Request) -> Result<Request, Reject> {
+    let bytes = match request {
+        Request::Put(ref put) => check::put(put).map(|()| put.encoded_len())?,
+        Request::DeleteRange(ref delete) => {
+            check::delete_range(delete).map(|()| delete.encoded_len())?
+        }
+        Request::Txn(ref mut txn) => check::txn(txn, usize::MAX).map(|()| txn.encoded_len())?,
+        Request::ChangeMembers(change) => {
+            return super::members::checked(change).map(Request::ChangeMembers);
+        }
+        _ => return Ok(request),
+    };
+    if bytes > REQUEST_BYTES_CEILING + REQUEST_OVERHEAD_BYTES {
+        return Err(Reject::RequestTooLarge);
+    }
+    Ok(request)
 }
 
 /// A call of this member that waits for the leader's answer.
@@ -335,15 +358,26 @@ impl PeerCallers {
         self.0.insert(member, incarnation) != Some(incarnation)
     }
 
-    /// Takes a call of another member. `None`: that member has not greeted.
+    /// Takes a call of another member. Returns `None` if that member has not greeted, or if the
+    /// request is invalid and has been refused.
     pub(super) fn accept(
         &self,
+        ctx: &StepContext,
         member: MemberId,
         call: ForwardedCall,
-        router: Router,
+        out: &mut Outbox,
     ) -> Option<Submission> {
         let from = PeerCall { member, incarnation: *self.0.get(&member)?, number: call.number };
-        Some(call.into_submission(ReplyTo::Peer(from), router))
+        match validated(call.request) {
+            Ok(request) => {
+                let call = ForwardedCall { request, ..call };
+                Some(call.into_submission(ReplyTo::Peer(from), ctx.topology.router()))
+            }
+            Err(reject) => {
+                self.answer(ctx, from, Err(reject), out);
+                None
+            }
+        }
     }
 
     /// Sends the answer to a call. The member passes it on after it has applied as much.

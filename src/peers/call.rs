@@ -76,7 +76,26 @@ pub(super) fn decode(call: pb::Call) -> Result<ForwardedCall, Malformed> {
             Request::Auth(request)
         }
     };
+    if !has_matching_warrant(&request, &warrant) {
+        return Err(Malformed("a forwarded call whose rights do not match its request"));
+    }
     Ok(ForwardedCall { number, access, warrant, request })
+}
+
+/// Rights come only with requests that can touch the keys of a lease.
+fn has_matching_warrant(request: &Request, warrant: &Warrant) -> bool {
+    let has_rights = matches!(warrant, Warrant::Rights(_));
+    match request {
+        Request::Put(_)
+        | Request::DeleteRange(_)
+        | Request::Txn(_)
+        | Request::LeaseRevoke(_)
+        | Request::LeaseKeepAlive(_)
+        | Request::LeaseTimeToLive { .. } => true,
+        // Unless rights have to be checked, each member lists the leases itself.
+        Request::LeaseLeases => has_rights,
+        _ => !has_rights,
+    }
 }
 
 // --- rights -------------------------------------------------------------------------------------

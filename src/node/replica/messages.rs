@@ -104,7 +104,7 @@ impl Replica {
             }
             PeerMessage::OutOfReach(gone) => self.out_of_reach(member, gone),
             PeerMessage::Call(call) if self.evaluates_for(member) => {
-                return self.callers.accept(member, call, ctx.topology.router());
+                return self.callers.accept(ctx, member, call, out);
             }
             PeerMessage::Call(call) => {
                 out.peers.push((member, PeerMessage::Unevaluated { call: call.number }))
