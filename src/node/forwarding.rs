@@ -29,7 +29,11 @@ use crate::base::{MemberId, RaftIndex, Tick};
 use crate::frontend::services::check;
 use crate::router::Router;
 use crate::wire::auth::Caller;
-use crate::wire::call::{PeerCall, Reply, ReplyTo, Request};
+use crate::wire::call::{
+    Answer, MemberRequest, OpAnswer, PeerCall, Reply, ReplyTo, Request, TxnAnswer,
+};
+use crate::wire::etcdserverpb::TxnRequest;
+use crate::wire::etcdserverpb::request_op::Request as Op;
 
 /// Calls of this member that the leader evaluates.
 const FORWARDED_MAX: usize = 10_000;
@@ -109,6 +113,44 @@ fn validated(mut request: Request) -> Result<Request, Reject> {
         return Err(Reject::RequestTooLarge);
     }
     Ok(request)
+}
+
+/// Whether an answer has the shape that the frontend expects for a call.
+fn is_answer_to(submission: &Submission, answer: &Answer) -> bool {
+    let (Submission::Write(.., request)
+    | Submission::Coordinate(_, request)
+    | Submission::Guarded(.., request)
+    | Submission::Access(.., request)) = submission;
+    match (request, answer) {
+        (Request::Txn(txn), Answer::Txn(answer)) => is_answer_to_txn(txn, answer),
+        (Request::ChangeMembers(MemberRequest::Add { .. }), _) => {
+            matches!(answer, Answer::MemberAdded(..))
+        }
+        (Request::Put(_), Answer::Put(_))
+        | (Request::DeleteRange(_), Answer::DeleteRange(_))
+        | (Request::Compact(_) | Request::UpgradeFormat, Answer::Header(_))
+        | (Request::LeaseGrant(_), Answer::LeaseGrant { .. })
+        | (Request::LeaseRevoke(_), Answer::LeaseRevoke(_))
+        | (Request::LeaseKeepAlive(_), Answer::LeaseKeepAlive { .. })
+        | (Request::LeaseTimeToLive { .. }, Answer::LeaseTimeToLive { .. })
+        | (Request::LeaseLeases, Answer::LeaseLeases { .. })
+        | (Request::Alarm(_), Answer::Alarm { .. })
+        | (Request::Auth(_), Answer::Auth { .. })
+        | (Request::ChangeMembers(_), Answer::MemberList(_)) => true,
+        _ => false,
+    }
+}
+
+fn is_answer_to_txn(txn: &TxnRequest, answer: &TxnAnswer) -> bool {
+    let ops = if answer.succeeded { &txn.success } else { &txn.failure };
+    ops.len() == answer.ops.len()
+        && ops.iter().zip(&answer.ops).all(|(op, answer)| match (&op.request, answer) {
+            (Some(Op::RequestTxn(txn)), OpAnswer::Txn(answer)) => is_answer_to_txn(txn, answer),
+            (Some(Op::RequestRange(_)), OpAnswer::Range(_))
+            | (Some(Op::RequestPut(_)), OpAnswer::Put(_))
+            | (Some(Op::RequestDeleteRange(_)), OpAnswer::DeleteRange(_)) => true,
+            _ => false,
+        })
 }
 
 /// A call of this member that waits for the leader's answer.
@@ -262,6 +304,11 @@ impl ForwardedCalls {
         out: &mut Outbox,
     ) {
         let Some(call) = self.take(member, number) else { return };
+        if reply.as_ref().is_ok_and(|answer| !is_answer_to(&call.submission, answer)) {
+            // The outcome is unknown, as it is after a malformed frame.
+            ctx.metrics.failed_proposals.one();
+            return ctx.answer(call.submission.origin(), Err(Reject::ConnectionLost), out);
+        }
         self.answers.insert((applied, number), (call.submission.origin(), reply, call.place));
         self.release(ctx, out);
     }

@@ -172,7 +172,7 @@ fn encode_range(answer: RangeAnswer) -> pb::Range {
 }
 
 fn decode_range(revision: Revision, range: pb::Range) -> Result<RangeAnswer, Malformed> {
-    let keys = usize::try_from(range.encoded_keys).map_err(|_| Malformed("too many keys"))?;
+    let keys = u32::try_from(range.encoded_keys).map_err(|_| Malformed("too many keys"))? as usize;
     Ok(RangeAnswer {
         revision,
         encoded: EncodedKeys { fields: range.encoded, keys },
