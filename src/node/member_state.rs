@@ -11,6 +11,7 @@ use crate::base::canary::{Canary, is_planted};
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::format::StorageFormat;
 use crate::base::members::{MemberChange, Members};
+use crate::base::record::Malformed;
 use crate::base::{LeaseId, MemberId, RaftIndex, Revision, Term, Tick};
 use crate::lease::{LeaseMetrics, LeaseTable};
 
@@ -83,7 +84,7 @@ impl MemberState {
         config: &NodeConfig,
         compact: Revision,
         now: Tick,
-    ) -> MemberState {
+    ) -> Result<MemberState, Malformed> {
         let first = &boot.starts[0];
         let own = config.founders.get(config.member).expect("a member is one of its group");
         let own = (config.member, (own.name.clone(), own.client_urls.clone()));
@@ -110,13 +111,13 @@ impl MemberState {
         }
         let lease_metrics = Arc::new(LeaseMetrics::default());
         let mut leases = LeaseTable::new(Arc::clone(&lease_metrics));
-        boot.leases().for_each(|(id, ttl_s)| leases.grant(id, ttl_s, now));
+        boot.leases().try_for_each(|(id, ttl_s)| grant(&mut leases, id, ttl_s, now))?;
         let alarms = first.alarms().collect();
         let metrics = Arc::new(MemberMetrics::starting_with(&alarms));
         let formats = boot.starts.iter().map(|start| start.superblock.state.roots.format());
         let format = formats.max().unwrap_or_default();
         metrics.storage_format.set(format as i64);
-        MemberState {
+        Ok(MemberState {
             leases,
             metrics,
             format,
@@ -141,11 +142,16 @@ impl MemberState {
             compact,
             lease_metrics,
             covered: first.meta_index,
-        }
+        })
     }
 
     /// Takes an effect of a committed entry. False if the start's checkpoint has it.
-    pub(super) fn apply(&mut self, index: RaftIndex, effect: &Effect, now: Tick) -> bool {
+    pub(super) fn apply(
+        &mut self,
+        index: RaftIndex,
+        effect: &Effect,
+        now: Tick,
+    ) -> Result<bool, Malformed> {
         match effect {
             Effect::Record(_) => {}
             Effect::Compact { at } => self.compact = self.compact.max(*at),
@@ -154,9 +160,9 @@ impl MemberState {
                 self.metrics.storage_format.set(self.format as i64);
             }
             Effect::Member(_) if self.members_as_of.is_none_or(|as_of| index <= as_of) => {
-                return false;
+                return Ok(false);
             }
-            _ if index <= self.covered => return false,
+            _ if index <= self.covered => return Ok(false),
             Effect::Access(change) => {
                 Arc::make_mut(&mut self.directory).apply(change);
                 self.has_new_access = true;
@@ -174,14 +180,17 @@ impl MemberState {
                     members.stay_alone(self.own);
                 }
             }
-            Effect::Grant { id, ttl_s } => self.leases.grant(*id, *ttl_s, now),
+            Effect::Grant { id, ttl_s } => grant(&mut self.leases, *id, *ttl_s, now)?,
+            Effect::Revoke { id } if !self.leases.contains(*id) => {
+                return Err(Malformed("a revocation of a lease that does not exist"));
+            }
             Effect::Revoke { id } => self.leases.revoke(*id),
             Effect::Alarm { member, kind, raised } => {
                 set_alarm(&mut self.alarms, (*member, *kind), *raised);
                 self.metrics.set_alarms(&self.alarms);
             }
         }
-        true
+        Ok(true)
     }
 
     /// Whether the members are named as this one describes itself. A lone member writes nothing.
@@ -272,4 +281,16 @@ impl MemberState {
             applied,
         }
     }
+}
+
+/// Adds a lease that comes from the log or from the pages.
+fn grant(leases: &mut LeaseTable, id: LeaseId, ttl_s: i64, now: Tick) -> Result<(), Malformed> {
+    if id == LeaseId::NONE || ttl_s <= 0 {
+        return Err(Malformed("a lease without an ID or a TTL"));
+    }
+    if leases.contains(id) {
+        return Err(Malformed("a grant of a lease that exists already"));
+    }
+    leases.grant(id, ttl_s, now);
+    Ok(())
 }

@@ -18,12 +18,13 @@ use raft::{
     GetEntriesContext, ProgressState, RaftState, RawNode, StateRole, Storage, StorageError,
 };
 
-use super::GroupConfig;
 use super::election::{ElectionTimer, ElectionWait};
 use super::message::{Message, MessageKind};
 use super::tail::{Tail, TailEntry};
+use super::{GroupConfig, RAFT_NUMBER_MAX};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::log::{Entry, HardState};
+use crate::base::record::Malformed;
 use crate::base::{MemberId, RaftIndex, Term};
 
 /// Entries of one append. Payloads are large, so each travels alone.
@@ -163,10 +164,17 @@ impl std::fmt::Debug for Driver {
 
 impl Driver {
     /// A member over a log whose entries are all on disk.
-    pub(super) fn new(config: &GroupConfig, hard_state: HardState, tail: Tail) -> Driver {
+    pub(super) fn new(
+        config: &GroupConfig,
+        hard_state: HardState,
+        tail: Tail,
+    ) -> Result<Driver, Malformed> {
         let (base, last) = (tail.base(), tail.last());
         // A fresh group begins with term 1, so that its first leader has term 2, as with etcd.
         let term = hard_state.term.max(last.1).max(Term(1));
+        if term.0.max(last.0.0) > RAFT_NUMBER_MAX {
+            return Err(Malformed("a term or an index that is out of range"));
+        }
         let vote = if term == hard_state.term { hard_state.vote } else { 0 };
         let commit = hard_state.commit.clamp(base.0, last.0);
         let hard_state = HardState { term, vote, commit };
@@ -195,8 +203,8 @@ impl Driver {
         };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let raft = RawNode::new(&raft_config, log, &logger)
-            .expect("the configuration above is valid for any member and any log");
-        Driver {
+            .map_err(|_| Malformed("an invalid list of members"))?;
+        Ok(Driver {
             raft,
             unfinished: VecDeque::new(),
             hard_state,
@@ -206,7 +214,7 @@ impl Driver {
             sync_floor: 0,
             life: config.seed,
             acknowledged: (0, 0),
-        }
+        })
     }
 
     // --- what raft is asked ---------------------------------------------------------------
@@ -384,7 +392,11 @@ impl Driver {
     }
 
     /// Sets voters and learners, as of the newest committed change.
-    pub(super) fn set_members(&mut self, voters: BTreeSet<MemberId>, learners: BTreeSet<MemberId>) {
+    pub(super) fn set_members(
+        &mut self,
+        voters: BTreeSet<MemberId>,
+        learners: BTreeSet<MemberId>,
+    ) -> Result<(), Malformed> {
         let log = self.raft.store();
         let known: BTreeSet<MemberId> = log.voters.union(&log.learners).copied().collect();
         let gone = known.iter().filter(|id| !voters.contains(id) && !learners.contains(id));
@@ -399,7 +411,9 @@ impl Driver {
         for (kind, node_id) in changes {
             let mut change = ConfChange { node_id, ..ConfChange::default() };
             change.set_change_type(kind);
-            self.raft.apply_conf_change(&change).expect("one member changes at a time");
+            self.raft
+                .apply_conf_change(&change)
+                .map_err(|_| Malformed("a membership change that leaves no voter"))?;
         }
         // Its votes were counted for other voters. The crate does this only for its own changes.
         if self.raft.raft.state == StateRole::Candidate && self.raft.store().voters != voters {
@@ -408,6 +422,7 @@ impl Driver {
         let log = self.raft.mut_store();
         (log.voters, log.learners) = (voters, learners);
         self.set_election();
+        Ok(())
     }
 
     /// Whether this member leads and another one has nearly all of its log.

@@ -18,6 +18,7 @@ mod election;
 mod guard;
 mod message;
 mod proposals;
+mod revisions;
 mod sequencer;
 mod tail;
 
@@ -45,6 +46,7 @@ pub use sequencer::{LogOrder, Proposal};
 
 use driver::{Driver, Fetched};
 use guard::Contradiction;
+use revisions::RevisionCursor;
 use tail::{EntryAnswers, EntryBody, Tail, TailEntry};
 
 /// Messages that wait for the disk. Further ones are dropped, and raft sends them again.
@@ -91,6 +93,8 @@ pub struct OrdererOutput {
     pub confirmed: Vec<(u64, RaftIndex)>,
     /// What another member says that cannot be, if this member's log is the one that it had.
     pub contradiction: Option<&'static str>,
+    /// A committed entry that cannot be applied. Neither it nor any later one is handed out.
+    pub invalid_entry: Option<(RaftIndex, Malformed)>,
     /// This member has acknowledged entries that its log no longer holds.
     pub has_forgotten: bool,
     /// Members that lack entries which the tail no longer has.
@@ -166,9 +170,7 @@ impl Base {
 struct Assembly {
     /// Effects of an operation whose last entry is not committed yet.
     unfinished: Vec<Placed>,
-    unfinished_before: Option<Revision>,
-    /// Revision after the newest committed batch.
-    revision: Revision,
+    cursor: RevisionCursor,
     shards: ShardSet,
 }
 
@@ -203,7 +205,8 @@ impl Orderer {
     /// `place` names the shard of a key.
     ///
     /// # Errors
-    /// [`Malformed`] when an entry's bytes are no effects of this format.
+    /// [`Malformed`] if an entry cannot be decoded, if the committed entries are not sorted by
+    /// revision, or if raft cannot start from this state.
     pub fn recover(
         config: &GroupConfig,
         hard_state: HardState,
@@ -214,17 +217,17 @@ impl Orderer {
         let place: ShardOf = Box::new(place);
         let logged = entries.into_iter().map(|entry| logged_of(entry, &place));
         let logged = logged.collect::<Result<VecDeque<TailEntry>, Malformed>>()?;
+        let cursor = RevisionCursor::new(base.revision);
+        let mut replayed = cursor;
+        for committed in logged.iter().take_while(|one| one.entry.index <= hard_state.commit) {
+            replayed.advance(&committed.body)?;
+        }
         let is_alone = config.voters.len() + config.learners.len() == 1;
         let kept_bytes_max = if is_alone { 0 } else { config.tail_bytes };
         let tail = Tail::new((base.index, base.term), logged, kept_bytes_max);
-        let assembly = Assembly {
-            unfinished: Vec::new(),
-            unfinished_before: None,
-            revision: base.revision,
-            shards: config.shards,
-        };
+        let assembly = Assembly { unfinished: Vec::new(), cursor, shards: config.shards };
         Ok(Orderer {
-            driver: Driver::new(config, hard_state, tail),
+            driver: Driver::new(config, hard_state, tail)?,
             assembly,
             place,
             incoming: VecDeque::new(),
@@ -236,10 +239,14 @@ impl Orderer {
     }
 
     /// The members have changed. Called for each committed change, in order.
-    pub fn set_members(&mut self, members: &Members) {
-        self.driver.set_members(members.voters().collect(), members.learners().collect());
+    ///
+    /// # Errors
+    /// Returns [`Malformed`] if the change leaves no voter.
+    pub fn set_members(&mut self, members: &Members) -> Result<(), Malformed> {
+        self.driver.set_members(members.voters().collect(), members.learners().collect())?;
         let kept_bytes_max = if members.len() > 1 { self.tail_bytes } else { 0 };
         self.driver.tail_mut().keep(kept_bytes_max);
+        Ok(())
     }
 
     /// Whether this member leads and another one has nearly all of its log.
@@ -613,6 +620,11 @@ impl Orderer {
         let body = std::mem::take(&mut logged.body);
         let EntryAnswers { written, unchanged, credit } = std::mem::take(&mut logged.answers);
         let mut answers = written;
+        let continues = matches!(body, EntryBody::Effects { more: true, .. });
+        assert!(
+            !continues || answers.is_empty() && unchanged.is_empty(),
+            "an operation was answered before its last entry"
+        );
         for (of, waited) in self.replaced.remove(&index).unwrap_or_default() {
             // The very entry may have come back.
             let has_committed = of == term || is_planted(Canary::ReplacedEntryAnswered);
@@ -625,44 +637,46 @@ impl Orderer {
         });
         answers.extend(unchanged);
         self.committed = index;
-        if let Some(batch) = self.assembly.take((index, term), body) {
-            out.committed.push_back(Committed { batch: Arc::new(batch), answers, credit });
-        } else {
-            assert!(answers.is_empty(), "an operation was answered before its last entry");
+        if out.invalid_entry.is_some() {
+            return;
+        }
+        match self.assembly.take(index, term, body) {
+            Ok(Some(batch)) => {
+                out.committed.push_back(Committed { batch: Arc::new(batch), answers, credit });
+            }
+            Ok(None) => {}
+            Err(what) => out.invalid_entry = Some((index, what)),
         }
     }
 }
 
 impl Assembly {
-    /// Takes a committed entry. A batch, if its operation is complete.
-    fn take(&mut self, (index, term): (RaftIndex, Term), body: EntryBody) -> Option<Batch> {
-        let (before, last, effects) = match body {
+    /// Takes a committed entry. Returns a batch if its operation is complete.
+    fn take(
+        &mut self,
+        index: RaftIndex,
+        term: Term,
+        body: EntryBody,
+    ) -> Result<Option<Batch>, Malformed> {
+        let before = self.cursor.revision();
+        self.cursor.advance(&body)?;
+        let effects = match body {
             EntryBody::Void => {
                 // A new term voids the unfinished operation of the old one.
                 if !is_planted(Canary::VoidOperationKept) {
                     self.unfinished.clear();
-                    self.unfinished_before = None;
                 }
-                (self.revision, self.revision, Vec::new())
+                Vec::new()
             }
-            EntryBody::Effects { before, more: true, effects, .. } => {
-                self.unfinished_before.get_or_insert(before);
+            EntryBody::Effects { more, effects, .. } => {
                 self.unfinished.extend(effects);
-                return None;
-            }
-            EntryBody::Effects { before, last, more: false, effects } => {
-                let before = self.unfinished_before.take().unwrap_or(before);
-                let mut all = std::mem::take(&mut self.unfinished);
-                all.extend(effects);
-                (before, last, all)
+                if more {
+                    return Ok(None);
+                }
+                std::mem::take(&mut self.unfinished)
             }
         };
-        assert_eq!(
-            before, self.revision,
-            "entry {index} begins at another revision than the log stands at"
-        );
-        self.revision = last;
-        Some(Batch::new((index, term), (before, last), effects, self.shards))
+        Ok(Some(Batch::new((index, term), (before, self.cursor.revision()), effects, self.shards)))
     }
 }
 

@@ -234,3 +234,18 @@ fn a_term_that_ends_loses_what_is_not_in_the_log_and_nothing_else() {
         rig.out.committed.iter().flat_map(|committed| calls(&committed.answers)).collect();
     assert_eq!((rig.out.committed.len(), answers), (2, vec![2]));
 }
+
+#[test]
+fn recovery_refuses_a_state_that_cannot_be_replayed() {
+    let mut rig = Rig::opened();
+    rig.proposals.offer(put(2, b"a"));
+    let stored = HardState { commit: RaftIndex(rig.write()), ..rig.orderer.hard_state() };
+    let recovers = |config: GroupConfig, hard_state, base| {
+        Orderer::recover(&config, hard_state, base, rig.disk.clone(), |_| ShardId(0)).is_ok()
+    };
+    assert!(recovers(config(), stored, Base::START));
+    assert!(!recovers(config(), stored, Base { revision: Revision(5), ..Base::START }));
+    assert!(!recovers(config(), HardState { term: Term(u64::MAX), ..stored }, Base::START));
+    let no_voter = GroupConfig { voters: Vec::new(), learners: vec![MemberId(7)], ..config() };
+    assert!(!recovers(no_voter, stored, Base::START));
+}

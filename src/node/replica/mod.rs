@@ -81,17 +81,24 @@ use role::TermRole;
 use rounds::Rounds;
 use terms::Terms;
 
+const INVALID_DATA_REMEDY: &str = "move this member's --data-dir aside and start it again if the \
+     other members are healthy, or else restore the cluster from a snapshot";
+
 /// Why a member cannot start from what it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BootError {
-    /// The log's entries are intact and yet no effects of this format.
+    /// The checksums are right, but the content is invalid or of another format.
     Malformed(Malformed),
 }
 
 impl std::fmt::Display for BootError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let BootError::Malformed(Malformed(what)) = self;
-        write!(f, "the log holds {what}: it was written by another version of ringbolt")
+        write!(
+            f,
+            "the log holds {what}: it was written by another version of ringbolt, or it is \
+             damaged; in that case {INVALID_DATA_REMEDY}"
+        )
     }
 }
 
@@ -151,7 +158,8 @@ impl Replica {
         now: Tick,
         out: &mut Outbox,
     ) -> Result<Replica, BootError> {
-        let state = MemberState::new(&boot, config, boot.oldest().state.compact_revision, now);
+        let state = MemberState::new(&boot, config, boot.oldest().state.compact_revision, now)
+            .map_err(BootError::Malformed)?;
         // Until a leader says otherwise, another member may need all that the files have.
         let bytes_max = if state.members.len() > 1 { config.log_retention_bytes } else { 0 };
         let retention = Retention { bytes_max, ..Retention::default() };
@@ -200,6 +208,11 @@ impl Replica {
         moved |= self.follow_term(ctx, out);
         self.make_room(ctx, out);
         moved |= self.publish(ctx, out);
+        if let Some((index, Malformed(what))) = self.log.group.invalid_entry {
+            // The member's state may have a part of that entry, so it must not be saved.
+            out.stop(Stop::Fault(format!("entry {index} holds {what}: {INVALID_DATA_REMEDY}")));
+            return false;
+        }
         self.publish_members(ctx, out);
         moved |= self.begin_checkpoint(ctx, out);
         // Calls end whose entries the shards have applied.
@@ -243,7 +256,11 @@ impl Replica {
             && let Some(committed) = self.log.group.committed.pop_front()
         {
             moved = true;
-            self.observe(ctx, &committed.batch, out);
+            if let Err(what) = self.observe(ctx, &committed.batch, out) {
+                self.log.group.invalid_entry = Some((committed.batch.index, what));
+                self.log.group.committed.clear();
+                return false;
+            }
             if !self.has_store() {
                 self.log.checkpoints.passed(&committed.batch);
                 continue;
@@ -268,20 +285,25 @@ impl Replica {
     }
 
     /// Takes from a committed batch what this core keeps for itself.
-    fn observe(&mut self, ctx: &mut StepContext, batch: &Batch, out: &mut Outbox) {
+    fn observe(
+        &mut self,
+        ctx: &mut StepContext,
+        batch: &Batch,
+        out: &mut Outbox,
+    ) -> Result<(), Malformed> {
         // Without a store, only the members are known as of the entry before.
         let has_store = self.has_store();
         for placed in
             batch.effects.iter().filter(|one| has_store || matches!(one.effect, Effect::Member(_)))
         {
-            if !self.state.apply(batch.index, &placed.effect, ctx.now) {
+            if !self.state.apply(batch.index, &placed.effect, ctx.now)? {
                 continue;
             }
             match &placed.effect {
                 Effect::Compact { at } => self.pruning.compacted(ctx, *at),
                 Effect::Upgrade(format) => out.notices.push(Notice::Upgraded(*format)),
                 Effect::Member(change) => {
-                    self.log.orderer.set_members(&self.state.members);
+                    self.log.orderer.set_members(&self.state.members)?;
                     self.next_tick = self.next_tick.min(Some(ctx.now.plus_ms(ctx.config.tick_ms)));
                     self.state.member_changed(change, self.log.last());
                 }
@@ -291,6 +313,7 @@ impl Replica {
                 leadership.committed(&mut self.state, ctx, &placed.effect, out);
             }
         }
+        Ok(())
     }
 
     /// Tells the cores, the runtime and the data directory who the members are.
