@@ -230,10 +230,7 @@ impl Driver {
     /// Starts an election if one is due. True if it did.
     pub(super) fn campaign_if_due(&mut self, is_leader_gone: bool) -> bool {
         let raft = &self.raft.raft;
-        // The crate aborts if a member wins before its log is durable. A Ready that only holds a
-        // message is no obstacle: a member whose reads wait makes one with every tick.
-        let is_durable = self.unfinished.iter().all(|ready| ready.last.is_none());
-        if raft.state == StateRole::Leader || !raft.promotable() || !is_durable {
+        if raft.state == StateRole::Leader || !raft.promotable() || !self.is_log_durable() {
             return false;
         }
         if let Some(take_over) = self.take_over.take() {
@@ -416,7 +413,19 @@ impl Driver {
                 .map_err(|_| Malformed("a membership change that leaves no voter"))?;
         }
         // Its votes were counted for other voters. The crate does this only for its own changes.
-        if self.raft.raft.state == StateRole::Candidate && self.raft.store().voters != voters {
+        let state = self.raft.raft.state;
+        let has_stale_votes = state == StateRole::Candidate && self.raft.store().voters != voters;
+        // The crate panics if a removed member wins, or stores or commits an entry as the leader.
+        // With nothing left to store or commit, a removed leader can still hand over.
+        let is_removed = self.matched(MemberId(self.raft.raft.id)).is_none();
+        let is_busy = match state {
+            StateRole::Follower => false,
+            StateRole::PreCandidate | StateRole::Candidate => true,
+            StateRole::Leader => {
+                !self.is_log_durable() || self.committed_index() < self.last_index()
+            }
+        };
+        if has_stale_votes || is_removed && is_busy {
             self.step_down();
         }
         let log = self.raft.mut_store();
@@ -489,6 +498,12 @@ impl Driver {
     /// Whether everything that raft handed out is durable.
     pub(super) fn is_settled(&self) -> bool {
         self.unfinished.is_empty()
+    }
+
+    /// Whether all entries are durable. The crate aborts if a member wins an election before that.
+    /// A Ready that only holds a message does not count: waiting reads make one with every tick.
+    fn is_log_durable(&self) -> bool {
+        self.unfinished.iter().all(|ready| ready.last.is_none())
     }
 
     /// Whether this member is the only voter.

@@ -304,6 +304,8 @@ impl Replica {
                 Effect::Upgrade(format) => out.notices.push(Notice::Upgraded(*format)),
                 Effect::Member(change) => {
                     self.log.orderer.set_members(&self.state.members)?;
+                    // A leader may have stepped down because it was removed.
+                    self.follow_term(ctx, out);
                     self.next_tick = self.next_tick.min(Some(ctx.now.plus_ms(ctx.config.tick_ms)));
                     self.state.member_changed(change, self.log.last());
                 }
