@@ -219,8 +219,11 @@ impl Driver {
 
     // --- what raft is asked ---------------------------------------------------------------
 
-    /// Starts an election. A lone voter wins it at once.
+    /// Starts an election. A lone voter wins it at once, so it needs a durable log.
     pub(super) fn campaign(&mut self) {
+        if self.is_lone() && !self.is_log_durable() {
+            return;
+        }
         self.raft.campaign().expect("a campaign is a local message");
         self.raft.raft.election_elapsed = 0;
         self.election.set(ElectionWait::PreVotes);

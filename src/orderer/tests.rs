@@ -220,6 +220,7 @@ fn a_term_that_ends_loses_what_is_not_in_the_log_and_nothing_else() {
     let (lost, credit) = proposals.abandon();
     assert_eq!((calls(&lost), credit), (vec![3, 5], 20));
     // A lone voter campaigns once its log is durable, not before.
+    rig.orderer.campaign(&mut rig.out);
     (0..50).for_each(|_| rig.orderer.tick(&mut rig.out));
     rig.orderer.campaign_if_due(false, &mut rig.out);
     assert_eq!(rig.orderer.leading(), None);
