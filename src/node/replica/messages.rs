@@ -22,6 +22,8 @@ impl Replica {
         match input {
             Input::Disk(token, result) => self.on_disk(token, result, out),
             Input::LogRead(read, bytes) => {
+                // An earlier message of this step may have deposed this member.
+                self.follow_term(ctx, out);
                 let bytes: Vec<Bytes> = bytes.unwrap_or_default();
                 self.backfills.on_read(&read, &bytes, &mut self.log, &self.state.metrics, out);
             }
