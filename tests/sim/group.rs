@@ -14,6 +14,7 @@ use ringbolt::sim::group::{self, GroupReport};
 
 mod bad_days;
 mod interleavings;
+mod invalid_messages;
 mod overload;
 mod takeovers;
 

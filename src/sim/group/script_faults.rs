@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use super::Script;
 use super::ledger::Ledger;
-use crate::base::{RaftIndex, Term};
-use crate::node::{Input, PeerMessage, StoreState};
+use super::{Internal, Script};
+use crate::base::{CoreId, MemberId, RaftIndex, Term};
+use crate::node::{Input, PeerMessage, Replica, Stop, StoreState};
 use crate::orderer::{Message, MessageKind};
 use crate::sim::machine::MachinePlan;
 
@@ -119,6 +119,70 @@ impl Script {
             .votes
             .get(&at)
             .is_some_and(|given| (given.term.0, given.vote) == (term.0 + 1, from.0))
+    }
+
+    /// A running member's replica.
+    #[must_use]
+    pub fn replica(&self, at: usize) -> &Replica {
+        self.0.members[at].log().expect("a member that runs")
+    }
+
+    /// Takes a member with one core out of the simulation and its checks, so that the test can play
+    /// its peers. From now on only [`Script::feed`] runs it.
+    pub fn detach(&mut self, at: usize) {
+        assert_eq!(self.0.members[at].plan.cores, 1, "mail between cores is not delivered");
+        self.silence(at);
+        self.freeze(at);
+        // This parks the disk operations that are in flight.
+        self.run(50);
+        self.0.members[at].is_log_stalled = false;
+    }
+
+    /// Advances a detached member's clock by `ms`, gives it messages, and runs it until it is idle.
+    /// Returns the messages that it sends. A stall of its log lasts for this one call.
+    ///
+    /// # Errors
+    /// Returns the reason if the member stops.
+    pub fn feed(
+        &mut self,
+        at: usize,
+        messages: Vec<(MemberId, PeerMessage)>,
+        ms: u64,
+    ) -> Result<Vec<(MemberId, PeerMessage)>, Stop> {
+        let (member, prng) = (&mut self.0.members[at], &mut self.0.prng);
+        member.clock.jump(ms);
+        for (from, message) in messages {
+            member.running().give(CoreId(0), Input::Peer(from, message));
+        }
+        let is_stalled = std::mem::take(&mut member.is_log_stalled);
+        let is_due = |op: &Internal| !(is_stalled && matches!(op, Internal::Disk(_)));
+        for _ in 0..super::EVENTS_MAX {
+            for op in member.parked.extract_if(.., |op| is_due(op)).collect::<Vec<_>>() {
+                match op {
+                    Internal::Disk(token) => member.disk_done(token, prng),
+                    Internal::Page(shard, token) => member.page_done(shard, token, prng),
+                    Internal::Mark => member.mark_done(),
+                    Internal::LogRead => member.log_read_done(),
+                    _ => continue,
+                };
+            }
+            let again = member.step(CoreId(0), self.0.clock.now());
+            if let Some(stop) = member.running().stop.take() {
+                return Err(stop);
+            }
+            let out = std::mem::take(member.running().first_outbox());
+            let (disk, pages) = (member.begin_disk(), member.begin_pages());
+            member.parked.extend(disk.into_iter().map(Internal::Disk));
+            member.parked.extend(pages.into_iter().map(|(shard, op)| Internal::Page(shard, op)));
+            member.parked.extend(out.marks.iter().map(|_| Internal::Mark));
+            member.parked.extend(out.log_reads.iter().map(|_| Internal::LogRead));
+            member.marks.extend(out.marks);
+            member.log_reads.extend(out.log_reads);
+            if !again.more && !member.parked.iter().any(is_due) {
+                return Ok(std::mem::take(&mut member.running().peers));
+            }
+        }
+        panic!("member {at} never becomes idle")
     }
 
     /// A member's disk has space again.

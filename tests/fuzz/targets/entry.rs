@@ -12,7 +12,7 @@ use ringbolt::base::effect::{AlarmKind, Effect};
 use ringbolt::base::log::{Entry, HardState};
 use ringbolt::base::record::{PutFields, Record};
 use ringbolt::base::{LeaseId, MemberId, RaftIndex, Revision, ShardId, Sub, Term};
-use ringbolt::orderer::{Base, Descriptor, GroupConfig, Orderer};
+use ringbolt::orderer::{Base, Descriptor, GroupConfig, Orderer, OrdererOutput};
 
 use super::{Item, input, items, put_number};
 
@@ -63,7 +63,10 @@ pub fn run(data: &[u8]) -> bool {
     let hard_state = HardState { term: Term(1), vote: 1, commit: last };
     let place = |key: &[u8]| ShardId(key.len() as u16 % 3);
     match Orderer::recover(&config, hard_state, Base::START, log, place) {
-        Ok(orderer) => assert_eq!(orderer.last_index(), last),
+        Ok(mut orderer) => {
+            orderer.replay(&mut OrdererOutput::default());
+            assert_eq!((orderer.last_index(), orderer.handed_out()), (last, last));
+        }
         Err(what) => assert!(!is_taken || !what.0.is_empty()),
     }
     is_taken

@@ -15,7 +15,7 @@ use super::interleavings::{
 };
 
 /// Memory holds few entries, and checkpoints are frequent.
-fn short_memory(plan: &mut MachinePlan) {
+pub fn short_memory(plan: &mut MachinePlan) {
     (plan.node.memtable_bytes, plan.node.checkpoint_behind.0) = (60_000, 20);
 }
 
@@ -25,7 +25,7 @@ fn short_log(plan: &mut MachinePlan) {
 }
 
 /// Writes more than `short_memory` keeps, and more than two segments.
-fn fill(group: &mut Script, at: usize, name: &str) {
+pub fn fill(group: &mut Script, at: usize, name: &str) {
     (0..150).for_each(|number| write(group, at, &format!("{name}{number}")));
 }
 
