@@ -354,6 +354,11 @@ impl Driver {
         after: (RaftIndex, Term),
         entries: Vec<Entry>,
     ) -> Message {
+        assert!(self.leading().is_some(), "a member that does not lead sends an append");
+        assert!(
+            entries.last().is_none_or(|last| last.index <= self.committed_index()),
+            "an uncommitted entry is sent from the log's files"
+        );
         let (RaftIndex(index), Term(log_term)) = after;
         let (term, commit) = (self.term().0, self.committed_index().0);
         let raft = RaftMessage { to: to.0, term, index, log_term, commit, ..Default::default() };
@@ -371,6 +376,7 @@ impl Driver {
 
     /// Raft sends a member no entries, and still counts its acknowledgements.
     pub(super) fn pause_appends(&mut self, member: MemberId) {
+        assert!(self.leading().is_some(), "a member that does not lead pauses appends");
         if let Some(progress) = self.raft.raft.mut_prs().get_mut(member.0) {
             progress.become_snapshot(NEVER as u64);
         }
@@ -378,6 +384,8 @@ impl Driver {
 
     /// Ends that pause. Entries up to `sent` are on their way; `None`: raft has to probe.
     pub(super) fn resume_appends(&mut self, member: MemberId, sent: Option<RaftIndex>) {
+        assert!(self.leading().is_some(), "a member that does not lead resumes appends");
+        assert!(sent <= Some(self.last_index()), "entries beyond the end of the log were sent");
         let progress = self.raft.raft.mut_prs().get_mut(member.0);
         let Some(progress) = progress.filter(|one| one.state == ProgressState::Snapshot) else {
             return;
@@ -461,6 +469,7 @@ impl Driver {
     /// Appends a descriptor. False if raft takes none now: it hands its leadership over, or too
     /// much is uncommitted.
     pub(super) fn propose(&mut self, descriptor: &Bytes) -> bool {
+        assert!(self.leading().is_some(), "a member that does not lead proposes an entry");
         self.raft.propose(Vec::new(), descriptor.to_vec()).is_ok()
     }
 
@@ -548,11 +557,17 @@ impl Driver {
         while self.raft.has_ready() {
             let mut ready = self.raft.ready();
             if let Some(hard_state) = ready.hs() {
+                let before = self.hard_state;
                 self.hard_state = HardState {
                     term: Term(hard_state.term),
                     vote: hard_state.vote,
                     commit: RaftIndex(hard_state.commit),
                 };
+                assert!(
+                    self.hard_state.covers(&before) && self.hard_state.commit >= before.commit,
+                    "the term, vote or commit index went back from {before} to {}",
+                    self.hard_state
+                );
                 self.raft.mut_store().hard_state = hard_state.clone();
             }
             for state in ready.take_read_states() {
@@ -563,6 +578,10 @@ impl Driver {
             let mut last = None;
             for entry in ready.take_entries() {
                 let index = RaftIndex(entry.index);
+                assert!(
+                    index > tail.last().0 || self.unfinished.is_empty(),
+                    "entry {index} is replaced while acknowledgements wait for the disk"
+                );
                 out.replaced.append(&mut tail.append(logged(index, Term(entry.term))));
                 last = Some(index);
             }

@@ -293,6 +293,7 @@ impl Orderer {
     /// Tells the leader how far this member is. The leader looks for the place where the logs agree
     /// in its own log, and finds none if this member has copied a newer store.
     pub fn acknowledge_committed(&mut self, out: &mut OrdererOutput) {
+        assert!(self.leader().is_some(), "there is no leader to send an acknowledgement to");
         out.messages.push(self.driver.acknowledgement(self.committed));
     }
 
@@ -484,6 +485,8 @@ impl Orderer {
         out: &mut OrdererOutput,
     ) -> Result<(), EntryDraft> {
         let EntryDraft { before, last, more, effects, answers, unchanged, credit } = draft;
+        assert!(before <= last, "an entry goes back from revision {before} to {last}");
+        assert!(before >= self.assembly.cursor.revision(), "an entry reuses committed revisions");
         let term = self.driver.term();
         let count = u32::try_from(effects.len()).expect("bounded by the sizes of entries");
         let descriptor = Descriptor { term, before, last, more, count }.encode();
@@ -593,6 +596,7 @@ impl Orderer {
         out.confirmed.append(&mut fetched.confirmed);
         out.out_of_reach.append(&mut fetched.out_of_reach);
         for TailEntry { entry, answers, .. } in fetched.replaced.drain(..) {
+            assert!(entry.index > self.committed, "committed entry {} was replaced", entry.index);
             out.refuse(answers.unchanged);
             out.credit += answers.credit;
             if is_planted(Canary::ReplacedEntryRefusedEarly) {
@@ -614,6 +618,7 @@ impl Orderer {
 
     fn commit(&mut self, index: RaftIndex, term: Term, out: &mut OrdererOutput) {
         assert_eq!(index, self.committed.next(), "raft committed out of order");
+        assert!(self.driver.tail().is_written(index), "entry {index} is handed out unwritten");
         let logged = self.driver.tail_mut().get_mut(index);
         let logged = logged.expect("raft committed an entry that it was not given");
         assert_eq!(logged.entry.term, term, "raft committed another entry at {index}");

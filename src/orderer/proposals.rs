@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use super::sequencer::{Proposal, Sequencer};
+use super::sequencer::{LogOrder, Proposal, Sequencer};
 use super::{EntrySizes, Prepared};
 use crate::base::Revision;
 use crate::base::batch::Placed;
@@ -54,6 +54,11 @@ impl Proposals {
 
     /// Takes a proposal, in any order among shards.
     pub fn offer(&mut self, proposal: Proposal) {
+        assert_eq!(
+            proposal.effects.is_empty(),
+            matches!(proposal.place, LogOrder::Barrier(_)),
+            "a proposal must have effects unless it is a barrier"
+        );
         self.sequencer.offer(proposal);
     }
 
@@ -118,6 +123,10 @@ impl Proposals {
 
     /// Takes proposals until an entry is full.
     fn form(&mut self, unchanged: &mut Vec<Prepared>) -> Option<EntryDraft> {
+        assert!(
+            self.oversize.is_none() && self.refused.is_none(),
+            "a new entry overtakes an unfinished operation"
+        );
         let before = self.sequencer.taken_to();
         let mut draft = EntryDraft::new(before);
         let mut bytes = 0;

@@ -115,6 +115,7 @@ impl Tail {
     pub(super) fn append(&mut self, logged: TailEntry) -> Vec<TailEntry> {
         let replaced = self.truncate_from(logged.entry.index);
         assert_eq!(logged.entry.index, self.last().0.next(), "raft handed out entries with a gap");
+        assert!(logged.entry.term >= self.last().1, "an entry follows one of a later term");
         self.kept_bytes += self.weigh(&logged);
         self.entries.push_back(logged);
         replaced
@@ -133,6 +134,7 @@ impl Tail {
 
     /// Entries up to this one are applied. They go, but for those that other members may lack.
     pub(super) fn release(&mut self, applied: RaftIndex) {
+        assert!(applied <= self.last().0, "entry {applied} is applied but not in the log");
         while let Some(first) = self.entries.front() {
             let is_kept = self.kept_bytes_max > 0 && self.kept_bytes <= self.kept_bytes_max;
             if is_kept || first.entry.index > applied || first.entry.index >= self.unwritten {
