@@ -37,6 +37,8 @@ pub(super) struct Admission {
     is_evident: bool,
     /// Its admission completes the repair of a damaged log.
     is_repair: bool,
+    /// It started as a lost member and is not admitted yet, so raft has had no input.
+    is_unadmitted_since_start: bool,
     /// What the data directory says, and what it will say when all marks are written.
     saved: Loss,
     saving: Loss,
@@ -64,6 +66,7 @@ impl Admission {
             is_first_start,
             is_evident: loss == Loss::Unadmitted && saved == Loss::None,
             is_repair: is_damaged && loss == Loss::Unadmitted && boot.store == StoreState::Whole,
+            is_unadmitted_since_start: loss == Loss::Unadmitted,
             saved,
             saving: saved,
             asking: BTreeMap::new(),
@@ -83,6 +86,11 @@ impl Admission {
     /// Whether this member hears and says nothing of raft's.
     pub(super) fn is_silent(&self) -> bool {
         self.asks() || self.is_lost() && self.saved != self.loss
+    }
+
+    /// Whether this member has waited for its admission ever since it started.
+    pub(super) fn is_unadmitted_since_start(&self) -> bool {
+        self.is_unadmitted_since_start
     }
 
     /// What a silent member waits for, for the operator.
@@ -143,6 +151,7 @@ impl Admission {
             return false;
         }
         (self.loss, self.is_evident) = (Loss::Admitted(term, barrier), false);
+        self.is_unadmitted_since_start = false;
         out.marks.extend(std::mem::take(&mut self.is_repair).then_some(Mark::Repair));
         true
     }
@@ -152,6 +161,7 @@ impl Admission {
         if matches!(self.loss, Loss::Admitted(term, barrier) if log.stores(barrier, term)) {
             self.loss = Loss::None;
         }
+        assert!(!self.is_evident || self.asks(), "an admission would not be saved");
         if self.saving != self.loss && !self.is_evident {
             self.saving = self.loss;
             out.marks.push(Mark::Loss(self.loss));
@@ -172,6 +182,11 @@ impl Admission {
         let is_new = !self.asking.contains_key(&member);
         self.asking.entry(member).or_insert(if is_planted { RaftIndex(0) } else { last.next() });
         is_new
+    }
+
+    /// Whether any member waits for this one to admit it.
+    pub(super) fn has_requests(&self) -> bool {
+        !self.asking.is_empty()
     }
 
     /// Admits members that the cluster no longer depends on.

@@ -68,6 +68,11 @@ pub(super) struct Backfills {
 }
 
 impl Backfills {
+    /// Whether all members get their entries from raft.
+    pub(super) fn is_empty(&self) -> bool {
+        self.members.is_empty() && self.paused.is_empty()
+    }
+
     /// Whether the log does not reach back to a member.
     pub(super) fn needs_store(&self, member: MemberId) -> bool {
         matches!(self.members.get(&member), Some(Stage::NeedsStore))
@@ -145,6 +150,7 @@ impl Backfills {
         let mut wants_index = false;
         self.members.retain(|member, stage| {
             let Some(matched) = log.orderer.matched(*member) else { return false };
+            assert!(matched <= log.last(), "member {member:x} is counted as ahead of its leader");
             match stage {
                 Stage::Sends(window) if window.is_done(matched, log) => {
                     log.orderer.resume_appends(*member, Some(window.sent), &mut log.group);
@@ -218,6 +224,7 @@ impl Backfills {
         out: &mut Outbox,
     ) {
         let Some(wanted) = read.entries else {
+            assert!(self.is_indexing, "a segment was read for the index without a request");
             self.is_indexing = false;
             return log
                 .wal

@@ -120,6 +120,7 @@ impl Copying {
             out.notices.push(Notice::CopyUnneeded);
         }
         if self.has_files && self.has_store && own.has_caught_up && !self.is_active() {
+            assert!(self.pass.is_none(), "the files of a running copy are discarded");
             self.has_files = false;
             out.copy.push(CopyOp::Discard);
         }
@@ -165,6 +166,7 @@ impl Copying {
             // The leader has released the log after the copy. The next pass fetches what is new.
             Ok(copy) if copy.index() < least => now,
             Ok(copy) => {
+                assert!(copy.index() >= self.covered, "a copy is older than the store it replaces");
                 out.stop(Stop::Switch(Box::new(copy)));
                 Tick(u64::MAX)
             }

@@ -27,6 +27,11 @@ pub(super) struct HandOver {
 impl HandOver {
     /// A new term has its leader: is it the one that clients wanted?
     pub(super) fn answer(&mut self, ctx: &mut StepContext, leader: MemberId, out: &mut Outbox) {
+        assert_eq!(
+            self.target.is_none(),
+            self.origins.is_empty(),
+            "a hand-over has a target exactly while clients wait for it"
+        );
         let is_it = self.target.take() == Some(leader);
         for origin in self.origins.drain(..) {
             let reply = if is_it { Ok(Answer::LeaderMoved) } else { Err(Reject::Timeout) };
@@ -148,9 +153,10 @@ impl Replica {
     /// Has raft hand over. What did not get into the log never takes effect.
     pub(super) fn transfer(&mut self, ctx: &StepContext) {
         self.refuse_proposals();
-        if let TermRole::Transferring { since, .. } = &mut self.role {
-            *since = ctx.now;
-        }
+        let TermRole::Transferring { since, .. } = &mut self.role else {
+            unreachable!("the lead is transferred before evaluation has stopped")
+        };
+        *since = ctx.now;
         let candidates = self.hand_over.target.map_or_else(|| self.successors(), |one| vec![one]);
         self.log.orderer.hand_over(&candidates, &mut self.log.group);
     }

@@ -18,6 +18,7 @@ const ABDICATED_TIMEOUTS: u64 = 3;
 impl Replica {
     /// With each tick of a leader.
     pub(super) fn lead(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        assert!(self.log.orderer.leading().is_some(), "a follower sends a leader's reports");
         // A member that was added and has never started will copy a newer store anyway.
         let needs_log = |(id, member): &(MemberId, &Member)| {
             *id == self.state.own || self.state.reaches(*id) || !member.name.is_empty()
@@ -94,6 +95,7 @@ impl Replica {
         let failed = self.peers.get(member).report().failed_source;
         let mut sources = own.filter(|_| is_free).into_iter().chain(fit.iter().copied());
         let source = sources.find(|id| Some(*id) != failed).or(own).or(fit.first().copied())?;
+        assert_ne!(source, member, "a member is told to copy its own store");
         let has_spare = fit.len() + usize::from(own.is_some()) > 1;
         let mut peer_urls = self.state.members.get(source)?.peer_urls.clone();
         if source == self.state.own {

@@ -68,7 +68,10 @@ impl Replica {
         match (mark, result) {
             (Mark::Loss(loss), Ok(())) => self.admission.marked(*loss),
             (Mark::Loss(_), Err(why)) => out.stop(Stop::Fault(why)),
-            (Mark::Roster(_), _) => self.unsaved_rosters -= 1,
+            (Mark::Roster(_), _) => {
+                assert!(self.unsaved_rosters > 0, "a roster was saved without a request");
+                self.unsaved_rosters -= 1;
+            }
             (Mark::Repair, _) => {}
         }
     }
@@ -102,6 +105,7 @@ impl Replica {
         if let Some(proposals) = self.role.proposals() {
             return proposals.offer(proposal);
         }
+        assert!(!self.terms.is_closed(), "a shard proposes a write after its term has closed");
         self.log.group.credit += proposal.credit;
         self.log.group.refuse(proposal.answer);
     }

@@ -10,6 +10,7 @@
 //! | `admission`, `backfill`, `copying`, `lending` | members that are new, lost or far behind |
 //! | `health`, `full_disks`, `peers` | whether members make progress |
 //! | `messages`, `mail`, `clock` | input from members, from cores, and from time |
+//! | `invariants` | assertions across these parts |
 //!
 //! Invariants:
 //! - A batch is published only when it is durable.
@@ -32,6 +33,7 @@ mod full_disks;
 mod hand_over;
 mod hash_checks;
 mod health;
+mod invariants;
 mod leading;
 mod lending;
 mod log;
@@ -242,10 +244,12 @@ impl Replica {
         moved |= self.time(ctx, out);
         self.advance_hand_over(ctx, out);
         // New entries go to the disk and to the other members.
+        self.assert_promises_are_durable();
         moved |= self.write(ctx, out);
         self.log.refuse_abandoned(ctx, out);
         self.send(out);
         self.wake(ctx.now, out);
+        self.assert_invariants(ctx);
         moved
     }
 
@@ -256,6 +260,10 @@ impl Replica {
             && let Some(committed) = self.log.group.committed.pop_front()
         {
             moved = true;
+            assert!(
+                self.role.leadership().is_none_or(|open| open.term() == committed.batch.term),
+                "an entry of another term is published while a term is open"
+            );
             if let Err(what) = self.observe(ctx, &committed.batch, out) {
                 self.log.group.invalid_entry = Some((committed.batch.index, what));
                 self.log.group.committed.clear();

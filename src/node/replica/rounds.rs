@@ -143,7 +143,10 @@ impl Rounds {
                     ctx.send_core(core, ToCore::Confirmed(number), out);
                     moved = true;
                 }
-                Waiter::Answers(_, answers) => log.settle(ctx, answers, out),
+                Waiter::Answers(_, answers) => {
+                    assert!(log.orderer.leading().is_some(), "a deposed leader gives its answers");
+                    log.settle(ctx, answers, out);
+                }
                 Waiter::Start if self.has_caught_up() => {}
                 Waiter::Start => self.start = CatchUpStage::Published(ctx.shared.committed().1),
             }

@@ -39,6 +39,8 @@ pub(super) struct Terms {
 impl Terms {
     /// Nothing more is evaluated in a term.
     pub(super) fn close(&mut self, term: Term, ctx: &mut StepContext, out: &mut Outbox) {
+        assert!(term > self.closed, "term {term} is closed after term {}", self.closed);
+        assert!(self.is_closed(), "term {term} is closed while the previous one still closes");
         self.closed = term;
         for core in ctx.topology.all_cores() {
             self.closing.insert(core);
@@ -48,7 +50,8 @@ impl Terms {
 
     /// A core evaluates nothing of the term that has ended.
     pub(super) fn closed_on(&mut self, core: CoreId) {
-        self.closing.remove(&core);
+        let was_closing = self.closing.remove(&core);
+        assert!(was_closing, "core {core} closed a term without being asked");
     }
 
     /// Whether no core does.
@@ -87,6 +90,7 @@ impl Replica {
     fn note_leader(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
         let (leader, term) = self.leader();
         let (before, term_before) = std::mem::replace(&mut self.terms.known_leader, (leader, term));
+        assert!(term >= term_before, "the term went back from {term_before} to {term}");
         if (before, term_before) != (leader, term) {
             self.health.leader_changed();
             if let Some(before) = before {
@@ -121,6 +125,8 @@ impl Replica {
             return false;
         }
         let revision = ctx.shared.visible_revision();
+        assert_eq!(revision, ctx.shared.committed().0, "term {term} opens with unapplied writes");
+        assert_eq!(self.log.orderer.uncommitted(), 0, "term {term} opens with uncommitted entries");
         ctx.shared.open_counter_at(revision);
         self.rounds.ask(&mut self.log);
         self.rounds.skip_start();
