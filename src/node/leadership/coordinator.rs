@@ -185,6 +185,7 @@ impl Coordinator {
         mut operation: Operation,
         out: &mut Outbox,
     ) {
+        assert_eq!(operation.awaited, 0, "an operation was evaluated before all shards answered");
         let asks = operation.read.take_missing();
         ask(ctx, id, &mut operation, ShardSet::default(), asks, out);
         self.operations.insert(id, operation);
@@ -220,6 +221,7 @@ fn ask(
     }
     operation.awaited = u32::try_from(by_shard.len()).expect("at most SHARDS_MAX");
     for (shard, asks) in by_shard {
+        assert!(operation.shards.contains(shard), "shard {shard} would never be released");
         ctx.send_shard(shard, ToShard::Latch(id, asks), out);
     }
 }

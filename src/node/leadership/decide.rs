@@ -174,6 +174,7 @@ impl Leadership {
         }
         let mut decided = Decided::default();
         if origin.is_none() {
+            assert!(self.leases.is_expiring, "leases expire outside an expiry pass");
             self.leases.is_expiring = false;
         }
         if self.is_corrupt() {
@@ -232,6 +233,7 @@ impl Leadership {
         rests: DependsOn,
     ) -> Decided {
         let newest = ctx.shared.newest_taken();
+        assert!(self.compact >= state.compact, "the term has missed a committed compaction");
         let refusal = if self.is_corrupt() {
             Some(Reject::Corrupt)
         } else if at <= self.compact {

@@ -50,6 +50,7 @@ impl Leadership {
         format: StorageFormat,
         answer: Option<Prepared>,
     ) {
+        assert!(format >= self.format, "the storage format is downgraded to {format:?}");
         self.format = format;
         let effect = Effect::Upgrade(format);
         let (bytes, effects) = (effect.log_len(), vec![Placed::new(None, effect)]);

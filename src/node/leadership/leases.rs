@@ -66,7 +66,8 @@ impl LeaseDecisions {
     }
 
     pub(super) fn granted(&mut self, id: LeaseId) {
-        self.granting.remove(&id);
+        let was_decided = self.granting.remove(&id);
+        assert!(was_decided, "the grant of lease {id} is committed but not decided");
     }
 
     /// The term has ended: calls that waited.
@@ -133,7 +134,8 @@ impl Leadership {
         let tick_ms = ctx.config.tick_ms;
         let ttl_min_s = crate::lease::min_ttl_s(ctx.config.election_ticks, tick_ms);
         let ttl_s = request.ttl.max(ttl_min_s);
-        self.leases.granting.insert(id);
+        let is_new = self.leases.granting.insert(id);
+        assert!(is_new, "lease {id} is granted twice");
         let revision = ctx.shared.newest_taken();
         let answer = origin.prepared(Ok(Answer::LeaseGrant { revision, id, ttl_s }));
         let effect = placed(Effect::Grant { id, ttl_s }, |_| ShardId(0));
@@ -201,6 +203,7 @@ impl Leadership {
         cause: Cause,
         now: Tick,
     ) -> bool {
+        assert!(self.lease_stands(state, id), "lease {id} is ended but does not exist");
         let ends = state.leases.mark_going(id, cause, now);
         if ends {
             self.leases.ending.insert(id);
@@ -228,10 +231,8 @@ impl Leadership {
                 }
                 self.answer_renewal(ctx, origin, (id, ttl_s), out);
             }
-            // No term is open without deadlines: `NotLeading` does not come from here.
-            Renewal::Missing | Renewal::NotLeading => {
-                self.answer_renewal(ctx, origin, (id, 0), out);
-            }
+            Renewal::Missing => self.answer_renewal(ctx, origin, (id, 0), out),
+            Renewal::NotLeading => unreachable!("leases have deadlines while a term is open"),
             Renewal::Going => self.await_end(ctx, id, LeaseWaiter::Renewal(origin), out),
         }
     }
@@ -259,7 +260,8 @@ impl Leadership {
         id: LeaseId,
         out: &mut Outbox,
     ) {
-        self.leases.ending.remove(&id);
+        let was_decided = self.leases.ending.remove(&id);
+        assert!(was_decided, "the end of lease {id} is committed but not decided");
         let waited = self.leases.waiting.remove(&id).unwrap_or_default();
         self.leases.waiting_count -= waited.len();
         for waiting in waited {

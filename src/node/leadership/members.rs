@@ -112,6 +112,7 @@ impl Leadership {
                 Ok(change) => {
                     let mut members = (*state.members).clone();
                     members.apply(&change);
+                    assert!(members.voters().next().is_some(), "a change leaves no voter");
                     let is_new = state.members.get(change.id).is_none();
                     let shown = described(&members);
                     let answer = match is_new {
@@ -134,6 +135,10 @@ impl Leadership {
         changes: Vec<MemberChange>,
         answer: Option<Prepared>,
     ) {
+        assert!(
+            !self.changes_members() || is_planted(Canary::TwoMemberChanges),
+            "a membership change is proposed before the previous one is committed"
+        );
         self.members.in_flight = changes.len();
         let effects = changes.into_iter().map(|change| Effect::Member(Arc::new(change)));
         let effects: Vec<_> =
@@ -151,6 +156,10 @@ impl Leadership {
         change: &MemberChange,
         out: &mut Outbox,
     ) {
+        assert!(
+            self.changes_members() || is_planted(Canary::TwoMemberChanges),
+            "a membership change is committed but not decided"
+        );
         self.members.in_flight = self.members.in_flight.saturating_sub(1);
         self.members.is_unseen = true;
         if change.is_removal() {

@@ -68,6 +68,7 @@ impl Leadership {
         ctx: &StepContext,
         (term, revision): (Term, Revision),
     ) -> Leadership {
+        assert_eq!(ctx.shared.newest_taken(), revision, "a revision was taken outside a term");
         ctx.shared.set_decided_access(&state.directory);
         Leadership {
             term,
@@ -228,6 +229,12 @@ impl Leadership {
             Effect::Grant { id, .. } => self.leases.granted(*id),
             Effect::Revoke { id } => self.lease_ended(state, ctx, *id, out),
             Effect::Member(change) => self.member_changed(state, ctx, change, out),
+            Effect::Compact { at } => {
+                assert!(*at <= self.compact, "a compaction at {at} is committed but not decided");
+            }
+            Effect::Upgrade(format) => {
+                assert!(*format <= self.format, "an upgrade is committed but not decided");
+            }
             _ => {}
         }
     }
