@@ -44,6 +44,10 @@ impl Confirmations {
 
     /// A round has ended: the reads that it confirms.
     pub(super) fn confirmed(&mut self, ctx: &StepContext, number: u64) -> Vec<WaitingRead> {
+        assert!(
+            self.is_under_way && number == self.newest,
+            "ReadIndex {number} is confirmed, but this core does not wait for it"
+        );
         self.is_under_way = false;
         if self.waiting.front().is_some_and(|(since, ..)| since.plus_ms(SLOW_ROUND_MS) < ctx.now) {
             ctx.metrics.slow_rounds.one();

@@ -176,6 +176,10 @@ impl CopyPass {
         };
         let pages = walk.next_pages()?;
         if pages.is_empty() {
+            assert!(
+                walk.level.is_empty() && walk.below.is_empty(),
+                "the copy of shard {shard} ends before all pages were visited"
+            );
             files.sync(shard)?;
             (self.done, self.walk) = (self.done + 1, None);
             return Ok(false);

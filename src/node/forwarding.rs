@@ -181,7 +181,8 @@ impl WindowPlace {
 
 impl Drop for WindowPlace {
     fn drop(&mut self) {
-        self.taken.fetch_sub(self.bytes, Ordering::Relaxed);
+        let taken = self.taken.fetch_sub(self.bytes, Ordering::Relaxed);
+        assert!(taken >= self.bytes, "a write returns more of the window than was taken");
     }
 }
 
@@ -275,6 +276,11 @@ impl ForwardedCalls {
         submission: Submission,
         out: &mut Outbox,
     ) {
+        assert_ne!(member, ctx.config.member, "a member forwards a call to itself");
+        assert!(
+            !matches!(submission.origin().reply_to, ReplyTo::Peer(_)),
+            "a forwarded call is forwarded again"
+        );
         if self.len() >= FORWARDED_MAX {
             return ctx.answer(submission.origin(), Err(Reject::TooManyRequests), out);
         }
@@ -289,7 +295,8 @@ impl ForwardedCalls {
         let since = ctx.now;
         let call =
             Forwarded { member, submission: submission.clone(), since, deposed_ticks: 0, place };
-        self.calls.insert(self.next, call);
+        let is_new = self.calls.insert(self.next, call).is_none();
+        assert!(is_new, "two forwarded calls have the number {}", self.next);
         out.peers.push((member, PeerMessage::Call(ForwardedCall::new(self.next, submission))));
     }
 

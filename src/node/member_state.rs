@@ -241,6 +241,7 @@ impl MemberState {
     /// A change of members is committed while the log ends at `last`. A removed member keeps voting
     /// until a later entry is committed: that one tells a quorum of the removal.
     pub(super) fn member_changed(&mut self, change: &MemberChange, last: RaftIndex) {
+        assert!(self.knows_voters(), "a membership change was applied to an unknown membership");
         if change.is_removal() && !is_planted(Canary::RemovedAtOnce) {
             self.leaving.insert(change.id, (last.next(), 0));
         }

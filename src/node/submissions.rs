@@ -33,6 +33,7 @@ impl Submissions {
         out: &mut Outbox,
     ) {
         if let Some(term) = self.open {
+            assert!(self.waiting.is_empty(), "calls wait for a leader while a term is open");
             return send(ctx, term, submission, out);
         }
         if self.follows {
@@ -46,12 +47,15 @@ impl Submissions {
 
     /// A term is open.
     pub(super) fn open(&mut self, ctx: &mut StepContext, term: Term, out: &mut Outbox) {
+        assert_eq!(self.open, None, "term {term} opens while another one is open");
+        assert!(!self.follows, "term {term} opens while this member follows another one");
         self.open = Some(term);
         self.resume(ctx, out);
     }
 
     /// Another member leads, or none is known to.
     pub(super) fn follow(&mut self, ctx: &mut StepContext, follows: bool, out: &mut Outbox) {
+        assert!(!follows || self.open.is_none(), "this member follows while its own term is open");
         self.follows = follows;
         if follows {
             self.resume(ctx, out);
