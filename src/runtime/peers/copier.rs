@@ -151,6 +151,7 @@ impl CopyWorker {
             worker: self,
             number,
             pipe,
+            read_buffer: vec![0; READ_BYTES],
             frames: FrameDecoder::new(order.source, own_hello.sender()),
             folder: CopyFolder::open(&self.setup.data_dir).map_err(own)?,
             files: BTreeMap::new(),
@@ -181,6 +182,7 @@ struct PassFiles<'a> {
     worker: &'a CopyWorker,
     number: u64,
     pipe: Box<dyn BlockingPipe>,
+    read_buffer: Vec<u8>,
     frames: FrameDecoder,
     folder: CopyFolder,
     files: BTreeMap<ShardId, File>,
@@ -205,18 +207,15 @@ impl PassFiles<'_> {
             if let Some(said) = self.frames.take().map_err(|malformed| theirs(malformed.0))? {
                 return Ok(said);
             }
-            let into = self.frames.buffer();
-            let start = into.len();
-            into.resize(into.capacity().min(start + READ_BYTES), 0);
-            let read = self.pipe.read(&mut into[start..]);
-            into.truncate(start + read.as_ref().map_or(0, |bytes| *bytes));
+            let read = self.pipe.read(&mut self.read_buffer);
             self.go_on()?;
             match read {
                 Ok(0) => return Err(theirs("it hangs up: it lends no store now")),
                 Err(error) if error.kind() != io::ErrorKind::Interrupted => {
                     return Err(theirs(error));
                 }
-                _ => {}
+                Err(_) => {}
+                Ok(count) => self.frames.buffer().extend_from_slice(&self.read_buffer[..count]),
             }
         }
     }

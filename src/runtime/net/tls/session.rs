@@ -2,7 +2,7 @@
 //! encrypted together and leaves in one system call.
 
 use std::cell::RefCell;
-use std::io::{self, IoSlice, Read as _, Write};
+use std::io::{self, BufRead, IoSlice, Write};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
@@ -55,12 +55,9 @@ impl Session {
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         loop {
-            match self.tls.reader().read(into.initialize_unfilled()) {
+            match copy_plaintext(self.tls.reader(), into) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                read => {
-                    into.advance(read?);
-                    return Poll::Ready(Ok(()));
-                }
+                copied => return Poll::Ready(copied),
             }
             let decrypted = if self.rest.is_empty() {
                 // Records may bring nothing, without end.
@@ -158,6 +155,25 @@ impl Session {
     }
 }
 
+/// Copies as much plaintext as fits. `Read::read` would need all free room of the buffer zeroed
+/// first, which can be many times the size of a record.
+fn copy_plaintext(mut plaintext: impl BufRead, into: &mut ReadBuf<'_>) -> io::Result<()> {
+    let room = into.remaining();
+    while into.remaining() > 0 {
+        let chunk = match plaintext.fill_buf() {
+            Ok([]) => break,
+            Ok(chunk) => chunk,
+            // The next call gets the same error.
+            Err(_) if into.remaining() < room => break,
+            Err(error) => return Err(error),
+        };
+        let count = chunk.len().min(into.remaining());
+        into.put_slice(&chunk[..count]);
+        plaintext.consume(count);
+    }
+    Ok(())
+}
+
 /// The socket as the library writes to it.
 struct SocketWriter<'a, 'b> {
     socket: &'a mut Socket,
@@ -182,5 +198,34 @@ impl Write for SocketWriter<'_, '_> {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufReader, Read};
+    use std::mem::MaybeUninit;
+
+    use super::*;
+
+    struct Silent;
+
+    impl Read for Silent {
+        fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+            Err(io::ErrorKind::WouldBlock.into())
+        }
+    }
+
+    #[test]
+    fn a_read_touches_only_the_bytes_that_it_fills() {
+        let mut records = b"first".chain(&b"second"[..]).chain(BufReader::new(Silent));
+        let mut memory = [MaybeUninit::uninit(); 8];
+        for expected in [&b"firstsec"[..], b"ond"] {
+            let mut into = ReadBuf::uninit(&mut memory);
+            copy_plaintext(&mut records, &mut into).unwrap();
+            assert_eq!((into.filled(), into.initialized()), (expected, expected));
+        }
+        let error = copy_plaintext(records, &mut ReadBuf::uninit(&mut memory)).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::WouldBlock);
     }
 }
