@@ -34,6 +34,9 @@ var judge = "ringbolt"
 // executable is the server that every test starts.
 var executable string
 
+// testCores is the value of --cores for servers whose test sets none. If empty, they choose.
+var testCores = os.Getenv("RINGBOLT_TEST_CORES")
+
 func TestMain(m *testing.M) {
 	flag.Parse()
 	executable = envOr("RINGBOLT_BIN", "../../target/release/ringbolt")
@@ -223,6 +226,9 @@ func (s *server) arguments() []string {
 		"--listen-peer-urls=" + peer,
 		"--initial-advertise-peer-urls=" + peer,
 		"--initial-cluster=" + s.cluster,
+	}
+	if testCores != "" && judge == "ringbolt" && s.path == executable {
+		arguments = append(arguments, "--cores="+testCores)
 	}
 	return append(arguments, s.given()...)
 }

@@ -15,6 +15,7 @@ import (
 var (
 	soakDuration = flag.Duration("soak.duration", 0, "how long TestSoak inflicts faults; 0 skips the test")
 	soakMembers  = flag.Int("soak.members", 3, "3 or 5")
+	soakCores    = flag.String("soak.cores", testCores, "the value of --cores for each member")
 	soakSeed     = flag.Uint64("soak.seed", 0, "of the faults; 0 draws one")
 	soakLoad     = flag.Float64("soak.load", 1, "multiplies the rate of calls")
 	soakElection = flag.Int("soak.election-timeout", 1000, "in milliseconds")
@@ -56,6 +57,7 @@ func TestSoak(t *testing.T) {
 	if *soakMembers != 3 && *soakMembers != 5 || *soakLoad <= 0 || *soakElection < 100 {
 		t.Fatal("give 3 or 5 members, a load above 0, and an election timeout of at least 100")
 	}
+	testCores = *soakCores
 	s := &soak{seed: *soakSeed, counts: map[string]int{}, canary: noise(120 << 10)}
 	if s.seed == 0 {
 		s.seed = 1 + rand.Uint64N(1e9)

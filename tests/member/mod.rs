@@ -109,6 +109,7 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 pub const STOP_LIMIT: Duration = Duration::from_secs(20);
 
 /// The command that runs a member in `folder`, its log going to a new file there.
+/// `RINGBOLT_TEST_CORES` sets its number of cores, unless `flags` do.
 pub fn command(folder: &Path, ports: &Ports, flags: &[&str]) -> (Command, PathBuf) {
     static RUNS: AtomicU32 = AtomicU32::new(0);
     let run = RUNS.fetch_add(1, Ordering::Relaxed);
@@ -123,6 +124,7 @@ pub fn command(folder: &Path, ports: &Ports, flags: &[&str]) -> (Command, PathBu
         .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
         .args(["--initial-cluster", &format!("default={peer}")])
         .args(io.map(|io| format!("--io={io}")))
+        .args(std::env::var("RINGBOLT_TEST_CORES").map(|cores| format!("--cores={cores}")))
         .args(flags)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
