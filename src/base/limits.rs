@@ -137,6 +137,8 @@ pub const PAGE_PUNCH_UNITS_MIN: u32 = 256;
 pub const MAIL_MAX: usize = 16_384;
 /// Rest of a core between two slices of long work.
 pub const SLICE_PAUSE_NS: u64 = 50_000;
+/// With this many cores or more, the orderer's core has no shard.
+pub const DEDICATED_ORDERER_CORES: u16 = 16;
 /// Shards of a member.
 pub const SHARDS_MAX: u16 = 16;
 /// Bytes of watch events queued at the frontend per stream; above it the watcher lags.

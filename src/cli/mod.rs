@@ -24,14 +24,14 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read as _, Write};
 
-use crate::config::{self, Config, Exit, LogLevel, StdStream};
+use crate::config::{self, Config, CoreChoice, CoreCount, Exit, LogLevel, StdStream};
 use crate::log;
 use crate::runtime::log::{self as logger, LogField};
 use crate::runtime::moving;
 use crate::runtime::offline::takeover::take_over;
+use crate::runtime::process::machine;
 use crate::runtime::process::probe::{self, Cores, Grant};
 use crate::runtime::process::rlimits::{check_threads, connections_max};
-use crate::runtime::process::signals::available_cores;
 use crate::runtime::routes::default_host;
 use crate::runtime::serve::ClientPorts;
 use crate::runtime::storage::datadir::{DataDir, DataLocation};
@@ -110,8 +110,10 @@ fn prepare(
         log!(Info, "detected default host for advertise", "host" => host);
         config.advertise(&host).map_err(refuse)?;
     }
-    let cores = config.cores.unwrap_or_else(available_cores);
+    let known_shards = DataDir::peek_shards(&config.data_dir).or(config.shards);
+    let CoreChoice { cores, reason } = config.cores.choose(machine::size(), known_shards);
     log_config(&config, cores);
+    log!(Info, "chose the number of cores", "cores" => cores, "reason" => reason);
     let grant = choose_io(&config, cores).map_err(refuse)?;
     connections_max(grant.cores).map_err(refuse)?;
     check_threads(grant.cores).map_err(refuse)?;
@@ -152,7 +154,11 @@ fn settle(config: &Config, data_dir: &DataDir) -> Result<(), String> {
 }
 
 fn choose_io(config: &Config, cores: u16) -> Result<Grant, String> {
-    let grant = probe::probe(config.io, config.cores.map_or(Cores::UpTo(cores), Cores::Exactly))?;
+    let wanted = match config.cores {
+        CoreCount::Auto | CoreCount::All => Cores::UpTo(cores),
+        CoreCount::Exactly(_) => Cores::Exactly(cores),
+    };
+    let grant = probe::probe(config.io, wanted)?;
     log!(Info, "chose the I/O backend", "io" => grant.io.name(), "reason" => grant.why.as_str());
     if grant.is_short_of(cores) {
         log!(Warn, "there is too little locked memory for all io_urings: the member runs on fewer \

@@ -18,6 +18,8 @@ pub(super) enum FlagKind {
     Uint,
     /// Unsigned, up to `u32::MAX`.
     Uint32,
+    /// The same, or this word.
+    Uint32Or(&'static str),
     /// Bytes, with or without a unit; of Ringbolt's own flags alone.
     Size,
     /// Signed.
@@ -121,21 +123,25 @@ impl FlagKind {
     /// Reads a value from the command line or the environment.
     pub(super) fn parse(self, text: &str) -> Result<FlagValue, String> {
         match self {
-            FlagKind::BoolOr(word) if text == word => Ok(FlagValue::Text(text.to_owned())),
+            FlagKind::BoolOr(word) | FlagKind::Uint32Or(word) if text == word => {
+                Ok(FlagValue::Text(text.to_owned()))
+            }
             FlagKind::Bool | FlagKind::BoolOr(_) => {
                 let value = go::parse_bool(text).ok_or_else(|| go::PARSE_ERROR.to_owned())?;
                 Ok(FlagValue::Bool(value))
             }
             FlagKind::Text | FlagKind::Dropped => Ok(FlagValue::Text(text.to_owned())),
             FlagKind::Uint => Ok(FlagValue::Uint(go::parse_uint(text, u64::MAX)?)),
-            FlagKind::Uint32 => match go::parse_uint(text, u64::from(u32::MAX)) {
-                Ok(value) => Ok(FlagValue::Uint(value)),
-                // This kind is etcd's own, so its words are not those of Go's flag package.
-                Err(go::PARSE_ERROR) => {
-                    Err(format!("strconv.ParseUint: parsing {text:?}: invalid syntax"))
+            FlagKind::Uint32 | FlagKind::Uint32Or(_) => {
+                match go::parse_uint(text, u64::from(u32::MAX)) {
+                    Ok(value) => Ok(FlagValue::Uint(value)),
+                    // This kind is etcd's own, so its words are not those of Go's flag package.
+                    Err(go::PARSE_ERROR) => {
+                        Err(format!("strconv.ParseUint: parsing {text:?}: invalid syntax"))
+                    }
+                    Err(why) => Err(format!("strconv.ParseUint: parsing {text:?}: {why}")),
                 }
-                Err(why) => Err(format!("strconv.ParseUint: parsing {text:?}: {why}")),
-            },
+            }
             FlagKind::Size => {
                 let bytes = go::parse_size(text).ok_or_else(|| go::SIZE_FORM.to_owned())?;
                 Ok(FlagValue::Uint(bytes))
@@ -210,7 +216,8 @@ impl FlagKind {
             (FlagKind::Size, Scalar::Text) => go::parse_size(text).map(FlagValue::Uint),
             (FlagKind::Int, _) => int.map(FlagValue::Int),
             (FlagKind::Uint | FlagKind::Size, _) => uint.map(FlagValue::Uint),
-            (FlagKind::Uint32, _) => {
+            (FlagKind::Uint32Or(word), _) if text == word => Some(FlagValue::Text(text.clone())),
+            (FlagKind::Uint32 | FlagKind::Uint32Or(_), _) => {
                 uint.filter(|value| *value <= u64::from(u32::MAX)).map(FlagValue::Uint)
             }
             // Of these kinds an empty text is no value, as in etcd.

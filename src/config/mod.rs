@@ -12,6 +12,7 @@
 
 mod advertise;
 mod args;
+mod cores;
 mod describe;
 pub(crate) mod discovery;
 mod document;
@@ -36,6 +37,7 @@ use std::io;
 use std::path::PathBuf;
 
 pub use args::{args_of_etcd, is_own_variable};
+pub use cores::{CoreChoice, CoreCount, MachineSize};
 pub use describe::DescribedValue;
 pub use gates::Gates;
 pub use group::{Founder, InitialCluster};
@@ -296,8 +298,8 @@ pub struct Config {
     pub compact_hash_check_ms: u64,
     /// The feature gates.
     pub gates: Gates,
-    /// Cores to run on; `None`: all that there are.
-    pub cores: Option<u16>,
+    /// Cores to run on.
+    pub cores: CoreCount,
     /// How they talk to the kernel.
     pub io: IoChoice,
     /// Shards of a new data directory; `None`: by rule.

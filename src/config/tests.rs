@@ -453,6 +453,21 @@ fn bad_files_are_refused() {
 }
 
 #[test]
+fn zero_cores_are_all_processors_and_not_the_default() {
+    assert_eq!(config(&[]).cores, CoreCount::Auto);
+    assert_eq!(config(&["--cores=0", "--processors=1-3"]).cores, CoreCount::Exactly(3));
+    for (text, expected) in
+        [("auto", CoreCount::Auto), ("0", CoreCount::All), ("64", CoreCount::Exactly(64))]
+    {
+        assert_eq!(config(&["--cores", text]).cores, expected);
+        assert_eq!(load_with(&[], &[("ETCD_CORES", text)], None).unwrap().0.cores, expected);
+        let file = format!("cores: {text}");
+        assert_eq!(load_with(&["--config-file=f"], &[], Some(&file)).unwrap().0.cores, expected);
+    }
+    assert_eq!(printed(&["--cores=many"]).0, 2);
+}
+
+#[test]
 fn shards_follow_the_cores() {
     let cases = [(1, 1), (2, 1), (4, 1), (7, 1), (8, 2), (16, 4), (64, 16), (256, 16)];
     for (cores, expect) in cases {

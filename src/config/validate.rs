@@ -13,8 +13,8 @@ use super::tls::{self, ClientUrls, Tls};
 use super::token;
 use super::url::{Url, join};
 use super::{
-    AutoCompaction, Config, IoChoice, LogConfig, LogFormat, LogLevel, LogOutput, Membership,
-    QUOTA_BYTES_DEFAULT, TakeOver, Tracing, WalSync, Warning,
+    AutoCompaction, Config, CoreCount, IoChoice, LogConfig, LogFormat, LogLevel, LogOutput,
+    Membership, QUOTA_BYTES_DEFAULT, TakeOver, Tracing, WalSync, Warning,
 };
 use crate::base::format::StorageFormat;
 use crate::base::limits::{self, BCRYPT_COST_MAX};
@@ -103,7 +103,7 @@ pub(super) fn config(
     let (client_tls, peer_tls) = listen.tls(settings, warnings)?;
     let (shards, wal_depth, wal_segment_bytes) = own(settings)?;
     let (cores, processors) =
-        processors::cores(u16_of(settings, "cores")?, &list_of(settings, "processors"))?;
+        processors::cores(core_count(settings)?, &list_of(settings, "processors"))?;
     Ok(Config {
         settings: settings.clone(),
         name,
@@ -581,6 +581,13 @@ fn u16_of(settings: &GivenSettings, name: &str) -> Result<Option<u16>, String> {
     let value = u16::try_from(uint_of(settings, name))
         .map_err(|_| format!("--{name} must be 0 to {}", u16::MAX))?;
     Ok((value != 0).then_some(value))
+}
+
+fn core_count(settings: &GivenSettings) -> Result<CoreCount, String> {
+    if matches!(settings.value("cores"), FlagValue::Text(_)) {
+        return Ok(CoreCount::Auto);
+    }
+    Ok(u16_of(settings, "cores")?.map_or(CoreCount::All, CoreCount::Exactly))
 }
 
 fn u32_of(settings: &GivenSettings, name: &str) -> u32 {

@@ -1,6 +1,7 @@
 //! Which core does what. Cores serve; shards and the orderer are placed on them.
 
 use crate::base::batch::ShardSet;
+use crate::base::limits::DEDICATED_ORDERER_CORES;
 use crate::base::{CoreId, ShardId};
 use crate::router::Router;
 
@@ -21,7 +22,7 @@ impl Topology {
     #[must_use]
     pub fn new(cores: u16, router: Router) -> Topology {
         assert!(cores >= 1, "a process has at least one core");
-        let first = u16::from(cores >= 16);
+        let first = u16::from(cores >= DEDICATED_ORDERER_CORES);
         let homes = (0..router.shards()).map(|shard| CoreId(first + shard % (cores - first)));
         Topology { cores, router, homes: homes.collect() }
     }
@@ -79,6 +80,20 @@ mod tests {
                 topology.router().all().iter().map(|s| topology.home(s)).collect();
             assert!(homes.iter().all(|core| core.0 < cores));
             assert_eq!(homes.contains(&Topology::ORDERER), cores < 16, "{cores} cores");
+        }
+    }
+
+    #[test]
+    fn the_default_number_of_cores_leaves_one_for_each_shard() {
+        use crate::config::{CoreCount, MachineSize};
+        for shards in 1..=crate::base::limits::SHARDS_MAX {
+            for memory_bytes in [256 << 20, 64 << 30] {
+                let machine = MachineSize { processors: 192, memory_bytes };
+                let cores = CoreCount::Auto.choose(machine, Some(shards)).cores;
+                let topology = Topology::new(cores, Router::new(1, shards));
+                let most = topology.all_cores().map(|core| topology.shards_on(core).len()).max();
+                assert_eq!(most, Some(1), "{shards} shards on {cores} cores");
+            }
         }
     }
 

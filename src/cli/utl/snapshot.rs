@@ -14,6 +14,7 @@ use crate::node::offline::OfflineProgress;
 use crate::runtime::offline::OfflineEvent;
 use crate::runtime::offline::import::{ImportReport, ImportSource, import, status};
 use crate::runtime::offline::save::save;
+use crate::runtime::process::machine;
 use crate::runtime::storage::datadir::{DataLocation, NewMember};
 
 const WAL_DIR: ToolFlag =
@@ -28,7 +29,7 @@ const TOKEN: ToolFlag = flag("initial-cluster-token", "etcd-cluster", "goes into
 const PEER_URL: ToolFlag =
     flag("initial-advertise-peer-urls", "http://localhost:2380", "the member's peer URL");
 const SHARDS: ToolFlag =
-    flag("shards", "", "keyspace shards, 1 to 16; empty: one for each four cores");
+    flag("shards", "", "keyspace shards, 1 to 16; empty: one for each four cores, at most 4");
 
 pub(super) const STATUS: UtlCommand = UtlCommand {
     name: "snapshot status",
@@ -203,7 +204,7 @@ fn member(args: &Args) -> Result<NewMember, String> {
             Exit::Refuse { message, .. } => message,
             Exit::Print { text, .. } => text.trim_end().to_owned(),
         })?;
-    new_member::from_flags(&config, crate::cli::available_cores())
+    new_member::from_flags(&config, config.cores.choose(machine::size(), config.shards).cores)
 }
 
 fn line(first: &str, done: OfflineProgress, ns: u64) -> String {

@@ -2,7 +2,7 @@
 
 use super::super::flag::Flag;
 use super::super::flag::FlagKind::{
-    Bool, BoolOr, Choice, Duration, Int, List, Size, Text, Uint, Uint32, Urls,
+    Bool, BoolOr, Choice, Duration, Int, List, Size, Text, Uint, Uint32, Uint32Or, Urls,
 };
 use super::super::flag::Support::{Built, Hidden, Ignored, Own};
 
@@ -82,8 +82,10 @@ pub(super) const MEMBER: [Flag; 31] = [
 
 #[rustfmt::skip]
 pub(super) const OWN: [Flag; 19] = [
-    Flag::new("cores", Uint32, "0", Own,
-        "Cores to run on. 0: all that the process may use."),
+    Flag::new("cores", Uint32Or("auto"), "auto", Own,
+        "Cores to run on. 0: all that the process may use.\n\
+         auto: the same, but at most 16, and at most one for each 128 MiB of memory.\n\
+         These two limits always leave two cores, and one for each shard."),
     Flag::new("processors", List, "", Own,
         "Processors that the cores are pinned to, as in 2,4-7. The first one gets the log.\n\
          Empty: the server chooses them, and moves a core away from a busy one."),

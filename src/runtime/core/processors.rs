@@ -10,7 +10,8 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use crate::base::prng::Prng;
 use crate::base::{CoreId, Tick};
-use crate::runtime::process::{affinity, signals};
+use crate::config::CoreCount;
+use crate::runtime::process::{affinity, machine, signals};
 
 /// Servers of a machine that begin at different processors. Further ones begin like the first.
 const SERVERS_MAX: usize = 64;
@@ -36,11 +37,10 @@ pub(in crate::runtime) struct Processors {
 }
 
 impl Processors {
-    /// Places so many cores, which the operator has chosen or the machine. If a control group
-    /// allows less time than there are processors, the kernel places them.
-    pub(in crate::runtime) fn new(cores: u16, is_chosen: bool) -> Processors {
+    /// Places the cores that were granted for `asked`.
+    pub(in crate::runtime) fn new(cores: u16, asked: CoreCount) -> Processors {
         let (mut allowed, cores) = (affinity::allowed(), usize::from(cores));
-        if allowed.len() < cores || allowed.len() > cores && !is_chosen {
+        if !should_pin(cores, asked, allowed.len(), machine::size().processors.into()) {
             return Processors { pinned: Vec::new(), may_move: false, _claim: None };
         }
         let (earlier, claim) = (0..SERVERS_MAX).find_map(claim).unzip();
@@ -71,6 +71,12 @@ impl Processors {
         let processor = *self.pinned.get(usize::from(core.0))?;
         Some(Pin { processor, may_move: self.may_move })
     }
+}
+
+/// Whether to pin the cores. A CPU quota of fewer than the `allowed` processors suggests that other
+/// containers share them. Then the kernel places the cores, unless the operator set their number.
+fn should_pin(cores: usize, asked: CoreCount, allowed: usize, quota: usize) -> bool {
+    cores <= allowed && (quota >= allowed || matches!(asked, CoreCount::Exactly(_)))
 }
 
 /// Takes a number that no other server of this machine has. It is free again when the process ends.
@@ -219,6 +225,21 @@ mod tests {
         assert_eq!(loads(&before, &now, &[0, 1]), [(0, 100), (1, 25)]);
         assert_eq!(loads(&before, &now, &[1]), [(1, 25)]);
         assert_eq!(loads(&now, &now, &[0, 1]), []);
+    }
+
+    #[test]
+    fn a_capped_member_is_pinned_but_one_under_a_quota_is_not() {
+        for (cores, asked, allowed, quota, expected) in [
+            (2, CoreCount::Auto, 2, 2, true),
+            (16, CoreCount::Auto, 192, 192, true),
+            (16, CoreCount::Auto, 192, 32, false),
+            (4, CoreCount::All, 192, 4, false),
+            (4, CoreCount::Exactly(4), 192, 4, true),
+            (4, CoreCount::Exactly(4), 2, 2, false),
+        ] {
+            let found = should_pin(cores, asked, allowed, quota);
+            assert_eq!(found, expected, "{asked:?} on {quota} of {allowed}");
+        }
     }
 
     #[test]

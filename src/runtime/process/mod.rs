@@ -8,6 +8,7 @@
 pub(in crate::runtime) mod affinity;
 pub(in crate::runtime) mod cgroup;
 pub(in crate::runtime) mod locked;
+pub(crate) mod machine;
 pub mod memory;
 pub(in crate::runtime) mod metrics;
 pub(crate) mod notify;

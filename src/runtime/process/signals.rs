@@ -1,8 +1,7 @@
-//! Small things that only Linux knows: signals, processors, randomness.
+//! Small things that only Linux knows: signals, priorities, randomness.
 
 use std::fs;
 use std::io::{self, Read};
-use std::num::NonZero;
 use std::ops::RangeInclusive;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command};
@@ -13,7 +12,6 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::{Pid, getppid};
 
 use crate::runtime::core::bell::{Bell, Promise};
-use crate::runtime::process::cgroup;
 
 /// How the process is to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -264,15 +262,6 @@ pub(in crate::runtime) fn name(signal: i32) -> &'static str {
         libc::SIGTERM => "terminated",
         _ => "signal",
     }
-}
-
-/// Cores that a member runs on if it is not told: as many as there are processors that it may keep
-/// busy.
-#[must_use]
-pub fn available_cores() -> u16 {
-    let there = std::thread::available_parallelism().map_or(1, NonZero::get) as u64;
-    let most = cgroup::processors_max().unwrap_or(u64::MAX);
-    u16::try_from(there.min(most)).unwrap_or(u16::MAX)
 }
 
 /// The calling thread comes after those that serve, from now on.

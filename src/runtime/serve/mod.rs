@@ -91,7 +91,7 @@ pub fn serve(
 ) -> Result<signals::ProcessEnd, String> {
     let cores = grant.cores;
     let processors = match &config.processors[..] {
-        [] => Processors::new(cores, config.cores.is_some()),
+        [] => Processors::new(cores, config.cores),
         named => Processors::named(named)?,
     };
     let connections = rlimits::connections_max(cores)?;

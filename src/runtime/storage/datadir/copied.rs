@@ -118,6 +118,17 @@ impl CopyFolder {
 }
 
 impl DataDir {
+    /// The most shards that a start from `root` can have: those of its store, or of a finished copy
+    /// that is about to replace it. This takes no lock, and leaves errors to [`DataDir::open`].
+    #[must_use]
+    pub fn peek_shards(root: &Path) -> Option<u16> {
+        let folders = Folders::new(root);
+        let own = folders.read_identity().ok()?.member.shards;
+        let switch = fs::read(folders.store().join(SWITCH)).unwrap_or_default();
+        let copied = SwitchFile::decode(&switch[..]).map_or(0, |file| file.superblocks.len());
+        Some(own.max(copied.min(SHARDS_MAX.into()) as u16))
+    }
+
     /// Takes the copy that the run before has left, and removes its file.
     ///
     /// # Errors
@@ -247,6 +258,11 @@ mod tests {
             bytes: 9,
             fetched: Some(8),
         };
+        assert_eq!(DataDir::peek_shards(&dir.root.join("missing")), None);
+        assert_eq!(DataDir::peek_shards(&dir.root), Some(dir.identity.member.shards));
+        let larger = StoreCopy { superblocks: vec![superblock; 16], ..finished.clone() };
+        mark_switch(&dir.root, &larger).expect("a mark");
+        assert_eq!(DataDir::peek_shards(&dir.root), Some(16));
         mark_switch(&dir.root, &finished).expect("a mark");
         assert_eq!([dir.take_switch(), dir.take_switch()], [Ok(Some(finished)), Ok(None)]);
         dir.adopt_copy(&[superblock]).expect("a store");
