@@ -7,7 +7,6 @@
 mod member;
 
 use std::any::Any;
-use std::fs;
 use std::time::Duration;
 
 use member::{Duplex, Folder, Member, Ports, bytes, get, list, run};
@@ -23,15 +22,6 @@ const KEYS: u64 = 1_700;
 /// What a member takes beside --page-cache-bytes and --memtable-bytes.
 const BESIDE_CACHES_BYTES: u64 = 768 << 20;
 const RANGE: &str = "/etcdserverpb.KV/Range";
-
-/// A figure of /proc/PID/status, in bytes.
-fn status_bytes(member: &Member, name: &str) -> u64 {
-    let path = format!("/proc/{}/status", member.child.id());
-    let text = fs::read_to_string(path).expect("a process that runs");
-    let line = text.lines().find_map(|line| line.strip_prefix(name)).expect("a known figure");
-    let kib = line.trim_matches(|sign: char| !sign.is_ascii_digit());
-    kib.parse::<u64>().expect("a number") << 10
-}
 
 /// Puts values that do not compress, ten times as much as a cache holds.
 async fn fill(member: &Member) {
@@ -100,7 +90,7 @@ fn memory_stays_within_its_bound_whatever_clients_leave_unread() {
     let member = Member::start(&folder.path, &Ports::free(), &flags);
     run(async {
         fill(&member).await;
-        eprintln!("filled: {} MiB at most", status_bytes(&member, "VmHWM:") >> 20);
+        eprintln!("filled: {} MiB at most", member.peak_memory_bytes() >> 20);
         let mut unread = Unread::new();
         for _ in 0..5 {
             ask_and_do_not_read(&member, &mut unread).await;
@@ -109,7 +99,7 @@ fn memory_stays_within_its_bound_whatever_clients_leave_unread() {
             let (path, request) = ("/etcdserverpb.Maintenance/Snapshot", pb::SnapshotRequest {});
             leave_unread::<pb::SnapshotResponse>(&member, path, request, &mut unread).await;
         }
-        eprintln!("asked: {} MiB at most", status_bytes(&member, "VmHWM:") >> 20);
+        eprintln!("asked: {} MiB at most", member.peak_memory_bytes() >> 20);
         // A client that reads is served meanwhile.
         let client = member.client().await;
         let answer = client.range(list("k", "l")).await.expect("the whole store");
@@ -119,7 +109,7 @@ fn memory_stays_within_its_bound_whatever_clients_leave_unread() {
         let keys = pb::RangeRequest { keys_only: true, ..list("k", "l") };
         let answer = client.range(keys).await.expect("all keys");
         assert!(answer.kvs.len() as u64 == KEYS && answer.kvs.iter().all(|kv| kv.value.is_empty()));
-        let most = status_bytes(&member, "VmHWM:");
+        let most = member.peak_memory_bytes();
         eprintln!("read beside them: {} MiB at most", most >> 20);
         assert!(most < 2 * CACHE_BYTES + BESIDE_CACHES_BYTES, "{} MiB", most >> 20);
     });

@@ -188,6 +188,15 @@ impl Member {
         text
     }
 
+    /// The most resident memory that the process has had.
+    pub fn peak_memory_bytes(&self) -> u64 {
+        let path = format!("/proc/{}/status", self.child.id());
+        let text = fs::read_to_string(path).expect("a process that runs");
+        let line = text.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("a peak");
+        let kib = line.trim_matches(|sign: char| !sign.is_ascii_digit());
+        kib.parse::<u64>().expect("a number") << 10
+    }
+
     pub fn has_logged(&self, text: &str) -> bool {
         self.log_text().contains(text)
     }

@@ -91,6 +91,21 @@ fn refusal(mut member: Member) -> String {
     member.fatal_line()
 }
 
+// --- memory -------------------------------------------------------------------------------------
+
+#[test]
+fn an_empty_member_is_small_on_any_machine() {
+    // The default on a large machine is 16 cores.
+    let cases: [(&[&str], u64); 3] =
+        [(&[], 100), (&["--cores=16"], 100), (&["--cores=192", "--shards=1"], 256)];
+    for (flags, allowed_mib) in cases {
+        let folder = Folder::new("empty");
+        let member = Member::start(&folder.path, &Ports::free(), flags);
+        let peak_mib = member.peak_memory_bytes() / MIB;
+        assert!(peak_mib < allowed_mib, "{peak_mib} MiB with {flags:?}");
+    }
+}
+
 // --- locked memory ------------------------------------------------------------------------------
 
 #[test]

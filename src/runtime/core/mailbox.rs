@@ -4,7 +4,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crossbeam::queue::{ArrayQueue, SegQueue};
+use crossbeam::queue::SegQueue;
 
 use crate::base::limits::MAIL_MAX;
 use crate::base::{CoreId, MemberId};
@@ -82,10 +82,36 @@ impl Serves {
     }
 }
 
+/// A queue that takes memory only for the items in it. Threads that push at the same moment can
+/// exceed its capacity by one item each.
+struct BoundedQueue<T> {
+    items: SegQueue<T>,
+    capacity: usize,
+}
+
+impl<T> BoundedQueue<T> {
+    fn new(capacity: usize) -> BoundedQueue<T> {
+        BoundedQueue { items: SegQueue::new(), capacity }
+    }
+
+    /// Returns the item if the queue is full.
+    fn push(&self, item: T) -> Result<(), T> {
+        if self.items.len() >= self.capacity {
+            return Err(item);
+        }
+        self.items.push(item);
+        Ok(())
+    }
+
+    fn pop(&self) -> Option<T> {
+        self.items.pop()
+    }
+}
+
 /// One core's box.
 struct Mailbox {
-    mail: ArrayQueue<(CoreId, Mail)>,
-    arrivals: ArrayQueue<Arrival>,
+    mail: BoundedQueue<(CoreId, Mail)>,
+    arrivals: BoundedQueue<Arrival>,
     /// The limits on connections and their calls bound it.
     transfers: SegQueue<Transfer>,
     bell: Arc<Bell>,
@@ -104,8 +130,8 @@ pub(in crate::runtime) struct Mailboxes {
 impl Mailboxes {
     pub(in crate::runtime) fn new(cores: u16) -> Mailboxes {
         let boxes = (0..cores).map(|_| Mailbox {
-            mail: ArrayQueue::new(MAIL_MAX),
-            arrivals: ArrayQueue::new(ARRIVALS_MAX),
+            mail: BoundedQueue::new(MAIL_MAX),
+            arrivals: BoundedQueue::new(ARRIVALS_MAX),
             transfers: SegQueue::new(),
             bell: Arc::default(),
         });
@@ -260,6 +286,14 @@ mod tests {
     fn linger(prng: &mut Prng) {
         let most = 1 << prng.below(11);
         (0..prng.below(most)).for_each(|_| std::hint::spin_loop());
+    }
+
+    #[test]
+    fn a_full_queue_returns_the_item() {
+        let queue = BoundedQueue::new(2);
+        assert_eq!([1, 2, 3].map(|item| queue.push(item)), [Ok(()), Ok(()), Err(3)]);
+        assert_eq!((queue.pop(), queue.push(4)), (Some(1), Ok(())));
+        assert_eq!([queue.pop(), queue.pop(), queue.pop()], [Some(2), Some(4), None]);
     }
 
     /// Each pair of cores has one letter, so no other letter makes up for a lost ring.
