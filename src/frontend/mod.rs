@@ -10,6 +10,7 @@
 //!
 //! Tests: at the end of each file; tests.rs runs whole connections over an in-memory pipe.
 
+pub mod budget;
 pub(crate) mod gateway;
 pub mod grpc;
 mod header;

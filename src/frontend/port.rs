@@ -268,12 +268,14 @@ impl FrontendContext {
     }
 
     /// Changes what one stream holds of unfinished requests; false if that is too much for
-    /// the core.
+    /// the core or the process.
     pub(super) fn hold_request_bytes(&self, by_stream: &mut usize, held: usize) -> bool {
         let total = self.request_bytes.get() + held;
         assert!(total >= *by_stream, "a stream gives back what it was given");
         self.request_bytes.set(total - *by_stream);
+        self.settings.budget.resize_request(*by_stream, held);
         *by_stream = held;
-        held == 0 || self.request_bytes.get() <= limits::CORE_REQUEST_BYTES_MAX
+        let fits_core = self.request_bytes.get() <= limits::CORE_REQUEST_BYTES_MAX;
+        held == 0 || fits_core && self.settings.budget.requests_fit()
     }
 }

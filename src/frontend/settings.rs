@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::budget::BufferBudget;
 use super::spans::Tracer;
 use crate::base::MemberId;
 use crate::base::kube_key::KUBERNETES_PREFIX;
@@ -51,6 +52,8 @@ pub struct FrontendSettings {
     pub kubernetes_prefix: String,
     /// `None`: no call is traced.
     pub tracer: Option<Arc<Tracer>>,
+    /// Shared by all cores.
+    pub budget: Arc<BufferBudget>,
 }
 
 impl Default for FrontendSettings {
@@ -71,6 +74,7 @@ impl Default for FrontendSettings {
             warn_unary_ns: 300_000_000,
             kubernetes_prefix: KUBERNETES_PREFIX.to_owned(),
             tracer: None,
+            budget: Arc::new(BufferBudget::new(1)),
         }
     }
 }

@@ -18,8 +18,6 @@ use crate::frontend::status::Status;
 
 /// Small messages of one stream that wait together leave as one DATA frame up to this.
 const JOINED_BYTES_MAX: usize = 16 << 10;
-/// The same for all connections of a core; above it each may have one slice under way.
-const CORE_UNSENT_BYTES_MAX: usize = 64 << 20;
 
 /// Bytes of events that left, by the machine's name for the watch.
 type Drains = SmallVec<[(SubcallId, usize); 1]>;
@@ -182,7 +180,8 @@ impl Connection {
             return BULK_SLICE_BYTES;
         }
         let own = CONNECTION_UNSENT_BYTES_MAX.saturating_sub(self.unsent);
-        let core = CORE_UNSENT_BYTES_MAX.saturating_sub(self.ctx.unsent_bytes().get());
+        let share = self.ctx.settings.budget.unsent_bytes_per_core;
+        let core = share.saturating_sub(self.ctx.unsent_bytes().get());
         own.min(core).min(BULK_SLICE_BYTES)
     }
 

@@ -206,6 +206,27 @@ fn what_expands_to_much_is_refused_or_waits_for_its_turn() {
 }
 
 #[test]
+fn all_cores_share_one_budget_for_unfinished_requests() {
+    run(async {
+        let settings = FrontendSettings::default();
+        let [first, second, third] = [(); 3].map(|()| Rig::with(settings.clone(), plain_node));
+        let mut held = 0;
+        assert!(first.ctx.hold_request_bytes(&mut held, CORE_REQUEST_BYTES_MAX));
+        assert!(second.ctx.hold_request_bytes(&mut 0, CORE_REQUEST_BYTES_MAX));
+        let mut client = third.connect().await;
+        let (_, end) = client.call::<pb::PutResponse>(PUT, &put("k", 10)).await;
+        assert_eq!(end, ended(0, ""), "a request of one frame needs no budget");
+        let (_, end) = client.call::<pb::PutResponse>(PUT, &put("k", 20_000)).await;
+        assert_eq!(end, ended(8, "too many bytes of requests are on their way to this member"));
+        first.ctx.hold_request_bytes(&mut held, 0);
+        let (_, end) = client.call::<pb::PutResponse>(PUT, &put("k", 20_000)).await;
+        assert_eq!(end, ended(0, ""));
+        client.close().await;
+        assert!(first.ctx.hold_request_bytes(&mut held, CORE_REQUEST_BYTES_MAX), "nothing leaks");
+    });
+}
+
+#[test]
 fn headers_are_judged_before_the_message() {
     run(async {
         let rig = Rig::new(plain_node);

@@ -11,6 +11,7 @@ use crate::base::members::{Member, Members};
 use crate::base::shared::Shared;
 use crate::compactor::Mode;
 use crate::config::{AutoCompaction, Config, TokenConfig, memtable_by_rule, page_cache_by_rule};
+use crate::frontend::budget::BufferBudget;
 use crate::frontend::http::GatewayAccess;
 use crate::frontend::settings::FrontendSettings;
 use crate::frontend::spans::Tracer;
@@ -52,7 +53,11 @@ pub(super) fn start(
         starts: boot.starts.clone(),
         shards_dir: (boot.store == StoreState::Whole).then(|| data_dir.shards()),
         data_dir: data_dir.root.clone(),
-        settings: FrontendSettings { tracer: tracer.clone(), ..settings(config, data_dir) },
+        settings: FrontendSettings {
+            tracer: tracer.clone(),
+            budget: Arc::new(BufferBudget::new(cores)),
+            ..settings(config, data_dir)
+        },
         clock,
         passwords,
         metrics: Arc::new(ProcessMetrics {
