@@ -45,6 +45,8 @@ use crate::runtime::traces;
 
 /// Handshakes under way for each core. One more: the oldest is hung up on.
 const HANDSHAKES_PER_CORE: usize = 256;
+/// The same for all cores together, since each handshake holds buffers.
+const HANDSHAKES_MAX: usize = 1_024;
 
 /// What every executor thread is started with.
 struct ServerContext {
@@ -212,7 +214,7 @@ fn accept(
 ) -> Result<Acceptor, String> {
     let ended = Arc::clone(&start.mailboxes);
     let alert = Box::new(move || ended.end());
-    let pending = HANDSHAKES_PER_CORE * usize::from(start.topology.cores());
+    let pending = HANDSHAKES_MAX.min(HANDSHAKES_PER_CORE * usize::from(start.topology.cores()));
     Acceptor::new(listeners, credentials, pending, start.clock, (give, alert))
         .map_err(|error| format!("cannot start the thread that accepts connections: {error}"))
 }
