@@ -169,13 +169,15 @@ impl MemberLoad {
         sessions.retain(|session| now < session.until);
         let until = sessions.iter().map(|session| session.until.0).max().unwrap_or(0);
         let mut taken = Vec::new();
-        for core in lock(&self.cores).iter() {
+        let cores = lock(&self.cores);
+        for core in cores.iter() {
             let mut tables = lock(&core.tables);
             taken.extend(tables.extract_if(.., |(of, _)| *of == id).filter(|_| !is_new));
-            tables.push((id, TopTable::new(query.clone())));
+            tables.push((id, TopTable::for_core(query.clone(), cores.len())));
             tables.retain(|(of, _)| sessions.iter().any(|session| session.id == *of));
             core.counts_until.store(until, Ordering::Relaxed);
         }
+        drop(cores);
         let tables = taken.into_iter().map(|(_, table)| table);
         (TopTable::sum(tables, &query), now.0.saturating_sub(since.0))
     }

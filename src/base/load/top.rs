@@ -11,6 +11,8 @@ use super::subject::{LoadFigure, LoadFigures, Subject};
 
 /// Rows that stay when a table has twice as many.
 const ROWS_KEPT: usize = 1_024;
+/// The same for the tables of all cores together.
+const MEMBER_ROWS_KEPT: usize = 8 * ROWS_KEPT;
 
 /// What a row stands for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,13 +73,20 @@ pub struct TopTable {
     /// The weight of the heaviest row that has left, if any has.
     floor: Option<u64>,
     id: Vec<u8>,
+    rows_kept: usize,
 }
 
 impl TopTable {
     /// An empty one.
     #[must_use]
     pub fn new(query: TopQuery) -> TopTable {
-        TopTable { query, rows: BTreeMap::new(), floor: None, id: Vec::new() }
+        TopTable::for_core(query, 1)
+    }
+
+    /// An empty table for one of `cores` cores.
+    pub(super) fn for_core(query: TopQuery, cores: usize) -> TopTable {
+        let rows_kept = (MEMBER_ROWS_KEPT / cores).clamp(1, ROWS_KEPT);
+        TopTable { query, rows: BTreeMap::new(), floor: None, id: Vec::new(), rows_kept }
     }
 
     /// Counts. `client` is called only if rows are clients.
@@ -111,7 +120,7 @@ impl TopTable {
         if let Some(row) = self.rows.get_mut(&self.id) {
             return add(row);
         }
-        if self.rows.len() == 2 * ROWS_KEPT {
+        if self.rows.len() == 2 * self.rows_kept {
             self.drop_light_rows();
         }
         let (weight, is_estimate) = (self.floor.unwrap_or(0), self.floor.is_some());
@@ -122,9 +131,9 @@ impl TopTable {
     fn drop_light_rows(&mut self) {
         let mut rows: Vec<_> = std::mem::take(&mut self.rows).into_iter().collect();
         let (_, first_gone, _) =
-            rows.select_nth_unstable_by_key(ROWS_KEPT, |it| Reverse(it.1.weight));
+            rows.select_nth_unstable_by_key(self.rows_kept, |it| Reverse(it.1.weight));
         self.floor = Some(first_gone.1.weight);
-        self.rows = rows.into_iter().take(ROWS_KEPT).collect();
+        self.rows = rows.into_iter().take(self.rows_kept).collect();
     }
 
     /// The heaviest rows of several tables together, the heaviest first.
@@ -153,6 +162,16 @@ impl TopTable {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn many_cores_divide_the_rows_among_them() {
+        let mut table = TopTable::for_core(TopQuery { by: TopBy::Key, ..TopQuery::default() }, 64);
+        for number in 0..5_000_u32 {
+            let subject = Subject::new("/registry", &number.to_be_bytes(), false, |_| 0);
+            table.count(&subject, &[(LoadFigure::Writes, 1)], &mut Arc::default);
+            assert!(64 * table.rows.len() <= 2 * MEMBER_ROWS_KEPT);
+        }
+    }
 
     #[test]
     fn one_hot_namespace_among_a_million_is_found_in_bounded_memory() {
