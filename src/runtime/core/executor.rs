@@ -39,7 +39,7 @@ pub(in crate::runtime) fn start<F: Future<Output = ProcessEnd> + 'static>(
 ) -> Result<Starting, String> {
     let (told, ready) = channel();
     let life = move || {
-        pin.into_iter().for_each(|pin| affinity::pin(pin.processor));
+        pin.into_iter().for_each(|pin| affinity::pin(pin.processor()));
         signals::ask_for_short_slices();
         // The work is begun where it finds the reactor.
         run(clock, io, &bell, async { work(told.clone()).await }).unwrap_or_else(|error| {

@@ -7,6 +7,7 @@
 
 pub(in crate::runtime) mod backend;
 pub(in crate::runtime) mod bell;
+mod cpu_layout;
 pub(in crate::runtime) mod event_loop;
 pub(in crate::runtime) mod executor;
 pub(in crate::runtime) mod mailbox;

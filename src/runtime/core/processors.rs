@@ -7,10 +7,14 @@ use std::fs::{self, File};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::FileExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 use crate::base::prng::Prng;
 use crate::base::{CoreId, Tick};
 use crate::config::CoreCount;
+use crate::runtime::core::cpu_layout::CpuLayout;
 use crate::runtime::process::{affinity, machine, signals};
 
 /// Servers of a machine that begin at different processors. Further ones begin like the first.
@@ -27,10 +31,28 @@ const IDLER_BY: u64 = 15;
 /// tries another one, however busy that is.
 const CROWDED_MIN: u64 = 60;
 
+/// The processors that a member's cores are on now. All cores share it.
+#[derive(Debug, Default)]
+struct Pinning {
+    layout: CpuLayout,
+    /// By core; empty if the kernel places them.
+    by_core: Vec<AtomicUsize>,
+}
+
+impl Pinning {
+    fn new(layout: CpuLayout, processors: &[usize]) -> Arc<Pinning> {
+        let by_core = processors.iter().copied().map(AtomicUsize::new).collect();
+        Arc::new(Pinning { layout, by_core })
+    }
+
+    fn current(&self) -> Vec<usize> {
+        self.by_core.iter().map(|processor| processor.load(Relaxed)).collect()
+    }
+}
+
 /// Where a member's cores begin.
 pub(in crate::runtime) struct Processors {
-    /// By core; empty if the kernel places them.
-    pinned: Vec<usize>,
+    pinning: Arc<Pinning>,
     may_move: bool,
     /// Its name tells later servers that this one is there.
     _claim: Option<UnixDatagram>,
@@ -39,16 +61,18 @@ pub(in crate::runtime) struct Processors {
 impl Processors {
     /// Places the cores that were granted for `asked`.
     pub(in crate::runtime) fn new(cores: u16, asked: CoreCount) -> Processors {
-        let (mut allowed, cores) = (affinity::allowed(), usize::from(cores));
+        let (allowed, cores) = (affinity::allowed(), usize::from(cores));
         if !should_pin(cores, asked, allowed.len(), machine::size().processors.into()) {
-            return Processors { pinned: Vec::new(), may_move: false, _claim: None };
+            return Processors { pinning: Arc::default(), may_move: false, _claim: None };
         }
         let (earlier, claim) = (0..SERVERS_MAX).find_map(claim).unzip();
-        // The first core has most of the work, so no two servers have it in one place.
-        let step = if allowed.len() >= 2 * cores { cores } else { 1 };
-        let first = earlier.unwrap_or(0) * step % allowed.len();
-        allowed.rotate_left(first);
-        Processors { may_move: allowed.len() > 1, pinned: allowed, _claim: claim }
+        let layout = CpuLayout::new(allowed.iter().copied().map(machine::processor));
+        let pinned = layout.assign(cores, earlier.unwrap_or(0));
+        Processors {
+            pinning: Pinning::new(layout, &pinned),
+            may_move: allowed.len() > 1,
+            _claim: claim,
+        }
     }
 
     /// Those that `--processors` names.
@@ -63,13 +87,15 @@ impl Processors {
                  these, or widen its cpuset"
             ));
         }
-        Ok(Processors { pinned: pinned.to_vec(), may_move: false, _claim: None })
+        let layout = CpuLayout::new(pinned.iter().copied().map(machine::processor));
+        Ok(Processors { pinning: Pinning::new(layout, pinned), may_move: false, _claim: None })
     }
 
     /// The place of one core.
     pub(in crate::runtime) fn of(&self, core: CoreId) -> Option<Pin> {
-        let processor = *self.pinned.get(usize::from(core.0))?;
-        Some(Pin { processor, may_move: self.may_move })
+        let core = usize::from(core.0);
+        let pin = Pin { core, pinning: Arc::clone(&self.pinning), may_move: self.may_move };
+        (core < self.pinning.by_core.len()).then_some(pin)
     }
 }
 
@@ -87,16 +113,32 @@ fn claim(number: usize) -> Option<(usize, UnixDatagram)> {
     Some((number, socket))
 }
 
-/// The processor that a core begins on.
-#[derive(Clone, Copy, Debug)]
+/// One core's place among the processors.
+#[derive(Clone, Debug)]
 pub(in crate::runtime) struct Pin {
-    pub(in crate::runtime) processor: usize,
+    core: usize,
+    pinning: Arc<Pinning>,
     may_move: bool,
+}
+
+impl Pin {
+    pub(in crate::runtime) fn processor(&self) -> usize {
+        self.pinning.by_core[self.core].load(Relaxed)
+    }
+}
+
+/// How a core has fared on its processor since the last look, in percent.
+#[derive(Clone, Copy, Debug)]
+struct CoreUsage {
+    /// Of the whole time.
+    ran: u64,
+    /// Of the time in which it wanted to run.
+    delayed: u64,
 }
 
 /// Moves the core of its thread away from a busy processor.
 pub(in crate::runtime) struct Mover {
-    processor: usize,
+    pin: Pin,
     schedstat: File,
     /// At the last look: the time, and the nanoseconds for which the thread had run and waited.
     last: (Tick, u64, u64),
@@ -117,8 +159,8 @@ impl Mover {
     /// For the thread that calls. `None`: its core stays, or the kernel does not count its waits.
     pub(in crate::runtime) fn new(pin: Pin) -> Option<Mover> {
         let schedstat = pin.may_move.then(|| File::open("/proc/thread-self/schedstat"))?.ok()?;
-        let (processor, prng) = (pin.processor, Prng::new(signals::random_seed()));
-        Some(Mover { processor, schedstat, last: (Tick(0), 0, 0), times: None, prng })
+        let prng = Prng::new(signals::random_seed());
+        Some(Mover { pin, schedstat, last: (Tick(0), 0, 0), times: None, prng })
     }
 
     /// Moves the core if that is due. True if it did.
@@ -137,12 +179,13 @@ impl Mover {
         }
         let times = processor_times(&fs::read_to_string("/proc/stat").unwrap_or_default());
         let loads = before.map(|before| loads(&before, &times, &affinity::allowed()));
-        let own = (self.processor, percent(ran), delayed);
-        let Some(better) = loads.and_then(|loads| choose(own, &loads, &mut self.prng)) else {
+        let usage = CoreUsage { ran: percent(ran), delayed };
+        let Some(better) = loads.and_then(|loads| choose(&self.pin, usage, &loads, &mut self.prng))
+        else {
             self.times = Some(times);
             return false;
         };
-        self.processor = better;
+        self.pin.pinning.by_core[self.pin.core].store(better, Relaxed);
         affinity::pin(better);
         true
     }
@@ -180,20 +223,21 @@ fn loads(before: &[ProcessorTime], now: &[ProcessorTime], allowed: &[usize]) -> 
 
 /// The processor for a core that has run and was delayed by so much, if it is another one. Cores
 /// that wait for each other decide at the same time, so each moves only by chance.
-fn choose(
-    (own, ran, delayed): (usize, u64, u64),
-    loads: &[(usize, u64)],
-    prng: &mut Prng,
-) -> Option<usize> {
-    let here = loads.iter().find(|(processor, _)| *processor == own)?.1.saturating_sub(ran);
+fn choose(pin: &Pin, usage: CoreUsage, loads: &[(usize, u64)], prng: &mut Prng) -> Option<usize> {
+    let (own, current) = (pin.processor(), pin.pinning.current());
+    let here = loads.iter().find(|(processor, _)| *processor == own)?.1.saturating_sub(usage.ran);
     let others = loads.iter().filter(|(processor, _)| *processor != own);
-    // Among processors that are about equally idle, any one.
-    let drawn = others.map(|(processor, load)| (load + prng.below(5), *processor));
-    let (there, processor) = drawn.min()?;
-    let chance = match () {
-        () if there + IDLER_BY <= here => 50,
-        () if delayed >= CROWDED_MIN => 10,
-        () => 0,
+    let ranked = others.map(|&(processor, load)| {
+        // Among processors that are about equally idle, any one.
+        let load = load + prng.below(5);
+        let drawbacks = pin.pinning.layout.drawbacks(&current, pin.core, processor);
+        (load + IDLER_BY > here, drawbacks, load, processor)
+    });
+    let (is_as_busy, _, _, processor) = ranked.min()?;
+    let chance = match is_as_busy {
+        false => 50,
+        true if usage.delayed >= CROWDED_MIN => 10,
+        true => 0,
     };
     prng.percent(chance).then_some(processor)
 }
@@ -201,19 +245,38 @@ fn choose(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::runtime::core::cpu_layout::tests::two_nodes;
 
-    fn moves(own: (usize, u64, u64), loads: &[(usize, u64)]) -> Vec<usize> {
+    /// The moves in 100 tries of the last of the cores that are on `current`.
+    fn moves(current: &[usize], ran: u64, delayed: u64, loads: &[(usize, u64)]) -> Vec<usize> {
+        let pinning = Pinning::new(two_nodes(0..16), current);
+        let pin = Pin { core: current.len() - 1, pinning, may_move: true };
         let mut prng = Prng::new(1);
-        (0..100).filter_map(|_| choose(own, loads, &mut prng)).collect()
+        (0..100)
+            .filter_map(|_| choose(&pin, CoreUsage { ran, delayed }, loads, &mut prng))
+            .collect()
+    }
+
+    #[test]
+    fn a_core_avoids_its_members_other_cores_and_other_nodes_while_it_can() {
+        // Its own processor, then: a free one, core 1's sibling, one of the other node, the
+        // orderer's sibling, and core 1's. Each is idler than the one before.
+        let mut loads = [(2, 100), (3, 40), (9, 30), (4, 20), (8, 10), (1, 0)];
+        for best in 1..loads.len() {
+            let mut targets = moves(&[0, 1, 2], 5, 90, &loads);
+            targets.dedup();
+            assert_eq!(targets, [loads[best].0]);
+            loads[best].1 = 100;
+        }
     }
 
     #[test]
     fn a_core_moves_to_the_idlest_processor_if_that_helps() {
-        let away = moves((0, 5, 90), &[(0, 100), (1, 60), (2, 10)]);
+        let away = moves(&[0], 5, 90, &[(0, 100), (1, 60), (2, 10)]);
         assert!((30..70).contains(&away.len()) && away.iter().all(|to| *to == 2), "{away:?}");
-        assert!(moves((0, 70, 30), &[(0, 100), (1, 40)]).is_empty(), "the load here is its own");
-        assert!((3..20).contains(&moves((0, 33, 66), &[(0, 100), (1, 100)]).len()));
-        assert!(moves((0, 5, 90), &[(0, 100)]).is_empty());
+        assert!(moves(&[0], 70, 30, &[(0, 100), (1, 40)]).is_empty(), "the load here is its own");
+        assert!((3..20).contains(&moves(&[0], 33, 66, &[(0, 100), (1, 100)]).len()));
+        assert!(moves(&[0], 5, 90, &[(0, 100)]).is_empty());
     }
 
     #[test]

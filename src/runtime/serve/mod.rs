@@ -179,7 +179,7 @@ fn start_cores(
         let start = Arc::clone(start);
         let own = (start.clock, Arc::clone(start.mailboxes.bell(core)));
         let pin = processors.of(core);
-        executor::start(core, grant.io, pin, own, move |told| {
+        executor::start(core, grant.io, pin.clone(), own, move |told| {
             run_core(core, pin, start, orderer, told)
         })
     };
