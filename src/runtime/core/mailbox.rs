@@ -9,7 +9,7 @@ use crossbeam::queue::SegQueue;
 use crate::base::limits::MAIL_MAX;
 use crate::base::{CoreId, MemberId};
 use crate::frontend::grpc::task::DetachedConnection;
-use crate::node::{Input, Mail};
+use crate::node::{Input, Mail, Topology};
 use crate::peers::Channel;
 use crate::runtime::core::bell::Bell;
 use crate::runtime::core::placement::Placement;
@@ -128,8 +128,8 @@ pub(in crate::runtime) struct Mailboxes {
 }
 
 impl Mailboxes {
-    pub(in crate::runtime) fn new(cores: u16) -> Mailboxes {
-        let boxes = (0..cores).map(|_| Mailbox {
+    pub(in crate::runtime) fn new(topology: &Topology, beside_orderer: &[CoreId]) -> Mailboxes {
+        let boxes = topology.all_cores().map(|_| Mailbox {
             mail: BoundedQueue::new(MAIL_MAX),
             arrivals: BoundedQueue::new(ARRIVALS_MAX),
             transfers: SegQueue::new(),
@@ -137,7 +137,7 @@ impl Mailboxes {
         });
         Mailboxes {
             boxes: boxes.collect(),
-            placement: Placement::new(cores),
+            placement: Placement::new(topology, beside_orderer),
             stopping: AtomicBool::new(false),
             ended: AtomicBool::new(false),
         }
@@ -156,7 +156,7 @@ impl Mailboxes {
 
     /// Gives the orderer's core the result of another thread's work. Blocks while its box is full.
     pub(in crate::runtime) fn report(&self, result: crate::node::ToOrderer) {
-        let (orderer, mut mail) = (crate::node::Topology::ORDERER, Mail::Orderer(result));
+        let (orderer, mut mail) = (Topology::ORDERER, Mail::Orderer(result));
         while let Err(back) = self.post(orderer, orderer, mail) {
             if self.is_ended() {
                 return;
@@ -248,6 +248,7 @@ mod tests {
     use super::*;
     use crate::base::prng::Prng;
     use crate::node::ToCore;
+    use crate::router::Router;
     use crate::runtime::clock::Clock;
     use crate::runtime::core::bell::Promise;
     use crate::runtime::core::executor::{self, ReadySender};
@@ -261,7 +262,8 @@ mod tests {
 
     /// Runs the same work on every core, and waits for the end of all.
     fn on_all_cores<F: Future<Output = ()> + 'static>(work: fn(CoreId, Arc<Mailboxes>) -> F) {
-        let (boxes, (done, ended)) = (Arc::new(Mailboxes::new(CORES)), channel());
+        let topology = Topology::new(CORES, Router::new(1, 1));
+        let (boxes, (done, ended)) = (Arc::new(Mailboxes::new(&topology, &[])), channel());
 
         for core in (0..CORES).map(CoreId) {
             let (boxes, done) = (Arc::clone(&boxes), done.clone());

@@ -3,7 +3,7 @@
 //! To wake a second core costs more than a request does. So all connections gather on the core of
 //! the log while that core could do all the work. When it gets busy, each connection goes back to
 //! its home: the core that had the fewest connections when it came. If large values fill the core
-//! of the log all the same, the next core **relieves** it of its connections.
+//! of the log all the same, another core **relieves** it of its connections.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
@@ -23,9 +23,8 @@ const SPREAD_WINDOW_MS: u64 = 50;
 const GATHER_PERCENT: u64 = 60;
 const GATHER_WINDOW_MS: u64 = 500;
 /// Relief begins when the core of the log was awake for more than the first part of that time, and
-/// the next core for less than the second. It ends when the next core is the busier one.
+/// its reliever for less than the second. It ends when the reliever is the busier one.
 const RELIEF_PERCENTS: (u64, u64) = (90, 50);
-const RELIEVER: CoreId = CoreId(1);
 
 /// Names a connection on all cores. Calls are numbered on from one connection of a slot to the
 /// next, so that a late answer finds no call of a later connection.
@@ -42,10 +41,37 @@ struct CoreLoad {
     awake_ns: AtomicU64,
 }
 
+/// A core that can be the home of connections.
+#[derive(Debug)]
+struct HomeCore {
+    core: CoreId,
+    /// Each of its connections counts as so many.
+    weight: u32,
+}
+
+/// The cores that take connections, those with the least other work first. Work on a hyperthread
+/// beside the orderer slows the orderer down, so such a core is spared like the orderer's own.
+fn home_cores(topology: &Topology, beside_orderer: &[CoreId]) -> Vec<HomeCore> {
+    let has_distant_core = beside_orderer.len() + 1 < usize::from(topology.cores());
+    let is_spared =
+        |core| core == Topology::ORDERER || has_distant_core && beside_orderer.contains(&core);
+    let serves = |core: &CoreId| !is_spared(*core) || topology.serves(Topology::ORDERER);
+    let mut cores: Vec<CoreId> = topology.all_cores().filter(serves).collect();
+    // With two cores the first connection stays with the orderer, which saves wake-ups.
+    if cores.len() > 2 {
+        cores.sort_by_key(|core| (is_spared(*core), topology.shards_on(*core).len()));
+    }
+    let home = |core| HomeCore { core, weight: if is_spared(core) { ORDERER_WEIGHT } else { 1 } };
+    cores.into_iter().map(home).collect()
+}
+
 /// What all cores and the acceptors know of connections.
 #[derive(Debug)]
 pub(in crate::runtime) struct Placement {
     cores: Vec<CachePadded<CoreLoad>>,
+    homes: Vec<HomeCore>,
+    /// The orderer's own core if there is no other.
+    reliever: CoreId,
     is_gathered: AtomicBool,
     is_relieved: AtomicBool,
     free: SegQueue<FreeSlot>,
@@ -61,9 +87,14 @@ pub(in crate::runtime) struct LoadWindow {
 }
 
 impl Placement {
-    pub(in crate::runtime) fn new(cores: u16) -> Placement {
+    /// `beside_orderer` names the cores that share a physical core with the orderer.
+    pub(in crate::runtime) fn new(topology: &Topology, beside_orderer: &[CoreId]) -> Placement {
+        let homes = home_cores(topology, beside_orderer);
+        let reliever = homes.iter().map(|home| home.core).find(|core| *core != Topology::ORDERER);
         Placement {
-            cores: (0..cores).map(|_| CachePadded::default()).collect(),
+            cores: topology.all_cores().map(|_| CachePadded::default()).collect(),
+            homes,
+            reliever: reliever.unwrap_or(Topology::ORDERER),
             is_gathered: AtomicBool::new(true),
             is_relieved: AtomicBool::new(false),
             free: SegQueue::new(),
@@ -77,13 +108,9 @@ impl Placement {
     }
 
     /// Counts a new connection of a client, and chooses its home.
-    pub(in crate::runtime) fn open(&self, topology: &Topology) -> CoreId {
-        let load = |core: &CoreId| {
-            let weight = if *core == Topology::ORDERER { ORDERER_WEIGHT } else { 1 };
-            self.of(*core).connections.load(Relaxed) * weight
-        };
-        let serving = topology.all_cores().filter(|core| topology.serves(*core));
-        let home = serving.min_by_key(load).expect("a core serves");
+    pub(in crate::runtime) fn open(&self) -> CoreId {
+        let load = |home: &&HomeCore| self.of(home.core).connections.load(Relaxed) * home.weight;
+        let home = self.homes.iter().min_by_key(load).expect("a core serves").core;
         self.of(home).connections.fetch_add(1, Relaxed);
         home
     }
@@ -106,7 +133,7 @@ impl Placement {
     pub(in crate::runtime) fn core_for(&self, home: CoreId) -> CoreId {
         match home {
             _ if self.is_gathered.load(Relaxed) => Topology::ORDERER,
-            Topology::ORDERER if self.is_relieved.load(Relaxed) => RELIEVER,
+            Topology::ORDERER if self.is_relieved.load(Relaxed) => self.reliever,
             home => home,
         }
     }
@@ -128,7 +155,8 @@ impl Placement {
         // The sum of many cores may wrap within some years.
         let each = || self.cores.iter().map(|core| core.awake_ns.load(Relaxed));
         let of = |core: CoreId| each().nth(core.0.into()).unwrap_or(0);
-        let awake_ns = [each().fold(0, u64::wrapping_add), of(Topology::ORDERER), of(RELIEVER)];
+        let awake_ns =
+            [each().fold(0, u64::wrapping_add), of(Topology::ORDERER), of(self.reliever)];
         let [all, orderer, reliever] = std::array::from_fn(|at| {
             awake_ns[at].wrapping_sub(window.awake_ns[at]) / (now.since(window.since) / 100)
         });
@@ -137,7 +165,7 @@ impl Placement {
             false => orderer > RELIEF_PERCENTS.0 && reliever < RELIEF_PERCENTS.1,
         };
         let was_spread = !self.is_gathered.swap(all < percent, Relaxed);
-        self.is_relieved.store(is_relieved && was_spread && self.cores.len() > 1, Relaxed);
+        self.is_relieved.store(is_relieved && was_spread, Relaxed);
         *window = LoadWindow { since: now, awake_ns };
     }
 
@@ -153,7 +181,8 @@ mod tests {
 
     #[test]
     fn connections_spread_soon_and_gather_late() {
-        let (placement, mut window) = (Placement::new(2), LoadWindow::default());
+        let placement = Placement::new(&Topology::new(2, Router::new(1, 1)), &[]);
+        let mut window = LoadWindow::default();
         let (mut now, mut awake_ns) = (Tick(0), [0, 0]);
         // Milliseconds, the percent of them that each core is awake, and the core of each home.
         for (ms, percents, cores) in [
@@ -182,11 +211,28 @@ mod tests {
     }
 
     #[test]
+    fn connections_prefer_cores_without_a_shard_and_away_from_the_orderer() {
+        for (cores, shards, beside, expected, reliever) in [
+            (2, 1, None, vec![0, 1, 1, 0], 1),
+            (2, 1, Some(1), vec![0, 1, 1, 0], 1),
+            (4, 1, Some(1), vec![2, 3, 1, 0, 2, 3, 2, 3], 2),
+            (4, 2, None, vec![2, 3, 1, 0, 2, 3, 1], 2),
+            (8, 2, Some(7), vec![2, 3, 4, 5, 6, 1, 2], 2),
+            (16, 4, Some(15), (5..15).chain(1..6).collect(), 5),
+        ] {
+            let topology = Topology::new(cores, Router::new(1, shards));
+            let placement = Placement::new(&topology, beside.map(CoreId).as_slice());
+            let homes: Vec<u16> = expected.iter().map(|_| placement.open().0).collect();
+            assert_eq!((homes, placement.reliever.0), (expected, reliever), "{cores} cores");
+        }
+    }
+
+    #[test]
     fn the_core_of_the_log_is_home_to_fewer_connections() {
         for (cores, expected) in [(1, 21), (2, 7), (4, 3), (8, 0)] {
             let topology = Topology::new(cores, Router::new(1, 1));
-            let placement = Placement::new(cores);
-            let homes: Vec<CoreId> = (0..21).map(|_| placement.open(&topology)).collect();
+            let placement = Placement::new(&topology, &[]);
+            let homes: Vec<CoreId> = (0..21).map(|_| placement.open()).collect();
             assert_eq!(homes.iter().filter(|home| home.0 == 0).count(), expected, "{cores} cores");
             homes.into_iter().for_each(|home| placement.close(home));
             assert_eq!(placement.connections(), 0);

@@ -91,6 +91,17 @@ impl Processors {
         Ok(Processors { pinning: Pinning::new(layout, pinned), may_move: false, _claim: None })
     }
 
+    /// The cores that share a physical core with the orderer.
+    pub(in crate::runtime) fn beside_orderer(&self) -> Vec<CoreId> {
+        let current = self.pinning.current();
+        let is_beside = |processor| self.pinning.layout.are_siblings(current[0], processor);
+        (0..)
+            .zip(&current)
+            .filter(|(_, it)| is_beside(**it))
+            .map(|(core, _)| CoreId(core))
+            .collect()
+    }
+
     /// The place of one core.
     pub(in crate::runtime) fn of(&self, core: CoreId) -> Option<Pin> {
         let core = usize::from(core.0);
@@ -303,6 +314,13 @@ mod tests {
             let found = should_pin(cores, asked, allowed, quota);
             assert_eq!(found, expected, "{asked:?} on {quota} of {allowed}");
         }
+    }
+
+    #[test]
+    fn the_core_on_the_orderers_sibling_is_known() {
+        let pinning = Pinning::new(two_nodes(0..16), &[1, 0, 9, 8]);
+        let processors = Processors { pinning, may_move: false, _claim: None };
+        assert_eq!(processors.beside_orderer(), [CoreId(2)]);
     }
 
     #[test]

@@ -119,7 +119,7 @@ pub fn serve(
     let passwords = PasswordHasher::open(Logins::new(clock, config.bcrypt_cost, tokens), cores)
         .map_err(|error| format!("cannot start the threads that hash passwords: {error}"))?;
     let made = (clock, passwords, grant);
-    let start = Arc::new(start(&config, data_dir, topology, &boot, connections, made));
+    let start = Arc::new(start(&config, data_dir, topology, &processors, &boot, connections, made));
     let (snapshot_writer, mark_writer) = writers(&start, data_dir)?;
     if let (Some(tracing), Some(tracer)) = (&config.tracing, &start.settings.tracer) {
         traces::export(tracing, Arc::clone(tracer), clock)?;
@@ -267,7 +267,7 @@ fn give(start: &Arc<ServerContext>) -> Give {
                  "connections" => open);
             return;
         }
-        let home = placement.open(&start.topology);
+        let home = placement.open();
         if !start.mailboxes.arrive(home, arrival) {
             placement.close(home);
         }

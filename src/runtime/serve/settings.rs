@@ -20,6 +20,7 @@ use crate::node::{Boot, HashCheckSettings, NodeConfig, StoreState, Topology};
 use crate::runtime::auth::logins::PasswordHasher;
 use crate::runtime::clock::Clock;
 use crate::runtime::core::mailbox::Mailboxes;
+use crate::runtime::core::processors::Processors;
 use crate::runtime::process::metrics::{ApplyMetrics, CoreMetrics, PeerMetrics, ProcessMetrics};
 use crate::runtime::process::probe::Grant;
 use crate::runtime::process::{memory, signals};
@@ -37,6 +38,7 @@ pub(super) fn start(
     config: &Config,
     data_dir: &DataDir,
     topology: Arc<Topology>,
+    processors: &Processors,
     boot: &Boot,
     connections_max: usize,
     (clock, passwords, grant): (Clock, Arc<PasswordHasher>, &Grant),
@@ -48,7 +50,7 @@ pub(super) fn start(
     let is_damaged = boot.log_damage.is_some() || boot.store_damage.is_some();
     ServerContext {
         shared: Arc::new(Shared::new(cores, topology.router().shards())),
-        mailboxes: Arc::new(Mailboxes::new(cores)),
+        mailboxes: Arc::new(Mailboxes::new(&topology, &processors.beside_orderer())),
         node: Arc::new(node_config(config, data_dir)),
         starts: boot.starts.clone(),
         shards_dir: (boot.store == StoreState::Whole).then(|| data_dir.shards()),
