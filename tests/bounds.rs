@@ -84,10 +84,23 @@ async fn ask_and_do_not_read(member: &Member, unread: &mut Unread) {
 
 #[test]
 fn memory_stays_within_its_bound_whatever_clients_leave_unread() {
+    check_memory_with_unread_answers(&["--shards=2"]);
+}
+
+#[test]
+fn memory_stays_within_its_bound_on_16_cores() {
+    check_memory_with_unread_answers(&["--cores=16"]);
+}
+
+fn start_with_small_caches(folder: &Folder, flags: &[&str]) -> Member {
+    let bytes = CACHE_BYTES.to_string();
+    let caches = ["--page-cache-bytes", &bytes, "--memtable-bytes", &bytes];
+    Member::start(&folder.path, &Ports::free(), &[flags, &caches].concat())
+}
+
+fn check_memory_with_unread_answers(flags: &[&str]) {
     let folder = Folder::new("memory");
-    let caches = format!("{CACHE_BYTES}");
-    let flags = ["--shards=2", "--page-cache-bytes", &caches, "--memtable-bytes", &caches];
-    let member = Member::start(&folder.path, &Ports::free(), &flags);
+    let member = start_with_small_caches(&folder, flags);
     run(async {
         fill(&member).await;
         eprintln!("filled: {} MiB at most", member.peak_memory_bytes() >> 20);
@@ -117,8 +130,17 @@ fn memory_stays_within_its_bound_whatever_clients_leave_unread() {
 
 #[test]
 fn a_pause_of_the_process_costs_no_lease() {
+    check_leases_across_a_pause(&["--shards=2"]);
+}
+
+#[test]
+fn a_pause_costs_no_lease_on_16_cores() {
+    check_leases_across_a_pause(&["--cores=16"]);
+}
+
+fn check_leases_across_a_pause(flags: &[&str]) {
     let folder = Folder::new("pause");
-    let member = Member::start(&folder.path, &Ports::free(), &["--shards=2"]);
+    let member = Member::start(&folder.path, &Ports::free(), flags);
     run(async {
         let client = member.client().await;
         for id in 1..=60 {
