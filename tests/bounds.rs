@@ -129,6 +129,31 @@ fn check_memory_with_unread_answers(flags: &[&str]) {
 }
 
 #[test]
+fn idle_cores_do_not_keep_large_watched_puts_in_memory() {
+    let folder = Folder::new("watched");
+    let member = start_with_small_caches(&folder, &["--cores=16"]);
+    run(async {
+        let client = member.client().await;
+        let all = pb::WatchCreateRequest {
+            key: bytes("k"),
+            range_end: bytes("l"),
+            prev_kv: true,
+            ..Default::default()
+        };
+        let mut watch = client.watch(all).await.expect("a watch");
+        assert!(watch.next().await.created);
+        let value = "v".repeat(1_000_000);
+        for number in 0..600 {
+            client.put(member::put(&format!("k{}", number % 10), &value)).await.expect("a put");
+            assert_eq!(watch.next().await.events.len(), 1);
+        }
+    });
+    let most = member.peak_memory_bytes();
+    eprintln!("watched puts: {} MiB at most", most >> 20);
+    assert!(most < 2 * CACHE_BYTES + BESIDE_CACHES_BYTES, "{} MiB", most >> 20);
+}
+
+#[test]
 fn a_pause_of_the_process_costs_no_lease() {
     check_leases_across_a_pause(&["--shards=2"]);
 }
