@@ -41,8 +41,10 @@ pub(in crate::runtime) fn start<F: Future<Output = ProcessEnd> + 'static>(
     let life = move || {
         pin.into_iter().for_each(|pin| affinity::pin(pin.processor()));
         signals::ask_for_short_slices();
-        // The work is begun where it finds the reactor.
-        run(clock, io, &bell, async { work(told.clone()).await }).unwrap_or_else(|error| {
+        // The work is begun where it finds the reactor. It is boxed, since each layer of the
+        // executor would otherwise keep copies of it on the stack.
+        let work = Box::pin(async { work(told.clone()).await });
+        run(clock, io, &bell, work).unwrap_or_else(|error| {
             let _ = told.send(Err(not_started(core, error)));
             ProcessEnd::Code(1)
         })
