@@ -18,8 +18,9 @@ pub fn raise_open_files() {
     }
 }
 
-/// Files that a member has open for each core: its rings and what wakes it.
-const FILES_PER_CORE: usize = 6;
+/// Files that a member has open for each core: its rings, what wakes it, and its scheduler
+/// statistics.
+const FILES_PER_CORE: usize = 8;
 /// Files that a member has open besides: the log, page files, handshakes.
 const FILES_OF_ITS_OWN: usize = 100;
 
