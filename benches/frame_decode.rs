@@ -174,7 +174,7 @@ fn measure(together: usize) -> (f64, f64) {
         shared: Shared::new(1, 1),
         now: Cell::new(Tick(1)),
     });
-    node.shared.set_term(Term(2), true);
+    node.shared.status.set_term(Term(2), true);
     let port = Rc::new(NodePort(Rc::clone(&node)));
     let meters = Arc::new(Meters::default());
     let ctx = Rc::new(FrontendContext::new(port, FrontendSettings::default(), meters));
@@ -222,7 +222,7 @@ fn measure(together: usize) -> (f64, f64) {
     }
     let us = (cpu_ns() - start_ns) as f64 / 1e3 / calls as f64;
     assert!(wire.output_bytes.get() > calls * 20, "every call is answered");
-    assert_eq!(node.shared.admitted(), 0);
+    assert_eq!(node.shared.writes.admitted(), 0);
     (us, calls as f64 / wire.writes.get() as f64)
 }
 

@@ -222,9 +222,9 @@ impl Member {
         let key =
             std::iter::repeat_with(|| self.any_key()).find(|key| router.shard_of(key).0 == shard);
         let key = key.expect("keys without end");
-        let (before, began) = (self.board.shared.newest_taken(), Instant::now());
+        let (before, began) = (self.board.shared.writes.newest_taken(), Instant::now());
         self.put(&key);
-        while self.board.shared.newest_taken() == before {
+        while self.board.shared.writes.newest_taken() == before {
             assert!(began.elapsed() < WATCHDOG, "the write is not evaluated");
             std::thread::sleep(Duration::from_micros(50));
         }
@@ -232,7 +232,7 @@ impl Member {
     }
 
     fn next_revision(&self) -> i64 {
-        self.board.shared.visible_revision().0 + 1
+        self.board.shared.ring.visible().revision.0 + 1
     }
 
     /// Waits until all cores rest. Nothing may be left to do then.
@@ -242,7 +242,11 @@ impl Member {
         self.board.done(1);
         self.rest.recv_timeout(WATCHDOG).expect("the cores come to rest");
         busy.fetch_add(1, SeqCst);
-        assert_eq!(shared.visible(), shared.committed().1, "all sleep, and V is behind K");
+        assert_eq!(
+            shared.ring.visible().position,
+            shared.ring.committed().position,
+            "all sleep, and V is behind K"
+        );
         assert!(shared.ring.make_room(), "all sleep, and the ring is full");
         assert_eq!(unanswered.load(SeqCst), 0, "all sleep, and calls are not answered");
     }
@@ -305,7 +309,7 @@ fn a_write_that_reads_a_revision_in_flight_goes_on_when_that_is_committed() {
         for _ in 0..=member.prng.below(4) {
             member.put_in_flight(2);
         }
-        let revision = board.shared.newest_taken().0;
+        let revision = board.shared.writes.newest_taken().0;
         let read = pb::RangeRequest { key: key.clone(), revision, ..Default::default() };
         let write = pb::PutRequest { key: key.clone(), ..Default::default() };
         let success = [RequestRange(read), RequestPut(write)];

@@ -153,7 +153,7 @@ impl FrontendContext {
         meters: Arc<Meters>,
     ) -> FrontendContext {
         FrontendContext {
-            load: port.shared().load().add_core(),
+            load: port.shared().load.add_core(),
             port,
             settings,
             meters,

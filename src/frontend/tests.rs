@@ -130,7 +130,7 @@ impl Rig {
         http: Option<Rc<dyn super::http_call::HttpHandler>>,
     ) -> Rig {
         let shared = Shared::new(1, 1);
-        shared.set_term(Term(3), true);
+        shared.status.set_term(Term(3), true);
         let port = Rc::new(FakePort {
             ctx: RefCell::new(Weak::new()),
             policy: RefCell::new(Box::new(policy)),
@@ -212,10 +212,10 @@ impl Rig {
 
     /// Checks that nothing is held after the last client has left.
     fn assert_settled(&self) {
-        assert_eq!(self.port.shared.admitted(), 0, "every admitted write is released");
+        assert_eq!(self.port.shared.writes.admitted(), 0, "every admitted write is released");
         assert_eq!(self.ctx.connections(), 0);
         assert_eq!(self.ctx.unsent_bytes().get(), 0);
-        assert_eq!(self.port.shared.answers().held(), 0, "no answer is held");
+        assert_eq!(self.port.shared.answers.held(), 0, "no answer is held");
         let mut nothing = 0;
         assert!(self.ctx.hold_request_bytes(&mut nothing, 0));
     }

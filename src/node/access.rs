@@ -27,7 +27,7 @@ impl StepContext {
     /// # Errors
     /// What it is refused with if not.
     pub(crate) fn check_access(&self, origin: Origin) -> Result<(), Reject> {
-        match self.shared.decided_access() {
+        match self.shared.access.decided() {
             0 => Ok(()),
             now if now == origin.access => Ok(()),
             // It was let in while authentication was off.
@@ -48,10 +48,10 @@ impl Core {
         out: &mut Outbox,
     ) {
         let is_client = !matches!(caller, Caller::Member);
-        if is_client && self.ctx.shared.is_learner() && is_linearizable(&request) {
+        if is_client && self.ctx.shared.status.is_learner() && is_linearizable(&request) {
             return out.replies.push((call, Err(Reject::NotForLearner)));
         }
-        if self.ctx.shared.is_lagging() && needs_current_state(&request) {
+        if self.ctx.shared.status.is_lagging() && needs_current_state(&request) {
             return out.replies.push((call, Err(Reject::NoLeader)));
         }
         if self.ctx.is_alone() || !(is_linearizable(&request) || self.may_lag(&caller, &request)) {
@@ -66,15 +66,15 @@ impl Core {
     /// of rights yet. Requests of a watch stream keep their order, so they do not wait.
     fn may_lag(&mut self, caller: &Caller, request: &Request) -> bool {
         matches!(caller, Caller::User(..))
-            && self.ctx.shared.has_leader()
+            && self.ctx.shared.status.has_leader()
             && !matches!(request, Request::Watch(_))
             && self.policy().admit(caller, request).is_err()
     }
 
     /// The committed rights.
     fn policy(&mut self) -> &mut Policy {
-        if self.policy.directory().word() != self.ctx.shared.access() {
-            self.policy = Policy::new(self.ctx.shared.directory());
+        if self.policy.directory().word() != self.ctx.shared.access.committed() {
+            self.policy = Policy::new(self.ctx.shared.access.directory());
         }
         &mut self.policy
     }
@@ -87,7 +87,7 @@ impl Core {
         request: Request,
         out: &mut Outbox,
     ) {
-        let access = self.ctx.shared.access();
+        let access = self.ctx.shared.access.committed();
         let mut origin = Origin { reply_to: ReplyTo::Client { core: self.ctx.core, call }, access };
         if access == 0 && !matches!(request, Request::Auth(_)) {
             return self.route(call, origin, request, out);
@@ -126,7 +126,7 @@ impl Core {
                 }
                 Ok(LoginStep::Token(token, _)) => {
                     let (revision, answer) =
-                        (self.ctx.shared.committed().0, AuthAnswer::Token(token));
+                        (self.ctx.shared.ring.committed().revision, AuthAnswer::Token(token));
                     return out.replies.push((call, Ok(Answer::Auth { revision, answer })));
                 }
                 Ok(LoginStep::Against(hash, revision)) => {
@@ -151,7 +151,7 @@ impl Core {
 
     fn login(&mut self, name: &str, login: &Login) -> Result<LoginStep, AuthReject> {
         // Others may have changed it while authentication was off.
-        let directory = self.ctx.shared.directory();
+        let directory = self.ctx.shared.access.directory();
         if !directory.enabled {
             return Err(AuthReject::NotEnabled);
         }

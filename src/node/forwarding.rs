@@ -341,7 +341,7 @@ impl ForwardedCalls {
 
     /// Gives the answers whose state this member has applied.
     pub(super) fn release(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
-        let visible = ctx.shared.visible_index();
+        let visible = ctx.shared.ring.visible().index;
         while let Some(first) = self.answers.first_entry() {
             if first.key().0 > visible && !is_planted(Canary::AnswerBeforeApply) {
                 return;
@@ -436,7 +436,7 @@ impl PeerCallers {
 
     /// Sends the answer to a call. The member passes it on after it has applied as much.
     pub(super) fn answer(&self, ctx: &StepContext, call: PeerCall, reply: Reply, out: &mut Outbox) {
-        let applied = ctx.shared.visible_index();
+        let applied = ctx.shared.ring.visible().index;
         self.send(call, PeerMessage::Answer { call: call.number, reply, applied }, out);
     }
 

@@ -7,7 +7,7 @@ use crate::wire::insight::{InsightAnswer, InsightFinding, InsightRequest};
 
 impl Core {
     pub(super) fn insight(&mut self, origin: Origin, request: InsightRequest, out: &mut Outbox) {
-        let (load, now) = (self.ctx.shared.load(), self.ctx.now);
+        let (load, now) = (&self.ctx.shared.load, self.ctx.now);
         let finding = match request {
             InsightRequest::Usage(query) => {
                 return self.reader.usage(&mut self.ctx, origin, query, out);
@@ -18,7 +18,7 @@ impl Core {
                 InsightFinding::Top { rows, interval_ns }
             }
         };
-        let revision = self.ctx.shared.visible_revision();
+        let revision = self.ctx.shared.ring.visible().revision;
         let answer = Answer::Insight(Box::new(InsightAnswer { revision, finding }));
         self.ctx.answer(origin, Ok(answer), out);
     }

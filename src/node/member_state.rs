@@ -234,7 +234,7 @@ impl MemberState {
     /// Gives all cores the users and roles, if they have changed.
     pub(super) fn publish_access(&mut self, ctx: &StepContext) {
         if std::mem::take(&mut self.has_new_access) {
-            ctx.shared.set_directory(Arc::clone(&self.directory));
+            ctx.shared.access.set_directory(Arc::clone(&self.directory));
         }
     }
 
@@ -267,7 +267,7 @@ impl MemberState {
         self.leaving.retain(|_, (after, ticks)| *after > committed && *ticks < ticks_max);
         let has_changed = std::mem::take(&mut self.has_new_members);
         if has_changed || self.leaving.len() < before {
-            ctx.shared.set_members(Arc::clone(&self.members), ctx.config.member);
+            ctx.shared.status.set_members(Arc::clone(&self.members), ctx.config.member);
             let mut told = Members::clone(&self.members);
             self.leaving.keys().for_each(|id| told.hide_removal(*id));
             out.members = Some(Arc::new(told));

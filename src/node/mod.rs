@@ -367,7 +367,7 @@ impl Core {
                 self.ctx.send_orderer(ToOrderer::Defragment(origin), out);
             }
             Request::Downgrade(request) => {
-                let revision = self.ctx.shared.visible_revision();
+                let revision = self.ctx.shared.ring.visible().revision;
                 out.replies.push((call, downgrade::reply(&request, revision)));
             }
             Request::MemberList { linearizable } => {
@@ -406,10 +406,10 @@ impl Core {
     }
 
     fn member_list(&self, linearizable: bool) -> Reply {
-        if linearizable && !self.ctx.shared.follows_leader() {
+        if linearizable && !self.ctx.shared.status.follows_leader() {
             return Err(Reject::NoLeader);
         }
-        Ok(Answer::MemberList(described(&self.ctx.shared.members())))
+        Ok(Answer::MemberList(described(&self.ctx.shared.status.members())))
     }
 
     /// Renews a lease here if this core knows it, else on the orderer's.
@@ -418,7 +418,7 @@ impl Core {
             && let Some(ttl_s) = self.renewer.renew(id, self.ctx.now)
         {
             self.ctx.metrics.renewals.one();
-            let revision = self.ctx.shared.committed().0;
+            let revision = self.ctx.shared.ring.committed().revision;
             self.ctx.answer(origin, Ok(Answer::LeaseKeepAlive { revision, id, ttl_s }), out);
         } else {
             let request = Request::LeaseKeepAlive(id);

@@ -22,7 +22,7 @@ impl PageWaits {
         self.under_way += count;
         let number = if self.under_way == 0 { 0 } else { self.ended + 1 };
         if std::mem::replace(&mut self.told, number) != number {
-            ctx.shared.set_page_wait(ctx.core, number);
+            ctx.shared.store.set_page_wait(ctx.core, number);
         }
     }
 }

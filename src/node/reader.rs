@@ -183,7 +183,7 @@ impl Reader {
             let answer = Answer::HashKv { revision: newest, hash, compact, hashed: asked };
             return ctx.answer(origin, Ok(answer), out);
         }
-        let known = ctx.shared.kv_hashes().before_compaction(asked);
+        let known = ctx.shared.kv_hashes.before_compaction(asked);
         if let Some(KvHash { compact, hash, .. }) = known.filter(|_| asked == compact) {
             let answer = Answer::HashKv { revision: newest, hash, compact, hashed: asked };
             return ctx.answer(origin, Ok(answer), out);
@@ -305,7 +305,7 @@ impl Reader {
                         ctx.metrics.kv_hashes.observe_ns(took_ns);
                         let HashOf { revision: hashed, compact, .. } = *of;
                         let known = KvHash { revision: hashed, compact, hash };
-                        ctx.shared.kv_hashes().remember(known);
+                        ctx.shared.kv_hashes.remember(known);
                         Answer::HashKv { revision, hash, compact, hashed }
                     }
                 };

@@ -201,8 +201,8 @@ impl SnapshotBuilder {
         // History that a later compaction forgets is in the snapshot, so all of it is held.
         let held = compact.max(Revision(0));
         reader.hold(ctx, held);
-        let members = described(&ctx.shared.members());
-        let directory = ctx.shared.directory();
+        let members = described(&ctx.shared.status.members());
+        let directory = ctx.shared.access.directory();
         let contents = Contents { kept: replica.kept(), directory, members, compact };
         self.begun += 1;
         let gathering = Gathering {

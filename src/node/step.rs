@@ -175,7 +175,7 @@ impl StepContext {
 
     /// Whether this member is the only one.
     pub(crate) fn is_alone(&self) -> bool {
-        !self.shared.has_others()
+        !self.shared.status.has_others()
     }
 
     /// Sends mail to the orderer's core.
@@ -196,7 +196,7 @@ impl StepContext {
     /// Bytes that the quota has left; `None` if there is no quota.
     pub(crate) fn quota_left(&self) -> Option<u64> {
         let quota = self.config.quota_bytes?;
-        Some(quota.saturating_sub(self.shared.store_bytes()))
+        Some(quota.saturating_sub(self.shared.store.bytes_in_use()))
     }
 
     /// The point at which a read begins. It has to hold its revision within this step.

@@ -53,7 +53,7 @@ pub(super) fn window_bytes(request: &Request) -> u64 {
 pub(super) fn window(ctx: &StepContext) -> u64 {
     match ctx.config.write_window_bytes {
         0 => u64::MAX,
-        bytes => bytes.saturating_mul(1 + ctx.shared.round_trip_ns() / WINDOW_ROUND_TRIP_NS),
+        bytes => bytes.saturating_mul(1 + ctx.shared.status.round_trip_ns() / WINDOW_ROUND_TRIP_NS),
     }
 }
 

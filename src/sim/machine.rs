@@ -403,9 +403,9 @@ impl Machine {
     pub fn held(&self) -> Vec<(&'static str, usize)> {
         let bytes = |count: i64| usize::try_from(count).unwrap_or(usize::MAX);
         let mut held = vec![
-            ("room of writes", bytes(self.shared.credit())),
-            ("admissions", bytes(self.shared.admitted())),
-            ("bytes of answers", self.shared.answers().held()),
+            ("room of writes", bytes(self.shared.writes.credit())),
+            ("admissions", bytes(self.shared.writes.admitted())),
+            ("bytes of answers", self.shared.answers.held()),
         ];
         held.retain(|(_, count)| *count > 0);
         held.extend(self.stations.iter().flat_map(|station| station.core.held()));

@@ -320,7 +320,7 @@ impl World {
         self.stepping[usize::from(core.0)] = false;
         let now = self.clock.now();
         let again = self.machine.step(core, now);
-        let (_, committed) = self.machine.shared.committed();
+        let committed = self.machine.shared.ring.committed().position;
         while self.observed < committed {
             self.observed += 1;
             let batch = self.machine.shared.ring.batch(self.observed);
@@ -328,7 +328,7 @@ impl World {
             self.checker.committed(&batch, now);
             self.note(|_| format!("committed {} to revision {}", batch.index, batch.last));
         }
-        self.checker.visible(self.machine.shared.visible());
+        self.checker.visible(self.machine.shared.ring.visible().position);
         self.check_window();
         if again.more {
             self.wake(core, 5 * US);
@@ -463,7 +463,7 @@ impl World {
             self.send(at, request.clone(), request);
             return;
         }
-        let newest = self.machine.shared.newest_taken();
+        let newest = self.machine.shared.writes.newest_taken();
         let (request, checked) = self.workload.next(self.checker.model_mut(), newest);
         self.send(at, request, checked);
     }
@@ -475,7 +475,7 @@ impl World {
     }
 
     fn send(&mut self, at: usize, request: Request, checked: Request) {
-        let visible = self.machine.shared.visible();
+        let visible = self.machine.shared.ring.visible().position;
         let id = self.checker.sent(request.clone(), visible, self.clock.now());
         let client = &mut self.clients[at];
         client.calls += 1;
@@ -507,7 +507,7 @@ impl World {
         if call.connection == snapshots::CONNECTION {
             return self.leave_snapshot();
         }
-        let (_, committed) = self.machine.shared.committed();
+        let committed = self.machine.shared.ring.committed().position;
         if let Some(id) = self.given_up.remove(&call) {
             return self.checker.answered_cancelled(id, &reply, committed);
         }

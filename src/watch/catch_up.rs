@@ -119,7 +119,7 @@ impl Hub {
         }
         // A compaction may have taken the start away, or what the next change replaced.
         let kept = self.windows.take_kept(handle);
-        if let Some(kept) = kept.filter(|_| next > shared.compact_revision()) {
+        if let Some(kept) = kept.filter(|_| next > shared.ring.visible().compact) {
             return self.hand_out(kept, out);
         }
         match self.ring_position(shared, &self.watchers[handle.slot]) {
@@ -160,7 +160,7 @@ impl Hub {
     ) -> usize {
         let watcher = &mut self.watchers[handle.slot];
         let mut bundle = Bundle::default();
-        let compact = shared.compact_revision();
+        let compact = shared.ring.visible().compact;
         let (mut shown, mut seen, mut unsent) = (0, watcher.next.before(), None);
         let last = self.cursor.position() + RingIndex::from(self.offset > 0);
         let turn = WATCH_TURN.min(self.settings.slice);
@@ -228,7 +228,7 @@ impl Hub {
     fn want_window(&mut self, handle: Handle, shared: &Shared, out: &mut HubOutput) {
         let watcher = &self.watchers[handle.slot];
         let (next, slot) = (watcher.next, watcher.stream);
-        let compact = shared.compact_revision();
+        let compact = shared.ring.visible().compact;
         if next < compact {
             self.compact_away(handle.slot, compact, out);
             return;

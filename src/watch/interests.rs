@@ -49,7 +49,7 @@ impl HubInterests {
                 InterestChange::Subscribe(range) => cursor.subscribe(&shared.ring, &range),
                 InterestChange::Unsubscribe(range) => cursor.unsubscribe(&shared.ring, &range),
                 InterestChange::Previous(group, count) => {
-                    shared.previous_watchers().add(group, count);
+                    shared.previous_watchers.add(group, count);
                 }
             }
         }

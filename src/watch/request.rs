@@ -65,7 +65,7 @@ impl Hub {
             self.metrics.streams.add(1);
         }
         let slot = self.streams.open(call);
-        let (_, target) = shared.committed();
+        let target = shared.ring.committed().position;
         let stream = &mut self.streams.all[slot];
         if stream.waiting == 0 && self.cursor.position() >= target {
             self.serve(now, slot, asked, shared, out);
@@ -218,7 +218,7 @@ impl Hub {
             return;
         }
         watcher.next = start;
-        let compact = shared.compact_revision();
+        let compact = shared.ring.visible().compact;
         if start < compact {
             self.compact_away(slot, compact, out);
         } else {

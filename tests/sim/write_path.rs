@@ -242,7 +242,7 @@ fn a_revision_waits_for_the_one_before_it() {
     rig.step(0);
     rig.sync();
     rig.step(0);
-    assert_eq!(rig.machine.shared.committed().0, Revision(1));
+    assert_eq!(rig.machine.shared.ring.committed().revision, Revision(1));
     assert!(rig.reply(second).is_none());
     rig.run();
     assert_eq!((revision(rig.reply(first)), revision(rig.reply(second))), (2, 3));
@@ -403,7 +403,7 @@ fn the_window_grows_with_the_round_trip_to_other_members() {
         let mut plan = MachinePlan::new(1, 1, 1);
         plan.node.write_window_bytes = 2 << 10;
         let mut rig = Rig::new(plan);
-        rig.machine.shared.set_round_trip_ns(round_trip_ms * 1_000_000);
+        rig.machine.shared.status.set_round_trip_ns(round_trip_ms * 1_000_000);
         (0..50).for_each(|at| _ = rig.call(0, put(&format!("k{at}").into(), "v")));
         rig.step(0);
         assert!(rig.machine.held().contains(&("writes in a window", expected)));

@@ -85,7 +85,7 @@ impl Connection {
     ) -> Connection {
         let inbox = Rc::new(Inbox::new(Arc::clone(&wakes)));
         let first_call = ctx.open(id, Rc::clone(&inbox));
-        let room = Room::new(ctx.port.shared().answers());
+        let room = Room::new(&ctx.port.shared().answers);
         ctx.meters.http2_connections.add(1);
         Connection {
             now: ctx.port.now(),
@@ -119,7 +119,9 @@ impl Connection {
     pub(in crate::frontend) fn housekeeping_ms(&self) -> Option<u64> {
         let shared = self.ctx.port.shared();
         let is_waiting = self.deadlines > 0 || self.has_unfinished || self.slots.has_waiting();
-        if self.has_timed_calls || is_waiting || self.leader_waiters > 0 && !shared.follows_leader()
+        if self.has_timed_calls
+            || is_waiting
+            || self.leader_waiters > 0 && !shared.status.follows_leader()
         {
             return Some(HOUSEKEEPING_MS);
         }
@@ -145,8 +147,8 @@ impl Connection {
         }
         let is_admitted = crate::frontend::services::check::is_write(&request);
         let shared = self.ctx.port.shared();
-        if is_admitted && !self.ctx.has_place(&request, shared.admit()) {
-            shared.release(1);
+        if is_admitted && !self.ctx.has_place(&request, shared.writes.admit()) {
+            shared.writes.release(1);
             if let Some(index) = slot {
                 self.refuse_request(index, sub);
             }
@@ -250,7 +252,7 @@ impl Connection {
             return;
         };
         if call.is_admitted {
-            self.ctx.port.shared().release(1);
+            self.ctx.port.shared().writes.release(1);
         }
         let Some(index) = call.slot else {
             return;
@@ -310,7 +312,7 @@ impl Connection {
     }
 
     fn header(&self) -> Header {
-        Header::new(&self.ctx.settings, self.ctx.port.shared().term())
+        Header::new(&self.ctx.settings, self.ctx.port.shared().status.term())
     }
 
     // --- machines -------------------------------------------------------------------------
@@ -608,7 +610,7 @@ impl Connection {
         self.has_timed_calls = self.calls.iter().any(|(_, call)| call.deadline != Tick(u64::MAX));
         self.end_unread();
         self.ask_waiting();
-        let has_leader = self.ctx.port.shared().follows_leader();
+        let has_leader = self.ctx.port.shared().status.follows_leader();
         let since = if has_leader { None } else { self.leaderless_since.or(Some(now)) };
         self.leaderless_since = since;
         let leaderless_ms = LEADERLESS_POLLS * self.ctx.settings.election_timeout_ms;
@@ -680,7 +682,7 @@ impl Drop for Connection {
             self.cancel(index);
         }
         let admitted = self.calls.iter().filter(|(_, call)| call.is_admitted).count();
-        self.ctx.port.shared().release(i64::try_from(admitted).unwrap_or(i64::MAX));
+        self.ctx.port.shared().writes.release(i64::try_from(admitted).unwrap_or(i64::MAX));
         self.set_unsent(0);
         self.ctx.meters.http2_connections.add(-1);
         if let Some(core) = self.moved_to {

@@ -219,10 +219,10 @@ impl Connection {
         if self.ctx.is_stopping() && !matches!(role, CallRole::Unary) {
             return Err(Reject::Stopped.into());
         }
-        if headers.requires_leader && !self.ctx.port.shared().follows_leader() {
+        if headers.requires_leader && !self.ctx.port.shared().status.follows_leader() {
             return Err(Reject::NoLeader.into());
         }
-        if self.ctx.port.shared().is_learner() && !methods::serves_learner(method) {
+        if self.ctx.port.shared().status.is_learner() && !methods::serves_learner(method) {
             return Err(Reject::NotForLearner.into());
         }
         Ok((method, role, headers))

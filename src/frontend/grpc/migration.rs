@@ -82,7 +82,7 @@ impl Connection {
             has_unfinished,
             common_name: common_name.take(),
             calls: mem::take(calls),
-            room: mem::replace(room, Room::new(ctx.port.shared().answers())),
+            room: mem::replace(room, Room::new(&ctx.port.shared().answers)),
             inbox: std::iter::from_fn(|| inbox.pop()).collect(),
             leaderless_since,
             has_timed_calls,

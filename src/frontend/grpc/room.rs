@@ -29,7 +29,7 @@ impl Connection {
             && stream.json.is_none()
         {
             stream.list = Some(Box::new(range.clone()));
-            if self.ctx.port.shared().answers().is_tight() {
+            if self.ctx.port.shared().answers.is_tight() {
                 self.answer_in_pieces(index);
                 return;
             }
@@ -57,7 +57,7 @@ impl Connection {
         let Request::Range(range) = request else {
             return true;
         };
-        let answers = self.ctx.port.shared().answers();
+        let answers = &self.ctx.port.shared().answers;
         if !answers.is_tight() {
             return true;
         }

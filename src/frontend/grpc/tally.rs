@@ -61,7 +61,7 @@ impl Connection {
             span.describe(*method, request, &ctx.settings.kubernetes_prefix);
         }
         let subject = |key: &[u8], end: &[u8]| {
-            ctx.port.shared().load().subject(&ctx.settings.kubernetes_prefix, key, !end.is_empty())
+            ctx.port.shared().load.subject(&ctx.settings.kubernetes_prefix, key, !end.is_empty())
         };
         let tally = &mut stream.tally;
         match request {

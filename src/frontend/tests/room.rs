@@ -40,7 +40,7 @@ fn list(limit: i64) -> pb::RangeRequest {
 
 /// Other connections hold so many bytes.
 fn held_by_others(rig: &Rig, bytes: usize) -> Reservation {
-    let mut held = Reservation::new(rig.port.shared.answers());
+    let mut held = Reservation::new(&rig.port.shared.answers);
     held.set(bytes);
     held
 }
@@ -99,7 +99,7 @@ fn a_client_that_does_not_read_holds_one_piece() {
         send.send_data(framed(&list(0)), true).expect("sent");
         for _ in 0..20 {
             settle().await;
-            let held = rig.port.shared.answers().held() - half;
+            let held = rig.port.shared.answers.held() - half;
             assert!(held <= 2 * ANSWER_PIECE_BYTES, "{held} B");
         }
         let (answers, end) = answer::<pb::RangeResponse>(response).await;
@@ -119,13 +119,13 @@ fn a_client_that_takes_nothing_for_long_loses_the_stream_and_no_more() {
         send.send_data(framed(&list(0)), true).expect("sent");
         settle().await;
         let all = 20_000 * VALUE_BYTES;
-        assert!(rig.port.shared.answers().held() > all - (1 << 20));
+        assert!(rig.port.shared.answers.held() > all - (1 << 20));
         rig.advance(ANSWER_IDLE_MS - 1_000);
         settle().await;
-        assert!(rig.port.shared.answers().held() > all - (1 << 20));
+        assert!(rig.port.shared.answers.held() > all - (1 << 20));
         rig.advance(1_500);
         settle().await;
-        assert_eq!(rig.port.shared.answers().held(), 0);
+        assert_eq!(rig.port.shared.answers.held(), 0);
         let mut body = response.await.expect("a response").into_body();
         let error = loop {
             match body.data().await.expect("no end of the message") {

@@ -151,7 +151,7 @@ fn a_watch_that_requires_a_leader_ends_when_there_is_none_for_long() {
         settle().await;
         let call = rig.calls()[0];
         for (has_leader, ms) in [(false, 2_900), (true, 1_000), (false, 2_900)] {
-            rig.port.shared.set_term(Term(3), has_leader);
+            rig.port.shared.status.set_term(Term(3), has_leader);
             // A connection that has only watches looks for a leader once a second.
             rig.advance(1_000);
             settle().await;

@@ -238,7 +238,7 @@ fn headers_are_judged_before_the_message() {
             ("client-api-version", b"\xff", ended(3, "etcdserver: invalid client api version")),
             ("hasleader", b"true", ended(14, "etcdserver: no leader")),
         ];
-        rig.port.shared.set_term(Term(3), false);
+        rig.port.shared.status.set_term(Term(3), false);
         for (name, value, expected) in cases {
             let request = grpc_request(RANGE).header(name, value).body(()).unwrap();
             let (response, _send) = client.open(request);
@@ -279,16 +279,16 @@ fn a_cancelled_call_is_given_up_and_its_answer_dropped() {
         send.send_data(framed(&put("k", 3)), true).expect("sent");
         settle().await;
         let call = rig.calls()[0];
-        assert_eq!(rig.port.shared.admitted(), 1);
+        assert_eq!(rig.port.shared.writes.admitted(), 1);
         send.send_reset(h2::Reason::CANCEL);
         drop(response);
         settle().await;
         assert_eq!(*rig.port.gone.borrow(), [call]);
-        assert_eq!(rig.port.shared.admitted(), 1, "the write is still under way");
+        assert_eq!(rig.port.shared.writes.admitted(), 1, "the write is still under way");
         let answer = Answer::Put(PutAnswer { revision: Revision(8), previous: None });
         rig.deliver(Delivery::Reply(call, Ok(answer)));
         settle().await;
-        assert_eq!(rig.port.shared.admitted(), 0);
+        assert_eq!(rig.port.shared.writes.admitted(), 0);
         client.close().await;
         rig.assert_settled();
         let meters = &rig.ctx.meters.methods[crate::frontend::methods::find(PUT).unwrap()];
@@ -351,7 +351,7 @@ fn writes_beyond_the_admitted_ones_are_too_many() {
         let rig = Rig::new(plain_node);
         let mut client = rig.connect().await;
         for _ in 0..ADMITTED_MAX {
-            rig.port.shared.admit();
+            rig.port.shared.writes.admit();
         }
         let (response, mut send) = client.start(PUT);
         send.send_data(framed(&put("k", 3)), true).expect("sent");
@@ -369,10 +369,10 @@ fn writes_beyond_the_admitted_ones_are_too_many() {
         let (_, end) = client.call::<pb::PutResponse>(PUT, &put("/quiet/k", 3)).await;
         assert_eq!(end, ended(0, ""), "and so have flows that do not flood");
         assert_eq!(rig.ctx.meters.refused_writes.each_ref().map(|it| it.value()), [0, 1, 0]);
-        rig.port.shared.release(1);
+        rig.port.shared.writes.release(1);
         let (_, end) = client.call::<pb::PutResponse>(PUT, &put("k", 3)).await;
         assert_eq!(end, ended(0, ""));
-        rig.port.shared.release(ADMITTED_MAX - 1);
+        rig.port.shared.writes.release(ADMITTED_MAX - 1);
         client.close().await;
         rig.assert_settled();
     });
@@ -390,7 +390,7 @@ fn what_is_under_way_when_the_client_vanishes_is_given_up() {
             streams.push((response, send));
         }
         settle().await;
-        assert_eq!(rig.port.shared.admitted(), 10);
+        assert_eq!(rig.port.shared.writes.admitted(), 10);
         client.driver.abort();
         client.server.await.expect("no panic");
         assert_eq!(rig.port.gone.borrow().len(), 10);

@@ -286,8 +286,8 @@ impl Applier {
         self.work.at = None;
         let store = &mut self.shard.store;
         let mut ops = Vec::new();
-        store.set_log_ahead(ctx.shared.log_ahead());
-        let pause_ns = match ctx.shared.is_checkpoint_awaited() {
+        store.set_log_ahead(ctx.shared.store.log_ahead());
+        let pause_ns = match ctx.shared.store.is_checkpoint_awaited() {
             true => ctx.config.checkpoint_pause_ns / AWAITED_PAUSE_SHARE,
             false => ctx.config.checkpoint_pause_ns,
         };

@@ -242,8 +242,8 @@ impl Applier {
     fn tell_size(&self, ctx: &StepContext) {
         let store = &self.shard.store;
         let (in_use, bytes) = (store.bytes_in_use(), store.bytes());
-        ctx.shared.set_shard_size(self.shard.id, in_use, bytes, store.live_keys());
-        ctx.shared.set_layer_full(self.shard.id, store.is_overfull());
+        ctx.shared.store.set_shard_size(self.shard.id, in_use, bytes, store.live_keys());
+        ctx.shared.store.set_layer_full(self.shard.id, store.is_overfull());
     }
 
     fn apply(&mut self, ctx: &StepContext, batch: &Batch) {
@@ -258,7 +258,7 @@ impl Applier {
             }
             match &placed.effect {
                 Effect::Record(record) => {
-                    let is_wanted = || ctx.shared.previous_watchers().may_watch(record.key());
+                    let is_wanted = || ctx.shared.previous_watchers.may_watch(record.key());
                     if is_new && !placed.knows_previous() && is_wanted() {
                         // The evaluation has not told it. No page is waited for.
                         let before = store.at(record.key(), record.revision.before());

@@ -187,7 +187,7 @@ fn hold(
     if bytes <= ANSWER_FREE_BYTES {
         return true;
     }
-    let answers = ctx.shared.answers();
+    let answers = &ctx.shared.answers;
     held.get_or_insert_with(|| Reservation::new(answers)).set(bytes);
     let is_short = if is_by_key { answers.is_tight() } else { answers.is_full() };
     records <= ANSWER_FREE_RECORDS || !is_short

@@ -149,7 +149,7 @@ fn clients_are_told_the_same() {
     let (rig, events) = lived(3, 300);
     assert!(events.len() > 500, "{} events", events.len());
     let mut rig = Rig::open(plan(2), rig.disk, rig.pages, true);
-    let newest = rig.machine.shared.visible_revision();
+    let newest = rig.machine.shared.ring.visible().revision;
     for (compact, shards) in [(newest.0 / 3, 1), (newest.0 / 3 + 1, 4), (newest.0 - 1, 3)] {
         done(
             rig.ask(
@@ -180,7 +180,7 @@ fn clients_are_told_the_same() {
             let lift = pb::AlarmRequest { action: 2, member_id: 7, alarm: 1 };
             done(new.ask(0, Request::Alarm(lift)));
             done(new.ask(0, Request::Put(put("key/new".to_owned(), vec![1; 10], 5))));
-            assert_eq!(new.machine.shared.visible_revision(), newest.next());
+            assert_eq!(new.machine.shared.ring.visible().revision, newest.next());
         }
     }
 }
@@ -200,9 +200,9 @@ fn a_bump_leaves_room_for_revisions_that_clients_saw() {
     let (revision, compact) = (Revision(1_070), Revision(1_070));
     assert_eq!(imported, Imported { revision, compact, keys: 1, versions: 1, leases: 0 });
     let mut rig = Rig::open(plan(1), SimLogDisk::default(), pages, false);
-    assert_eq!(rig.machine.shared.compact_revision(), compact);
+    assert_eq!(rig.machine.shared.ring.visible().compact, compact);
     done(rig.ask(0, Request::Put(put("a".to_owned(), vec![2], 0))));
-    assert_eq!(rig.machine.shared.visible_revision(), revision.next());
+    assert_eq!(rig.machine.shared.ring.visible().revision, revision.next());
     let wrong = tests::imported(&plan(1), &etcd.file(), 1 << 30, Some(u64::MAX));
     assert_eq!(wrong.map(|found| found.1), Err(ImportError::Revision));
 }
@@ -214,7 +214,7 @@ fn an_empty_store_is_one() {
     assert_eq!((found.revision, found.compact), (Revision::EMPTY, Revision(-1)));
     let mut rig = Rig::open(plan(2), SimLogDisk::default(), pages, false);
     done(rig.ask(0, Request::Put(put("a".to_owned(), vec![2], 0))));
-    assert_eq!(rig.machine.shared.visible_revision(), Revision(2));
+    assert_eq!(rig.machine.shared.ring.visible().revision, Revision(2));
 }
 
 #[test]

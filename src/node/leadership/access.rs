@@ -35,8 +35,8 @@ impl Leadership {
         if let Some(found) = auth::lookup(&self.directory, asked) {
             let in_flight = self.access_is_in_flight(state);
             let revision = match in_flight {
-                true => ctx.shared.newest_taken(),
-                false => ctx.shared.committed().0,
+                true => ctx.shared.writes.newest_taken(),
+                false => ctx.shared.ring.committed().revision,
             };
             let reply = found.map(|answer| Answer::Auth { revision, answer });
             return self.answer(ctx, origin, reply, DependsOn { in_flight, revision }, out);
@@ -98,9 +98,9 @@ impl Leadership {
         self.check_not_moving()?;
         let after = Arc::make_mut(&mut self.directory);
         changes.iter().for_each(|change| after.apply(change));
-        ctx.shared.set_decided_access(after);
+        ctx.shared.access.set_decided(after);
         if is_planted(Canary::DecidedRightsLetIn) {
-            ctx.shared.set_directory(Arc::clone(&self.directory));
+            ctx.shared.access.set_directory(Arc::clone(&self.directory));
         }
         Ok(changes.into_iter().map(|change| Effect::Access(Arc::new(change))).collect())
     }

@@ -41,16 +41,16 @@ impl Leadership {
                 let alarms = self.alarms.iter().filter(wanted).copied().collect();
                 if self.alarms != state.alarms {
                     // It waits for what it lists, and shows the revision that this stands after.
-                    let revision = ctx.shared.newest_taken();
+                    let revision = ctx.shared.writes.newest_taken();
                     let answer = origin.prepared(Ok(Answer::Alarm { revision, alarms }));
                     return self.proposals.offer(Proposal::barrier(answer, revision));
                 }
-                let revision = ctx.shared.committed().0;
+                let revision = ctx.shared.ring.committed().revision;
                 let reply = Ok(Answer::Alarm { revision, alarms });
                 return self.answer(ctx, origin, reply, DependsOn::default(), out);
             }
             (_, None) => {
-                let revision = ctx.shared.committed().0;
+                let revision = ctx.shared.ring.committed().revision;
                 let alarms = Vec::new();
                 return ctx.answer(origin, Ok(Answer::Alarm { revision, alarms }), out);
             }

@@ -125,7 +125,7 @@ impl Leadership {
         // can: which of them are on their way at this moment.
         let view = operation.read.with_leases(|id| {
             if self.leases.is_in_flight(id) {
-                rests.set(rests.get().and(DependsOn::on(ctx.shared.newest_taken())));
+                rests.set(rests.get().and(DependsOn::on(ctx.shared.writes.newest_taken())));
             }
             self.lease_stands(state, id)
         });
@@ -143,11 +143,11 @@ impl Leadership {
             }
         };
         if !plan.writes {
-            let header = ctx.shared.committed().0.max(rests.revision);
+            let header = ctx.shared.ring.committed().revision.max(rests.revision);
             let outcome = eval::materialise(&view, &plan, header);
             return Ok(Decided::unchanged(origin, Ok(outcome.answer), rests));
         }
-        let revision = ctx.shared.take_revision();
+        let revision = ctx.shared.writes.take_revision();
         let outcome = eval::materialise(&view, &plan, revision);
         let answer = Some(origin.prepared(Ok(outcome.answer)));
         let router = ctx.topology.router();
@@ -201,10 +201,10 @@ impl Leadership {
             }
             let router = ctx.topology.router();
             let mut effects: Vec<Placed> = Vec::with_capacity(records.len() + 1);
-            let mut place = LogOrder::After(ctx.shared.newest_taken());
-            let mut header = ctx.shared.newest_taken();
+            let mut place = LogOrder::After(ctx.shared.writes.newest_taken());
+            let mut header = ctx.shared.writes.newest_taken();
             if !records.is_empty() {
-                let revision = ctx.shared.take_revision();
+                let revision = ctx.shared.writes.take_revision();
                 place = LogOrder::At(revision);
                 header = revision;
                 for (sub, previous) in (0..).zip(records) {
@@ -232,7 +232,7 @@ impl Leadership {
         physical: Physical,
         rests: DependsOn,
     ) -> Decided {
-        let newest = ctx.shared.newest_taken();
+        let newest = ctx.shared.writes.newest_taken();
         assert!(self.compact >= state.compact, "the term has missed a committed compaction");
         let refusal = if self.is_corrupt() {
             Some(Reject::Corrupt)
@@ -265,7 +265,7 @@ impl Leadership {
         caller: &Caller,
         request: &Request,
     ) -> Decided {
-        let newest = ctx.shared.newest_taken();
+        let newest = ctx.shared.writes.newest_taken();
         let rests = if self.access_is_in_flight(state) {
             DependsOn::on(newest)
         } else {
@@ -294,12 +294,12 @@ impl Leadership {
         change: AlarmChange,
         rests: DependsOn,
     ) -> Decided {
-        let newest = ctx.shared.newest_taken();
+        let newest = ctx.shared.writes.newest_taken();
         let rests = self.rests(state, ctx, rests);
         let (effects, alarms) = self.change_alarms(change);
         if effects.is_empty() {
             // What leaves at once shows nothing that is still on its way.
-            let revision = ctx.shared.committed().0.max(rests.revision);
+            let revision = ctx.shared.ring.committed().revision.max(rests.revision);
             let answer = Answer::Alarm { revision, alarms };
             return origin
                 .map(|origin| Decided::unchanged(origin, Ok(answer), rests))

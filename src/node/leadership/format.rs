@@ -20,9 +20,9 @@ impl Leadership {
         origin: Origin,
         out: &mut Outbox,
     ) {
-        let reply = Ok(Answer::Header(ctx.shared.newest_taken()));
+        let reply = Ok(Answer::Header(ctx.shared.writes.newest_taken()));
         if state.format == StorageFormat::NEWEST {
-            let rests = DependsOn::on(ctx.shared.newest_taken());
+            let rests = DependsOn::on(ctx.shared.writes.newest_taken());
             self.answer(ctx, origin, reply, rests, out);
         } else if self.changes_members() || state.unready_for_upgrade().next().is_some() {
             ctx.answer(origin, Err(Reject::UpgradeUnready), out);
@@ -54,7 +54,7 @@ impl Leadership {
         self.format = format;
         let effect = Effect::Upgrade(format);
         let (bytes, effects) = (effect.log_len(), vec![Placed::new(None, effect)]);
-        let place = LogOrder::After(ctx.shared.newest_taken());
+        let place = LogOrder::After(ctx.shared.writes.newest_taken());
         self.proposals.offer(Proposal { place, effects, bytes, credit: 0, answer });
     }
 }

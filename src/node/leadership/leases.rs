@@ -136,7 +136,7 @@ impl Leadership {
         let ttl_s = request.ttl.max(ttl_min_s);
         let is_new = self.leases.granting.insert(id);
         assert!(is_new, "lease {id} is granted twice");
-        let revision = ctx.shared.newest_taken();
+        let revision = ctx.shared.writes.newest_taken();
         let answer = origin.prepared(Ok(Answer::LeaseGrant { revision, id, ttl_s }));
         let effect = placed(Effect::Grant { id, ttl_s }, |_| ShardId(0));
         let bytes = effect.effect.log_len();
@@ -279,7 +279,7 @@ impl Leadership {
         (id, ttl_s): (LeaseId, i64),
         out: &mut Outbox,
     ) {
-        let revision = ctx.shared.committed().0;
+        let revision = ctx.shared.ring.committed().revision;
         let reply = Ok(Answer::LeaseKeepAlive { revision, id, ttl_s });
         self.answer(ctx, origin, reply, DependsOn::default(), out);
     }
@@ -293,7 +293,7 @@ impl Leadership {
         (id, keys): (LeaseId, bool),
         out: &mut Outbox,
     ) {
-        let revision = ctx.shared.committed().0;
+        let revision = ctx.shared.ring.committed().revision;
         let granted_s = state.leases.granted_s(id).unwrap_or(0);
         let ttl_s = state.leases.remaining_s(id, ctx.now).unwrap_or(-1);
         if keys && granted_s > 0 {

@@ -90,7 +90,8 @@ impl Leadership {
         while self.members.in_flight == 0 || is_planted(Canary::TwoMemberChanges) {
             // Another member removes this one: it leads by then.
             let removes_own = |(_, request): &(Origin, MemberRequest)| {
-                *request == MemberRequest::Remove(ctx.config.member) && ctx.shared.has_others()
+                *request == MemberRequest::Remove(ctx.config.member)
+                    && ctx.shared.status.has_others()
             };
             let Some((origin, request)) = self.members.waiting.front().cloned() else { return };
             let decided =
@@ -144,7 +145,7 @@ impl Leadership {
         let effects: Vec<_> =
             effects.map(|effect| crate::base::batch::Placed::new(None, effect)).collect();
         let bytes = effects.iter().map(|placed| placed.effect.log_len()).sum();
-        let place = LogOrder::After(ctx.shared.newest_taken());
+        let place = LogOrder::After(ctx.shared.writes.newest_taken());
         self.proposals.offer(Proposal { place, effects, bytes, credit: 0, answer });
     }
 

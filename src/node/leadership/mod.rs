@@ -68,8 +68,12 @@ impl Leadership {
         ctx: &StepContext,
         (term, revision): (Term, Revision),
     ) -> Leadership {
-        assert_eq!(ctx.shared.newest_taken(), revision, "a revision was taken outside a term");
-        ctx.shared.set_decided_access(&state.directory);
+        assert_eq!(
+            ctx.shared.writes.newest_taken(),
+            revision,
+            "a revision was taken outside a term"
+        );
+        ctx.shared.access.set_decided(&state.directory);
         Leadership {
             term,
             proposals: Proposals::new(revision, ctx.config.entry_sizes),
@@ -249,7 +253,7 @@ impl Leadership {
     ) -> bool {
         let mut moved = self.expire(state, ctx, out) | self.keep_members(state, ctx);
         moved |= self.keep_format(state, ctx);
-        let revision = ctx.shared.visible_revision();
+        let revision = ctx.shared.ring.visible().revision;
         if let Some(at) = self.compactor.tick(ctx.now, revision) {
             self.compact(ctx, None, at, Physical::No, out);
             moved = true;
@@ -267,14 +271,14 @@ impl Leadership {
     /// Whether a change of alarms or a compaction is decided and not committed: an answer that
     /// changes nothing rests on it.
     fn is_unsettled(&self, state: &MemberState, ctx: &StepContext) -> bool {
-        self.alarms != state.alarms || self.compact > ctx.shared.compact_revision()
+        self.alarms != state.alarms || self.compact > ctx.shared.ring.visible().compact
     }
 
     /// What an answer that changes nothing rests on, beside what it read: on all that was taken,
     /// if anything is unsettled or other members may have shown it already.
     fn rests(&self, state: &MemberState, ctx: &StepContext, read: DependsOn) -> DependsOn {
         match self.is_unsettled(state, ctx) || !ctx.is_alone() {
-            true => read.and(DependsOn::on(ctx.shared.newest_taken())),
+            true => read.and(DependsOn::on(ctx.shared.writes.newest_taken())),
             false => read,
         }
     }
@@ -307,7 +311,7 @@ impl Leadership {
     /// What holds for a write at this moment.
     fn conditions(&self, ctx: &StepContext) -> Conditions {
         Conditions {
-            current: ctx.shared.newest_taken(),
+            current: ctx.shared.writes.newest_taken(),
             compact: self.compact,
             no_space: self.has_alarm(AlarmKind::NoSpace),
             corrupt: self.is_corrupt(),

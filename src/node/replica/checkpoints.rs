@@ -125,7 +125,7 @@ impl Checkpoints {
     /// Whether one is due and can begin. Tells the shards how far the log is ahead.
     pub(super) fn is_due(&self, ctx: &StepContext) -> bool {
         let due_permille = self.due_permille(ctx.config.checkpoint_behind);
-        ctx.shared.set_log_ahead(due_permille + self.overdue);
+        ctx.shared.store.set_log_ahead(due_permille + self.overdue);
         // Only an entry of this life lies after all that a crash has voided.
         let is_due = self.wanted || (self.newest().0 > self.found && due_permille >= 1000);
         is_due && self.under_way.is_empty() && ctx.can_publish()
@@ -149,7 +149,7 @@ impl Checkpoints {
         let position = ctx.publish(&Arc::new(marker), out);
         self.overdue = self.due_permille(ctx.config.checkpoint_behind).saturating_sub(1000);
         (self.records, self.bytes, self.wanted) = (0, 0, false);
-        ctx.shared.set_log_ahead(self.overdue);
+        ctx.shared.store.set_log_ahead(self.overdue);
         self.under_way.extend(ctx.topology.router().all().iter());
         for shard in ctx.topology.router().all().iter() {
             let mail = match is_lent {

@@ -39,7 +39,7 @@ impl Replica {
         let due = self.next_tick.filter(|due| *due <= ctx.now);
         if let Some(due) = due {
             self.tick(ctx, due, out);
-        } else if ctx.shared.is_lagging() {
+        } else if ctx.shared.status.is_lagging() {
             // A member that has caught up opens its ports before the next tick.
             self.note_lag(ctx, out);
         }
@@ -101,7 +101,7 @@ impl Replica {
             self.lead(ctx, out);
         }
         self.note_lag(ctx, out);
-        let allowance = self.backfills.allowance(ctx.now, ctx.shared.store_bytes());
+        let allowance = self.backfills.allowance(ctx.now, ctx.shared.store.bytes_in_use());
         let bytes_max =
             if has_peers { ctx.config.log_retention_bytes.saturating_add(allowance) } else { 0 };
         let retention = self.full_disks.retention(ctx.now, self.unneeded, bytes_max);
@@ -133,7 +133,7 @@ impl Replica {
         let own = CopyingState {
             leader,
             last: self.log.last(),
-            applied: ctx.shared.visible_index(),
+            applied: ctx.shared.ring.visible().index,
             is_disk_full: self.full_disks.contains(self.state.own),
             has_caught_up: self.rounds.has_caught_up(),
             is_cluster_still: self.health.is_cluster_still(),
@@ -146,10 +146,10 @@ impl Replica {
         let is_behind =
             self.health.lags() || self.copying.is_active() || self.admission.is_silent();
         let lags = !self.has_store() || is_behind && self.role.term().is_none() && !ctx.is_alone();
-        ctx.shared.set_lost(self.admission.is_lost());
-        ctx.shared.set_copying(self.copying.is_active());
-        if lags != ctx.shared.is_lagging() {
-            ctx.shared.set_lagging(lags);
+        ctx.shared.status.set_lost(self.admission.is_lost());
+        ctx.shared.status.set_copying(self.copying.is_active());
+        if lags != ctx.shared.status.is_lagging() {
+            ctx.shared.status.set_lagging(lags);
             out.notices.extend(self.rounds.has_caught_up().then_some(Notice::Lagging(lags)));
         }
     }

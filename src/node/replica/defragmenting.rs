@@ -42,7 +42,7 @@ impl Defragmenting {
     pub(super) fn answer(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
         let (is_done, now) = (self.shards.is_empty(), ctx.now);
         for (origin, _) in self.calls.extract_if(.., |(_, due)| is_done || *due <= now) {
-            ctx.answer(origin, Ok(Answer::Header(ctx.shared.visible_revision())), out);
+            ctx.answer(origin, Ok(Answer::Header(ctx.shared.ring.visible().revision)), out);
         }
     }
 }

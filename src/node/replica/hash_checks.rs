@@ -71,7 +71,7 @@ impl HashChecks {
         if self.comparison.is_none()
             && let Some(kind) = self.due(ctx, state, leads, takes_part)
         {
-            let revision = ctx.shared.visible_revision();
+            let revision = ctx.shared.ring.visible().revision;
             let mut awaited: BTreeSet<MemberId> = state.connected.keys().copied().collect();
             out.peers.extend(awaited.iter().map(|to| (*to, PeerMessage::AskHash(revision))));
             awaited.insert(ctx.config.member);
@@ -162,7 +162,7 @@ impl HashChecks {
     /// Has the core hash the next revision that a member waits for.
     fn hash_next(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
         let is_due = |(revision, since): &&(Revision, Tick)| {
-            *revision <= ctx.shared.visible_revision() || since.plus_ms(CATCH_UP_MS) <= ctx.now
+            *revision <= ctx.shared.ring.visible().revision || since.plus_ms(CATCH_UP_MS) <= ctx.now
         };
         if self.hashing.is_none()
             && let Some((revision, _)) = self.asked.values().find(is_due)
@@ -211,7 +211,7 @@ impl HashChecks {
 }
 
 fn own_call(ctx: &StepContext, call: InternalCall) -> Origin {
-    Origin { reply_to: ReplyTo::Internal(call), access: ctx.shared.access() }
+    Origin { reply_to: ReplyTo::Internal(call), access: ctx.shared.access.committed() }
 }
 
 /// The members whose hash is not that of most. Member 0 stands for all if no majority agrees.

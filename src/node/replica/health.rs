@@ -104,8 +104,8 @@ impl Progress {
         self.log
             .tick(is_waiting.then_some((write, if write.is_some() { 0 } else { self.log_ops })));
         self.commit.tick((log.last() > log.committed()).then(|| log.committed()));
-        self.pages.resize(shared.page_waits().count(), Standstill::default());
-        for (core, number) in self.pages.iter_mut().zip(shared.page_waits()) {
+        self.pages.resize(shared.store.page_waits().count(), Standstill::default());
+        for (core, number) in self.pages.iter_mut().zip(shared.store.page_waits()) {
             core.tick((number != 0).then_some(number));
         }
         let remember = |memory: usize, ticks: usize| match self.is_stall(ticks) {
@@ -122,7 +122,7 @@ impl Progress {
             self.unapplied.pop_front();
         }
         self.unapplied.push_back(log.committed().max(self.leader.commit));
-        self.unapplied.retain(|index| *index > shared.visible_index());
+        self.unapplied.retain(|index| *index > shared.ring.visible().index);
     }
 
     fn is_stall(&self, ticks: usize) -> bool {

@@ -16,14 +16,19 @@ impl Replica {
         self.assert_log_positions(ctx);
         self.assert_role();
         if !self.has_store() {
-            assert_eq!(ctx.shared.committed().1, 0, "a member without a store published a batch");
+            assert_eq!(
+                ctx.shared.ring.committed().position,
+                0,
+                "a member without a store published a batch"
+            );
             assert!(!self.is_open(), "a member without a store evaluates writes");
             assert!(self.lending.borrower().is_none(), "a member without a store lends pages");
         }
     }
 
     fn assert_log_positions(&self, ctx: &StepContext) {
-        let (visible, published) = (ctx.shared.visible_index(), self.log.checkpoints.newest().0);
+        let (visible, published) =
+            (ctx.shared.ring.visible().index, self.log.checkpoints.newest().0);
         let (handed_out, durable) = (self.log.orderer.handed_out(), self.log.wal.durable());
         let (committed, last) = (self.log.committed(), self.log.last());
         assert!(

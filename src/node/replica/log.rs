@@ -259,13 +259,13 @@ impl MemberLog {
         mut await_pruning: impl FnMut(Prepared),
         out: &mut Outbox,
     ) -> bool {
-        let visible = ctx.shared.visible();
+        let visible = ctx.shared.ring.visible().position;
         let mut moved = false;
         let mut elsewhere: BTreeMap<CoreId, Vec<_>> = BTreeMap::new();
         while self.awaiting.front().is_some_and(|front| front.position <= visible) {
             let Some(done) = self.awaiting.pop_front() else { break };
             moved = true;
-            ctx.shared.return_credit(done.credit);
+            ctx.shared.writes.return_credit(done.credit);
             out.applied.extend(done.applied);
             for prepared in done.answers {
                 if prepared.pruned.is_some() {
@@ -290,7 +290,7 @@ impl MemberLog {
     pub(super) fn refuse_abandoned(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
         let credit = std::mem::take(&mut self.group.credit);
         if credit > 0 {
-            ctx.shared.return_credit(credit);
+            ctx.shared.writes.return_credit(credit);
         }
         for prepared in std::mem::take(&mut self.group.refused) {
             ctx.metrics.failed_proposals.one();

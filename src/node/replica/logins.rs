@@ -70,7 +70,8 @@ impl SharedLogins {
         let now = ctx.now;
         let is_over = |login: &mut SharedLogin| login.awaited.is_empty() || login.until <= now;
         for SharedLogin { origin, token, .. } in self.waiting.extract_if(.., is_over) {
-            let (revision, answer) = (ctx.shared.committed().0, AuthAnswer::Token(token));
+            let (revision, answer) =
+                (ctx.shared.ring.committed().revision, AuthAnswer::Token(token));
             ctx.answer(origin, Ok(Answer::Auth { revision, answer }), out);
         }
     }

@@ -114,12 +114,12 @@ impl Replica {
     fn ask(&mut self, ctx: &mut StepContext, origin: Origin, request: &Request, out: &mut Outbox) {
         let answer = match request {
             Request::LeaseLeases => {
-                let revision = ctx.shared.committed().0;
+                let revision = ctx.shared.ring.committed().revision;
                 Answer::LeaseLeases { revision, ids: self.state.leases.by_expiry() }
             }
             Request::Status => Answer::Status(self.status(ctx)),
             Request::Format => Answer::Format(FormatAnswer {
-                revision: ctx.shared.visible_revision(),
+                revision: ctx.shared.ring.visible().revision,
                 format: self.state.format,
                 unready: self.state.unready_for_upgrade().collect(),
             }),
@@ -132,16 +132,16 @@ impl Replica {
     fn status(&self, ctx: &StepContext) -> StatusAnswer {
         let quota = ctx.config.quota_bytes.unwrap_or(0);
         StatusAnswer {
-            revision: ctx.shared.visible_revision(),
-            db_bytes: ctx.shared.file_bytes(),
-            db_bytes_in_use: ctx.shared.store_bytes(),
+            revision: ctx.shared.ring.visible().revision,
+            db_bytes: ctx.shared.store.file_bytes(),
+            db_bytes_in_use: ctx.shared.store.bytes_in_use(),
             quota_bytes: i64::try_from(quota).unwrap_or(i64::MAX),
             leader: self.log.orderer.leader(),
             index: self.log.committed(),
-            applied: ctx.shared.visible_index(),
+            applied: ctx.shared.ring.visible().index,
             term: self.log.orderer.term(),
             alarms: self.state.alarms.iter().copied().filter(|it| *it != MOVE_BACK_ALARM).collect(),
-            is_learner: ctx.shared.is_learner(),
+            is_learner: ctx.shared.status.is_learner(),
             is_disk_full: !ctx.is_alone() && self.full_disks.contains(self.state.own),
         }
     }

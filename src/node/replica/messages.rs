@@ -180,7 +180,7 @@ impl Replica {
     fn takes_entries(&self, ctx: &StepContext) -> bool {
         let memtable_bytes = ctx.config.memtable_bytes;
         match self.store {
-            StoreState::Whole => !ctx.shared.has_full_layer(),
+            StoreState::Whole => !ctx.shared.store.has_full_layer(),
             StoreState::Damaged => {
                 self.log.checkpoints.log_bytes() < 2 * memtable_bytes.max(CHECKPOINT_LOG_BYTES)
             }

@@ -347,7 +347,7 @@ impl Replica {
     /// Begins a checkpoint if one is due. True if it did.
     fn begin_checkpoint(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
         let is_awaited = self.pruning.is_awaited(ctx.now) || self.lending.is_awaited();
-        ctx.shared.set_checkpoint_awaited(is_awaited);
+        ctx.shared.store.set_checkpoint_awaited(is_awaited);
         // Within the replay of a start a shard may be ahead of what is published. A change of
         // members stays in the log until the roster has it.
         let is_ready = self.has_store() && self.log.group.committed.is_empty();

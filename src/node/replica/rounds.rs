@@ -148,10 +148,14 @@ impl Rounds {
                     log.settle(ctx, answers, out);
                 }
                 Waiter::Start if self.has_caught_up() => {}
-                Waiter::Start => self.start = CatchUpStage::Published(ctx.shared.committed().1),
+                Waiter::Start => {
+                    self.start = CatchUpStage::Published(ctx.shared.ring.committed().position)
+                }
             }
         }
-        if matches!(self.start, CatchUpStage::Published(at) if at <= ctx.shared.visible()) {
+        if let CatchUpStage::Published(at) = self.start
+            && at <= ctx.shared.ring.visible().position
+        {
             self.start = CatchUpStage::Applied;
         }
         moved

@@ -109,8 +109,8 @@ impl Replica {
             self.terms.leader_expected_until = ctx.now.plus_ms(ctx.config.election_ms() / 2);
         }
         let state = (term, ctx.now < self.terms.leader_expected_until);
-        if state != (ctx.shared.term(), ctx.shared.has_leader()) {
-            ctx.shared.set_term(state.0, state.1);
+        if state != (ctx.shared.status.term(), ctx.shared.status.has_leader()) {
+            ctx.shared.status.set_term(state.0, state.1);
         }
     }
 
@@ -119,15 +119,19 @@ impl Replica {
     pub(super) fn open_term(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
         let TermRole::Elected { term, first_entry: Some(first) } = self.role else { return false };
         let is_ready = self.terms.is_closed()
-            && ctx.shared.visible() >= first
+            && ctx.shared.ring.visible().position >= first
             && self.log.group.committed.is_empty();
         if !is_ready || self.hand_over.is_wanted {
             return false;
         }
-        let revision = ctx.shared.visible_revision();
-        assert_eq!(revision, ctx.shared.committed().0, "term {term} opens with unapplied writes");
+        let revision = ctx.shared.ring.visible().revision;
+        assert_eq!(
+            revision,
+            ctx.shared.ring.committed().revision,
+            "term {term} opens with unapplied writes"
+        );
         assert_eq!(self.log.orderer.uncommitted(), 0, "term {term} opens with uncommitted entries");
-        ctx.shared.open_counter_at(revision);
+        ctx.shared.writes.open_counter_at(revision);
         self.rounds.ask(&mut self.log);
         self.rounds.skip_start();
         self.state.metrics.leads.set(1);

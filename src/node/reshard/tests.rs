@@ -85,7 +85,7 @@ fn lived(shards: u16, seed: u64, keys: u64) -> Rig {
             done(rig.ask(1, Request::DeleteRange(delete)));
         }
         if turn == keys {
-            let revision = rig.machine.shared.visible_revision().0 / 3;
+            let revision = rig.machine.shared.ring.visible().revision.0 / 3;
             let compact = pb::CompactionRequest { revision, physical: true };
             done(rig.ask(0, Request::Compact(compact)));
             done(rig.ask(0, Request::LeaseRevoke(LeaseId(3))));
@@ -103,7 +103,7 @@ pub(in crate::node) fn done(reply: Reply) {
 
 /// What clients are told of all that is kept.
 pub(in crate::node) fn told(rig: &mut Rig) -> Vec<String> {
-    let newest = rig.machine.shared.visible_revision().0;
+    let newest = rig.machine.shared.ring.visible().revision.0;
     let everything = |revision| {
         let (key, range_end) = (Bytes::from_static(&[0]), Bytes::from_static(&[0]));
         pb::RangeRequest { key, range_end, revision, ..pb::RangeRequest::default() }
@@ -121,7 +121,7 @@ pub(in crate::node) fn told(rig: &mut Rig) -> Vec<String> {
     }
     ask(Request::LeaseLeases);
     ask(Request::Alarm(pb::AlarmRequest::default()));
-    told.push(format!("compacted at {}", rig.machine.shared.compact_revision()));
+    told.push(format!("compacted at {}", rig.machine.shared.ring.visible().compact));
     told
 }
 
@@ -283,8 +283,8 @@ fn a_store_is_the_same_with_any_number_of_shards() {
     // Every start gives leases their whole time again.
     let mut rig = Rig::open(from.clone(), rig.disk, rig.pages, true);
     let before = told(&mut rig);
-    let revision = rig.machine.shared.visible_revision();
-    let compact = rig.machine.shared.compact_revision().0;
+    let revision = rig.machine.shared.ring.visible().revision;
+    let compact = rig.machine.shared.ring.visible().compact.0;
     let events = watched(&mut rig, compact);
     assert!(events.len() > 1_000, "{} events", events.len());
     for shards in [4, 16, 3, 1, 2] {
@@ -306,7 +306,7 @@ fn a_store_is_the_same_with_any_number_of_shards() {
     let lift = pb::AlarmRequest { action: 2, member_id: 7, alarm: 1 };
     done(rig.ask(0, Request::Alarm(lift)));
     done(rig.ask(0, Request::Put(put("key/new".to_owned(), vec![1; 10], 5))));
-    assert_eq!(rig.machine.shared.visible_revision(), revision.next());
+    assert_eq!(rig.machine.shared.ring.visible().revision, revision.next());
 }
 
 #[test]
@@ -316,7 +316,7 @@ fn an_empty_store_has_any_number_of_shards() {
     let (to, new) = rewrite(&mut rig, &from, 3, &mut Prng::new(1));
     let mut rig = Rig::open(to, rig.disk, new, true);
     done(rig.ask(0, Request::Put(put("key".to_owned(), vec![1], 0))));
-    assert_eq!(rig.machine.shared.visible_revision(), Revision(2));
+    assert_eq!(rig.machine.shared.ring.visible().revision, Revision(2));
 }
 
 #[test]

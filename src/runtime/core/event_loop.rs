@@ -334,7 +334,7 @@ impl EventLoop {
 
     /// The newest index that is applied everywhere.
     pub(in crate::runtime) fn index(&self) -> u64 {
-        self.shared.visible_index().0
+        self.shared.ring.visible().index.0
     }
 
     /// Lays input before the node.
@@ -411,7 +411,7 @@ impl EventLoop {
 impl Port for EventLoop {
     fn submit(&self, call: CallId, credentials: &Credentials, request: Request) {
         // No client must log in while access is not controlled.
-        let caller = match self.shared.access() {
+        let caller = match self.shared.access.committed() {
             0 if !matches!(credentials, Credentials::Member) => Caller::Anonymous,
             _ => self.passwords.logins().caller(credentials),
         };

@@ -139,7 +139,7 @@ impl Lender {
         let dir = PageDir::new(self.shards.clone());
         let file = Arc::new(reactor::blocking(move || dir.open(FileId(shard), false)).await?);
         let (mut rest, mut sent) = (extents.into_iter().flat_map(pieces).peekable(), 0);
-        let mut seen = self.shared.committed_index();
+        let mut seen = self.shared.ring.committed().index;
         while rest.peek().is_some() {
             let begun = self.clock.now();
             let (file, mut together, mut units) = (Arc::clone(&file), Vec::new(), 0);
@@ -161,7 +161,7 @@ impl Lender {
             });
             send(pipe, PeerFrame::Pages(read.await?)).await?;
             sent += u64::from(units) * UNIT_BYTES;
-            let is_busy = std::mem::replace(&mut seen, self.shared.committed_index()) != seen;
+            let is_busy = std::mem::replace(&mut seen, self.shared.ring.committed().index) != seen;
             let piece_ns = 1_000_000 * if is_busy { BUSY_PIECE_MS } else { PIECE_MS };
             reactor::until(begun.plus_ns(piece_ns * u64::from(units) / u64::from(PIECE_UNITS)))
                 .await;

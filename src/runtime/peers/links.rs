@@ -262,7 +262,7 @@ impl Links {
         let others = self.others.borrow();
         let trips = others.values().filter_map(|it| it.route(Channel::Talk)?.round_trip_ns.get());
         if let Some(event_loop) = self.event_loop.upgrade() {
-            event_loop.shared.set_round_trip_ns(trips.max().unwrap_or(0));
+            event_loop.shared.status.set_round_trip_ns(trips.max().unwrap_or(0));
         }
     }
 

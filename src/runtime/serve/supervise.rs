@@ -111,7 +111,7 @@ pub(super) async fn orderer_core(
                 notify::waiting(&format!("waiting for {what}"));
             }
             // A member that is alone is ready in no time; others may come hours later.
-            let has_others = start.shared.members().len() > 1;
+            let has_others = start.shared.status.members().len() > 1;
             ports.metrics.iter().filter(|_| has_others).for_each(Acceptor::open);
             sleep(if has_others { 20 } else { 1 }).await;
         } else if let Err(error) = note_use(start).await {
@@ -123,12 +123,12 @@ pub(super) async fn orderer_core(
             is_serving = true;
             // Scripts promote a learner as soon as it serves. The leader learns only with its next
             // heartbeat that the learner has caught up by a copy.
-            if start.shared.is_learner() {
+            if start.shared.status.is_learner() {
                 sleep(2 * start.node.tick_ms).await;
             }
             ports.all().for_each(Acceptor::open);
             announce(start, config);
-            if has_waited || start.shared.has_others() {
+            if has_waited || start.shared.status.has_others() {
                 notify::waiting("");
             }
         }
@@ -143,7 +143,7 @@ async fn note_use(start: &ServerContext) -> std::io::Result<()> {
 /// Ends a member that has a fault. If another member's store helps, it starts again to copy one.
 fn halt(start: &ServerContext, why: &str, damage: Option<Damage>) -> signals::ProcessEnd {
     start.mailboxes.end();
-    let Some(damage) = damage.filter(|_| start.shared.has_others()) else {
+    let Some(damage) = damage.filter(|_| start.shared.status.has_others()) else {
         log!(Fatal, "the member stops", "error" => why);
         return signals::ProcessEnd::Code(EXIT_FAULT);
     };

@@ -307,13 +307,13 @@ impl SimMember {
         self.log().is_some_and(|log| log.awaited().is_none())
             && !self.dir.has_latent_damage
             && self.machine.as_ref().is_some_and(|machine| {
-                machine.shared.visible_index() == index && machine.held().is_empty()
+                machine.shared.ring.visible().index == index && machine.held().is_empty()
             })
     }
 
     pub(super) fn describe(&self) -> String {
         let running = self.machine.as_ref().zip(self.log()).map(|(machine, log)| {
-            (machine.shared.visible_index(), log.leader(), log.awaited(), machine.held())
+            (machine.shared.ring.visible().index, log.leader(), log.awaited(), machine.held())
         });
         format!("member {:x}: log up to {}, {running:?}", self.id(), self.last_index())
     }
@@ -340,7 +340,7 @@ impl SimMember {
             log.has_store() || machine.pages.is_empty(),
             "a member without a store writes pages"
         );
-        let (revision, serves) = (machine.shared.visible_revision(), log.awaited().is_none());
+        let (revision, serves) = (machine.shared.ring.visible().revision, log.awaited().is_none());
         self.unheld = log.unheld();
         if let Some(owed) = self.owed.take_if(|_| serves) {
             assert!(
@@ -373,7 +373,7 @@ impl SimMember {
     /// The next batch that it has committed.
     pub(super) fn observe(&mut self) -> Option<Arc<Batch>> {
         let shared = &self.machine.as_ref()?.shared;
-        (self.observed < shared.committed().1).then(|| {
+        (self.observed < shared.ring.committed().position).then(|| {
             self.observed += 1;
             shared.ring.batch(self.observed).expect("the ring shows what one step publishes")
         })

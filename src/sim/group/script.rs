@@ -213,7 +213,7 @@ impl Script {
 
     /// The revision that a member's clients see.
     pub fn revision(&mut self, at: usize) -> Revision {
-        self.0.members[at].running().shared.visible_revision()
+        self.0.members[at].running().shared.ring.visible().revision
     }
 
     /// What has happened so far.

@@ -79,7 +79,7 @@ impl Script {
 
     /// Whether a member sends its clients away.
     pub fn lags(&mut self, at: usize) -> bool {
-        self.0.members[at].running().shared.is_lagging()
+        self.0.members[at].running().shared.status.is_lagging()
     }
 
     /// The last entry that the page files of a member cover, while it does not run.

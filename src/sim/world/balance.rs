@@ -20,11 +20,12 @@ impl World {
             assert!(self.clock.now() < deadline, "a member at rest holds {held:?}");
         }
         self.judge_all();
-        let (keys, live) = (self.machine.shared.store_keys(), self.checker.model().live_keys());
+        let (keys, live) = (self.machine.shared.store.keys(), self.checker.model().live_keys());
         assert_eq!(keys, live, "live keys by the shards, and by the model");
-        let accounts = Accounts::of(&self.machine.shared.directory());
+        let accounts = Accounts::of(&self.machine.shared.access.directory());
         assert_eq!(accounts, *self.checker.model().accounts(), "users and roles");
-        let (used, bytes) = (self.machine.shared.store_bytes(), self.machine.shared.file_bytes());
+        let (used, bytes) =
+            (self.machine.shared.store.bytes_in_use(), self.machine.shared.store.file_bytes());
         assert!(used <= bytes, "{used} B are in use of {bytes} B");
         if self.hazards.is_some() {
             self.shrink_log();

@@ -76,7 +76,7 @@ impl World {
             self.restart();
         }
         self.checker.opened(self.clock.now());
-        self.note(|world| format!("open at {}", world.machine.shared.visible_revision()));
+        self.note(|world| format!("open at {}", world.machine.shared.ring.visible().revision));
     }
 
     fn opens(&mut self) -> bool {
@@ -99,7 +99,7 @@ impl World {
         self.note(|_| format!("{end:?}"));
         self.begin_disk();
         self.begin_pages();
-        self.is_used |= self.machine.shared.visible_index() > RaftIndex(0);
+        self.is_used |= self.machine.shared.ring.visible().index > RaftIndex(0);
         self.crash(end);
         self.reshard();
         self.boot();
@@ -168,7 +168,7 @@ impl World {
                 self.turn();
             }
         }
-        let revision = self.machine.shared.visible_revision();
+        let revision = self.machine.shared.ring.visible().revision;
         // A stream that has just been told much is told no more until that has left, and one that
         // looks for old events is told when it has found them.
         for round in 0..100 {
@@ -195,7 +195,9 @@ impl World {
 
     /// Judges the whole log. A lease may have expired just now, so this waits for its entry.
     pub(super) fn judge_all(&mut self) {
-        while self.machine.shared.visible() < self.machine.shared.committed().1 {
+        while self.machine.shared.ring.visible().position
+            < self.machine.shared.ring.committed().position
+        {
             self.turn();
         }
         self.checker.rest();

@@ -17,7 +17,7 @@ impl World {
         let next = 50 * US + self.prng.below(4 * MS);
         self.clock.after_ns(next, WorldEvent::Watch);
         let known = self.streams.len() as u64;
-        let (committed, _) = self.machine.shared.committed();
+        let committed = self.machine.shared.ring.committed().revision;
         let pick = self.prng.below(known.max(1)) as usize;
         let picked = self.streams.keys().nth(pick).copied();
         match (self.prng.below(100), picked) {
@@ -57,7 +57,7 @@ impl World {
     }
 
     pub(super) fn ask_progress(&mut self, call: CallId) {
-        let (committed, _) = self.machine.shared.committed();
+        let committed = self.machine.shared.ring.committed().revision;
         let stream = self.streams.get_mut(&call).expect("a stream that is open");
         stream.asks_progress(committed);
         self.tell_hub(call, RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
@@ -79,7 +79,7 @@ impl World {
                 continue;
             }
             self.note(|_| format!("{call:?} {core} told {message:?}"));
-            let visible = self.machine.shared.visible_revision();
+            let visible = self.machine.shared.ring.visible().revision;
             let (history, compact) = (&self.checker.history[..], self.checker.compact());
             let fragment_bytes = self.plan.node.watch_fragment_bytes;
             let standing = WatchBounds { history, visible, compact, fragment_bytes };

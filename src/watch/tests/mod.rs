@@ -134,8 +134,8 @@ impl Store {
         shard: ShardId,
         revisions: usize,
     ) -> Result<HistoryWindow, Compacted> {
-        assert!(ask.upto <= self.shared.visible_revision(), "an ask beyond V");
-        let compact = self.shared.compact_revision();
+        assert!(ask.upto <= self.shared.ring.visible().revision, "an ask beyond V");
+        let compact = self.shared.ring.visible().compact;
         if ask.after.next() < compact {
             return Err(Compacted(compact));
         }

@@ -133,7 +133,7 @@ impl World {
             }
             683..685 => {
                 let (current, compact) =
-                    (self.rig.store.revision().0, self.rig.store.shared.compact_revision().0);
+                    (self.rig.store.revision().0, self.rig.store.shared.ring.visible().compact.0);
                 let at = current - 800 - self.prng.below(6_000) as i64;
                 if at > compact && at > 0 {
                     self.rig.store.commit(&[], Some(Revision(at)));
@@ -225,7 +225,7 @@ impl World {
             watch_id: if self.prng.percent(20) { self.prng.below(9) as i64 } else { 0 },
             fragment: self.prng.percent(50),
         };
-        let (committed, _) = self.rig.store.shared.committed();
+        let committed = self.rig.store.shared.ring.committed().revision;
         let client = self.clients.get_mut(&call).expect("one of the streams");
         client.asked.push_back((request.clone(), committed));
         self.rig.send(call, RequestUnion::CreateRequest(request));
@@ -308,7 +308,7 @@ impl World {
                 let seen = client.watchers.get_mut(&message.watch_id).expect("a known watcher");
                 assert_eq!(message.revision, Revision(0), "{context}");
                 assert!(seen.known < *at && !seen.compacted, "{context}: from {}", seen.known);
-                assert!(*at <= self.rig.store.shared.compact_revision(), "{context}");
+                assert!(*at <= self.rig.store.shared.ring.visible().compact, "{context}");
                 seen.compacted = true;
                 self.compacted += 1;
             }
@@ -332,7 +332,7 @@ impl World {
             WatchBody::Events { fragment, .. } => {
                 self.fragments += usize::from(*fragment);
                 let seen = client.watchers.get_mut(&message.watch_id).expect("a known watcher");
-                let compact = self.rig.store.shared.compact_revision();
+                let compact = self.rig.store.shared.ring.visible().compact;
                 check_events(seen, message, *fragment, history, compact, &context);
                 assert!(message.revision <= hub, "{context}");
             }

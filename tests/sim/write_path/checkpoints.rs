@@ -207,9 +207,9 @@ fn what_a_checkpoint_covers_too_late_counts_as_log_ahead_of_it() {
     for number in 0..260 {
         assert!(ask_beside_a_stuck_shard(&mut rig, put(&key, &number.to_string())).is_ok());
     }
-    assert_eq!(rig.machine.shared.log_ahead(), 1600, "the first one has not ended");
+    assert_eq!(rig.machine.shared.store.log_ahead(), 1600, "the first one has not ended");
     rig.run();
-    assert_eq!(rig.machine.shared.log_ahead(), 600, "the second one began with 160 records");
+    assert_eq!(rig.machine.shared.store.log_ahead(), 600, "the second one began with 160 records");
 }
 
 #[test]
@@ -221,9 +221,9 @@ fn a_defragmentation_is_answered_after_its_checkpoint_or_after_four_seconds() {
     for number in 0..10 {
         assert!(rig.ask(0, put(&key, &number.to_string())).is_ok());
     }
-    assert_eq!(rig.machine.shared.log_ahead(), 100, "ten records that no checkpoint covers");
+    assert_eq!(rig.machine.shared.store.log_ahead(), 100, "ten records that no checkpoint covers");
     assert!(rig.ask(0, Request::Defragment).is_ok());
-    assert_eq!(rig.machine.shared.log_ahead(), 0);
+    assert_eq!(rig.machine.shared.store.log_ahead(), 0);
     rig.pages_wait = true;
     let call = rig.call(0, Request::Defragment);
     rig.run();
@@ -240,15 +240,15 @@ fn a_checkpoint_knows_who_has_waited_for_a_compaction_for_long() {
     rig.pages_wait = true;
     let call = rig.call(0, compact(4));
     rig.run();
-    assert!(rig.reply(call).is_none() && !rig.machine.shared.is_checkpoint_awaited());
+    assert!(rig.reply(call).is_none() && !rig.machine.shared.store.is_checkpoint_awaited());
     rig.now = rig.now.plus_ns(limits::COMPACTION_PATIENCE_NS);
     rig.run();
-    assert!(rig.machine.shared.is_checkpoint_awaited());
+    assert!(rig.machine.shared.store.is_checkpoint_awaited());
     rig.pages_wait = false;
     rig.run();
     assert!(rig.reply(call).is_some_and(|reply| reply.is_ok()));
     assert!(rig.ask(0, put(&key, "four")).is_ok());
-    assert!(!rig.machine.shared.is_checkpoint_awaited());
+    assert!(!rig.machine.shared.store.is_checkpoint_awaited());
 }
 
 #[test]
@@ -264,10 +264,10 @@ fn the_size_falls_after_a_compaction_though_nothing_else_is_written() {
         assert!(rig.ask(0, delete(key)).is_ok());
     }
     rig.run();
-    let before = rig.machine.shared.store_bytes();
+    let before = rig.machine.shared.store.bytes_in_use();
     assert!(rig.ask(0, compact(41)).is_ok());
     rig.run();
-    let after = rig.machine.shared.store_bytes();
+    let after = rig.machine.shared.store.bytes_in_use();
     assert!(after * 4 < before, "{before} B in use before, {after} after it");
 }
 

@@ -182,8 +182,8 @@ fn nothing_is_visible_before_what_came_before_it() {
     rig.sync();
     rig.step(0);
     // Two batches are committed; the first core has applied its own and the second core nothing.
-    assert_eq!(rig.machine.shared.committed().0, Revision(3));
-    assert_eq!(rig.machine.shared.visible_revision(), Revision(1));
+    assert_eq!(rig.machine.shared.ring.committed().revision, Revision(3));
+    assert_eq!(rig.machine.shared.ring.visible().revision, Revision(1));
     assert!(rig.reply(late).is_none());
     rig.run();
     assert_eq!((revision(rig.reply(early)), revision(rig.reply(late))), (2, 3));

@@ -211,7 +211,7 @@ impl Evaluator {
         }
         let conditions = self.conditions(ctx);
         let view = EvalView::new(&shard.store, &self.overlay, shard.applied, &self.read_cache)
-            .omitting_values(!ctx.shared.previous_watchers().may_watch(request.first_key()));
+            .omitting_values(!ctx.shared.previous_watchers.may_watch(request.first_key()));
         let plan = match eval::plan(&view, &conditions, write) {
             Ok(plan) => plan,
             Err(EvalStop::Missing) => return Err((view.blocked(), view.holds_up())),
@@ -233,19 +233,19 @@ impl Evaluator {
         };
         if !plan.writes {
             let rests = self.rests(shard, ctx, view.rests());
-            let header = ctx.shared.committed().0.max(rests.revision);
+            let header = ctx.shared.ring.committed().revision.max(rests.revision);
             let outcome = eval::materialise(&view, &plan, header);
             unchanged(ctx, origin, Ok(outcome.answer), rests, out);
             return Ok(());
         }
         let credit = eval::credit_bytes(write);
-        if !ctx.shared.take_credit(credit) {
+        if !ctx.shared.writes.take_credit(credit) {
             let rests = self.rests(shard, ctx, view.rests());
             unchanged(ctx, origin, Err(Reject::TooManyRequests), rests, out);
             return Ok(());
         }
         // From here to the send nothing refuses and nothing waits.
-        let revision = ctx.shared.take_revision();
+        let revision = ctx.shared.writes.take_revision();
         self.window.evaluated(revision, window_bytes(request));
         let outcome = eval::materialise(&view, &plan, revision);
         let lacks_previous = view.has_omitted_value();
@@ -270,20 +270,20 @@ impl Evaluator {
     fn rests(&self, shard: &ShardState, ctx: &StepContext, read: DependsOn) -> DependsOn {
         if !ctx.is_alone() {
             // Followers with quicker disks may have shown revisions that this member has not.
-            return DependsOn::on(ctx.shared.newest_taken());
+            return DependsOn::on(ctx.shared.writes.newest_taken());
         }
         let is_settled =
             self.alarms == shard.alarms && self.compact <= shard.store.compact_revision();
         match is_settled {
             true => read,
-            false => read.and(DependsOn::on(ctx.shared.newest_taken())),
+            false => read.and(DependsOn::on(ctx.shared.writes.newest_taken())),
         }
     }
 
     fn conditions(&self, ctx: &StepContext) -> Conditions {
         let has = |wanted| self.alarms.iter().any(|(_, kind)| *kind == wanted);
         Conditions {
-            current: ctx.shared.newest_taken(),
+            current: ctx.shared.writes.newest_taken(),
             compact: self.compact,
             no_space: has(AlarmKind::NoSpace),
             corrupt: has(AlarmKind::Corrupt),
