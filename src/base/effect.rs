@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::access::AccessChange;
+use super::crc::crc32c;
 use super::format::StorageFormat;
 use super::members::MemberChange;
 use super::record::{Malformed, Record};
@@ -131,7 +132,7 @@ impl Effect {
             }
             Effect::Upgrade(format) => out.put_slice(&[KIND_UPGRADE, *format as u8]),
         }
-        let crc = crc32c::crc32c(&out);
+        let crc = crc32c(&out);
         (out.freeze(), crc)
     }
 

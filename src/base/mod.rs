@@ -14,6 +14,7 @@ pub mod batch;
 pub mod block;
 pub mod canary;
 pub mod change;
+pub(crate) mod crc;
 pub mod effect;
 pub(crate) mod fair_queue;
 pub mod format;

@@ -14,6 +14,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::encoding::{encode_varint, encoded_len_varint};
 
+use super::crc::crc32c;
 use super::{ChangeId, LeaseId, Revision, Sub};
 
 const KIND_PUT: u8 = 1;
@@ -197,7 +198,7 @@ impl Record {
             tombstone,
             key_len: length_u32(fields.key),
             value_len: length_u32(fields.value),
-            crc: Some(crc32c::crc32c(&log)),
+            crc: Some(crc32c(&log)),
             log,
         }
     }
@@ -342,7 +343,7 @@ impl Record {
     /// CRC-32C of the log form.
     #[must_use]
     pub fn crc(&self) -> u32 {
-        self.crc.unwrap_or_else(|| crc32c::crc32c(&self.log))
+        self.crc.unwrap_or_else(|| crc32c(&self.log))
     }
 
     /// The change that made this version.

@@ -10,6 +10,7 @@
 use std::collections::BTreeSet;
 
 use super::marks::StoreCopy;
+use crate::base::crc::crc32c;
 use crate::base::limits::SHARDS_MAX;
 use crate::base::{MemberId, RaftIndex, ShardId};
 use crate::shard::pages::{
@@ -274,7 +275,7 @@ fn damaged(shard: ShardId, what: &str) -> CopyError {
 }
 
 fn begins_with(bytes: &[u8], page: PageRef) -> bool {
-    bytes.get(..page.stored as usize).is_some_and(|bytes| crc32c::crc32c(bytes) == page.checksum)
+    bytes.get(..page.stored as usize).is_some_and(|bytes| crc32c(bytes) == page.checksum)
 }
 
 /// Fetches sorted pages and checks each against its reference. Returns their bytes on disk.

@@ -29,6 +29,7 @@ use bytes::Bytes;
 
 use crate::base::batch::{Batch, Placed, ShardSet};
 use crate::base::canary::{Canary, is_planted};
+use crate::base::crc::crc32c;
 use crate::base::effect::Effect;
 use crate::base::limits::{ENTRY_BYTES_MAX, ENTRY_EFFECTS_MAX};
 use crate::base::log::{Entry, HardState, Unwritten};
@@ -494,7 +495,7 @@ impl Orderer {
             return Err(EntryDraft { before, last, more, effects, answers, unchanged, credit });
         }
         let mut chunks = Vec::with_capacity(effects.len() + 1);
-        chunks.push((descriptor.clone(), crc32c::crc32c(&descriptor)));
+        chunks.push((descriptor.clone(), crc32c(&descriptor)));
         chunks.extend(effects.iter().map(|placed| placed.effect.log()));
         let logged = TailEntry {
             entry: Entry { index: self.driver.last_index(), term, chunks },

@@ -4,6 +4,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message as _;
 
 use super::{answer, call, log, needed, reports};
+use crate::base::crc::crc32c;
 use crate::base::kv_hashes::KvHash;
 use crate::base::limits::PEER_FRAME_BYTES_MAX;
 use crate::base::log::Entry;
@@ -65,7 +66,7 @@ pub fn encode(said: PeerFrame, out: &mut BytesMut) {
     out.put_bytes(0, PREFIX_BYTES);
     frame.encode(out).expect("the buffer grows");
     let head = &out[start + PREFIX_BYTES..];
-    let (head_len, checksum) = (head.len(), crc32c::crc32c(head));
+    let (head_len, checksum) = (head.len(), crc32c(head));
     let mut prefix = &mut out[start..start + PREFIX_BYTES];
     prefix.put_u32_le(length(head_len));
     prefix.put_u32_le(length(body_len));
@@ -170,7 +171,7 @@ impl FrameDecoder {
         let checksum = prefix.get_u32_le();
         let head = self.received.split_to(head_len).freeze();
         let body = self.received.split_to(body_len);
-        if crc32c::crc32c(&head) != checksum {
+        if crc32c(&head) != checksum {
             return Err(Malformed("a frame of a member whose checksum is wrong"));
         }
         let frame = pb::Frame::decode(head);

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::needed;
 use super::numbers::{kind_of, number_of_kind};
+use crate::base::crc::crc32c;
 use crate::base::log::Entry;
 use crate::base::record::Malformed;
 use crate::base::{MemberId, RaftIndex, Term};
@@ -51,7 +52,7 @@ pub(super) fn decode(
                 return Err(Malformed("an entry of a member that is longer than its frame"));
             }
             let chunk = body.split_to(length);
-            if crc32c::crc32c(&chunk) != checksum {
+            if crc32c(&chunk) != checksum {
                 return Err(Malformed("an entry of a member whose checksum is wrong"));
             }
             chunks.push((chunk, checksum));

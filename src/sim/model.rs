@@ -21,6 +21,7 @@ use bytes::Bytes;
 use self::checks::{check, is_read_only, puts_anything};
 use self::range::{holds_for, order_and_cut};
 use crate::base::change::Change;
+use crate::base::crc::{crc32c, crc32c_append};
 use crate::base::effect::AlarmKind;
 use crate::base::limits::{LEASE_TTL_MAX_S, TXN_OPS_MAX};
 use crate::base::range::KeyRange;
@@ -362,14 +363,14 @@ impl Model {
         // A finished compaction left the last change of each key, a deletion only at the compact
         // revision itself; the hash passes over that one.
         let left = places(self.compact);
-        let mut crc = crc32c::crc32c(b"key");
+        let mut crc = crc32c(b"key");
         for (place, event) in self.history.iter().enumerate() {
             let is_old = event.revision <= self.compact;
             let is_kept = keeps_none || keep[place];
             if event.revision > at || is_old && !(left[place] && is_kept) {
                 continue;
             }
-            crc = crc32c::crc32c_append(crc, &event.hashed);
+            crc = crc32c_append(crc, &event.hashed);
         }
         let (revision, compact) = (self.revision(), self.compact_revision());
         Ok(Answer::HashKv { revision, hash: crc, compact, hashed: Revision(at) })

@@ -21,6 +21,7 @@ use super::model::shown;
 use super::page_disk::SimPageDisk;
 use super::watched::WatchedStream;
 use super::workload::{Topic, Workload};
+use crate::base::crc::crc32c_append;
 use crate::base::prng::Prng;
 use crate::base::shared::RingIndex;
 use crate::base::{CoreId, LeaseId, ShardId, Tick};
@@ -256,7 +257,7 @@ fn checker_for(plan: &MachinePlan, hazards: Option<&Hazards>) -> Checker {
 impl World {
     fn note(&mut self, line: impl FnOnce(&World) -> String) {
         let line = line(self);
-        let crc = crc32c::crc32c_append(self.clock.now().0 as u32, line.as_bytes());
+        let crc = crc32c_append(self.clock.now().0 as u32, line.as_bytes());
         self.report.trace = self.report.trace.rotate_left(9) ^ u64::from(crc);
         if let Some(sink) = self.sink {
             sink(&format!("{:>12} {line}", self.clock.now().0 / US));

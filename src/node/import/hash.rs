@@ -7,6 +7,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::ImportError;
 use super::etcd::{EtcdFile, place_of};
+use crate::base::crc::{crc32c, crc32c_append};
 use crate::base::{ChangeId, Revision};
 use crate::bolt::read::{BoltEntry, BoltSource};
 use crate::wire::mvccpb::KeyValue;
@@ -54,13 +55,13 @@ pub fn hash_kv<S: BoltSource>(
     }
     let live = last.into_values().filter(|(_, is_live)| *is_live).map(|(place, _)| place);
     let live: BTreeSet<ChangeId> = live.collect();
-    let mut hash = crc32c::crc32c(b"key");
+    let mut hash = crc32c(b"key");
     each(file, &mut |entry, place, is_tombstone| {
         let is_base = place.0 <= compact;
         let is_left = is_base && !live.is_empty() && !live.contains(&place);
         if place.0 <= revision && !is_left && !(place.0 == compact && is_tombstone) {
-            hash = crc32c::crc32c_append(hash, &entry.key);
-            hash = crc32c::crc32c_append(hash, &entry.value);
+            hash = crc32c_append(hash, &entry.key);
+            hash = crc32c_append(hash, &entry.value);
         }
         Ok(())
     })?;

@@ -15,6 +15,7 @@ use bytes::{Buf, Bytes};
 use prost::Message;
 use prost::encoding::decode_varint;
 
+use crate::base::crc::crc32c_append;
 use crate::base::limits::{BOLT_PAGE_BYTES_MAX, COUNT_MAX};
 use crate::base::log::HardState;
 use crate::base::{MemberId, RaftIndex, Term};
@@ -209,7 +210,7 @@ impl EtcdLog {
     fn follows(&self, record: &WalRecord) -> bool {
         match record.kind {
             CHECKSUM => [0, record.checksum].contains(&self.checksum),
-            _ => crc32c::crc32c_append(self.checksum, &record.data) == record.checksum,
+            _ => crc32c_append(self.checksum, &record.data) == record.checksum,
         }
     }
 

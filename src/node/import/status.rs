@@ -8,6 +8,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::ImportError;
 use super::etcd::{EtcdFile, place_of};
 use crate::base::Revision;
+use crate::base::crc::crc32c_append;
 use crate::bolt::read::{BoltEntry, BoltSource};
 use crate::wire::mvccpb::KeyValue;
 
@@ -38,11 +39,11 @@ pub fn status<S: BoltSource>(file: &EtcdFile<S>) -> Result<FileStatus, ImportErr
         if !bucket.is_bucket {
             return Err(ImportError::Entry { bucket: "of buckets", what: "what is none" });
         }
-        hash = crc32c::crc32c_append(hash, &bucket.key);
+        hash = crc32c_append(hash, &bucket.key);
         let mut entries = reader.within(&bucket)?;
         while let Some(BoltEntry { key, value, .. }) = reader.next(&mut entries)? {
-            hash = crc32c::crc32c_append(hash, &key);
-            hash = crc32c::crc32c_append(hash, &value);
+            hash = crc32c_append(hash, &key);
+            hash = crc32c_append(hash, &value);
             if *bucket.key != *b"key" {
                 continue;
             }

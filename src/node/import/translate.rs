@@ -22,6 +22,7 @@ use super::{Import, ImportError, request, take_inputs};
 use crate::auth::Policy;
 use crate::base::access::Directory;
 use crate::base::block::BLOCK_BYTES;
+use crate::base::crc::crc32c;
 use crate::base::effect::Effect;
 use crate::base::log::{Entry, HardState};
 use crate::base::members::Members;
@@ -301,7 +302,7 @@ impl Translator {
             let (last, count) = (self.state.revision, u32::try_from(chunks.len()));
             let count = count.unwrap_or(u32::MAX);
             let descriptor = Descriptor { term, before, last, more: false, count }.encode();
-            chunks.insert(0, (descriptor.clone(), crc32c::crc32c(&descriptor)));
+            chunks.insert(0, (descriptor.clone(), crc32c(&descriptor)));
         }
         let digest = self.digest();
         add_digest(&mut self.log.digests, (index, term), digest);

@@ -9,6 +9,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
+use crate::base::crc::{crc32c, crc32c_append};
 use crate::base::record::Record;
 use crate::base::{ChangeId, Revision};
 
@@ -41,7 +42,7 @@ impl HashedVersion {
     pub fn of(record: &Record) -> HashedVersion {
         let (key, key_len) = bucket_key(record.at(), record.is_tombstone());
         let value = record.hashed_value();
-        let crc = crc32c::crc32c_append(crc32c::crc32c(&key[..key_len]), value);
+        let crc = crc32c_append(crc32c(&key[..key_len]), value);
         let len = u32::try_from(key_len + value.len()).expect("a record is far below 4 GiB");
         HashedVersion { at: record.at(), crc, len }
     }
@@ -50,7 +51,7 @@ impl HashedVersion {
     #[must_use]
     pub fn of_sum(at: ChangeId, kv_crc: u32, kv_len: u32) -> HashedVersion {
         let (key, key_len) = bucket_key(at, false);
-        let crc = combine(crc32c::crc32c(&key[..key_len]), kv_crc, kv_len);
+        let crc = combine(crc32c(&key[..key_len]), kv_crc, kv_len);
         HashedVersion { at, crc, len: kv_len.saturating_add(key_len as u32) }
     }
 }
@@ -73,7 +74,7 @@ impl HashSum {
         let next = heads
             .filter_map(|(list, rest)| Some(Reverse((rest.as_slice().first()?.at, list))))
             .collect();
-        HashSum { lists, next, crc: crc32c::crc32c(b"key") }
+        HashSum { lists, next, crc: crc32c(b"key") }
     }
 
     /// Adds `versions` more. The hash, when everything is in it.
@@ -149,11 +150,11 @@ mod sums {
         for cut in [0, 1, 2, 17, 255, 256, 1_000, 2_999, 3_000] {
             let (first, second) = bytes.split_at(cut);
             let len = u32::try_from(second.len()).expect("short");
-            let sum = combine(crc32c::crc32c(first), crc32c::crc32c(second), len);
-            assert_eq!(sum, crc32c::crc32c(&bytes), "cut at {cut}");
+            let sum = combine(crc32c(first), crc32c(second), len);
+            assert_eq!(sum, crc32c(&bytes), "cut at {cut}");
         }
         for len in [1 << 20, 0x5555_5555, u32::MAX] {
-            assert_eq!(combine(7, 9, len), crc32c::crc32c_combine(7, 9, len as usize), "{len}");
+            assert_eq!(combine(7, 9, len), ::crc32c::crc32c_combine(7, 9, len as usize), "{len}");
         }
     }
 }

@@ -27,6 +27,7 @@ use zstd_safe::{CCtx, CParameter, DCtx, InBuffer, OutBuffer, ResetDirective};
 
 use crate::base::ShardId;
 use crate::base::block::{BLOCK_BYTES, BlockPool, Blocks};
+use crate::base::crc::{crc32c, crc32c_append};
 use crate::base::limits::{PAGE_LOGICAL_BYTES_MAX, PAGE_PACK_BYTES};
 
 use super::PageForm;
@@ -311,7 +312,7 @@ impl Codec {
     /// What stands there is not that page.
     pub fn open(&mut self, at: PageRef, bytes: &[u8]) -> Result<Bytes, PageDamage> {
         let stored = bytes.get(..at.stored as usize).ok_or(PageDamage::Short)?;
-        if crc32c::crc32c(stored) != at.checksum {
+        if crc32c(stored) != at.checksum {
             return Err(self.diagnose(at, stored));
         }
         let (header, body) = stored.split_at_checked(HEADER_BYTES).ok_or(PageDamage::Short)?;
@@ -384,7 +385,7 @@ impl PackedPage<'_> {
             form: self.form,
         };
         let header = header.bytes();
-        let checksum = crc32c::crc32c_append(crc32c::crc32c(&header), self.body);
+        let checksum = crc32c_append(crc32c(&header), self.body);
         let mut blocks = self.blocks.take();
         blocks.reserve(stored);
         blocks.extend(&header);

@@ -38,6 +38,7 @@ use std::fmt;
 use bytes::Buf;
 
 use crate::base::block::{BLOCK_BYTES, Blocks};
+use crate::base::crc::crc32c;
 use crate::base::format::StorageFormat;
 use crate::base::limits::COUNT_MAX;
 use crate::base::{MemberId, RaftIndex, Revision, ShardId, Term};
@@ -244,7 +245,7 @@ impl Superblock {
         out.push(u8::from(separation.is_converted));
         let mut unit = [0; BLOCK_BYTES];
         unit[..out.len()].copy_from_slice(&out);
-        let checksum = crc32c::crc32c(&unit);
+        let checksum = crc32c(&unit);
         unit[CHECKSUM_AT..CHECKSUM_AT + 4].copy_from_slice(&checksum.to_le_bytes());
         unit
     }
@@ -279,7 +280,7 @@ fn decode(unit: &[u8]) -> SlotUnit {
     };
     let checksum = (&unit[CHECKSUM_AT..]).get_u32_le();
     unit[CHECKSUM_AT..CHECKSUM_AT + 4].fill(0);
-    if unit[..8] != MAGIC || crc32c::crc32c(&unit) != checksum {
+    if unit[..8] != MAGIC || crc32c(&unit) != checksum {
         return SlotUnit::Damaged;
     }
     let version = (&unit[8..]).get_u32_le();

@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use zstd_safe::{CCtx, DCtx};
 
+use crate::base::crc::crc32c;
 use crate::base::limits::PAGE_LOGICAL_BYTES_MAX;
 use crate::base::record::{Malformed, PutFields, Record};
 use crate::shard::tree::Delta;
@@ -73,7 +74,7 @@ impl Deltas {
             lease: version.lease,
             is_lease_other: version.lease != next.lease,
             kv_len,
-            kv_crc: crc32c::crc32c(version.kv()),
+            kv_crc: crc32c(version.kv()),
             frame: Bytes::copy_from_slice(&self.scratch[..len]),
         })
     }
@@ -100,7 +101,7 @@ impl Deltas {
             lease: if delta.is_lease_other { delta.lease } else { next.lease },
         });
         let kv = version.kv();
-        if kv.len() != kv_len || crc32c::crc32c(kv) != delta.kv_crc {
+        if kv.len() != kv_len || crc32c(kv) != delta.kv_crc {
             return Err(Malformed("a delta that leads to another version than it says"));
         }
         Ok(version)

@@ -11,6 +11,7 @@
 use bytes::{Buf, BufMut, Bytes};
 
 use crate::base::ChangeId;
+use crate::base::crc::crc32c;
 use crate::base::record::{Malformed, Record, RecordHeader};
 
 /// No log form begins with this byte.
@@ -52,7 +53,7 @@ impl StoredVersion {
         out.put_u8(SEPARATED);
         out.put_u64_le(number);
         out.put_u32_le(u32::try_from(kv.len()).expect("a record is far below 4 GiB"));
-        out.put_u32_le(crc32c::crc32c(kv));
+        out.put_u32_le(crc32c(kv));
         out.put_slice(rest.log());
         out.into()
     }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use crate::base::crc::{crc32c, crc32c_append};
 use crate::base::{RaftIndex, Term};
 
 /// One entry's place in the chain. Enough to recognise that entry for ever, so it is what a
@@ -28,9 +29,9 @@ impl ChainPoint {
     /// A point that no frame stands for: the log goes on after a snapshot.
     #[must_use]
     pub fn made(data_dir: u128, index: RaftIndex, term: Term, sequence: u64) -> ChainPoint {
-        let mut checksum = crc32c::crc32c(&data_dir.to_le_bytes());
+        let mut checksum = crc32c(&data_dir.to_le_bytes());
         for word in [index.0, term.0, sequence] {
-            checksum = crc32c::crc32c_append(checksum, &word.to_le_bytes());
+            checksum = crc32c_append(checksum, &word.to_le_bytes());
         }
         ChainPoint { index, term, checksum, sequence }
     }

@@ -42,6 +42,7 @@ use std::fmt;
 use bytes::{Buf, Bytes};
 
 use crate::base::block::{BLOCK_BYTES, Blocks};
+use crate::base::crc::{crc32c, crc32c_append};
 use crate::base::limits::{COUNT_MAX, ENTRY_BYTES_MAX, ENTRY_EFFECTS_MAX};
 use crate::base::log::{Chunks, Entry, HardState};
 use crate::base::{RaftIndex, Term};
@@ -321,7 +322,7 @@ impl VerifiedHeader {
     pub fn chunks(&self, mut payload: Bytes) -> Option<Chunks> {
         let chunk = |&(len, crc): &(u32, u32)| {
             let chunk = payload.split_to(len as usize);
-            (crc32c::crc32c(&chunk) == crc).then_some((chunk, crc))
+            (crc32c(&chunk) == crc).then_some((chunk, crc))
         };
         self.table.iter().map(chunk).collect()
     }
@@ -348,8 +349,8 @@ fn identity(place: &FrameAddress) -> [u8; 40] {
 
 /// CRC-32C of header and table without the checksum's own four bytes.
 fn checksum_of(preamble: &[u8]) -> u32 {
-    let crc = crc32c::crc32c(&preamble[..CHECKSUM_AT]);
-    crc32c::crc32c_append(crc, &preamble[HEADER_BYTES..])
+    let crc = crc32c(&preamble[..CHECKSUM_AT]);
+    crc32c_append(crc, &preamble[HEADER_BYTES..])
 }
 
 const fn padded(len: usize) -> u64 {

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
+use crate::base::crc::crc32c_append;
 use crate::base::record::Record;
 use crate::wire::call::{
     Answer, DeleteRangeAnswer, OpAnswer, PutAnswer, RangeAnswer, Reply, TxnAnswer,
@@ -72,7 +73,7 @@ fn show_records(out: &mut String, records: &[Arc<Record>]) -> std::fmt::Result {
         write!(out, " {record:?}={value}")?;
     }
     if !rest.is_empty() {
-        let sum = |crc, record: &Arc<Record>| crc32c::crc32c_append(crc, record.log());
+        let sum = |crc, record: &Arc<Record>| crc32c_append(crc, record.log());
         write!(out, " and {} with the sum {:x}", rest.len(), rest.iter().fold(0, sum))?;
     }
     Ok(())

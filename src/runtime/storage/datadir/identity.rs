@@ -19,6 +19,7 @@
 //! A member that is alone has format 1, which releases before this one read too.
 
 use crate::base::MemberId;
+use crate::base::crc::crc32c;
 use crate::base::limits::SHARDS_MAX;
 use crate::config::Founder;
 
@@ -115,7 +116,7 @@ impl Identity {
         if *has_joined {
             body += "joined\n";
         }
-        let crc = crc32c::crc32c(body.as_bytes());
+        let crc = crc32c(body.as_bytes());
         format!("{body}crc32c {crc:08x}\n")
     }
 
@@ -136,7 +137,7 @@ impl Identity {
         let body_end = text.rfind("crc32c ").ok_or_else(damaged)?;
         let (body, last) = text.split_at(body_end);
         let crc: u32 = number(field(&mut last.lines(), "crc32c")?, 16)?;
-        if format < ALONE || crc32c::crc32c(body.as_bytes()) != crc {
+        if format < ALONE || crc32c(body.as_bytes()) != crc {
             return Err(damaged());
         }
         let data_dir_id = number(field(&mut lines, "data-dir-id")?, 16)?;

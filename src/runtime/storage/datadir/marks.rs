@@ -20,6 +20,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
 use super::{DataDir, Folders, sync_folder};
+use crate::base::crc::{crc32c, crc32c_append};
 use crate::base::members::{Member, MemberChange, MemberRole, Members};
 use crate::base::{MemberId, RaftIndex, ShardId, Term};
 use crate::node::{Damage, Loss, Mark, Marks, Roster};
@@ -165,7 +166,7 @@ fn roster_text(roster: &Roster, own: MemberId) -> String {
         format!("member {}\n", BASE64.encode([one.key(), one.value()].concat()))
     };
     let lines: String = roster.members.changes().map(line).collect();
-    format!("{text}{lines}as-of {} {:08x}\n", as_of.0, crc32c::crc32c(lines.as_bytes()))
+    format!("{text}{lines}as-of {} {:08x}\n", as_of.0, crc32c(lines.as_bytes()))
 }
 
 fn read_roster(text: &str, own: MemberId) -> Roster {
@@ -175,7 +176,7 @@ fn read_roster(text: &str, own: MemberId) -> Roster {
         let (as_of, crc) = rest.split_once(' ')?;
         let (mut members, mut sum) = (Members::default(), 0);
         for line in text.split_inclusive('\n').filter(|line| line.starts_with("member ")) {
-            sum = crc32c::crc32c_append(sum, line.as_bytes());
+            sum = crc32c_append(sum, line.as_bytes());
             let record = BASE64.decode(line["member ".len()..].trim_end()).ok()?;
             let (key, value) = record.split_at_checked(MEMBER_KEY_BYTES)?;
             members.apply(&MemberChange::decode(key, value).ok()?);

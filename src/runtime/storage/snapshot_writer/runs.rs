@@ -23,6 +23,7 @@ use std::os::unix::fs::FileExt;
 use bytes::{Buf, Bytes};
 use zstd_safe::{CCtx, DCtx};
 
+use crate::base::crc::crc32c;
 use crate::base::record::Record;
 use crate::base::{ChangeId, Revision, Sub};
 use crate::runtime::storage::write_back::WriteBack;
@@ -104,7 +105,7 @@ impl RunFile {
         let packed = self.compressor.compress(&mut frame, block, LEVEL);
         packed.map_err(|code| io::Error::other(zstd_safe::get_error_name(code)))?;
         let mut out = Vec::with_capacity(BLOCK_HEAD_BYTES + frame.len());
-        for word in [frame.len() as u32, block.len() as u32, crc32c::crc32c(&frame)] {
+        for word in [frame.len() as u32, block.len() as u32, crc32c(&frame)] {
             out.extend_from_slice(&word.to_le_bytes());
         }
         out.extend_from_slice(&frame);
@@ -203,7 +204,7 @@ impl RunReader {
         }
         let mut frame = vec![0; stored as usize];
         file.read_exact_at(&mut frame, begin)?;
-        if crc32c::crc32c(&frame) != checksum {
+        if crc32c(&frame) != checksum {
             return Err(damaged("the checksum of a block of the scratch file is wrong"));
         }
         let mut block = Vec::with_capacity(len as usize);
