@@ -40,9 +40,17 @@ pub(super) fn decode(answer: pb::Answer) -> Result<PeerMessage, Malformed> {
     let pb::Answer { number, index, revision, answer } = answer;
     let reply = match needed(answer)? {
         Given::Refusal(refusal) => Err(needed(refusal_of(refusal))?),
-        given => Ok(answer_of(Revision(revision), given)?),
+        given => Ok(answer_of(checked(Revision(revision))?, given)?),
     };
     Ok(PeerMessage::Answer { call: number, reply, applied: RaftIndex(index) })
+}
+
+/// The lock and election services compute the revisions before and after the one in an answer.
+fn checked(revision: Revision) -> Result<Revision, Malformed> {
+    if !(0..i64::MAX).contains(&revision.0) {
+        return Err(Malformed("an answer whose revision is out of range"));
+    }
+    Ok(revision)
 }
 
 fn given_by(answer: Answer) -> (Revision, Given) {
@@ -137,7 +145,12 @@ fn logs(records: &[Arc<Record>]) -> Vec<Bytes> {
 }
 
 fn records(logs: Vec<Bytes>) -> Result<Vec<Arc<Record>>, Malformed> {
-    logs.into_iter().map(|log| Record::decode(log).map(Arc::new)).collect()
+    let decode = |log| {
+        let record = Record::decode(log)?;
+        checked(record.create)?;
+        Ok(Arc::new(record))
+    };
+    logs.into_iter().map(decode).collect()
 }
 
 fn encode_put(answer: &PutAnswer) -> pb::Put {

@@ -280,6 +280,15 @@ fn an_answer_that_is_too_large_is_refused() {
 }
 
 #[test]
+fn an_answer_with_an_impossible_revision_is_refused() {
+    let decodes = |revision| {
+        let reply = Ok(Answer::Header(Revision(revision)));
+        answer::decode(answer::encode(1, reply, RaftIndex(1), 500)).is_ok()
+    };
+    assert_eq!([i64::MIN, 0, 7, i64::MAX].map(decodes), [false, true, true, false]);
+}
+
+#[test]
 fn members_of_other_protocols_are_told_apart() {
     let hello = Hello { cluster: 1, name: "a".to_owned(), ..Hello::default() };
     let bytes = Preamble::encode(&hello);
