@@ -91,7 +91,7 @@ fn read_shard(
     files: &dyn PageMedium,
     sink: &mut RecordSink<'_>,
 ) -> Result<Revision, String> {
-    batches.iter().for_each(|batch| shard.apply(batch));
+    batches.iter().try_for_each(|batch| shard.apply(batch)).map_err(|why| why.to_string())?;
     let (file, store) = (FileId(shard.stopped.id), &mut shard.stopped.store);
     let compact = store.compact_revision();
     let mut after = compact.max(Revision(0));

@@ -201,6 +201,10 @@ impl Applier {
             self.follow_ring(ctx, out);
             ctx.advance_visible(out);
         }
+        if self.shard.position < position {
+            assert!(out.stop.is_some(), "a shard has not reached its checkpoint");
+            return;
+        }
         self.work.pruned = self.work.pruning;
         if self.work.defragmentation == Some(DefragmentStage::Asked) {
             self.work.defragmentation = Some(DefragmentStage::Prunes);

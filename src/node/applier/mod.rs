@@ -19,11 +19,11 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::mail::{OperationId, Origin, Release, Submission, ToShard};
-use super::{Covered, Outbox, ShardStart, StepContext};
+use super::{Covered, Outbox, ShardStart, StepContext, Stop};
 use crate::base::batch::Batch;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::limits::OPERATIONS_MAX;
-use crate::base::record::Record;
+use crate::base::record::{Malformed, Record};
 use crate::base::reject::Reject;
 use crate::base::shared::{RingIndex, ShardStep};
 use crate::base::{MemberId, Revision, ShardId, Term};
@@ -219,7 +219,10 @@ impl Applier {
             let ShardStep { position, revision, batch } =
                 ctx.shared.ring.next_for_shard(self.shard.position);
             if let Some(batch) = batch.filter(|batch| batch.shards.contains(self.shard.id)) {
-                self.apply(ctx, &batch);
+                if let Err(what) = self.apply(ctx, &batch) {
+                    out.stop(Stop::invalid_entry(batch.index, what));
+                    return false;
+                }
                 if batch.freezes {
                     self.shard.store.freeze(batch.last);
                     self.work.has_asked = false;
@@ -246,7 +249,7 @@ impl Applier {
         ctx.shared.store.set_layer_full(self.shard.id, store.is_overfull());
     }
 
-    fn apply(&mut self, ctx: &StepContext, batch: &Batch) {
+    fn apply(&mut self, ctx: &StepContext, batch: &Batch) -> Result<(), Malformed> {
         let is_new = !self.covered.was_found(batch.index);
         let ShardState { id, store, alarms, .. } = &mut self.shard;
         // What the checkpoints of the start hold was applied in an earlier life. The member's own
@@ -258,6 +261,10 @@ impl Applier {
             }
             match &placed.effect {
                 Effect::Record(record) => {
+                    // While a term is open, all records are this member's own.
+                    if self.evaluator.is_none() {
+                        check_next_version(store, record)?;
+                    }
                     let is_wanted = || ctx.shared.previous_watchers.may_watch(record.key());
                     if is_new && !placed.knows_previous() && is_wanted() {
                         // The evaluation has not told it. No page is waited for.
@@ -284,7 +291,14 @@ impl Applier {
                 evaluator.applied(&placed.effect);
             }
         }
+        Ok(())
     }
+}
+
+/// Checks a record from a peer or from the disk before it is applied.
+pub(super) fn check_next_version(store: &Store, record: &Record) -> Result<(), Malformed> {
+    let error = Malformed("a record that does not follow the previous version of its key");
+    if store.accepts(record) { Ok(()) } else { Err(error) }
 }
 
 /// Raises or clears an alarm.

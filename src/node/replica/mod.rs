@@ -58,6 +58,7 @@ use crate::node::forwarding::{ForwardedCalls, PeerCallers};
 use crate::node::leadership::Leadership;
 use crate::node::member_metrics::MemberMetrics;
 use crate::node::member_state::{MemberState, SnapshotMeta};
+use crate::node::stop::INVALID_DATA_REMEDY;
 use crate::node::{
     Boot, Introduction, Mark, NodeConfig, Notice, Outbox, PeerMessage, Roster, StepContext, Stop,
     StoreState, Topology,
@@ -82,9 +83,6 @@ use pruning::Pruning;
 use role::TermRole;
 use rounds::Rounds;
 use terms::Terms;
-
-const INVALID_DATA_REMEDY: &str = "move this member's --data-dir aside and start it again if the \
-     other members are healthy, or else restore the cluster from a snapshot";
 
 /// Why a member cannot start from what it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -210,9 +208,9 @@ impl Replica {
         moved |= self.follow_term(ctx, out);
         self.make_room(ctx, out);
         moved |= self.publish(ctx, out);
-        if let Some((index, Malformed(what))) = self.log.group.invalid_entry {
+        if let Some((index, what)) = self.log.group.invalid_entry {
             // The member's state may have a part of that entry, so it must not be saved.
-            out.stop(Stop::Fault(format!("entry {index} holds {what}: {INVALID_DATA_REMEDY}")));
+            out.stop(Stop::invalid_entry(index, what));
             return false;
         }
         self.publish_members(ctx, out);

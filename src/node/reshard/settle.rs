@@ -8,8 +8,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::base::batch::Batch;
+use crate::base::effect::Effect;
 use crate::base::log::HardState;
 use crate::base::{MemberId, RaftIndex, Revision, ShardId};
+use crate::node::applier::check_next_version;
 use crate::node::boot::{Boot, Covered};
 use crate::node::offline::OfflineShard;
 use crate::orderer::{Base, Committed, GroupConfig, Orderer, OrdererOutput};
@@ -80,7 +82,7 @@ impl Settle {
         if more || self.shards.iter().any(|shard| shard.stopped.is_busy()) {
             return Ok(more);
         }
-        self.apply();
+        self.apply()?;
         let is_behind = |shard: &ReplayedShard| shard.stopped.store.checkpointed() < self.at.index;
         if !self.shards.iter().any(is_behind) {
             self.is_settled = self.batches.is_empty();
@@ -111,7 +113,7 @@ impl Settle {
     }
 
     /// Applies what the log holds, as far as memory goes.
-    fn apply(&mut self) {
+    fn apply(&mut self) -> Result<(), ReshardError> {
         let newest = self
             .shards
             .iter()
@@ -119,16 +121,17 @@ impl Settle {
             .max()
             .expect("a member has a shard");
         while let Some(batch) = self.batches.pop_front() {
-            self.shards.iter_mut().for_each(|shard| shard.apply(&batch));
+            self.shards.iter_mut().try_for_each(|shard| shard.apply(&batch))?;
             let point = self.points.get(&batch.index);
             self.at = *point.expect("a batch ends with an entry of the log");
             self.revision = batch.last;
             // A checkpoint of a shard is never older than the one that it has.
             let is_full = self.shards.iter().any(|shard| shard.stopped.store.wants_checkpoint());
             if is_full && batch.index >= newest {
-                return;
+                break;
             }
         }
+        Ok(())
     }
 
     pub(super) fn on_read(
@@ -170,13 +173,17 @@ impl ReplayedShard {
     }
 
     /// Applies what its checkpoint does not cover of a batch.
-    pub(in crate::node) fn apply(&mut self, batch: &Batch) {
+    pub(in crate::node) fn apply(&mut self, batch: &Batch) -> Result<(), ReshardError> {
         for placed in &batch.effects {
             let is_mine = placed.shard.is_none_or(|shard| shard == self.stopped.id);
             if is_mine && !self.covered.has(batch.index, &placed.effect) {
+                if let Effect::Record(record) = &placed.effect {
+                    check_next_version(&self.stopped.store, record).map_err(ReshardError::Log)?;
+                }
                 self.stopped.apply(&placed.effect);
             }
         }
+        Ok(())
     }
 }
 

@@ -81,7 +81,7 @@ impl fmt::Display for ReshardError {
             }
             ReshardError::Fault { side, fault } => fault_text(f, *side, fault),
             ReshardError::Log(Malformed(what)) => {
-                write!(f, "the log holds {what}: it was written by another version of ringbolt")
+                write!(f, "the log holds {what}: it is damaged, or of another version of ringbolt")
             }
             ReshardError::Root { file, what: Malformed(what) } => {
                 write!(f, "{file} is damaged: {what}; {REMEDY}")

@@ -331,7 +331,9 @@ fn an_append_that_cannot_be_stored_is_dropped() {
 #[test]
 fn an_invalid_committed_entry_stops_the_member_before_it_is_applied() {
     let grant = |ttl_s| Effect::Grant { id: LeaseId(5), ttl_s };
+    let deletion = |sub| Effect::Record(Arc::new(Record::tombstone(b"k", Revision(2), Sub(sub))));
     let cases = [
+        (vec![deletion(1), deletion(2)], "previous version"),
         (vec![new_key(Revision(1), 10)], "out of order"),
         (vec![new_key(Revision(3), 10)], "ends at another revision"),
         (vec![Effect::Compact { at: Revision(9) }], "future revision"),
