@@ -21,7 +21,7 @@ impl Hub {
             self.interests.announce(&mut self.cursor, shared);
             let step = match self.index.is_empty() {
                 true => self.cursor.skip_all(&shared.ring),
-                false => self.cursor.next(&shared.ring),
+                false => self.cursor.next(&shared.ring, self.waiting.front().map(|it| it.target)),
             };
             match step {
                 Some(HubStep::Batch(_)) if budget == 0 => return true,
@@ -36,7 +36,7 @@ impl Hub {
                     self.revision = self.revision.max(revision);
                 }
                 None => {
-                    let awaited = self.waiting.back().map_or(0, |request| request.target);
+                    let awaited = self.waiting.back().map_or(0, |request| request.target.position);
                     if !self.cursor.claim_upto(&shared.ring, awaited) {
                         return false;
                     }

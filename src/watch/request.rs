@@ -8,7 +8,7 @@ use super::watcher::{Bundle, Handle, Watcher, WatcherState};
 use crate::base::limits::WATCH_REQUESTS_WAITING_MAX;
 use crate::base::range::KeyRange;
 use crate::base::reject::AuthReject;
-use crate::base::shared::{RingIndex, Shared};
+use crate::base::shared::{RingPoint, Shared};
 use crate::base::{Revision, Tick};
 use crate::wire::call::{CallId, WatchBody, WatchMessage, WatchRefusal};
 use crate::wire::etcdserverpb as pb;
@@ -24,7 +24,7 @@ const NO_WATCHER: i64 = -1;
 /// A request that waits until the hub has matched what was committed when it was read.
 #[derive(Debug)]
 pub(super) struct WaitingRequest {
-    pub(super) target: RingIndex,
+    pub(super) target: RingPoint,
     /// Slot and serial of the stream.
     stream: (usize, u64),
     asked: ScreenedRequest,
@@ -65,9 +65,9 @@ impl Hub {
             self.metrics.streams.add(1);
         }
         let slot = self.streams.open(call);
-        let target = shared.ring.committed().position;
+        let target = shared.ring.committed();
         let stream = &mut self.streams.all[slot];
-        if stream.waiting == 0 && self.cursor.position() >= target {
+        if stream.waiting == 0 && self.cursor.position() >= target.position {
             self.serve(now, slot, asked, shared, out);
         } else if stream.waiting < WATCH_REQUESTS_WAITING_MAX {
             stream.waiting += 1;
@@ -112,7 +112,7 @@ impl Hub {
     /// Serves the requests that waited for what is matched now.
     pub(super) fn serve_waiting(&mut self, now: Tick, shared: &Shared, out: &mut HubOutput) {
         while let Some(first) = self.waiting.front() {
-            if first.target > self.cursor.position() {
+            if first.target.position > self.cursor.position() {
                 return;
             }
             let Some(WaitingRequest { stream: (slot, serial), asked, .. }) =

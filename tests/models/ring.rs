@@ -90,7 +90,7 @@ impl ModelHub {
 
     fn run_until_asleep(&mut self, shared: &Shared) {
         loop {
-            match self.cursor.next(&shared.ring) {
+            match self.cursor.next(&shared.ring, None) {
                 Some(HubStep::Batch(batch)) => {
                     self.read.push(batch.index.0);
                     self.cursor.pass_batch();

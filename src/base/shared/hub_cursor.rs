@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::{AfterRelease, BatchRing, RingIndex};
+use super::{AfterRelease, BatchRing, RingIndex, RingPoint};
 use crate::base::batch::Batch;
 use crate::base::range::KeyRange;
 use crate::base::sync::lock;
@@ -72,8 +72,8 @@ impl HubCursor {
         is_new
     }
 
-    /// The next step, or `None` at V.
-    pub fn next(&mut self, ring: &BatchRing) -> Option<HubStep> {
+    /// The next step, or `None` at V. A skip ends at `stop`, if that lies on its way.
+    pub fn next(&mut self, ring: &BatchRing, stop: Option<RingPoint>) -> Option<HubStep> {
         // V first: the claims that are read afterwards cover all visible batches.
         let visible = ring.visible();
         if visible.position == self.position {
@@ -87,6 +87,9 @@ impl HubCursor {
             Some(claim) if claim.after < visible.position => ring.point(claim.after),
             _ => visible,
         };
+        let is_on_way =
+            |stop: &RingPoint| (self.position + 1..skip_to.position).contains(&stop.position);
+        let skip_to = stop.filter(is_on_way).unwrap_or(skip_to);
         self.position = skip_to.position;
         Some(HubStep::Skipped(skip_to.revision))
     }
