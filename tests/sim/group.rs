@@ -30,7 +30,8 @@ fn seeds_keep_members_in_agreement() {
         return;
     }
     let begun = seeds::cpu_s();
-    let (failed, reports) = seeds::run_all(seeds::chosen(SEEDS), |seed| group::run(seed, None));
+    let all = seeds::chosen_and_known(SEEDS, include_str!("group_seeds.txt"));
+    let (failed, reports) = seeds::run_all(all, |seed| group::run(seed, None));
     let cpu_s = seeds::cpu_s() - begun;
     let sum = |count: fn(&GroupReport) -> usize| reports.iter().map(count).sum::<usize>();
     // What happened, how often, and how often it has to in 200 seeds.

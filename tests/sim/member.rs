@@ -8,7 +8,6 @@
 
 #![expect(clippy::print_stdout, reason = "the line that replays a failing seed")]
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 
 use ringbolt::sim::world::{self, WorldReport};
@@ -24,9 +23,7 @@ fn seeds_give_the_answers_of_the_model() {
         println!("{report:?}");
         return;
     }
-    let known = include_str!("seeds.txt").lines();
-    let known = known.filter_map(|line| line.split_whitespace().next()?.parse::<u64>().ok());
-    let all: BTreeSet<u64> = seeds::chosen(SEEDS).chain(known).collect();
+    let all = seeds::chosen_and_known(SEEDS, include_str!("seeds.txt"));
     let begun = seeds::cpu_s();
     let (failed, reports) = seeds::run_all(all, |seed| world::run(seed, None));
     let cpu_s = seeds::cpu_s() - begun;

@@ -1,6 +1,7 @@
 //! Runs seeds of a simulation on all processors.
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
@@ -11,6 +12,13 @@ pub fn chosen(few: Range<u64>) -> Range<u64> {
     let Ok(range) = std::env::var("SEEDS") else { return few };
     let (from, to) = range.split_once("..").expect("SEEDS is a..b");
     from.parse().expect("SEEDS is a..b")..to.parse().expect("SEEDS is a..b")
+}
+
+/// The chosen seeds, and those that a file lists at the start of its lines.
+pub fn chosen_and_known(few: Range<u64>, known: &str) -> BTreeSet<u64> {
+    let known =
+        known.lines().filter_map(|line| line.split_whitespace().next()?.parse::<u64>().ok());
+    chosen(few).chain(known).collect()
 }
 
 /// The beginning of what a panic says.

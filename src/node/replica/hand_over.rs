@@ -114,8 +114,8 @@ impl Replica {
         let is_late = since.plus_ms(ctx.config.election_ms()) < ctx.now;
         let Some(proposals) = proposals else {
             // The other member did not take over.
-            if is_late && self.full_disks.contains(self.state.own) {
-                // A member without a store may lead better, and it asks for votes late.
+            if is_late && (self.full_disks.contains(self.state.own) || self.health.is_stalled()) {
+                // Any other member may lead better, even one without a store, which campaigns late.
                 self.campaigns_at = ctx.now.plus_ms(2 * ctx.config.election_ms());
             }
             return if is_late {
