@@ -35,7 +35,8 @@ impl Replica {
             Some(obstacle) => self.give_up_lead(obstacle, ctx, out),
             // It leads only to pass its entries on. The reports tell who could take over.
             None if !self.has_store() && self.has_all_reports(ctx) => {
-                self.log.orderer.hand_over(&self.successors(), &mut self.log.group);
+                let candidates = self.fittest(self.heard_voters(ctx));
+                self.log.orderer.hand_over(&candidates, &mut self.log.group);
             }
             None => {}
         }
