@@ -105,6 +105,15 @@ impl Copying {
         self.order = order.map(|order| (leader, order));
     }
 
+    /// Cancels the copy if this member has a store, and its log has grown to `last` meanwhile.
+    pub(super) fn cancel_if_unneeded(&mut self, last: RaftIndex, out: &mut Outbox) {
+        if self.has_store && self.began_at.take_if(|began_at| last > *began_at).is_some() {
+            (self.order, self.pass) = (None, None);
+            out.copy.push(CopyOp::Cancel);
+            out.notices.push(Notice::CopyUnneeded);
+        }
+    }
+
     /// Begins a pass, or gives one up.
     pub(super) fn tick(
         &mut self,
@@ -114,11 +123,7 @@ impl Copying {
         out: &mut Outbox,
     ) {
         self.order.take_if(|(leader, _)| Some(*leader) != own.leader);
-        if self.has_store && self.began_at.take_if(|began_at| own.last > *began_at).is_some() {
-            (self.order, self.pass) = (None, None);
-            out.copy.push(CopyOp::Cancel);
-            out.notices.push(Notice::CopyUnneeded);
-        }
+        self.cancel_if_unneeded(own.last, out);
         if self.has_files && self.has_store && own.has_caught_up && !self.is_active() {
             assert!(self.pass.is_none(), "the files of a running copy are discarded");
             self.has_files = false;

@@ -26,6 +26,7 @@ impl Replica {
         let members = self.state.members.iter().filter(needs_log);
         let matched = members.filter_map(|(id, _)| self.log.orderer.matched(id)).min();
         self.unneeded = self.unneeded.max(matched.unwrap_or_default());
+        self.copying.cancel_if_unneeded(self.log.last(), out);
         self.note_copies(ctx);
         self.report_to_followers(ctx, out);
         let (durable, last) = (self.log.wal.durable(), self.log.last());
