@@ -74,11 +74,22 @@ impl Replica {
             let awaits_vote =
                 member.role == MemberRole::Joining && self.state.members.has_free_vote();
             let needs_store = (is_out_of_reach || peer.report().lacks_store) && !awaits_vote;
-            let copy = needs_store.then(|| self.copy_order(id, ctx)).flatten();
+            // A damaged member that takes entries counts for the quorum without its copy.
+            let can_wait = !is_out_of_reach && !peer.report().refuses_entries;
+            let is_due = needs_store && !(can_wait && self.quorum_awaits_copy(ctx));
+            let copy = is_due.then(|| self.copy_order(id, ctx)).flatten();
             let is_ahead = self.log.orderer.matched(id).is_some_and(|matched| matched < last);
             let report = LeaderReport { is_ahead, commit, unneeded, copy };
             out.peers.push((id, PeerMessage::Leader(Box::new(report))));
         }
+    }
+
+    /// Whether nothing commits until a voter has copied a store. A source serves one copy at a
+    /// time, so that voter goes first.
+    fn quorum_awaits_copy(&self, ctx: &StepContext) -> bool {
+        let voters = self.voters(ctx);
+        let can_copy = |id| self.backfills.needs_store(id) && !self.full_disks.contains(id);
+        voters.storing + 1 < voters.quorum && self.heard_voters(ctx).any(can_copy)
     }
 
     /// Names the source of a copy: this member, or a fit follower if this one cannot lend.
