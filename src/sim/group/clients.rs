@@ -147,12 +147,15 @@ impl Group {
         let peer_urls = vec![format!("http://member-{}:2380", self.calls)];
         // A lost voter is admitted only by a quorum of the others.
         let is_voter = |member: &&super::SimMember| members.voters().any(|id| id == member.id());
-        let may_go = members.voters().filter(stays).count() >= voters_min
-            && self.members.iter().filter(is_voter).all(super::SimMember::is_whole);
+        let are_whole = self.members.iter().filter(is_voter).all(super::SimMember::is_whole);
+        let may_go = members.voters().filter(stays).count() >= voters_min && are_whole;
+        // The same holds if a voter was lost after a removal was asked for.
+        let may_add_voter = are_whole || !members.voters().any(|id| self.dismissed.contains(&id));
         Some(match self.prng.below(8) {
-            0..3 if members.len() < 6 => {
-                MemberRequest::Add { peer_urls, is_learner: self.prng.percent(30) }
-            }
+            0..3 if members.len() < 6 => MemberRequest::Add {
+                peer_urls,
+                is_learner: self.prng.percent(30) || !may_add_voter,
+            },
             0..6 if may_go => {
                 self.dismissed.insert(id);
                 MemberRequest::Remove(id)
