@@ -95,14 +95,21 @@ fn refusal(mut member: Member) -> String {
 
 #[test]
 fn an_empty_member_is_small_on_any_machine() {
-    // The default on a large machine is 16 cores.
-    let cases: [(&[&str], u64); 3] =
-        [(&[], 100), (&["--cores=16"], 100), (&["--cores=192", "--shards=1"], 256)];
+    // The default on a large machine is 16 cores, or 17 for a directory with 16 shards.
+    let cases: [(&[&str], u64); 4] = [
+        (&[], 100),
+        (&["--cores=16"], 100),
+        (&["--cores=17", "--shards=16"], 100),
+        (&["--cores=192", "--shards=1"], 256),
+    ];
     for (flags, allowed_mib) in cases {
-        let folder = Folder::new("empty");
-        let member = Member::start(&folder.path, &Ports::free(), flags);
-        let peak_mib = member.peak_memory_bytes() / MIB;
-        assert!(peak_mib < allowed_mib, "{peak_mib} MiB with {flags:?}");
+        let (folder, ports) = (Folder::new("empty"), Ports::free());
+        for start in ["first start", "restart"] {
+            let mut member = Member::start(&folder.path, &ports, flags);
+            let peak_mib = member.peak_memory_bytes() / MIB;
+            assert!(peak_mib < allowed_mib, "{peak_mib} MiB at the {start} with {flags:?}");
+            member.kill();
+        }
     }
 }
 

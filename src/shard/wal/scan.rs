@@ -16,6 +16,9 @@ use crate::shard::disk::DiskFault;
 /// Bytes that recovery reads of a lane at once: a segment of the usual size, since a frame that is
 /// cut off at the end is read again.
 const WAL_SCAN_BYTES: usize = 16 << 20;
+/// The same for the other lanes than the first, which are mostly empty. All lanes are scanned at
+/// once, so their reads grow only with the entries that they turn out to hold.
+const WAL_SCAN_BYTES_MIN: usize = 512 << 10;
 /// Payloads below this are copied out of what recovery reads; longer ones keep it in memory.
 const WAL_SCAN_COPY_BYTES: usize = 64 << 10;
 /// Damaged frames that recovery remembers to name them. More of them stay without a name.
@@ -128,7 +131,8 @@ impl<'a> LaneScan<'a> {
             damaged: BTreeMap::new(),
         };
         scan.pass_covered()?;
-        scan.window = ReadBuffer::new(WAL_SCAN_BYTES);
+        let is_first = files.first().is_some_and(|(segment, _)| segment.lane == 0);
+        scan.window = ReadBuffer::new(if is_first { WAL_SCAN_BYTES } else { WAL_SCAN_BYTES_MIN });
         Ok(scan)
     }
 
@@ -220,6 +224,8 @@ impl<'a> LaneScan<'a> {
         // The payload of a torn frame may hold the remains of frames that end before it does.
         if sequence > self.covered {
             self.uncovered_bytes += end.saturating_sub(begin.max(segment.end));
+            let found = self.uncovered_bytes.min(WAL_SCAN_BYTES as u64) as usize;
+            self.window.ahead = self.window.ahead.max(found.next_multiple_of(BLOCK_BYTES));
         }
         segment.end = segment.end.max(end);
         if let Some(damage) = &mut self.damage {
@@ -316,6 +322,8 @@ impl ReadBuffer {
         if !is_here {
             let wanted = len.next_multiple_of(BLOCK_BYTES).max(self.ahead) as u64;
             let wanted = wanted.min(file_len.saturating_sub(at.offset)) as usize;
+            // Freed first, so that the read can use the same memory.
+            (self.segment, self.bytes) = (None, Bytes::new());
             let read = medium.read(at.segment, at.offset, wanted);
             self.bytes = read.map_err(|fault| ScanStop::Unreadable(at, fault))?;
             self.bytes.truncate(wanted);
