@@ -115,13 +115,13 @@ pub const PAGE_UNITS_MAX: u32 = (PAGE_LOGICAL_BYTES_MAX / 4096) as u32 + 1;
 pub const PAGE_READS_IN_FLIGHT_MAX: usize = 32;
 /// Pages requested at a time per page file. The caller asks again for one more.
 pub const PAGE_WISHES_MAX: usize = 4_096;
-/// Writes of pages in flight per page file. The next one waits.
+/// Writes of pages in flight, per page file and in the whole server. The next one waits.
 pub const PAGE_WRITES_IN_FLIGHT_MAX: usize = 16;
 /// Their bytes, which a write of the log may have to wait for. The last page may pass it.
 pub const PAGE_WRITE_BYTES_IN_FLIGHT_MAX: u64 = 512 << 10;
 /// Bytes of a page that are compressed at a time, before other work gets its turn.
 pub const PAGE_PACK_BYTES: usize = 64 << 10;
-/// Bytes of pages that wait to be written. Above it the checkpoint pauses.
+/// Bytes of pages that wait to be written. Above its share of it, a shard's checkpoint pauses.
 pub const PAGE_QUEUE_BYTES_MAX: usize = 4 << 20;
 /// Free units whose space is given back at once, about: a disk that is told stood still for 200 ms
 /// when it was 190 MB.

@@ -13,6 +13,7 @@ mod lease;
 mod ring;
 #[path = "codec.rs"]
 mod runtime;
+mod semaphore;
 mod sleep;
 mod sync;
 

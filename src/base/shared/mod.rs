@@ -6,6 +6,7 @@
 //! | `subscriptions`, `claims`, `hub_cursor` | which watch hubs a batch wakes and waits for |
 //! | `commit_waiters`, `sleep` | other wake-ups |
 //! | `read_holds` | reads against compaction |
+//! | `semaphore` | limits on the work of all cores together |
 //! | `writes`, `access`, `status`, `store` | counters, and state with a single writer |
 //!
 //! Invariants: each file states its own.
@@ -20,6 +21,7 @@ mod commit_waiters;
 mod hub_cursor;
 mod read_holds;
 mod ring;
+mod semaphore;
 mod sleep;
 mod status;
 mod store;
@@ -33,7 +35,7 @@ use crossbeam::utils::CachePadded;
 use super::answers::AnswerBudget;
 use super::batch::Batch;
 use super::kv_hashes::KvHashes;
-use super::limits::RING_BATCHES;
+use super::limits::{PAGE_WRITE_BYTES_IN_FLIGHT_MAX, RING_BATCHES};
 use super::load::MemberLoad;
 use super::previous::PreviousWatchers;
 use super::{CoreId, RaftIndex, Revision};
@@ -44,6 +46,7 @@ pub use commit_waiters::CommitWaiters;
 pub use hub_cursor::{HubCursor, HubStep};
 pub use read_holds::{ReadFlags, ReadHolds};
 pub use ring::{BatchRing, RingIndex, RingPoint, ShardStep};
+pub use semaphore::CoreSemaphore;
 pub use sleep::SleepState;
 pub use status::SharedStatus;
 pub use store::StoreGauges;
@@ -66,6 +69,8 @@ pub struct Shared {
     pub status: SharedStatus,
     /// Sizes, and the pace of checkpoints.
     pub store: StoreGauges,
+    /// Bytes of the page writes that are in flight.
+    pub page_writes: CoreSemaphore,
     /// Memory of answers that no client has taken yet.
     pub answers: Arc<AnswerBudget>,
     /// Memory of the history that hubs read for watchers that are behind.
@@ -96,6 +101,7 @@ impl Shared {
             access: SharedAccess::new(),
             status: SharedStatus::default(),
             store: StoreGauges::new(cores, shards),
+            page_writes: CoreSemaphore::new(PAGE_WRITE_BYTES_IN_FLIGHT_MAX),
             answers: Arc::default(),
             catch_up_memory: Arc::default(),
             previous_watchers: PreviousWatchers::default(),

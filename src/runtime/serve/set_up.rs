@@ -25,6 +25,7 @@ use crate::runtime::process::signals::ProcessEnd;
 use crate::runtime::storage::codec_thread::CodecThread;
 use crate::runtime::storage::disk::LogDisk;
 use crate::runtime::storage::page_disk::PageDisk;
+use crate::runtime::storage::write_permits::WritePermits;
 
 /// Runs one executor from its start to its end. `told` hears when it is ready, or why it is not.
 pub(super) async fn run_core(
@@ -136,7 +137,9 @@ fn core_parts(
     let shards = start.topology.shards_on(id);
     let pages = start.shards_dir.as_ref().filter(|_| !shards.is_empty()).map(|dir| {
         let metrics = Arc::clone(&start.metrics.cores[usize::from(id.0)].pages);
+        let (shared, mailboxes) = (Arc::clone(&start.shared), Arc::clone(&start.mailboxes));
         PageDisk::new(dir, shards.iter(), start.clock, metrics)
+            .map(|disk| disk.limited_by(WritePermits { core: id, shared, mailboxes }))
     });
     let codec = (!shards.is_empty()).then(CodecThread::start);
     let (topology, shared) = (Arc::clone(&start.topology), Arc::clone(&start.shared));

@@ -21,3 +21,4 @@ pub(in crate::runtime) mod recovery;
 pub(in crate::runtime) mod segments;
 pub(in crate::runtime) mod snapshot_writer;
 pub(in crate::runtime) mod write_back;
+pub(in crate::runtime) mod write_permits;

@@ -21,6 +21,7 @@ use crate::runtime::storage::direct::{Aligned, may_go_on};
 use crate::runtime::storage::page_files::PageDir;
 use crate::runtime::storage::queue::{Completions, DiskQueue};
 use crate::runtime::storage::segments::errno_fault;
+use crate::runtime::storage::write_permits::WritePermits;
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::pages::{FileId, PageAction, PageOp, UNIT_BYTES};
 
@@ -88,6 +89,10 @@ pub(in crate::runtime) struct PageDisk {
     in_flight: HashMap<u64, RingOp>,
     begun: u64,
     waiting: VecDeque<RingOp>,
+    /// `None` in a tool, which has no log to spare.
+    permits: Option<WritePermits>,
+    /// Writes that wait for a permit. Reads pass them.
+    unpermitted: VecDeque<RingOp>,
     ended: Completions<(ShardId, Token)>,
     clock: Clock,
     metrics: Arc<PageMetrics>,
@@ -119,10 +124,18 @@ impl PageDisk {
             in_flight: HashMap::new(),
             begun: 0,
             waiting: VecDeque::new(),
+            permits: None,
+            unpermitted: VecDeque::new(),
             ended: Completions::new(),
             clock,
             metrics,
         })
+    }
+
+    /// The same disk, whose writes take turns with those of other cores.
+    pub(in crate::runtime) fn limited_by(mut self, permits: WritePermits) -> PageDisk {
+        self.permits = Some(permits);
+        self
     }
 
     /// Begins an operation.
@@ -149,7 +162,9 @@ impl PageDisk {
                 });
             }
         };
-        self.waiting.push_back(RingOp { shard, token, offset, work, begun: self.clock.now() });
+        let is_write = matches!(work, RingWork::Write(..));
+        let queue = if is_write { &mut self.unpermitted } else { &mut self.waiting };
+        queue.push_back(RingOp { shard, token, offset, work, begun: self.clock.now() });
         self.start_waiting();
     }
 
@@ -174,6 +189,11 @@ impl PageDisk {
     }
 
     fn start_waiting(&mut self) {
+        while let Some(RingOp { work: RingWork::Write(blocks, _), .. }) = self.unpermitted.front()
+            && self.permits.as_ref().is_none_or(|permits| permits.try_acquire(blocks))
+        {
+            self.waiting.extend(self.unpermitted.pop_front());
+        }
         while self.in_flight.len() < self.depth {
             let Some(op) = self.waiting.pop_front() else { return };
             self.start(op);
@@ -216,7 +236,10 @@ impl PageDisk {
                 let bytes = outcome.map(|()| Bytes::from_owner(memory));
                 return Some(Input::PageRead(shard, token, bytes));
             }
-            RingWork::Write(_, through) => self.metrics.written_bytes.add(through as u64),
+            RingWork::Write(blocks, through) => {
+                self.metrics.written_bytes.add(through as u64);
+                self.permits.iter().for_each(|permits| permits.release(&blocks));
+            }
             RingWork::Sync => self.metrics.sync.observe_ns(self.clock.now().since(begun)),
             RingWork::Punch(_) => {}
         }

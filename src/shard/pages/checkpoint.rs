@@ -106,8 +106,8 @@ impl FileCheckpoint {
     }
 
     /// Whether more pages may come before some of those that wait are written.
-    pub(super) fn has_room(&self) -> bool {
-        self.queued_bytes < PAGE_QUEUE_BYTES_MAX
+    pub(super) fn has_room(&self, shards: u16) -> bool {
+        self.queued_bytes * usize::from(shards) < PAGE_QUEUE_BYTES_MAX
     }
 
     pub(super) fn put(&mut self, at: PageRef, (logical, is_kept): (Bytes, bool), blocks: Blocks) {

@@ -383,7 +383,7 @@ impl PageFile {
     /// a slice may write some pages beyond.
     #[must_use]
     pub fn has_room(&self) -> bool {
-        self.checkpoint.has_room()
+        self.checkpoint.has_room(self.newest.identity.shards)
     }
 
     /// Ends the writing of pages. When all are durable the superblock with this state follows.

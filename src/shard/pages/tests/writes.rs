@@ -62,7 +62,7 @@ fn writes_in_flight_are_bounded() {
             rig.file.write(content(3, logical_bytes_in(units)).into(), true);
             written += 1;
         }
-        assert_eq!(written, PAGE_QUEUE_BYTES_MAX.div_ceil(units * UNIT));
+        assert_eq!(written, (PAGE_QUEUE_BYTES_MAX / 4).div_ceil(units * UNIT), "one of 4 shards");
         rig.submit_pending();
         assert_eq!(rig.pending.len(), in_flight);
         assert!(rig.file.has_room());
