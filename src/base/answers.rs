@@ -56,6 +56,16 @@ impl Reservation {
         self.bytes
     }
 
+    /// Changes this share, unless the whole account would then hold more than `limit`.
+    #[must_use]
+    pub fn try_set(&mut self, bytes: usize, limit: usize) -> bool {
+        let fits = self.answers.held() + bytes <= limit + self.bytes;
+        if fits {
+            self.set(bytes);
+        }
+        fits
+    }
+
     /// Changes this share.
     pub fn set(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);

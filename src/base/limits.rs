@@ -150,7 +150,7 @@ pub const CATCH_UP_MESSAGE_BYTES: usize = 1 << 20;
 /// more changes than a step applies, or a watcher would never catch up.
 pub const STRETCH_CHANGES_MAX: usize = 8_192;
 /// Catch-up windows that one hub has open or keeps at a time. For a further watcher one that is
-/// kept goes, or it waits for its turn.
+/// kept goes, or it waits for its turn. All hubs together have twice as many open.
 pub const CATCH_UP_WINDOWS_MAX: usize = 4;
 /// Requests of one watch stream that wait for the hub. Above it a create is refused, a progress
 /// request is dropped and a cancel is carried out at once.

@@ -562,10 +562,11 @@ impl Core {
         if let Some(at) = self.hub.wake_at() {
             out.wake(at);
         }
-        if std::mem::take(&mut self.hub_out.wakes_orderer) {
-            match self.ctx.core {
-                Topology::ORDERER => out.more = true,
-                _ => out.wake_core(Topology::ORDERER),
+        let orderer = std::mem::take(&mut self.hub_out.wakes_orderer).then_some(Topology::ORDERER);
+        for core in self.hub_out.wakes.drain(..).chain(orderer) {
+            match core == self.ctx.core {
+                true => out.more = true,
+                false => out.wake_core(core),
             }
         }
     }

@@ -17,8 +17,9 @@ use crate::base::{Revision, ShardId};
 
 /// Values of one catch-up window of one watcher, whatever its stream has credit for.
 const CATCH_UP_WINDOW_BYTES: usize = 16 << 20;
-/// Bytes of the windows of all hubs. Above it a new window is as small as one message.
-const CATCH_UP_BYTES_MAX: usize = 128 << 20;
+/// Bytes of windows that all hubs keep for streams without credit. A further one is dropped, and
+/// read again later.
+const KEPT_BYTES_MAX: usize = 128 << 20;
 /// Effects that a watcher behind the hub is shown before the next one has its turn.
 const WATCH_TURN: usize = 1_024;
 
@@ -31,6 +32,10 @@ pub(super) struct CatchUpWindows {
     kept: VecDeque<WindowRest>,
     queue: VecDeque<Handle>,
     asked: u64,
+    /// Closed windows that still count against the limit of all hubs.
+    pub(super) unreleased: u64,
+    /// That limit has refused a window in this round, so the core waits in line.
+    is_refused: bool,
 }
 
 #[derive(Debug)]
@@ -56,7 +61,7 @@ struct WindowRest {
     reached: Revision,
     /// In order; those below the watcher's next revision were sent.
     changes: Vec<Change>,
-    _memory: Reservation,
+    memory: Reservation,
 }
 
 impl CatchUpWindows {
@@ -68,6 +73,10 @@ impl CatchUpWindows {
             }
         }
         true
+    }
+
+    fn may_open(&self) -> bool {
+        self.open.len() < CATCH_UP_WINDOWS_MAX && !self.is_refused
     }
 
     fn take_kept(&mut self, watcher: Handle) -> Option<WindowRest> {
@@ -85,10 +94,26 @@ impl Hub {
     /// Lets watchers that are behind go on, one after the other, a slice of work at most. True
     /// if some are left that may.
     pub(super) fn take_turns(&mut self, shared: &Shared, out: &mut HubOutput) -> bool {
+        let closed = std::mem::take(&mut self.windows.unreleased);
+        if closed > 0 {
+            shared.catch_up_windows.release(closed, |core| out.wakes.push(core));
+        }
+        let was_in_line = std::mem::take(&mut self.windows.is_refused);
+        if was_in_line && let Some(handle) = self.windows.queue.pop_front() {
+            self.ready.push_front(handle);
+        }
+        let has_more = self.run_turns(shared, out);
+        if was_in_line && !self.windows.is_refused {
+            shared.catch_up_windows.leave(self.cursor.core(), |core| out.wakes.push(core));
+        }
+        has_more
+    }
+
+    fn run_turns(&mut self, shared: &Shared, out: &mut HubOutput) -> bool {
         let mut budget = self.settings.slice;
         loop {
             // The watcher that got a free window may have been cancelled or compacted since.
-            if self.ready.is_empty() && self.windows.open.len() < CATCH_UP_WINDOWS_MAX {
+            if self.ready.is_empty() && self.windows.may_open() {
                 self.ready.extend(self.windows.queue.pop_front());
             }
             if budget == 0 {
@@ -240,15 +265,17 @@ impl Hub {
             self.stall_in_turn(handle);
             return;
         }
-        if !self.windows.make_way() {
+        if self.windows.is_refused || !self.windows.make_way() {
             self.queue_for_window(handle);
             return;
         }
+        let wake = |core| out.wakes.push(core);
+        self.windows.is_refused = !shared.catch_up_windows.try_acquire(self.cursor.core(), 1, wake);
+        if self.windows.is_refused {
+            self.windows.queue.push_front(handle);
+            return;
+        }
         let reserved_bytes = credit.clamp(CATCH_UP_MESSAGE_BYTES, CATCH_UP_WINDOW_BYTES);
-        let room = CATCH_UP_BYTES_MAX.saturating_sub(shared.catch_up_memory.held());
-        let window_bytes = room.clamp(CATCH_UP_MESSAGE_BYTES, CATCH_UP_WINDOW_BYTES);
-        let mut memory = Reservation::new(&shared.catch_up_memory);
-        memory.set(window_bytes);
         self.windows.asked += 1;
         let id = AskId(self.windows.asked);
         let window = CatchUpWindow {
@@ -260,14 +287,14 @@ impl Hub {
             reached: self.revision,
             changes: Vec::new(),
             compacted: None,
-            memory,
+            memory: Reservation::new(&shared.catch_up_memory),
         };
         out.asks.push(CatchUpAsk {
             id,
             range: watcher.range.clone(),
             after: window.after,
             upto: window.reached,
-            bytes_max: window_bytes.div_ceil(usize::from(self.settings.shards)),
+            bytes_max: CATCH_UP_WINDOW_BYTES.div_ceil(usize::from(self.settings.shards)),
         });
         self.streams.all[slot].reserved_bytes += reserved_bytes;
         self.windows.open.insert(id, window);
@@ -277,7 +304,7 @@ impl Hub {
     /// now: that is for the next one in the queue, which nothing else might wake.
     fn stall_in_turn(&mut self, handle: Handle) {
         self.stall(handle);
-        if self.windows.open.len() < CATCH_UP_WINDOWS_MAX {
+        if self.windows.may_open() {
             self.ready.extend(self.windows.queue.pop_front());
         }
     }
@@ -321,6 +348,7 @@ impl Hub {
 
     /// All shards have answered: the watcher gets what all of them cover.
     fn close_window(&mut self, mut window: CatchUpWindow, out: &mut HubOutput) {
+        self.windows.unreleased += 1;
         let (slot, serial) = window.stream;
         if self.streams.all.get(slot).is_some_and(|stream| stream.serial == serial) {
             self.streams.all[slot].reserved_bytes -= window.reserved_bytes;
@@ -338,19 +366,20 @@ impl Hub {
         window.changes.retain(|change| change.record.revision <= window.reached);
         window.changes.sort_by_key(|change| change.record.at());
         let CatchUpWindow { watcher, reached, changes, memory, .. } = window;
-        self.hand_out(WindowRest { watcher, reached, changes, _memory: memory }, out);
+        self.hand_out(WindowRest { watcher, reached, changes, memory }, out);
     }
 
     /// Sends a watcher what its stream has credit for, and keeps the rest. How many changes were
     /// looked at comes back.
-    fn hand_out(&mut self, kept: WindowRest, out: &mut HubOutput) -> usize {
+    fn hand_out(&mut self, mut kept: WindowRest, out: &mut HubOutput) -> usize {
         let WindowRest { watcher, reached, changes, .. } = &kept;
         let below = |next| changes.partition_point(|change| change.record.revision < next);
         let from = below(self.watchers[watcher.slot].next);
         let unsent = self.show(*watcher, &changes[from..], out);
         let upto = unsent.map_or(changes.len(), below);
         self.end_turn(*watcher, *reached, unsent);
-        if unsent.is_some() {
+        let bytes = || changes.iter().map(change_bytes).sum();
+        if unsent.is_some() && kept.memory.try_set(bytes(), KEPT_BYTES_MAX) {
             self.windows.kept.push_back(kept);
         }
         upto - from
@@ -380,4 +409,8 @@ impl Hub {
         let cut = (self.revision, rest?);
         self.streams.deliver(watcher, cut, &self.metrics, out).err()
     }
+}
+
+fn change_bytes(Change { record, previous }: &Change) -> usize {
+    record.log().len() + previous.as_ref().map_or(0, |previous| previous.log().len())
 }

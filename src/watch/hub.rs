@@ -98,7 +98,7 @@ impl Hub {
     /// Whether watchers may go on at once: [`Hub::advance`] lets them, though nothing came in.
     #[must_use]
     pub fn has_turns(&self) -> bool {
-        !self.ready.is_empty()
+        !self.ready.is_empty() || self.windows.unreleased > 0
     }
 
     /// The stream has ended; nothing more may be sent to it.

@@ -22,10 +22,10 @@ mod watcher;
 #[cfg(test)]
 mod tests;
 
-use crate::base::Revision;
 use crate::base::limits;
 use crate::base::metrics::{Counter, Gauge};
 use crate::base::range::KeyRange;
+use crate::base::{CoreId, Revision};
 use crate::wire::call::{CallId, WatchMessage};
 
 pub use hub::Hub;
@@ -73,6 +73,8 @@ pub struct HubOutput {
     pub asks: Vec<CatchUpAsk>,
     /// The hub has made room in the ring, and the orderer waits for that.
     pub wakes_orderer: bool,
+    /// Cores whose hubs may now open the catch-up window that they wait for.
+    pub wakes: Vec<CoreId>,
 }
 
 /// Names a catch-up ask of one hub.

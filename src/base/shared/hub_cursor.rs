@@ -42,6 +42,12 @@ impl HubCursor {
         HubCursor { core, seed, position: 0, released: 0, claimed: 0 }
     }
 
+    /// The hub's core.
+    #[must_use]
+    pub fn core(&self) -> CoreId {
+        self.core
+    }
+
     /// The last batch that was matched or skipped.
     #[must_use]
     pub fn position(&self) -> RingIndex {

@@ -35,7 +35,7 @@ use crossbeam::utils::CachePadded;
 use super::answers::AnswerBudget;
 use super::batch::Batch;
 use super::kv_hashes::KvHashes;
-use super::limits::{PAGE_WRITE_BYTES_IN_FLIGHT_MAX, RING_BATCHES};
+use super::limits::{CATCH_UP_WINDOWS_MAX, PAGE_WRITE_BYTES_IN_FLIGHT_MAX, RING_BATCHES};
 use super::load::MemberLoad;
 use super::previous::PreviousWatchers;
 use super::{CoreId, RaftIndex, Revision};
@@ -73,7 +73,9 @@ pub struct Shared {
     pub page_writes: CoreSemaphore,
     /// Memory of answers that no client has taken yet.
     pub answers: Arc<AnswerBudget>,
-    /// Memory of the history that hubs read for watchers that are behind.
+    /// Windows of history that the shards are reading for watchers that are behind.
+    pub catch_up_windows: CoreSemaphore,
+    /// Memory of the windows that hubs keep until their clients read.
     pub catch_up_memory: Arc<AnswerBudget>,
     /// The watchers that want previous versions.
     pub previous_watchers: PreviousWatchers,
@@ -103,6 +105,7 @@ impl Shared {
             store: StoreGauges::new(cores, shards),
             page_writes: CoreSemaphore::new(PAGE_WRITE_BYTES_IN_FLIGHT_MAX),
             answers: Arc::default(),
+            catch_up_windows: CoreSemaphore::new(2 * CATCH_UP_WINDOWS_MAX as u64),
             catch_up_memory: Arc::default(),
             previous_watchers: PreviousWatchers::default(),
             kv_hashes: KvHashes::default(),

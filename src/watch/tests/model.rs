@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use super::*;
 use crate::base::range::KeyRange;
+use crate::base::shared::CoreSemaphore;
 
 const KEYS: [&str; 9] = ["a/1", "a/2", "a/3", "b", "b/1", "b/2", "c", "c/1", "d"];
 const STREAMS: u32 = 5;
@@ -170,6 +171,8 @@ impl World {
         hub.advance(*now, &store.shared, out);
         out.asks.clear();
         self.asks.clear();
+        // The old hub's windows are never answered.
+        store.shared.catch_up_windows = CoreSemaphore::new(2);
         *hub =
             Hub::new(CoreId(0), hub.settings, Prng::new(1), Revision::EMPTY, Arc::clone(metrics));
         detached.into_iter().for_each(|one| hub.attach(*now, one, &store.shared, out));

@@ -533,22 +533,3 @@ fn a_free_window_passes_those_who_are_gone() {
     while rig.advance() == More::Yes {}
     assert_eq!(rig.asks().len(), 2);
 }
-
-#[test]
-fn the_hubs_of_all_cores_share_the_memory_for_catching_up() {
-    let mut rig = Rig::new(1, |_| {});
-    for _ in 0..2_000 {
-        rig.store.write(&[vec![("a", Some(b"1"))]]);
-    }
-    let mut hubs = Vec::new();
-    for core in (1..=32).map(CoreId) {
-        rig.send(CALL, watch("a", "", 2, &[]));
-        rig.advance();
-        let next = Hub::new(core, rig.hub.settings, Prng::new(1), Revision::EMPTY, Arc::default());
-        hubs.push(std::mem::replace(&mut rig.hub, next));
-    }
-    let windows: Vec<usize> = rig.asks().iter().map(|ask| ask.bytes_max >> 20).collect();
-    assert_eq!(windows, [&[16; 8][..], &[1; 24]].concat());
-    drop(hubs);
-    assert_eq!(rig.store.shared.catch_up_memory.held(), 0);
-}

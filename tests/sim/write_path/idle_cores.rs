@@ -4,8 +4,8 @@ use super::*;
 
 const CORES: u16 = 32;
 
-fn watch_key(key: Bytes) -> Request {
-    let create = pb::WatchCreateRequest { key, ..Default::default() };
+fn watch_key(key: Bytes, start_revision: i64) -> Request {
+    let create = pb::WatchCreateRequest { key, start_revision, ..Default::default() };
     let request = pb::watch_request::RequestUnion::CreateRequest(create);
     Request::Watch(pb::WatchRequest { request_union: Some(request) })
 }
@@ -32,10 +32,10 @@ fn writes_and_compactions_go_on_while_unconcerned_cores_are_paused() {
     let mut rig = Rig::new(MachinePlan::new(CORES, 2, 1));
     let (hot, cold) = (rig.key(0, 0), rig.key(1, 0));
     for core in 0..CORES {
-        rig.call(core, watch_key(cold.clone()));
+        rig.call(core, watch_key(cold.clone(), 0));
         rig.ask(core, Request::Range(get(&hot, 0))).expect("a read");
     }
-    rig.call(9, watch_key(hot.clone()));
+    rig.call(9, watch_key(hot.clone(), 0));
     rig.run();
     let events = |rig: &mut Rig| rig.told.drain(..).map(|(_, told)| told.events()).sum::<usize>();
 
@@ -53,4 +53,29 @@ fn writes_and_compactions_go_on_while_unconcerned_cores_are_paused() {
 
     rig.ask(0, put(&cold, "value")).expect("a put");
     assert_eq!(events(&mut rig), usize::from(CORES));
+}
+
+#[test]
+fn hubs_take_turns_at_reading_history_and_none_waits_for_one_whose_client_has_left() {
+    let mut rig = Rig::new(MachinePlan::new(CORES, 1, 1));
+    let key = rig.key(0, 0);
+    for _ in 0..100 {
+        rig.ask(0, put(&key, "value")).expect("a put");
+    }
+    let cores: Vec<u16> = (2..CORES).collect();
+    for core in &cores {
+        let call = rig.call(*core, watch_key(key.clone(), 2));
+        rig.step(*core);
+        if *core == 12 {
+            rig.machine.give(CoreId(12), Input::Gone(call));
+        }
+    }
+    assert_eq!(rig.post.waiting().len(), 2 * limits::CATCH_UP_WINDOWS_MAX, "hubs that ask");
+    // Only a core with input runs, so each one in line has to be woken.
+    while let Some((from, to)) = rig.post.waiting().first().copied() {
+        rig.deliver(from.0, to.0, |_| false);
+        rig.step(to.0);
+    }
+    let events: usize = rig.told.iter().map(|(_, told)| told.events()).sum();
+    assert_eq!(events, 100 * (cores.len() - 1));
 }
