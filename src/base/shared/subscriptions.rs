@@ -6,15 +6,15 @@ use std::collections::BTreeMap;
 
 use crate::base::batch::Batch;
 use crate::base::effect::Effect;
-use crate::base::limits::ENTRY_EFFECTS_MAX;
 use crate::base::prng::Prng;
 use crate::base::range::KeyRange;
 use crate::base::watcher_index::WatcherIndex;
 use crate::base::{CoreId, Revision};
 
-/// Lookups and matches that the orderer spends on one batch. A batch that needs more goes to all
-/// cores that have watchers.
-const MATCH_STEPS_MAX: usize = 2 * ENTRY_EFFECTS_MAX;
+/// Matching ranges that the orderer goes through for one batch, and for each of its keys besides.
+/// If thousands of ranges overlap, the batch goes to all cores that have watchers instead.
+const BATCH_MATCHES_MAX: usize = 32_768;
+const KEY_MATCHES_MAX: usize = 32;
 
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
@@ -59,7 +59,7 @@ impl Subscriptions {
     /// Collects the cores that watch a key of the batch. Returns false if that takes too long.
     fn match_keys(&mut self, batch: &Batch) -> bool {
         let Some(index) = &self.index else { return true };
-        let mut steps = 0;
+        let mut excess = 0;
         for placed in &batch.effects {
             if self.cores.len() == self.ranges.len() {
                 break;
@@ -67,8 +67,8 @@ impl Subscriptions {
             let Effect::Record(record) = &placed.effect else { continue };
             self.hits.clear();
             index.stab(record.key(), &mut self.hits);
-            steps += 1 + self.hits.len();
-            if steps > MATCH_STEPS_MAX {
+            excess += self.hits.len().saturating_sub(KEY_MATCHES_MAX);
+            if excess > BATCH_MATCHES_MAX {
                 return false;
             }
             for core in self.hits.iter().map(|hit| CoreId(*hit as u16)) {

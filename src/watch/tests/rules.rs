@@ -533,3 +533,13 @@ fn a_free_window_passes_those_who_are_gone() {
     while rig.advance() == More::Yes {}
     assert_eq!(rig.asks().len(), 2);
 }
+
+#[test]
+fn a_large_batch_of_other_keys_wakes_no_hub() {
+    let mut rig = Rig::new(1, |_| {});
+    rig.send(CALL, watch("a", "b", 0, &[]));
+    rig.settle();
+    let keys: Vec<String> = (0..40_000).map(|number| format!("b{number}")).collect();
+    rig.store.write(&[keys.iter().map(|key| (key.as_str(), None)).collect()]);
+    assert_eq!(rig.store.wake_ups, 0);
+}
