@@ -138,8 +138,14 @@ fn core_parts(
     let pages = start.shards_dir.as_ref().filter(|_| !shards.is_empty()).map(|dir| {
         let metrics = Arc::clone(&start.metrics.cores[usize::from(id.0)].pages);
         let (shared, mailboxes) = (Arc::clone(&start.shared), Arc::clone(&start.mailboxes));
-        PageDisk::new(dir, shards.iter(), start.clock, metrics)
-            .map(|disk| disk.limited_by(WritePermits { core: id, shared, mailboxes }))
+        PageDisk::new(dir, shards.iter(), start.clock, metrics).map(|disk| {
+            disk.limited_by(WritePermits {
+                core: id,
+                shards: start.topology.router().shards(),
+                shared,
+                mailboxes,
+            })
+        })
     });
     let codec = (!shards.is_empty()).then(CodecThread::start);
     let (topology, shared) = (Arc::clone(&start.topology), Arc::clone(&start.shared));

@@ -28,7 +28,8 @@ use crate::runtime::storage::datadir::DataDir;
 use crate::runtime::storage::disk::DiskMetrics;
 use crate::shard::store::ScrubSettings;
 
-/// The most that a checkpoint rests between two slices.
+/// The most that a checkpoint rests between two slices, with one shard. More shards each rest
+/// longer, so that together they load the disk no more than one does.
 const CHECKPOINT_PAUSE_NS: u64 = 2_000_000;
 /// Bytes that a pass over all pages reads per second and shard.
 const SCRUB_BYTES_PER_S: u64 = 4 << 20;
@@ -139,7 +140,7 @@ fn node_config(config: &Config, data_dir: &DataDir) -> NodeConfig {
         page_cache_pages: CACHE_PAGES_MIN,
         memtable_bytes: memtable,
         checkpoint_behind: (config.checkpoint_records, CHECKPOINT_LOG_BYTES),
-        checkpoint_pause_ns: CHECKPOINT_PAUSE_NS,
+        checkpoint_pause_ns: CHECKPOINT_PAUSE_NS * u64::from(member.shards),
         scrub: ScrubSettings {
             rest_ms: Some(config.page_scrub_interval_ms).filter(|ms| *ms > 0),
             bytes_per_s: SCRUB_BYTES_PER_S,

@@ -21,7 +21,7 @@ use crate::runtime::storage::direct::{Aligned, may_go_on};
 use crate::runtime::storage::page_files::PageDir;
 use crate::runtime::storage::queue::{Completions, DiskQueue};
 use crate::runtime::storage::segments::errno_fault;
-use crate::runtime::storage::write_permits::WritePermits;
+use crate::runtime::storage::write_permits::{SYNC_WEIGHT, WRITE_WEIGHT_MIN, WritePermits};
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::pages::{FileId, PageAction, PageOp, UNIT_BYTES};
 
@@ -70,6 +70,17 @@ enum RingWork {
     Punch(u64),
 }
 
+impl RingWork {
+    /// What it takes of the limit for all shards, if it needs a permit.
+    fn weight(&self) -> Option<u64> {
+        match self {
+            RingWork::Write(blocks, _) => Some(WRITE_WEIGHT_MIN.max(blocks.padded_len() as u64)),
+            RingWork::Sync => Some(SYNC_WEIGHT),
+            RingWork::Read(..) | RingWork::Punch(_) => None,
+        }
+    }
+}
+
 /// A page file, and how long it is.
 struct Growing {
     file: Arc<File>,
@@ -91,7 +102,7 @@ pub(in crate::runtime) struct PageDisk {
     waiting: VecDeque<RingOp>,
     /// `None` in a tool, which has no log to spare.
     permits: Option<WritePermits>,
-    /// Writes that wait for a permit. Reads pass them.
+    /// Writes and syncs that wait for a permit. Reads pass them.
     unpermitted: VecDeque<RingOp>,
     ended: Completions<(ShardId, Token)>,
     clock: Clock,
@@ -162,8 +173,7 @@ impl PageDisk {
                 });
             }
         };
-        let is_write = matches!(work, RingWork::Write(..));
-        let queue = if is_write { &mut self.unpermitted } else { &mut self.waiting };
+        let queue = if work.weight().is_some() { &mut self.unpermitted } else { &mut self.waiting };
         queue.push_back(RingOp { shard, token, offset, work, begun: self.clock.now() });
         self.start_waiting();
     }
@@ -189,8 +199,8 @@ impl PageDisk {
     }
 
     fn start_waiting(&mut self) {
-        while let Some(RingOp { work: RingWork::Write(blocks, _), .. }) = self.unpermitted.front()
-            && self.permits.as_ref().is_none_or(|permits| permits.try_acquire(blocks))
+        while let Some(weight) = self.unpermitted.front().and_then(|op| op.work.weight())
+            && self.permits.as_ref().is_none_or(|permits| permits.try_acquire(weight))
         {
             self.waiting.extend(self.unpermitted.pop_front());
         }
@@ -202,8 +212,9 @@ impl PageDisk {
 
     fn start(&mut self, mut op: RingOp) {
         self.begun += 1;
+        let shards = self.permits.as_ref().map_or(1, |permits| permits.shards);
         let file = self.file(op.shard);
-        let step = file.step(&op).map(|call| FileOp { number: UNHEARD, call });
+        let step = file.step(&op, shards).map(|call| FileOp { number: UNHEARD, call });
         let file = Arc::clone(&file.file);
         let own = FileOp { number: self.begun, call: next_call(&mut op) };
         self.in_flight.insert(self.begun, op);
@@ -229,6 +240,9 @@ impl PageDisk {
             }
         };
         let RingOp { shard, token, work, begun, .. } = op;
+        if let Some((permits, weight)) = self.permits.as_ref().zip(work.weight()) {
+            permits.release(weight);
+        }
         match work {
             RingWork::Read(mut memory, through) => {
                 self.metrics.read_bytes.add(through as u64);
@@ -236,10 +250,7 @@ impl PageDisk {
                 let bytes = outcome.map(|()| Bytes::from_owner(memory));
                 return Some(Input::PageRead(shard, token, bytes));
             }
-            RingWork::Write(blocks, through) => {
-                self.metrics.written_bytes.add(through as u64);
-                self.permits.iter().for_each(|permits| permits.release(&blocks));
-            }
+            RingWork::Write(_, through) => self.metrics.written_bytes.add(through as u64),
             RingWork::Sync => self.metrics.sync.observe_ns(self.clock.now().since(begun)),
             RingWork::Punch(_) => {}
         }
@@ -252,15 +263,16 @@ impl Growing {
     /// that itself makes the file longer has it for itself until the disk has answered: no other
     /// write goes on meanwhile, and no read.
     ///
-    /// The step is an eighth of the file, so that little of a small disk waits unused. The write
-    /// follows whatever comes of it: of a full disk, it is the write that tells.
-    fn step(&mut self, op: &RingOp) -> Option<FileCall> {
+    /// Each step costs the disk operations of its own, and too long a step wastes a small disk. So
+    /// it is about an eighth of the files of all `shards`. The write follows whatever comes of it:
+    /// of a full disk, it is the write that tells.
+    fn step(&mut self, op: &RingOp, shards: u16) -> Option<FileCall> {
         let RingWork::Write(blocks, _) = &op.work else { return None };
         let end = op.offset + blocks.padded_len() as u64;
         if end <= self.len {
             return None;
         }
-        let step = (end / 8).min(PAGE_FILE_STEP_BYTES);
+        let step = (end * u64::from(shards) / 8).min(PAGE_FILE_STEP_BYTES);
         let from = std::mem::replace(&mut self.len, end + step.next_multiple_of(UNIT_BYTES));
         Some(FileCall::Allocate { mode: 0, offset: from, len: self.len - from })
     }
