@@ -4,7 +4,7 @@ use super::hazards::Hazards;
 use super::snapshots::Snapshots;
 use super::{MS, World, WorldEvent};
 use crate::base::effect::AlarmKind;
-use crate::base::{CoreId, RaftIndex, Revision};
+use crate::base::{CoreId, RaftIndex, Revision, Tick};
 use crate::node::Refused;
 use crate::shard::wal::LogVerdict;
 use crate::sim::disk::CrashKind;
@@ -159,15 +159,7 @@ impl World {
             }
         }
         self.idle(300);
-        // A long list of many pages takes its time, and so does a slow stream of many events.
-        while self.checker.waiting() > 0 || self.is_anyone_behind() {
-            let before = self.clock.now();
-            assert!(before < deadline, "events do not arrive");
-            self.idle(50);
-            if self.clock.now() == before {
-                self.turn();
-            }
-        }
+        self.await_deliveries(deadline);
         let revision = self.machine.shared.ring.visible().revision;
         // A stream that has just been told much is told no more until that has left, and one that
         // looks for old events is told when it has found them.
@@ -183,6 +175,8 @@ impl World {
             }
             self.idle(100);
         }
+        // A lease may have expired meanwhile.
+        self.await_deliveries(deadline);
         for stream in self.streams.values_mut() {
             stream.rests(&self.checker.history);
             let told = stream.told == revision || !stream.may_progress(revision);
@@ -191,6 +185,18 @@ impl World {
         self.judge_all();
         self.give_back();
         self.note(|world| format!("rest: {} judged", world.checker.judged));
+    }
+
+    /// A long list of many pages takes its time, and so does a slow stream of many events.
+    fn await_deliveries(&mut self, deadline: Tick) {
+        while self.checker.waiting() > 0 || self.is_anyone_behind() {
+            let before = self.clock.now();
+            assert!(before < deadline, "events do not arrive");
+            self.idle(50);
+            if self.clock.now() == before {
+                self.turn();
+            }
+        }
     }
 
     /// Judges the whole log. A lease may have expired just now, so this waits for its entry.
