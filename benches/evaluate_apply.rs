@@ -18,7 +18,7 @@ use ringbolt::base::prng::Prng;
 use ringbolt::base::record::{PutFields, Record};
 use ringbolt::base::{LeaseId, MemberId, Revision, ShardId, Sub};
 use ringbolt::shard::PageSizes;
-use ringbolt::shard::eval::{Conditions, Missing, View, Write, materialise, plan};
+use ringbolt::shard::eval::{Allowance, Conditions, Missing, View, Write, materialise, plan};
 use ringbolt::shard::mvcc::run::{ShardAsk, ShardRun};
 use ringbolt::shard::pages::{FileIdentity, Superblock};
 use ringbolt::shard::store::{ScrubSettings, Store, StoreSettings};
@@ -125,9 +125,8 @@ impl Shard {
         let conditions = Conditions {
             current: self.revision,
             compact: self.store.compact_revision(),
-            no_space: false,
             corrupt: false,
-            quota_left: Some(2 << 30),
+            room: Allowance::Enough,
         };
         let view = Newest(&self.store);
         let plan = plan(&view, &conditions, write).expect("nothing refuses it");

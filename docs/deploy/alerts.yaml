@@ -35,6 +35,30 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses leases, so nodes may become NotReady."
           description: Run `ringbolt ctl top --by namespace --prefix /registry/leases/`.
+      - alert: RingboltStoreIsFull
+        expr: etcd_debugging_server_alarms{alarm_type="NOSPACE"} > 0 and on (job, instance) ringbolt_nospace_needs_disarm == 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has reached its quota, and takes only leases and compactions."
+          description: Run `ringbolt ctl du` and stop the cause. The alarm then ends by itself. See docs/slow-or-full.md.
+      - alert: RingboltReserveRunsOut
+        expr: etcd_mvcc_db_total_size_in_use_in_bytes > etcd_server_quota_backend_bytes + (ringbolt_quota_reserve_bytes > 0) / 2
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has used half of its reserve. At its end, nodes become NotReady."
+          description: Compact, delete objects, or raise --quota-backend-bytes. See docs/operations.md.
+      - alert: RingboltAlarmNeedsDisarm
+        expr: ringbolt_nospace_needs_disarm > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has a NOSPACE alarm that does not end by itself."
+          description: Check the disks and the quota, then run `etcdctl alarm disarm`. See docs/operations.md.
+      - alert: RingboltStoreWasFull
+        expr: increase(ringbolt_nospace_cleared_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has cleared a NOSPACE alarm within the last hour."
+          description: The cause may return. Run `ringbolt ctl top --by key`. See docs/slow-or-full.md.
   - name: ringbolt-backup
     rules:
       - alert: RingboltBackupLags

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::access::AccessChange;
+use super::alarms::AlarmCause;
 use super::crc::crc32c;
 use super::format::StorageFormat;
 use super::members::MemberChange;
@@ -80,8 +81,8 @@ pub enum Effect {
         member: MemberId,
         /// Which alarm.
         kind: AlarmKind,
-        /// Raised, or cleared.
-        raised: bool,
+        /// Why it is raised. `None`: it is cleared.
+        raised: Option<AlarmCause>,
     },
     /// Users and roles; concerns every shard.
     Access(Arc<AccessChange>),
@@ -115,7 +116,7 @@ impl Effect {
                 out.put_u8(KIND_ALARM);
                 out.put_u64_le(member.0);
                 out.put_u8(kind.tag());
-                out.put_u8(u8::from(*raised));
+                out.put_u8(raised.map_or(0, AlarmCause::tag));
             }
             Effect::Access(change) => {
                 let (key, value) = (change.key(), change.value());
@@ -172,7 +173,8 @@ impl Effect {
                 let member = rest.get_u64_le();
                 let kind = AlarmKind::of_tag(rest.get_u8());
                 let kind = kind.ok_or(Malformed("an alarm of unknown kind"))?;
-                Effect::Alarm { member: MemberId(member), kind, raised: rest.get_u8() != 0 }
+                let raised = Some(rest.get_u8()).filter(|tag| *tag != 0).map(AlarmCause::of_tag);
+                Effect::Alarm { member: MemberId(member), kind, raised }
             }
             (KIND_ACCESS, 5..) => {
                 let (has_value, key_len) = (rest.get_u8() == 1, rest.get_u32_le());
@@ -206,14 +208,17 @@ mod tests {
 
     #[test]
     fn every_effect_reads_back_and_states_its_length() {
+        let alarm = |kind, raised| Effect::Alarm { member: MemberId(5), kind, raised };
         let effects = [
             Effect::Record(Arc::new(Record::tombstone(b"k", Revision(3), Sub(0)))),
             Effect::Grant { id: LeaseId(-7), ttl_s: 60 },
             Effect::Revoke { id: LeaseId(9) },
             Effect::Upgrade(StorageFormat::Separated),
             Effect::Compact { at: Revision(44) },
-            Effect::Alarm { member: MemberId(5), kind: AlarmKind::NoSpace, raised: true },
-            Effect::Alarm { member: MemberId(5), kind: AlarmKind::Corrupt, raised: false },
+            alarm(AlarmKind::NoSpace, Some(AlarmCause::Quota)),
+            alarm(AlarmKind::NoSpace, Some(AlarmCause::Other)),
+            alarm(AlarmKind::NoSpace, Some(AlarmCause::Disk)),
+            alarm(AlarmKind::Corrupt, None),
             Effect::Access(Arc::new(AccessChange::State { enabled: true, revision: 9 })),
             Effect::Member(Arc::new(MemberChange {
                 id: MemberId(5),

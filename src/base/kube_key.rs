@@ -5,7 +5,9 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The API server's default for `--etcd-prefix`.
 pub const KUBERNETES_PREFIX: &str = "/registry";
 /// A larger write of a lease is no heartbeat.
-const CRITICAL_BYTES_MAX: usize = 4 << 10;
+pub const CRITICAL_BYTES_MAX: usize = 4 << 10;
+/// The API server writes a revision to this key before it compacts. No prefix stands before it.
+pub const COMPACT_REV_KEY: &[u8] = b"compact_rev_key";
 
 /// How urgent a request is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,6 +93,17 @@ impl<'a> KubeKey<'a> {
     }
 }
 
+/// Whether a key is that of a Lease object: it ends with `/leases/NAMESPACE/NAME`, whatever the API
+/// server's prefix is. Only below `prefix` can a custom resource of that name be told apart.
+#[must_use]
+pub fn is_lease_object(prefix: &str, key: &[u8]) -> bool {
+    let is_custom = |parsed: KubeKey<'_>| parsed.resource.ends_with(b"/leases");
+    let mut segments = key.rsplit(|byte| *byte == b'/');
+    key.starts_with(b"/")
+        && segments.nth(2).is_some_and(|resource| resource == b"leases")
+        && !KubeKey::parse(prefix, key).is_some_and(is_custom)
+}
+
 /// What stands before the first slash, and what after it.
 fn segment(path: &[u8]) -> Option<(&[u8], &[u8])> {
     let slash = path.iter().position(|byte| *byte == b'/')?;
@@ -119,6 +132,23 @@ mod tests {
             let parsed = KubeKey::parse("/registry/", key.as_bytes());
             let expected = expected.map(|(one, other)| (one.as_bytes(), other.as_bytes()));
             assert_eq!(parsed.map(|key| (key.resource, key.namespace)), expected, "{key}");
+        }
+    }
+
+    #[test]
+    fn lease_objects_are_known_below_any_prefix() {
+        for (key, expected) in [
+            ("/registry/leases/kube-node-lease/node-1", true),
+            ("/registry/tenant-a/leases/kube-system/kube-scheduler", true),
+            ("/kubernetes.io/leases/kube-node-lease/node-1", true),
+            ("/leases/operators/leases", true),
+            ("/registry/example.org/leases/ci/one", false),
+            ("/registry/pods/leases/one", false),
+            ("/registry/masterleases/10.0.0.1", false),
+            ("/registry/leases/ci", false),
+            ("leases/ci/one", false),
+        ] {
+            assert_eq!(is_lease_object(KUBERNETES_PREFIX, key.as_bytes()), expected, "{key}");
         }
     }
 

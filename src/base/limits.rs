@@ -70,8 +70,8 @@ pub const ADMITTED_RESERVE: i64 = 2_000;
 /// Writes that wait in the fair queues of all shards. With one more the longest flow loses its
 /// newest: too many requests.
 pub const WRITES_WAITING_MAX: usize = 5_000;
-/// Operations under way at the coordinator, calls that wait for a term, and calls that are refused
-/// once the space alarm is raised: so many of each. One more is refused: too many requests.
+/// Operations under way at the coordinator, calls that wait for a term, and writes that have
+/// met the quota: so many of each. One more is refused: too many requests.
 pub const OPERATIONS_MAX: usize = (ADMITTED_MAX + ADMITTED_RESERVE) as usize;
 /// Keep-alives and grants that wait for a lease to be gone. One more is refused: too many requests.
 pub const LEASE_WAITING_MAX: usize = 65_536;

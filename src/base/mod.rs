@@ -9,6 +9,7 @@
 //! Tests: at the end of each file.
 
 pub mod access;
+pub mod alarms;
 pub mod answers;
 pub mod batch;
 pub mod block;

@@ -9,7 +9,8 @@ use bytes::Bytes;
 
 use super::marks::Marks;
 use crate::base::access::Directory;
-use crate::base::effect::{AlarmKind, Effect};
+use crate::base::alarms::Alarms;
+use crate::base::effect::Effect;
 use crate::base::log::Entry as LogEntry;
 use crate::base::members::MemberChange;
 use crate::base::record::Malformed;
@@ -115,11 +116,13 @@ impl ShardStart {
     }
 
     /// Alarms in force.
-    pub fn alarms(&self) -> impl Iterator<Item = (MemberId, AlarmKind)> {
-        self.meta.iter().filter_map(|entry| match entry {
-            MetaEntry::Alarm { member, kind } => Some((*member, *kind)),
+    #[must_use]
+    pub fn alarms(&self) -> Alarms {
+        let alarms = self.meta.iter().filter_map(|entry| match entry {
+            MetaEntry::Alarm { member, kind, cause } => Some(((*member, *kind), *cause)),
             _ => None,
-        })
+        });
+        alarms.collect()
     }
 
     /// Users and roles.

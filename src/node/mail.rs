@@ -213,6 +213,14 @@ pub enum Submission {
 }
 
 impl Submission {
+    /// A write for the coordinator.
+    pub(super) fn coordinated(origin: Origin, guard: &Guard, request: &Request) -> Submission {
+        match guard.clone() {
+            Some(rights) => Submission::Guarded(origin, rights, request.clone()),
+            None => Submission::Coordinate(origin, request.clone()),
+        }
+    }
+
     /// The call.
     #[must_use]
     pub fn origin(&self) -> Origin {
@@ -254,6 +262,8 @@ pub enum ToShard {
     Prune(Revision),
     /// Make the page file as short as it can be, after one more checkpoint.
     Defragment,
+    /// Free all the space that was pruned so far.
+    Reclaim,
     /// What was frozen at this position is the state as of this entry: write it to pages.
     Checkpoint(RingIndex, ChainPoint),
     /// The same, and its pages stay where they are until the next message.
@@ -281,8 +291,8 @@ pub enum ToOrderer {
     Ask(Origin, Request),
     /// An evaluated operation.
     Propose(Proposal),
-    /// A write met the quota. It is refused after the alarm that is due.
-    NoSpace(Origin),
+    /// A write has met the quota while no alarm was on.
+    NoSpace(Submission),
     /// The shard is latched and this is what it read; whether any of it rests on what is in flight,
     /// and on which revision at most.
     Latched(OperationId, Vec<(ReadKey, ReadValue)>, DependsOn),
@@ -310,6 +320,8 @@ pub enum ToOrderer {
     Defragment(Origin),
     /// That of this shard is.
     Defragmented(ShardId),
+    /// The shard has freed all that it was asked to reclaim.
+    Reclaimed(ShardId),
     /// A page found no space, so the alarm is due.
     DiskFull,
     /// A client wants the next part of a snapshot.

@@ -1,8 +1,8 @@
 //! What the orderer's core counts, and what it reports of every batch that became visible.
 
-use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
+use crate::base::alarms::{AlarmCause, Alarms};
 use crate::base::batch::Placed;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::metrics::{Counter, Gauge, Histogram};
@@ -44,6 +44,14 @@ pub struct MemberMetrics {
     pub promotions: Counter,
     /// Promotions that it refused, by [`MemberMetrics::PROMOTION_REFUSALS`].
     pub refused_promotions: [Counter; 3],
+    /// Times that this member has freed all compacted space, because it was near its quota.
+    pub reclaims: Counter,
+    /// Writes that wait at this leader for space to be freed.
+    pub awaiting_space: Gauge,
+    /// NOSPACE alarms that this leader has cleared by itself.
+    pub cleared_alarms: Counter,
+    /// 1 while a NOSPACE alarm is on that the cluster does not clear by itself.
+    pub needs_disarm: Gauge,
     alarms: Mutex<Vec<(MemberId, AlarmKind)>>,
 }
 
@@ -65,6 +73,10 @@ impl Default for MemberMetrics {
             entries_from_files: Counter::default(),
             promotions: Counter::default(),
             refused_promotions: Default::default(),
+            reclaims: Counter::default(),
+            awaiting_space: Gauge::default(),
+            cleared_alarms: Counter::default(),
+            needs_disarm: Gauge::default(),
             alarms: Mutex::default(),
         }
     }
@@ -90,7 +102,7 @@ impl MemberMetrics {
     }
 
     /// Counters of a start at which these alarms are in force.
-    pub(super) fn starting_with(alarms: &BTreeSet<(MemberId, AlarmKind)>) -> MemberMetrics {
+    pub(super) fn starting_with(alarms: &Alarms) -> MemberMetrics {
         let metrics = MemberMetrics::default();
         metrics.set_alarms(alarms);
         metrics
@@ -103,9 +115,11 @@ impl MemberMetrics {
     }
 
     /// Notes which alarms are in force. They change rarely.
-    pub(super) fn set_alarms(&self, alarms: &BTreeSet<(MemberId, AlarmKind)>) {
+    pub(super) fn set_alarms(&self, alarms: &Alarms) {
         let mut known = self.alarms.lock().unwrap_or_else(PoisonError::into_inner);
-        *known = alarms.iter().copied().collect();
+        *known = alarms.iter().collect();
+        let cause = alarms.worst(AlarmKind::NoSpace);
+        self.needs_disarm.set(cause.is_some_and(|cause| cause != AlarmCause::Quota).into());
     }
 }
 

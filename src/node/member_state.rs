@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::applier::set_alarm;
 use super::member_metrics::MemberMetrics;
 use super::{Boot, NodeConfig, Outbox, Roster, StepContext, StoreState};
 use crate::base::access::Directory;
+use crate::base::alarms::Alarms;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::format::StorageFormat;
@@ -23,7 +23,7 @@ const LEAVING_TIMEOUTS: usize = 4;
 pub(super) struct MemberState {
     /// Leases. They have deadlines while this member leads.
     pub(super) leases: LeaseTable,
-    pub(super) alarms: BTreeSet<(MemberId, AlarmKind)>,
+    pub(super) alarms: Alarms,
     /// Users and roles.
     pub(super) directory: Arc<Directory>,
     /// The directory has changed since all cores were told.
@@ -112,7 +112,7 @@ impl MemberState {
         let lease_metrics = Arc::new(LeaseMetrics::default());
         let mut leases = LeaseTable::new(Arc::clone(&lease_metrics));
         boot.leases().try_for_each(|(id, ttl_s)| grant(&mut leases, id, ttl_s, now))?;
-        let alarms = first.alarms().collect();
+        let alarms = first.alarms();
         let metrics = Arc::new(MemberMetrics::starting_with(&alarms));
         let formats = boot.starts.iter().map(|start| start.superblock.state.roots.format());
         let format = formats.max().unwrap_or_default();
@@ -186,7 +186,7 @@ impl MemberState {
             }
             Effect::Revoke { id } => self.leases.revoke(*id),
             Effect::Alarm { member, kind, raised } => {
-                set_alarm(&mut self.alarms, (*member, *kind), *raised);
+                self.alarms.set((*member, *kind), *raised);
                 self.metrics.set_alarms(&self.alarms);
             }
         }
@@ -278,7 +278,7 @@ impl MemberState {
     pub(super) fn kept(&self, applied: (RaftIndex, Term)) -> SnapshotMeta {
         SnapshotMeta {
             leases: self.leases.iter().collect(),
-            alarms: self.alarms.iter().copied().collect(),
+            alarms: self.alarms.iter().collect(),
             applied,
         }
     }

@@ -20,6 +20,8 @@ pub struct NodeMetrics {
     pub puts: Counter,
     /// Bytes of their keys and values.
     pub put_bytes: Counter,
+    /// Those of the puts that were applied under the NOSPACE alarm.
+    pub puts_under_alarm: Counter,
     /// Keys deleted.
     pub deletes: Counter,
     /// Transactions asked for on this core.
@@ -55,6 +57,7 @@ impl Default for NodeMetrics {
         NodeMetrics {
             puts: Counter::default(),
             put_bytes: Counter::default(),
+            puts_under_alarm: Counter::default(),
             deletes: Counter::default(),
             txns: Counter::default(),
             ranges: Counter::default(),

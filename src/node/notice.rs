@@ -14,6 +14,8 @@ pub enum Notice {
     Compacted(Revision),
     /// Its disk is full, or has space again.
     DiskFull(bool),
+    /// As the leader it has raised, kept or cleared the alarm of the quota.
+    QuotaAlarm(QuotaAlarmEvent),
     /// It has compared its hash at a revision with so many other members.
     HashesCompared(HashCheck, Revision, usize),
     /// The store of a member differs from most others at a revision. 0: no majority agrees.
@@ -36,6 +38,17 @@ pub enum Notice {
     Upgraded(StorageFormat),
     /// A shard begins to convert its pages to that format, or has ended.
     Converting(ShardId, bool),
+}
+
+/// What a leader does about the NOSPACE alarm of the quota.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QuotaAlarmEvent {
+    /// Its store has reached the quota.
+    Raised,
+    /// It has room again, but this member does not report the same.
+    Held(MemberId),
+    /// It has cleared the alarm that this member's quota had raised.
+    Cleared(MemberId),
 }
 
 /// Why a leader makes no progress.

@@ -5,12 +5,11 @@
 //!
 //! Tests: tests/server/operator.rs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::applier::set_alarm;
 use super::member_state::SnapshotMeta;
 use super::members::described;
 use super::offline::Memory;
@@ -57,7 +56,7 @@ pub fn read_snapshot(
     let batches = Vec::from(batches.map_err(|why| why.to_string())?);
     let revision = batches.last().map_or(oldest, |batch| batch.last);
 
-    let (mut alarms, mut directory) = (first.alarms().collect::<BTreeSet<_>>(), first.directory());
+    let (mut alarms, mut directory) = (first.alarms(), first.directory());
     let mut members = Members::default();
     first.members().for_each(|change| members.apply(change));
     let later = batches.iter().filter(|batch| batch.index > first.meta_index);
@@ -65,9 +64,7 @@ pub fn read_snapshot(
         match &placed.effect {
             Effect::Grant { id, ttl_s } => drop(leases.insert(*id, *ttl_s)),
             Effect::Revoke { id } => drop(leases.remove(id)),
-            Effect::Alarm { member, kind, raised } => {
-                set_alarm(&mut alarms, (*member, *kind), *raised)
-            }
+            Effect::Alarm { member, kind, raised } => alarms.set((*member, *kind), *raised),
             Effect::Access(change) => directory.apply(change),
             Effect::Member(change) => members.apply(change),
             Effect::Record(_) | Effect::Compact { .. } | Effect::Upgrade(_) => {}
@@ -77,7 +74,7 @@ pub fn read_snapshot(
     for shard in shards {
         compact = read_shard(shard, (&batches, revision), files, sink)?;
     }
-    let (leases, alarms) = (leases.into_iter().collect(), alarms.into_iter().collect());
+    let (leases, alarms) = (leases.into_iter().collect(), alarms.iter().collect());
     let kept = SnapshotMeta { leases, alarms, applied: (last.index, last.term) };
     let members = described(if members.is_recorded() { &members } else { &founders });
     Ok((Contents { kept, directory: Arc::new(directory), members, compact }, revision))

@@ -83,6 +83,8 @@ pub struct FollowerReport {
     pub reached: u32,
     /// The member from which its copy fails again and again.
     pub failed_source: Option<MemberId>,
+    /// Its store is below 90 % of its quota. Earlier releases never say so.
+    pub has_headroom: bool,
 }
 
 /// What a running member says of itself in a handshake.

@@ -20,7 +20,7 @@ use crate::base::reject::{AuthReject, Reject};
 use crate::base::shared::{ReadHolds, RingIndex, RingPoint};
 use crate::base::usage::{UsageQuery, UsageTable};
 use crate::base::{LeaseId, Revision, ShardId, Tick};
-use crate::shard::eval::{self, Conditions, EvalStop, ReadKey, ReadSet, Write};
+use crate::shard::eval::{self, Allowance, Conditions, EvalStop, ReadKey, ReadSet, Write};
 use crate::shard::mvcc::hash::{HashOf, HashSum, HashedVersion};
 use crate::shard::mvcc::range::{self, RangeGather};
 use crate::shard::mvcc::remaining::Remaining;
@@ -522,8 +522,7 @@ fn read_txn(
     at: Revision,
     compact: Revision,
 ) -> Result<Answer, EvalStop> {
-    let conditions =
-        Conditions { current: at, compact, no_space: false, corrupt: false, quota_left: None };
+    let conditions = Conditions { current: at, compact, corrupt: false, room: Allowance::Enough };
     let view = gathered.with_leases(|id| unreachable!("a range names lease {id}"));
     let plan = eval::plan(&view, &conditions, Write::Txn(txn))?;
     assert!(!plan.writes, "a transaction of ranges was planned to write");

@@ -13,14 +13,17 @@ use super::member_metrics::Applied;
 use super::node_metrics::NodeMetrics;
 use super::notice::Notice;
 use super::peer_message::{Greeting, PeerMessage};
+use super::quota::Fill;
 use super::stop::Stop;
 use super::topology::Topology;
 use super::work::{PasswordWork, SaveOp};
+use crate::base::alarms::Alarms;
 use crate::base::batch::Batch;
 use crate::base::members::Members;
 use crate::base::shared::{RingIndex, RingPoint, Shared};
 use crate::base::{CopyId, CoreId, MemberId, RaftIndex, ShardId, Term, Tick};
 use crate::shard::disk::{DiskFault, Token};
+use crate::shard::eval::{Allowance, Write};
 use crate::shard::pages::{self, HeldPages};
 use crate::shard::wal::{LogOp, LogSpan};
 use crate::wire::auth::Caller;
@@ -193,10 +196,15 @@ impl StepContext {
         self.send(core, Mail::Core(mail), out);
     }
 
-    /// Bytes that the quota has left; `None` if there is no quota.
-    pub(crate) fn quota_left(&self) -> Option<u64> {
-        let quota = self.config.quota_bytes?;
-        Some(quota.saturating_sub(self.shared.store.bytes_in_use()))
+    /// How full the store is.
+    pub(super) fn fill(&self) -> Fill {
+        let (in_use, is_exact) = self.shared.store.measure();
+        Fill { quota: self.config.quota_bytes, in_use, is_exact }
+    }
+
+    /// What a write may put while these alarms are in force.
+    pub(super) fn room(&self, alarms: &Alarms, write: Write<'_>) -> Allowance {
+        self.fill().room(alarms, &self.config.kubernetes_prefix, write)
     }
 
     /// The point at which a read begins. It has to hold its revision within this step.

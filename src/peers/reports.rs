@@ -36,6 +36,7 @@ pub(super) fn encode_follower(report: FollowerReport) -> pb::FollowerReport {
         is_starved,
         reached,
         failed_source,
+        has_headroom,
     } = report;
     pb::FollowerReport {
         lacks_store,
@@ -45,6 +46,7 @@ pub(super) fn encode_follower(report: FollowerReport) -> pb::FollowerReport {
         is_starved,
         reached,
         failed_source: MemberId::to_field(failed_source),
+        has_headroom,
     }
 }
 
@@ -57,6 +59,7 @@ pub(super) fn decode_follower(report: pb::FollowerReport) -> FollowerReport {
         is_starved,
         reached,
         failed_source,
+        has_headroom,
     } = report;
     FollowerReport {
         lacks_store,
@@ -66,5 +69,6 @@ pub(super) fn decode_follower(report: pb::FollowerReport) -> FollowerReport {
         is_starved,
         reached,
         failed_source: MemberId::from_field(failed_source),
+        has_headroom,
     }
 }

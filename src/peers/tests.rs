@@ -208,6 +208,7 @@ fn all() -> Vec<PeerFrame> {
         PeerMessage::Follower(FollowerReport {
             refuses_entries: true,
             is_starved: true,
+            has_headroom: true,
             ..Default::default()
         }),
         PeerMessage::TokenKnown(Secret::new("a.1")),

@@ -114,6 +114,8 @@ pub struct Checker {
     opened: Vec<(usize, Tick)>,
     /// Whether the member has a quota or a disk that fills, which the model has not.
     pub may_fill: bool,
+    /// When the member last raised an alarm by itself.
+    raised_at: Tick,
     /// The fair queues are so short that they may refuse a write.
     pub may_overflow: bool,
     /// Milliseconds of history that it keeps, if it compacts by itself.

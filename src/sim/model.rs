@@ -12,14 +12,15 @@ mod shown;
 pub use self::accounts::Accounts;
 pub use self::shown::shown;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Bound::{self, Unbounded};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use self::checks::{check, is_read_only, puts_anything};
+use self::checks::{check, is_read_only, puts_anything, single_put};
 use self::range::{holds_for, order_and_cut};
+use crate::base::alarms::{Alarm, AlarmCause};
 use crate::base::change::Change;
 use crate::base::crc::{crc32c, crc32c_append};
 use crate::base::effect::AlarmKind;
@@ -64,7 +65,7 @@ pub struct Model {
     compact: i64,
     /// Lease to TTL in seconds.
     leases: BTreeMap<i64, i64>,
-    alarms: BTreeSet<(MemberId, AlarmKind)>,
+    alarms: BTreeMap<Alarm, AlarmCause>,
     accounts: Accounts,
     /// Changes that the request under way has made.
     changes: u32,
@@ -81,7 +82,7 @@ pub struct Moment {
     revision: i64,
     compact: i64,
     leases: BTreeMap<i64, i64>,
-    alarms: BTreeSet<(MemberId, AlarmKind)>,
+    alarms: BTreeMap<Alarm, AlarmCause>,
     accounts: Accounts,
 }
 
@@ -101,7 +102,7 @@ impl Model {
             revision: 1,
             compact: -1,
             leases: BTreeMap::new(),
-            alarms: BTreeSet::new(),
+            alarms: BTreeMap::new(),
             accounts: Accounts::default(),
             changes: 0,
             txn_ops_max: TXN_OPS_MAX,
@@ -143,8 +144,20 @@ impl Model {
 
     /// The alarms in force.
     #[must_use]
-    pub fn alarms(&self) -> Vec<(MemberId, AlarmKind)> {
-        self.alarms.iter().copied().collect()
+    pub fn alarms(&self) -> Vec<Alarm> {
+        self.alarms.keys().copied().collect()
+    }
+
+    /// What has raised an alarm, if it is in force.
+    #[must_use]
+    pub fn cause(&self, alarm: Alarm) -> Option<AlarmCause> {
+        self.alarms.get(&alarm).copied()
+    }
+
+    /// Raises an alarm. A full disk outweighs a client, and a client the quota.
+    pub fn raise(&mut self, alarm: Alarm, cause: AlarmCause) {
+        let held = self.alarms.entry(alarm).or_insert(cause);
+        *held = cause.max(*held);
     }
 
     /// Users and roles.
@@ -243,7 +256,7 @@ impl Model {
     }
 
     fn check_alarms(&self, request: &Request) -> Result<(), Reject> {
-        let raised = |kind| self.alarms.iter().any(|alarm| alarm.1 == kind);
+        let raised = |kind| self.alarms.keys().any(|alarm| alarm.1 == kind);
         let changes = match request {
             Request::Put(_) | Request::DeleteRange(_) | Request::Compact(_) => true,
             Request::LeaseGrant(_) | Request::LeaseRevoke(_) => true,
@@ -257,9 +270,30 @@ impl Model {
         };
         match () {
             () if changes && raised(AlarmKind::Corrupt) => Err(Reject::Corrupt),
-            () if adds && raised(AlarmKind::NoSpace) => Err(Reject::NoSpace),
+            () if adds && raised(AlarmKind::NoSpace) && !self.keeps_kubernetes_alive(request) => {
+                Err(Reject::NoSpace)
+            }
             () => Ok(()),
         }
+    }
+
+    /// Whether a write passes the space alarm: it renews a Lease object or announces a compaction,
+    /// and no disk is full. No simulated client fills the reserve.
+    fn keeps_kubernetes_alive(&self, request: &Request) -> bool {
+        let Some((put, branch)) = single_put(request) else { return false };
+        if put.ignore_value || self.alarms.values().any(|cause| *cause == AlarmCause::Disk) {
+            return false;
+        }
+        if put.key == "compact_rev_key" {
+            return put.value.len() <= 19;
+        }
+        let is_chosen = match request {
+            Request::Txn(txn) => txn.compare.iter().all(|it| self.holds(it)) == branch,
+            _ => true,
+        };
+        put.key.starts_with(b"/leases/n/")
+            && put.key.len() + put.value.len() <= 4096
+            && (!is_chosen || self.live(&put.key).is_some())
     }
 
     // --- reading --------------------------------------------------------------------------
@@ -581,14 +615,14 @@ impl Model {
             (AlarmAction::Get, _) => {
                 let asked =
                     |alarm: &&(MemberId, AlarmKind)| kind.is_none_or(|kind| alarm.1 == kind);
-                self.alarms.iter().filter(asked).copied().collect()
+                self.alarms.keys().filter(asked).copied().collect()
             }
             (AlarmAction::Activate, Some(alarm)) => {
-                self.alarms.insert(alarm);
+                self.raise(alarm, AlarmCause::Other);
                 vec![alarm]
             }
             (AlarmAction::Deactivate, Some(alarm)) => {
-                if self.alarms.remove(&alarm) {
+                if self.alarms.remove(&alarm).is_some() {
                     vec![alarm]
                 } else {
                     Vec::new()

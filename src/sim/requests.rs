@@ -44,13 +44,15 @@ pub struct Requests {
     pub(super) on_leases: bool,
     /// The store has many keys.
     pub(super) is_large: bool,
+    /// Some writes renew Lease objects, or announce a compaction.
+    pub(super) is_kubernetes: bool,
 }
 
 impl Requests {
     /// Requests that follow from `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Requests {
-        Requests { prng: Prng::new(seed), on_leases: false, is_large: false }
+        Requests { prng: Prng::new(seed), on_leases: false, is_large: false, is_kubernetes: false }
     }
 
     /// A request that changes the store, more often than not, as the model stands.
@@ -60,6 +62,9 @@ impl Requests {
                 0..3 => Request::LeaseGrant(pb::LeaseGrantRequest { ttl: 0, id: self.lease_id() }),
                 _ => Request::LeaseRevoke(LeaseId(self.lease_id())),
             };
+        }
+        if self.is_kubernetes && self.prng.percent(25) {
+            return self.kubernetes_write(model);
         }
         let fills = if model.live_keys() < KEYS_MANY / 2 { 60 } else { 8 };
         if self.is_large && self.prng.percent(fills) {
@@ -89,6 +94,22 @@ impl Requests {
                 alarm: self.prng.below(3) as i32,
             }),
         }
+    }
+
+    /// A write of a key that may pass the space alarm. It often has a form that does not.
+    fn kubernetes_write(&mut self, model: &Model) -> Request {
+        let key = ["/leases/n/a", "/leases/n/b", "compact_rev_key"][self.prng.below(3) as usize];
+        let put = pb::PutRequest { key: key.into(), ..self.put(model) };
+        let op = |op| pb::RequestOp { request: Some(op) };
+        if self.prng.percent(30) {
+            return Request::Put(put);
+        }
+        let mut txn = self.txn(model, 0);
+        txn.success = vec![op(Op::RequestPut(put))];
+        if self.prng.percent(80) {
+            txn.failure = vec![op(Op::RequestRange(self.range(model)))];
+        }
+        Request::Txn(txn)
     }
 
     /// A request that reads.

@@ -55,6 +55,11 @@ impl Workload {
         self.requests.is_large = true;
     }
 
+    /// From here on some writes are those that Kubernetes needs of a full store.
+    pub fn play_kubernetes(&mut self) {
+        self.requests.is_kubernetes = true;
+    }
+
     /// The next request of a client, and the form that the frontend would pass on. What the
     /// frontend refuses by itself is held against the model and another one drawn.
     pub fn next(&mut self, model: &mut Model, newest: Revision) -> (Request, Request) {

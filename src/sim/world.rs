@@ -201,6 +201,9 @@ pub fn run(seed: u64, sink: Option<fn(&str)>) -> WorldReport {
     if hazards.is_some() {
         workload.enlarge();
     }
+    if plan.node.quota_bytes.is_some() {
+        workload.play_kubernetes();
+    }
     let cores = usize::from(plan.cores);
     let mut world = World {
         prng,
@@ -246,7 +249,7 @@ fn checker_for(plan: &MachinePlan, hazards: Option<&Hazards>) -> Checker {
     checker.may_fill = plan.node.quota_bytes.is_some();
     // Disks that stall keep a write in its queue for longer than a request may take.
     checker.may_overflow = plan.node.writes_waiting_max < crate::base::limits::WRITES_WAITING_MAX
-        || hazards.is_some() && plan.node.write_window_bytes > 0;
+        || hazards.is_some() && (plan.node.write_window_bytes > 0 || checker.may_fill);
     checker.retention_ms = match plan.node.compaction {
         Mode::Periodic(ms) => Some(ms),
         Mode::Off | Mode::Revisions(_) => None,

@@ -16,6 +16,7 @@ mod bad_days;
 mod interleavings;
 mod invalid_messages;
 mod overload;
+mod quota;
 mod takeovers;
 
 use crate::seeds;

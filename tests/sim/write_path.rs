@@ -23,6 +23,7 @@ mod checkpoints;
 mod idle_cores;
 mod leases;
 mod peers;
+mod quota;
 mod reads;
 mod space;
 mod terms;

@@ -8,6 +8,9 @@ use crossbeam::utils::CachePadded;
 use crate::base::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::base::{CoreId, ShardId};
 
+/// Set in a shard's bytes in use while they are only an upper bound.
+const ESTIMATE: u64 = 1 << 63;
+
 /// Gauges that the shards and the orderer keep for each other.
 #[derive(Debug, Default)]
 pub struct StoreGauges {
@@ -37,8 +40,10 @@ impl StoreGauges {
         }
     }
 
-    /// A shard states its size: bytes in use, bytes of its file and its memory, live keys.
-    pub fn set_shard_size(&self, shard: ShardId, in_use: u64, bytes: u64, keys: u64) {
+    /// A shard states its size: bytes in use and whether that is exact, bytes of its file and its
+    /// memory, live keys.
+    pub fn set_shard_size(&self, shard: ShardId, in_use: (u64, bool), bytes: u64, keys: u64) {
+        let in_use = in_use.0 | if in_use.1 { 0 } else { ESTIMATE };
         self.shard_bytes[shard.0 as usize].store(in_use, Ordering::Relaxed);
         self.shard_files[shard.0 as usize].store(bytes, Ordering::Relaxed);
         self.shard_keys[shard.0 as usize].store(keys, Ordering::Relaxed);
@@ -53,7 +58,16 @@ impl StoreGauges {
     /// Bytes in use of the whole store.
     #[must_use]
     pub fn bytes_in_use(&self) -> u64 {
-        self.shard_bytes.iter().map(|word| word.load(Ordering::Relaxed)).sum()
+        self.measure().0
+    }
+
+    /// The same, and whether that is exact. For a moment after a start it is an upper bound.
+    #[must_use]
+    pub fn measure(&self) -> (u64, bool) {
+        let words = self.shard_bytes.iter().map(|word| word.load(Ordering::Relaxed));
+        words.fold((0, true), |(sum, is_exact), word| {
+            (sum + (word & !ESTIMATE), is_exact && word & ESTIMATE == 0)
+        })
     }
 
     /// Live keys of the whole store.

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use super::{Applier, Awaited, ShardState, is_due};
 use crate::base::shared::RingIndex;
 use crate::base::{Revision, Tick};
-use crate::node::mail::ToOrderer;
-use crate::node::{Damage, Notice, Outbox, StepContext, Stop};
+use crate::node::mail::{ToCore, ToOrderer};
+use crate::node::{Damage, Notice, Outbox, StepContext, Stop, Topology};
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::mvcc::source::ReadStop;
 use crate::shard::pages::{FileId, PageFault, PageOp, ReadOutcome};
@@ -38,6 +38,10 @@ pub(super) struct PageWork {
     /// Its pages are held when it has ended.
     pub(super) holds: bool,
     defragmentation: Option<DefragmentStage>,
+    /// The orderer waits to hear that the store has reclaimed its space.
+    reclaims: bool,
+    /// The orderer was told that the shard's size is exact.
+    is_measured: bool,
     /// What the log and the metrics last said of the conversion.
     is_converting: bool,
     /// The last step has left pages to expand.
@@ -212,6 +216,13 @@ impl Applier {
         self.shard.store.begin_checkpoint(point);
     }
 
+    /// Whether the layer that takes changes is due for a checkpoint, by memory or by the quota.
+    pub(super) fn wants_checkpoint(&self, ctx: &StepContext) -> bool {
+        let ShardState { store, alarms, .. } = &self.shard;
+        let layer_bytes = store.active_bytes() * u64::from(ctx.topology.router().shards());
+        store.wants_checkpoint() || ctx.fill().wants_checkpoint(alarms, layer_bytes)
+    }
+
     /// Tells the orderer that a checkpoint is due, if it was not told.
     pub(super) fn ask_for_checkpoint(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
         if !std::mem::replace(&mut self.work.has_asked, true) {
@@ -223,6 +234,27 @@ impl Applier {
     pub(super) fn prune(&mut self, below: Revision) {
         self.shard.store.cut(below);
         self.work.pruning = self.work.pruning.max(Some(below));
+    }
+
+    /// The quota needs all the space that was pruned.
+    pub(super) fn reclaim(&mut self) {
+        self.shard.store.reclaim();
+        self.work.reclaims = true;
+    }
+
+    /// Tells the orderer of what writes may be waiting for: the exact size, or reclaimed space.
+    fn note_space(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        if !self.work.is_measured && self.shard.store.is_measured() {
+            self.work.is_measured = true;
+            self.tell_size(ctx);
+            if ctx.config.quota_bytes.is_some() {
+                ctx.send_core(Topology::ORDERER, ToCore::Ring, out);
+            }
+        }
+        if self.work.reclaims && !self.shard.store.is_reclaiming() {
+            self.work.reclaims = false;
+            ctx.send_orderer(ToOrderer::Reclaimed(self.shard.id), out);
+        }
     }
 
     pub(super) fn defragment(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
@@ -256,6 +288,7 @@ impl Applier {
         }
         let more = self.work(ctx, out);
         self.note_conversion(ctx, out);
+        self.note_space(ctx, out);
         if self.shard.store.wants_shortening() || self.shard.store.wants_sweep() {
             self.ask_for_checkpoint(ctx, out);
         }

@@ -15,18 +15,19 @@ mod evaluator;
 mod read_queue;
 mod reads;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::mail::{OperationId, Origin, Release, Submission, ToShard};
 use super::{Covered, Outbox, ShardStart, StepContext, Stop};
+use crate::base::alarms::Alarms;
 use crate::base::batch::Batch;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::limits::OPERATIONS_MAX;
 use crate::base::record::{Malformed, Record};
 use crate::base::reject::Reject;
 use crate::base::shared::{RingIndex, ShardStep};
-use crate::base::{MemberId, Revision, ShardId, Term};
+use crate::base::{Revision, ShardId, Term};
 use crate::shard::eval::ReadKey;
 use crate::shard::pages::PageRef;
 use crate::shard::store::{Store, StoreSettings};
@@ -51,7 +52,7 @@ fn is_due(awaited: Awaited, read: Awaited) -> bool {
 struct ShardState {
     id: ShardId,
     store: Store,
-    alarms: BTreeSet<(MemberId, AlarmKind)>,
+    alarms: Alarms,
     /// Consumed up to here.
     position: RingIndex,
     /// Store revision at `position`.
@@ -81,7 +82,7 @@ impl Applier {
         let store = Store::open(start.superblock, start.file_bytes, leases, settings)
             .expect("a superblock that was checked when it was read");
         let applied = start.superblock.state.revision;
-        let alarms = start.alarms().collect();
+        let alarms = start.alarms();
         Applier {
             shard: ShardState { id, store, alarms, position: 0, applied },
             evaluator: None,
@@ -126,6 +127,7 @@ impl Applier {
             ToShard::CatchUp(ask) => self.catch_up(ctx, ask, out),
             ToShard::Prune(below) => self.prune(below),
             ToShard::Defragment => self.defragment(ctx, out),
+            ToShard::Reclaim => self.reclaim(),
             ToShard::Checkpoint(position, point) => self.checkpoint(ctx, position, point, out),
             ToShard::HoldCheckpoint(position, point) => {
                 self.checkpoint(ctx, position, point, out);
@@ -233,7 +235,7 @@ impl Applier {
             self.shard.position = position;
         }
         self.tell_size(ctx);
-        if self.shard.store.wants_checkpoint() {
+        if self.wants_checkpoint(ctx) {
             self.ask_for_checkpoint(ctx, out);
         }
         if let Some(evaluator) = &mut self.evaluator {
@@ -244,7 +246,7 @@ impl Applier {
 
     fn tell_size(&self, ctx: &StepContext) {
         let store = &self.shard.store;
-        let (in_use, bytes) = (store.bytes_in_use(), store.bytes());
+        let (in_use, bytes) = ((store.bytes_in_use(), store.is_measured()), store.bytes());
         ctx.shared.store.set_shard_size(self.shard.id, in_use, bytes, store.live_keys());
         ctx.shared.store.set_layer_full(self.shard.id, store.is_overfull());
     }
@@ -273,7 +275,7 @@ impl Applier {
                     }
                     store.apply(Arc::clone(record));
                     if is_new {
-                        count(ctx, record);
+                        count(ctx, record, alarms);
                     }
                 }
                 Effect::Grant { id, ttl_s } => store.grant(*id, *ttl_s),
@@ -284,7 +286,7 @@ impl Applier {
                 Effect::Upgrade(format) => store.upgrade(*format),
                 Effect::Alarm { member, kind, raised } => {
                     store.alarm(*member, *kind, *raised);
-                    set_alarm(alarms, (*member, *kind), *raised);
+                    alarms.set((*member, *kind), *raised);
                 }
             }
             if let Some(evaluator) = &mut self.evaluator {
@@ -301,25 +303,15 @@ pub(super) fn check_next_version(store: &Store, record: &Record) -> Result<(), M
     if store.accepts(record) { Ok(()) } else { Err(error) }
 }
 
-/// Raises or clears an alarm.
-pub(super) fn set_alarm(
-    alarms: &mut BTreeSet<(MemberId, AlarmKind)>,
-    alarm: (MemberId, AlarmKind),
-    is_raised: bool,
-) {
-    if is_raised {
-        alarms.insert(alarm);
-    } else {
-        alarms.remove(&alarm);
-    }
-}
-
 /// Counts a record that was applied.
-fn count(ctx: &StepContext, record: &Record) {
+fn count(ctx: &StepContext, record: &Record, alarms: &Alarms) {
     if record.is_tombstone() {
         ctx.metrics.deletes.one();
     } else {
         ctx.metrics.puts.one();
+        if alarms.has(AlarmKind::NoSpace) {
+            ctx.metrics.puts_under_alarm.one();
+        }
         ctx.metrics.put_bytes.add((record.key().len() + record.value().len()) as u64);
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::request::{RequestHeader, Untranslatable};
 use crate::auth::{Permit, Policy, Right, leases_of};
 use crate::base::access::ROOT;
+use crate::base::alarms::AlarmCause;
 use crate::base::change::Change;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::limits::LEASE_TTL_MAX_S;
@@ -14,7 +15,7 @@ use crate::base::record::Record;
 use crate::base::reject::Reject;
 use crate::base::{LeaseId, MemberId, Revision, Sub};
 use crate::node::access::cover_keys;
-use crate::shard::eval::{self, Conditions, EvalStop, Missing, ReadSet, Write};
+use crate::shard::eval::{self, Allowance, Conditions, EvalStop, Missing, ReadSet, Write};
 use crate::wire::auth::{Caller, Proof};
 use crate::wire::call::Request;
 use crate::wire::etcdserverpb::alarm_request::AlarmAction;
@@ -67,7 +68,7 @@ impl EtcdState {
             Effect::Grant { id, .. } => drop(self.leases.insert(id)),
             Effect::Revoke { id } => drop(self.leases.remove(&id)),
             Effect::Compact { at } => self.compact = at,
-            Effect::Alarm { member, raised: true, .. } => drop(self.full.insert(member)),
+            Effect::Alarm { member, raised: Some(_), .. } => drop(self.full.insert(member)),
             Effect::Alarm { member, .. } => drop(self.full.remove(&member)),
             _ => unreachable!("{effect:?} is no outcome of a translated request"),
         }
@@ -110,9 +111,8 @@ impl EtcdState {
         let conditions = Conditions {
             current: self.revision,
             compact: self.compact,
-            no_space: !self.full.is_empty(),
             corrupt: false,
-            quota_left: None,
+            room: if self.full.is_empty() { Allowance::Enough } else { Allowance::Nothing },
         };
         let view = read.with_leases(|id| self.leases.contains(&id));
         match eval::plan(&view, &conditions, write) {
@@ -173,7 +173,7 @@ impl EtcdState {
             }
             _ => return Ok(None),
         };
-        let effect = Effect::Alarm { member, kind, raised };
+        let effect = Effect::Alarm { member, kind, raised: raised.then_some(AlarmCause::Other) };
         Ok((raised != self.full.contains(&member)).then_some(effect))
     }
 

@@ -23,6 +23,7 @@ use prost::Message;
 
 use super::ImportError;
 use crate::base::access::Directory;
+use crate::base::alarms::AlarmCause;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::limits::{
     ACCESS_BYTES_MAX, ACCESS_ENTRY_BYTES_MAX, ACCESS_NAME_BYTES_MAX, COUNT_MAX, LEASE_TTL_MAX_S,
@@ -214,7 +215,8 @@ impl<S: BoltSource> EtcdFile<S> {
                 AlarmType::Corrupt => AlarmKind::Corrupt,
                 AlarmType::None => return Err(wrong("an alarm of no kind")),
             };
-            found.push(Effect::Alarm { member: MemberId(alarm.member_id), kind, raised: true });
+            let raised = Some(AlarmCause::Other);
+            found.push(Effect::Alarm { member: MemberId(alarm.member_id), kind, raised });
         }
         Ok(found)
     }

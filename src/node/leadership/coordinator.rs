@@ -18,6 +18,7 @@
 use std::collections::BTreeMap;
 
 use super::Outbox;
+use crate::base::alarms::AlarmCause;
 use crate::base::batch::ShardSet;
 use crate::base::effect::AlarmKind;
 use crate::base::{LeaseId, MemberId, Revision, ShardId};
@@ -48,8 +49,10 @@ pub(super) enum OperationKind {
 /// A change of alarms.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum AlarmChange {
-    Raise(MemberId, AlarmKind),
+    Raise(MemberId, AlarmKind, AlarmCause),
     Clear(MemberId, AlarmKind),
+    /// Clears a NOSPACE alarm, unless more than the quota has raised it by now.
+    Lift(MemberId),
 }
 
 impl OperationKind {
@@ -97,8 +100,9 @@ impl AlarmChange {
     fn request(self) -> pb::AlarmRequest {
         use pb::alarm_request::AlarmAction;
         let (action, member_id, kind) = match self {
-            AlarmChange::Raise(member, kind) => (AlarmAction::Activate, member, kind),
+            AlarmChange::Raise(member, kind, _) => (AlarmAction::Activate, member, kind),
             AlarmChange::Clear(member, kind) => (AlarmAction::Deactivate, member, kind),
+            AlarmChange::Lift(_) => unreachable!("no client asks for that"),
         };
         let alarm = match kind {
             AlarmKind::NoSpace => pb::AlarmType::Nospace,

@@ -16,7 +16,7 @@ use crate::base::reject::{AuthReject, Reject};
 use crate::base::{LeaseId, Revision, ShardId, Sub};
 use crate::lease::Cause;
 use crate::node::StepContext;
-use crate::node::mail::{DependsOn, Guard, OperationId, Origin, Release, ToShard};
+use crate::node::mail::{DependsOn, Guard, OperationId, Origin, Release, Submission, ToShard};
 use crate::node::member_state::MemberState;
 use crate::orderer::{LogOrder, Prepared, Proposal};
 use crate::shard::eval::{self, EvalStop, Write};
@@ -119,7 +119,7 @@ impl Leadership {
             let reply = Err(AuthReject::PermissionDenied.into());
             return Ok(Decided::unchanged(origin, reply, operation.rests));
         }
-        let conditions = self.conditions(ctx);
+        let conditions = self.conditions(ctx, write);
         let rests = Cell::new(self.rests(state, ctx, operation.rests));
         // Every grant and every end is decided on this core, so the table knows what no shard
         // can: which of them are on their way at this moment.
@@ -134,8 +134,8 @@ impl Leadership {
         let plan = match plan {
             Ok(plan) => plan,
             Err(EvalStop::Missing) => return Err(eval::Missing),
-            Err(EvalStop::Refused(Reject::NoSpace)) if !conditions.no_space => {
-                self.refuse_for_space(state, ctx, origin, out);
+            Err(EvalStop::Refused(Reject::NoSpace)) if !self.lacks_space() => {
+                self.meet_quota(ctx, Submission::coordinated(origin, guard, request), out);
                 return Ok(Decided::default());
             }
             Err(EvalStop::Refused(reject)) => {
@@ -308,11 +308,7 @@ impl Leadership {
         let answer = Answer::Alarm { revision: newest, alarms };
         let answer = origin.map(|origin| origin.prepared(Ok(answer)));
         let effects = effects.into_iter().map(|effect| Placed::new(None, effect)).collect();
-        let mut decided = Decided::changed(LogOrder::After(newest), effects, answer);
-        for (origin, reject) in self.take_refused(ctx) {
-            decided.proposals.push(Proposal::barrier(origin.prepared(Err(reject)), newest));
-        }
-        decided
+        Decided::changed(LogOrder::After(newest), effects, answer)
     }
 }
 

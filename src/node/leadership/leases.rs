@@ -13,6 +13,7 @@ use crate::lease::{Cause, Renewal};
 use crate::node::StepContext;
 use crate::node::mail::{DependsOn, Guard, LeaseAsk, LeaseLeft, Origin, Submission, ToCore};
 use crate::node::member_state::MemberState;
+use crate::node::quota::GRANT_COST_BYTES;
 use crate::orderer::{LogOrder, Proposal, placed};
 use crate::shard::eval::ReadKey;
 use crate::wire::call::{Answer, ReplyTo, Request};
@@ -94,7 +95,6 @@ impl Leadership {
         request: pb::LeaseGrantRequest,
         out: &mut Outbox,
     ) {
-        const COST_BYTES: u64 = 64;
         // Whether the ID is free is known when the end of its lease is committed.
         if self.leases.ending.contains(&LeaseId(request.id)) {
             return self.await_end(
@@ -104,12 +104,10 @@ impl Leadership {
                 out,
             );
         }
-        let conditions = self.conditions(ctx);
-        let is_full = conditions.quota_left.is_some_and(|left| left <= COST_BYTES);
         let mut id = LeaseId(request.id);
-        let refusal = if conditions.corrupt {
+        let refusal = if self.is_corrupt() {
             Some(Reject::Corrupt)
-        } else if conditions.no_space || is_full {
+        } else if self.lacks_space() || !ctx.fill().fits(GRANT_COST_BYTES) {
             Some(Reject::NoSpace)
         } else if request.ttl > LEASE_TTL_MAX_S {
             Some(Reject::LeaseTtlTooLarge)
@@ -119,8 +117,9 @@ impl Leadership {
             None
         };
         if let Some(reject) = refusal {
-            if reject == Reject::NoSpace && !conditions.no_space {
-                return self.refuse_for_space(state, ctx, origin, out);
+            if reject == Reject::NoSpace && !self.lacks_space() {
+                let submission = Submission::Coordinate(origin, Request::LeaseGrant(request));
+                return self.meet_quota(ctx, submission, out);
             }
             let in_flight = self.leases.is_in_flight(id) || self.is_unsettled(state, ctx);
             return self.refuse(ctx, origin, reject, in_flight, out);

@@ -19,27 +19,29 @@ mod decide;
 mod format;
 mod leases;
 mod members;
+mod space;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::mail::{DependsOn, OperationId, Origin, Submission};
 use super::member_state::MemberState;
 use super::{Outbox, StepContext};
 use crate::base::access::Directory;
+use crate::base::alarms::Alarms;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::format::StorageFormat;
 use crate::base::limits::OPERATIONS_MAX;
 use crate::base::reject::Reject;
-use crate::base::{MemberId, Revision, Term, Tick};
+use crate::base::{Revision, Term, Tick};
 use crate::compactor::Compactor;
 use crate::orderer::{OrdererOutput, Proposal, Proposals};
-use crate::shard::eval::{Conditions, ReadKey, ReadValue};
+use crate::shard::eval::{Conditions, ReadKey, ReadValue, Write};
 use crate::wire::call::{Reply, Request};
 
 use coordinator::{Coordinator, OperationKind, Physical};
 use leases::LeaseDecisions;
 use members::MemberDecisions;
+use space::SpaceDecisions;
 
 /// An open term of this member.
 #[derive(Debug)]
@@ -51,14 +53,12 @@ pub(super) struct Leadership {
     leases: LeaseDecisions,
     members: MemberDecisions,
     // As decided. The member's own state has what of it is committed.
-    alarms: BTreeSet<(MemberId, AlarmKind)>,
+    alarms: Alarms,
     directory: Arc<Directory>,
     compact: Revision,
     format: StorageFormat,
     compactor: Compactor,
-    /// Calls that are refused for want of space once the alarm is raised, as many as are admitted
-    /// at most.
-    no_space: Vec<Origin>,
+    space: SpaceDecisions,
 }
 
 impl Leadership {
@@ -85,7 +85,7 @@ impl Leadership {
             compact: state.compact,
             format: state.format,
             compactor: Compactor::new(ctx.config.compaction),
-            no_space: Vec::new(),
+            space: SpaceDecisions::default(),
         }
     }
 
@@ -104,7 +104,7 @@ impl Leadership {
             ("proposals", self.proposals.len()),
             ("operations over several shards", self.coordinator.len()),
             ("decisions about leases", self.leases.in_flight()),
-            ("calls that wait for an alarm", self.no_space.len()),
+            ("writes that have met the quota", self.space.waiting()),
         ]
     }
 
@@ -115,23 +115,16 @@ impl Leadership {
         group: &mut OrdererOutput,
         out: &mut Outbox,
     ) {
-        let (answers, credit) = self.leave(ctx, group, out).abandon();
+        let (answers, credit) = self.leave(ctx, out).abandon();
         group.refuse(answers);
         group.credit += credit;
     }
 
     /// Ends evaluation, and gives what was evaluated and is not in the log. Calls that were not
     /// evaluated go back to the cores that took them.
-    pub(super) fn leave(
-        self,
-        ctx: &mut StepContext,
-        group: &mut OrdererOutput,
-        out: &mut Outbox,
-    ) -> Proposals {
-        let lost = |origin: Origin| origin.prepared(Err(Reject::LeaderChanged));
-        group.refuse(self.no_space.into_iter().map(lost));
+    pub(super) fn leave(self, ctx: &mut StepContext, out: &mut Outbox) -> Proposals {
         let unevaluated = self.coordinator.abandon().chain(self.leases.abandon());
-        for submission in unevaluated.chain(self.members.abandon()) {
+        for submission in unevaluated.chain(self.members.abandon()).chain(self.space.abandon()) {
             ctx.send_back(Some(self.term), submission, out);
         }
         self.proposals
@@ -233,6 +226,9 @@ impl Leadership {
             Effect::Grant { id, .. } => self.leases.granted(*id),
             Effect::Revoke { id } => self.lease_ended(state, ctx, *id, out),
             Effect::Member(change) => self.member_changed(state, ctx, change, out),
+            Effect::Alarm { member, kind: AlarmKind::NoSpace, raised } => {
+                self.space.alarm_committed(state, *member, *raised, out);
+            }
             Effect::Compact { at } => {
                 assert!(*at <= self.compact, "a compaction at {at} is committed but not decided");
             }
@@ -299,23 +295,23 @@ impl Leadership {
         self.proposals.offer(Proposal::barrier(origin.prepared(reply), rests.revision));
     }
 
-    fn has_alarm(&self, wanted: AlarmKind) -> bool {
-        self.alarms.iter().any(|(_, kind)| *kind == wanted)
+    /// Whether the space alarm is on.
+    fn lacks_space(&self) -> bool {
+        self.alarms.has(AlarmKind::NoSpace)
     }
 
     /// Whether the corruption alarm is on.
     fn is_corrupt(&self) -> bool {
-        self.has_alarm(AlarmKind::Corrupt)
+        self.alarms.has(AlarmKind::Corrupt)
     }
 
     /// What holds for a write at this moment.
-    fn conditions(&self, ctx: &StepContext) -> Conditions {
+    fn conditions(&self, ctx: &StepContext, write: Write<'_>) -> Conditions {
         Conditions {
             current: ctx.shared.writes.newest_taken(),
             compact: self.compact,
-            no_space: self.has_alarm(AlarmKind::NoSpace),
             corrupt: self.is_corrupt(),
-            quota_left: ctx.quota_left(),
+            room: ctx.room(&self.alarms, write),
         }
     }
 }

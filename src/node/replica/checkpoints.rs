@@ -117,6 +117,11 @@ impl Checkpoints {
         self.wanted = true;
     }
 
+    /// The same, unless one is under way.
+    pub(super) fn want_one(&mut self) {
+        self.wanted |= !self.is_under_way();
+    }
+
     /// Bytes of log since the newest checkpoint began.
     pub(super) fn log_bytes(&self) -> u64 {
         self.bytes

@@ -90,6 +90,7 @@ impl Replica {
         self.state.tick(leader.is_some());
         self.full_disks.tick(ctx.now, &self.state, &self.log.wal, out);
         self.act_on_full_disks(ctx, out);
+        self.watch_headroom(ctx, out);
         self.defragmenting.answer(ctx, out);
         self.rounds.ask(&mut self.log);
         self.forwarded.tick(ctx, leader, out);
@@ -101,7 +102,7 @@ impl Replica {
             self.lead(ctx, out);
         }
         self.note_lag(ctx, out);
-        let allowance = self.backfills.allowance(ctx.now, ctx.shared.store.bytes_in_use());
+        let allowance = self.backfills.allowance(ctx.now, ctx.shared.store.file_bytes());
         let bytes_max =
             if has_peers { ctx.config.log_retention_bytes.saturating_add(allowance) } else { 0 };
         let retention = self.full_disks.retention(ctx.now, self.unneeded, bytes_max);

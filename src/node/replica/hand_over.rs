@@ -142,7 +142,7 @@ impl Replica {
         ) {
             TermRole::Leader(leadership) => {
                 self.terms.close(term, ctx, out);
-                let proposals = Some(Box::new(leadership.leave(ctx, &mut self.log.group, out)));
+                let proposals = Some(Box::new(leadership.leave(ctx, out)));
                 self.role = TermRole::Transferring { term, since, proposals };
             }
             TermRole::Elected { .. } => self.transfer(ctx),

@@ -194,7 +194,7 @@ impl Replica {
         let blocking =
             self.full_disks.blocking(&self.state.members, ctx.now, ctx.config.election_ms());
         if let Some((full, leadership)) = blocking.zip(self.role.leadership_mut()) {
-            leadership.raise_for_space(ctx, full, out);
+            leadership.raise_for_disk(ctx, full, out);
         } else if blocking.is_none()
             && self.full_disks.contains(self.state.own)
             && self.can_hand_over()

@@ -32,9 +32,9 @@ impl Replica {
                     leadership.latched(&mut self.state, ctx, (id, given, rests), out);
                 }
             }
-            ToOrderer::NoSpace(origin) => match self.role.leadership_mut() {
-                Some(leadership) => leadership.refuse_for_space(&self.state, ctx, origin, out),
-                None => self.log.group.refuse([origin.prepared(Err(Reject::LeaderChanged))]),
+            ToOrderer::NoSpace(submission) => match self.role.leadership_mut() {
+                Some(leadership) => leadership.meet_quota(ctx, submission, out),
+                None => ctx.send_back(Some(self.terms.closed), submission, out),
             },
             ToOrderer::Closed(core) => self.terms.closed_on(core),
             ToOrderer::ReadersReleased(core, below) => {
@@ -50,6 +50,9 @@ impl Replica {
             ToOrderer::WantsCheckpoint => self.log.checkpoints.want(),
             ToOrderer::Defragment(origin) => self.defragmenting.begin(ctx, origin, out),
             ToOrderer::Defragmented(shard) => self.defragmenting.ended(ctx, shard, out),
+            ToOrderer::Reclaimed(shard) => {
+                self.state.metrics.reclaims.add(self.reclaiming.ended(shard).into());
+            }
             ToOrderer::Holds(pages) => self.lending.holds(ctx, *pages, out),
             ToOrderer::Checkpointed { shard, index, written_bytes } => {
                 if self.log.checkpoints.ended(shard, written_bytes) {
@@ -140,7 +143,7 @@ impl Replica {
             index: self.log.committed(),
             applied: ctx.shared.ring.visible().index,
             term: self.log.orderer.term(),
-            alarms: self.state.alarms.iter().copied().filter(|it| *it != MOVE_BACK_ALARM).collect(),
+            alarms: self.state.alarms.iter().filter(|it| *it != MOVE_BACK_ALARM).collect(),
             is_learner: ctx.shared.status.is_learner(),
             is_disk_full: !ctx.is_alone() && self.full_disks.contains(self.state.own),
         }

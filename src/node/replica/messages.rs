@@ -211,6 +211,7 @@ impl Replica {
             failed_source: self.copying.failed_source(),
             lacks_store: !self.has_store(),
             refuses_entries: !self.takes_entries(ctx),
+            has_headroom: ctx.fill().has_headroom(),
             ..self.health.report()
         };
         out.peers.push((leader, PeerMessage::Follower(report)));

@@ -9,6 +9,7 @@
 //! | `rounds`, `pruning`, `defragmenting`, `logins`, `hash_checks` | what calls wait for |
 //! | `admission`, `backfill`, `copying`, `lending` | members that are new, lost or far behind |
 //! | `health`, `full_disks`, `peers` | whether members make progress |
+//! | `space` | a store near its quota |
 //! | `messages`, `mail`, `clock` | input from members, from cores, and from time |
 //! | `invariants` | assertions across these parts |
 //!
@@ -45,6 +46,7 @@ mod peers;
 mod pruning;
 mod role;
 mod rounds;
+mod space;
 mod terms;
 
 use std::sync::Arc;
@@ -82,6 +84,7 @@ use peers::PeerTable;
 use pruning::Pruning;
 use role::TermRole;
 use rounds::Rounds;
+use space::{Reclaiming, Recovery};
 use terms::Terms;
 
 /// Why a member cannot start from what it has.
@@ -115,6 +118,8 @@ pub struct Replica {
 
     rounds: Rounds,
     pruning: Pruning,
+    reclaiming: Reclaiming,
+    recovery: Recovery,
     defragmenting: Defragmenting,
     logins: SharedLogins,
     hash_checks: HashChecks,
@@ -172,6 +177,8 @@ impl Replica {
             log: log.map_err(BootError::Malformed)?,
             log_space: LogSpace::new(now),
             store,
+            reclaiming: Reclaiming::new(state.compact),
+            recovery: Recovery::default(),
             state,
             role: TermRole::Follower { leader: None },
             terms: Terms::default(),
@@ -214,6 +221,7 @@ impl Replica {
             return false;
         }
         self.publish_members(ctx, out);
+        moved |= self.keep_space(ctx, out);
         moved |= self.begin_checkpoint(ctx, out);
         // Calls end whose entries the shards have applied.
         if self.log.release(ctx, |prepared| self.pruning.await_answer(prepared), out) {
@@ -344,7 +352,9 @@ impl Replica {
 
     /// Begins a checkpoint if one is due. True if it did.
     fn begin_checkpoint(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
-        let is_awaited = self.pruning.is_awaited(ctx.now) || self.lending.is_awaited();
+        let is_awaited = self.pruning.is_awaited(ctx.now)
+            || self.lending.is_awaited()
+            || self.reclaiming.is_under_way();
         ctx.shared.store.set_checkpoint_awaited(is_awaited);
         // Within the replay of a start a shard may be ahead of what is published. A change of
         // members stays in the log until the roster has it.
@@ -414,7 +424,7 @@ impl Replica {
         }
         let is_full = self.full_disks.contains(self.state.own);
         if let Some(leadership) = self.role.leadership_mut().filter(|_| is_full && ctx.is_alone()) {
-            leadership.raise_for_space(ctx, self.state.own, out);
+            leadership.raise_for_disk(ctx, self.state.own, out);
         }
     }
 

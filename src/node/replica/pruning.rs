@@ -20,6 +20,8 @@ pub(super) struct Pruning {
     readers: BTreeMap<Revision, BTreeSet<CoreId>>,
     /// The newest compaction that the cores were asked about.
     asked: Revision,
+    /// The newest one that the shards were told to prune.
+    cut: Revision,
     /// Shards that still have to forget, and since when.
     shards: BTreeMap<Revision, (Tick, BTreeSet<ShardId>)>,
     /// Clients that wait for the space.
@@ -31,6 +33,7 @@ impl Default for Pruning {
         Pruning {
             readers: BTreeMap::new(),
             asked: Revision(-1),
+            cut: Revision(-1),
             shards: BTreeMap::new(),
             answers: BTreeMap::new(),
         }
@@ -41,6 +44,16 @@ impl Pruning {
     /// Compactions that wait for reads, and clients that wait for the space.
     pub(super) fn held_up(&self) -> usize {
         self.readers.len() + self.answers.len()
+    }
+
+    /// The newest compaction that the shards were told to prune; -1 if none since the start.
+    pub(super) fn cut(&self) -> Revision {
+        self.cut
+    }
+
+    /// Whether a shard has yet to prune it.
+    pub(super) fn awaits_checkpoint(&self) -> bool {
+        !self.shards.is_empty()
     }
 
     /// A compaction is committed.
@@ -130,6 +143,7 @@ impl Pruning {
     ) {
         let visible = ctx.shared.ring.visible().compact;
         assert!(below <= visible, "history below {below} is pruned while reads may begin there");
+        self.cut = self.cut.max(below);
         let Pruning { shards, answers, .. } = self;
         out.notices.push(Notice::Compacted(below));
         // A checkpoint begins now if a client waits for the space, or if enough was written to pay

@@ -2,7 +2,7 @@
 
 use crate::base::MemberId;
 use crate::log;
-use crate::node::{HashCheck, Notice, Obstacle};
+use crate::node::{HashCheck, Notice, Obstacle, QuotaAlarmEvent};
 
 pub(super) fn log(own: MemberId, notice: Notice) {
     match notice {
@@ -20,6 +20,7 @@ pub(super) fn log(own: MemberId, notice: Notice) {
         }
         Notice::DiskFull(true) => log!(Warn, "the disk is full: free some space for --data-dir"),
         Notice::DiskFull(false) => log!(Info, "the disk has space again"),
+        Notice::QuotaAlarm(event) => log_quota_alarm(event),
         Notice::HashesCompared(check, revision, members) => {
             let text = match check {
                 HashCheck::Initial => "finished initial corruption check",
@@ -67,5 +68,27 @@ pub(super) fn log(own: MemberId, notice: Notice) {
         Notice::Admitted(leader) => {
             log!(Info, "the leader has admitted this member", "leader-id" => format!("{leader:x}"));
         }
+    }
+}
+
+fn log_quota_alarm(event: QuotaAlarmEvent) {
+    match event {
+        QuotaAlarmEvent::Raised => log!(
+            Warn,
+            "raised the NOSPACE alarm: the store has reached --quota-backend-bytes; `ringbolt ctl \
+             du` shows what fills it"
+        ),
+        QuotaAlarmEvent::Held(member) => log!(
+            Warn,
+            "the NOSPACE alarm waits for a member that does not report less than 90 % of its \
+             quota; if it runs an earlier release, check its size and run `etcdctl alarm disarm`",
+            "member-id" => format!("{member:x}")
+        ),
+        QuotaAlarmEvent::Cleared(member) => log!(
+            Info,
+            "cleared the NOSPACE alarm: all reachable members have stayed below 90 % of the quota \
+             for 30 s",
+            "member-id" => format!("{member:x}")
+        ),
     }
 }

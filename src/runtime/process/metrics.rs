@@ -15,7 +15,7 @@ use crate::config::Gates;
 use crate::frontend::http::HealthMeters;
 use crate::frontend::http::metrics::{
     Buckets, ClassSample, CompactionSample, DiskSample, GroupSample, LeaseSample, MetricsSource,
-    PeerMeters, ProcessSample, Sample, StoreSample, WatchSample,
+    PeerMeters, ProcessSample, Sample, SpaceSample, StoreSample, WatchSample,
 };
 use crate::frontend::meters::Meters;
 use crate::frontend::spans::Tracer;
@@ -174,6 +174,7 @@ impl Scraper {
             bytes_in_use: Some(self.shared.store.bytes_in_use()),
             checkpoints: self.metrics.leader.get().map(|(_, leader)| leader.checkpoints.value()),
             quota_bytes: Some(self.metrics.quota_bytes),
+            space: self.space(),
             puts: sum(|node| node.puts.value()),
             put_bytes: sum(|node| node.put_bytes.value()),
             deletes: sum(|node| node.deletes.value()),
@@ -183,6 +184,19 @@ impl Scraper {
             hashes: self.durations(|node| &node.hashes),
             kv_hashes: self.durations(|node| &node.kv_hashes),
             snapshots: self.durations(|node| &node.snapshots),
+        }
+    }
+
+    fn space(&self) -> SpaceSample {
+        let Some((_, member)) = self.metrics.leader.get() else { return SpaceSample::default() };
+        let quota = Some(self.metrics.quota_bytes).filter(|bytes| *bytes > 0);
+        SpaceSample {
+            reserve_bytes: quota.map_or(0, crate::node::reserve_bytes),
+            puts_under_alarm: self.nodes().map(|(_, node)| node.puts_under_alarm.value()).sum(),
+            reclaims: member.reclaims.value(),
+            waiting: member.awaiting_space.value(),
+            cleared_alarms: member.cleared_alarms.value(),
+            needs_disarm: member.needs_disarm.value() > 0,
         }
     }
 

@@ -75,12 +75,21 @@ pub struct Conditions {
     pub current: Revision,
     /// The oldest revision that may be read; -1 if there never was a compaction.
     pub compact: Revision,
-    /// Whether the space alarm is on.
-    pub no_space: bool,
     /// Whether the corruption alarm is on.
     pub corrupt: bool,
-    /// Bytes left under the quota; `None`: no quota.
-    pub quota_left: Option<u64>,
+    /// What the quota and the space alarm let this write put.
+    pub room: Allowance,
+}
+
+/// What a write may put.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Allowance {
+    /// All that it asks for.
+    Enough,
+    /// New versions of keys that exist.
+    Updates,
+    /// Nothing. It is refused if any of its branches has a put.
+    Nothing,
 }
 
 /// A request that may write.
@@ -140,8 +149,7 @@ pub fn plan<'a>(
     if conditions.corrupt {
         return Err(EvalStop::Refused(Reject::Corrupt));
     }
-    let cost = cost(write);
-    if cost > 0 && (conditions.no_space || conditions.quota_left.is_some_and(|left| left <= cost)) {
+    if conditions.room == Allowance::Nothing && cost(write) > 0 {
         return Err(EvalStop::Refused(Reject::NoSpace));
     }
     let op = match write {
@@ -244,6 +252,9 @@ impl<V: View> WriteCheck<'_, V> {
         // What the transaction itself has deleted is not there to be kept.
         let deleted = || self.deleted.iter().any(|range| range.contains(&put.key));
         let no_key = keeps && (matches!(newest, Some(None)) || deleted());
+        if self.conditions.room == Allowance::Updates && matches!(newest, Some(None)) {
+            return Err(EvalStop::Refused(Reject::NoSpace));
+        }
         if no_lease {
             return Err(EvalStop::Refused(Reject::LeaseNotFound));
         }

@@ -117,6 +117,8 @@ pub struct Allocator {
     /// Units of the file: the end of the highest extent that is not free.
     end: u32,
     used: u64,
+    /// Units that the newest durable checkpoint names.
+    named: u64,
     /// Taken since the last commit.
     fresh: Vec<Extent>,
     /// Given up since the last commit.
@@ -142,6 +144,7 @@ impl Allocator {
             runs: Runs::new(),
             end: SUPERBLOCK_UNITS,
             used: 0,
+            named: 0,
             fresh: Vec::new(),
             given_up: BTreeSet::new(),
             released: BTreeSet::new(),
@@ -179,6 +182,7 @@ impl Allocator {
             allocator.used += u64::from(extent.units);
             last = Some(extent);
         }
+        allocator.named = allocator.used;
         Ok(allocator)
     }
 
@@ -218,6 +222,9 @@ impl Allocator {
     /// the bytes that it took.
     pub fn commit(&mut self) -> u64 {
         assert!(self.released.is_empty(), "a checkpoint ended before the last one was cleared");
+        let units = |extent: &Extent| u64::from(extent.units);
+        self.named += self.fresh.iter().map(units).sum::<u64>();
+        self.named = self.named.saturating_sub(self.given_up.iter().map(units).sum());
         self.held.append(&mut self.given_up);
         if !self.is_holding {
             self.released = std::mem::take(&mut self.held);
@@ -274,6 +281,13 @@ impl Allocator {
     #[must_use]
     pub fn used_units(&self) -> u64 {
         self.used
+    }
+
+    /// Units that the newest durable checkpoint names. All others are free, or in use only for a
+    /// while: by the checkpoint under way, or by a copy of the store.
+    #[must_use]
+    pub fn named_units(&self) -> u64 {
+        self.named
     }
 
     /// Units that the file needs: the end of its last extent.

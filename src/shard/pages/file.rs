@@ -520,6 +520,12 @@ impl PageFile {
         self.allocator.as_ref().map(Allocator::used_units)
     }
 
+    /// Those of them that the newest durable checkpoint names.
+    #[must_use]
+    pub fn named_units(&self) -> Option<u64> {
+        self.allocator.as_ref().map(Allocator::named_units)
+    }
+
     /// Units of the file on disk.
     #[must_use]
     pub fn file_units(&self) -> u32 {

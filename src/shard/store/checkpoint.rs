@@ -57,6 +57,8 @@ pub(super) struct StoreCheckpoint {
     conversion: Conversion,
     /// It has left leaves of `values` to clean.
     has_garbage: bool,
+    /// It cleans a leaf of `values` however little of it is unneeded.
+    is_thorough: bool,
     cut: Revision,
     /// What `undo` and the layer held together.
     versions: u64,
@@ -116,6 +118,7 @@ impl Store {
             separator: Separator::new(None, 0),
             conversion: Conversion::default(),
             has_garbage: false,
+            is_thorough: false,
             cut: self.cut,
             versions: 0,
             progress: CheckpointProgress::default(),
@@ -200,7 +203,20 @@ impl Store {
     /// Whether a checkpoint is worthwhile because it would clean or convert large values.
     #[must_use]
     pub fn wants_sweep(&self) -> bool {
-        self.is_free() && !self.is_tight && (self.has_garbage || self.is_converting())
+        let has_work = !self.is_tight && (self.has_garbage || self.is_converting());
+        self.is_free() && (has_work || self.is_reclaiming())
+    }
+
+    /// The next checkpoints free all that the compactions so far have left unneeded, also where
+    /// that means writing a nearly full page again.
+    pub fn reclaim(&mut self) {
+        self.reclaims = Some(self.cut);
+    }
+
+    /// Whether they have not finished that yet.
+    #[must_use]
+    pub fn is_reclaiming(&self) -> bool {
+        self.reclaims.is_some()
     }
 
     fn is_free(&self) -> bool {
@@ -358,7 +374,8 @@ impl Store {
                 let spare_bytes = Some(self.settings.sizes.sweep_bytes).filter(|_| !self.is_tight);
                 let appended;
                 (appended, sweep) = separator.take(spare_bytes);
-                sweep.is_thorough = self.file.is_defragmenting();
+                checkpoint.is_thorough = self.file.is_defragmenting() || self.is_reclaiming();
+                sweep.is_thorough = checkpoint.is_thorough;
                 sweep.are_unread = self.values_read.take() < sweep.replaced.len() / READ_SHARE_MIN;
                 Box::new(appended.into_iter())
             }
@@ -415,6 +432,8 @@ impl Store {
                 self.tree_cut = checkpoint.cut;
                 (self.converted, self.has_garbage) =
                     (checkpoint.conversion.after, checkpoint.has_garbage);
+                let is_clean = checkpoint.is_thorough && (!self.has_garbage || self.is_tight);
+                self.reclaims.take_if(|cut| is_clean && *cut <= checkpoint.cut);
                 self.trim_at = Some(Tick(0));
                 self.restart_scrub();
                 self.tree_revision = frozen.revision;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! lease   key: 1 u8, lease i64                 value: ttl_s i64
-//! alarm   key: 2 u8, member u64, kind u8       value: none
+//! alarm   key: 2 u8, member u64, kind u8       value: none, or its cause u8
 //! access  keys from 3 u8 to 5 u8: `base::access`
 //! member  keys of 6 u8: `base::members`
 //! ```
@@ -12,6 +12,7 @@
 use bytes::Bytes;
 
 use crate::base::access::AccessChange;
+use crate::base::alarms::AlarmCause;
 use crate::base::effect::AlarmKind;
 use crate::base::members::MemberChange;
 use crate::base::record::Malformed;
@@ -36,6 +37,8 @@ pub enum MetaEntry {
         member: MemberId,
         /// Its kind.
         kind: AlarmKind,
+        /// What has raised it.
+        cause: AlarmCause,
     },
     /// Something about users and roles.
     Access(AccessChange),
@@ -57,13 +60,22 @@ pub fn lease_value(ttl_s: i64) -> Bytes {
     Bytes::copy_from_slice(&ttl_s.to_le_bytes())
 }
 
-/// The key of an alarm. It has no value.
+/// The key of an alarm.
 #[must_use]
 pub fn alarm_key(member: MemberId, kind: AlarmKind) -> Bytes {
     let mut key = vec![ALARM];
     key.extend_from_slice(&member.0.to_be_bytes());
     key.push(kind.tag());
     key.into()
+}
+
+/// The value of an alarm. Earlier releases do not read it, and write an empty one.
+#[must_use]
+pub fn alarm_value(cause: AlarmCause) -> Bytes {
+    match cause {
+        AlarmCause::Other => Bytes::new(),
+        cause => Bytes::copy_from_slice(&[cause.tag()]),
+    }
 }
 
 /// Reads an entry back.
@@ -89,7 +101,8 @@ pub fn decode(key: &[u8], value: &[u8]) -> Result<MetaEntry, Malformed> {
             };
             let member = member.map_err(|_| Malformed("an alarm without its member"))?;
             let kind = AlarmKind::of_tag(kind).ok_or(Malformed("an alarm of unknown kind"))?;
-            Ok(MetaEntry::Alarm { member: MemberId(u64::from_be_bytes(member)), kind })
+            let cause = value.first().map_or(AlarmCause::Other, |tag| AlarmCause::of_tag(*tag));
+            Ok(MetaEntry::Alarm { member: MemberId(u64::from_be_bytes(member)), kind, cause })
         }
         key if AccessChange::is_key(key) => {
             Ok(MetaEntry::Access(AccessChange::decode(key, Some(value))?))
@@ -112,9 +125,16 @@ mod tests {
             assert_eq!(found, Ok(MetaEntry::Lease { id, ttl_s: 60 }));
             assert!(decode(&lease_key(id), &lease_value(0)).is_err());
         }
-        for kind in [AlarmKind::NoSpace, AlarmKind::Corrupt] {
-            let found = decode(&alarm_key(MemberId(u64::MAX - 3), kind), b"");
-            assert_eq!(found, Ok(MetaEntry::Alarm { member: MemberId(u64::MAX - 3), kind }));
+        let member = MemberId(u64::MAX - 3);
+        for (kind, cause, value) in [
+            (AlarmKind::Corrupt, AlarmCause::Other, &b""[..]),
+            (AlarmKind::NoSpace, AlarmCause::Other, b""),
+            (AlarmKind::NoSpace, AlarmCause::Quota, &[2]),
+            (AlarmKind::NoSpace, AlarmCause::Disk, &[3]),
+        ] {
+            assert_eq!(alarm_value(cause), value);
+            let found = decode(&alarm_key(member, kind), value);
+            assert_eq!(found, Ok(MetaEntry::Alarm { member, kind, cause }));
         }
         let state = AccessChange::State { enabled: true, revision: 7 };
         let found = decode(&state.key(), &state.value().expect("a state stays"));

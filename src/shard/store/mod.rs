@@ -38,6 +38,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::base::access::AccessChange;
+use crate::base::alarms::AlarmCause;
 use crate::base::effect::AlarmKind;
 use crate::base::format::StorageFormat;
 use crate::base::members::MemberChange;
@@ -182,6 +183,8 @@ pub struct Store {
     /// A checkpoint has found no space. None cleans or converts before the next compaction or
     /// defragmentation.
     is_tight: bool,
+    /// Checkpoints follow each other until all that this cut has left unneeded is free.
+    reclaims: Option<Revision>,
 }
 
 /// How long the page file is beside what it holds.
@@ -248,6 +251,7 @@ impl Store {
             converted: None,
             has_garbage: false,
             is_tight: false,
+            reclaims: None,
         })
     }
 
@@ -281,8 +285,8 @@ impl Store {
     }
 
     /// An alarm goes on or off.
-    pub fn alarm(&mut self, member: MemberId, kind: AlarmKind, raised: bool) {
-        self.note(meta::alarm_key(member, kind), raised.then(Bytes::new));
+    pub fn alarm(&mut self, member: MemberId, kind: AlarmKind, raised: Option<AlarmCause>) {
+        self.note(meta::alarm_key(member, kind), raised.map(meta::alarm_value));
     }
 
     /// Applies a change of users or roles.
@@ -343,13 +347,26 @@ impl Store {
         below.saturating_add_signed(net)
     }
 
-    /// Bytes in use: of the layers, and of pages with the superblocks, so it is never zero.
+    /// Bytes in use: of the layers, and of the newest checkpoint's pages with the superblocks, so
+    /// it is never zero. Pages that only a copy or an unfinished checkpoint holds do not count.
     #[must_use]
     pub fn bytes_in_use(&self) -> u64 {
         let layers: u64 = self.layers().map(Memtable::bytes).sum();
-        let used = self.file.used_units().map(|units| units + u64::from(SUPERBLOCK_UNITS));
+        let used = self.file.named_units().map(|units| units + u64::from(SUPERBLOCK_UNITS));
         let units = used.unwrap_or(self.file.file_units().into());
         layers + units * UNIT_BYTES
+    }
+
+    /// Whether that is exact. Until the walk after a start has ended, the whole file counts.
+    #[must_use]
+    pub fn is_measured(&self) -> bool {
+        self.allocator_scan.is_none()
+    }
+
+    /// Bytes of the layer that takes changes.
+    #[must_use]
+    pub fn active_bytes(&self) -> u64 {
+        self.active.bytes()
     }
 
     /// Bytes of the page file and of the layers.

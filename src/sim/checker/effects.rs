@@ -5,12 +5,16 @@ use std::sync::Arc;
 
 use super::{CheckedLease, CheckedOp, Checker, OpId, OpState, after_s};
 use crate::base::access::AccessChange;
+use crate::base::alarms::{Alarm, AlarmCause};
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::record::Record;
 use crate::base::{LeaseId, MemberId, Revision, Tick};
 use crate::sim::model::{Model, shown};
 use crate::wire::call::{Answer, Reply, Request};
 use crate::wire::etcdserverpb as pb;
+
+/// The member waits for 30 s. It counts from its decision, and the checker from the commit.
+const LIFTED_AFTER_S: i64 = 20;
 
 impl Checker {
     /// Takes the next operation of the log.
@@ -33,23 +37,32 @@ impl Checker {
             // No client sees the format.
             Effect::Upgrade(_) => self.done += 1,
             Effect::Member(_) => unreachable!("no simulated client changes members"),
-            Effect::Alarm { member, kind, raised } => {
-                let alarm = pb::AlarmRequest {
-                    action: if raised { 1 } else { 2 },
-                    member_id: member.0,
-                    alarm: if kind == AlarmKind::NoSpace { 1 } else { 2 },
-                };
-                let same = alarm;
-                let is_it = move |request: &Request| match request {
-                    Request::Alarm(asked) => *asked == same,
-                    _ => false,
-                };
-                // The quota's own.
-                let is_due = self.may_fill
-                    && (raised, member, kind) == (true, MemberId(1), AlarmKind::NoSpace);
-                self.take_unnumbered(is_it, Request::Alarm(alarm), is_due);
-            }
+            Effect::Alarm { member, kind, raised } => self.take_alarm((member, kind), raised),
         }
+    }
+
+    fn take_alarm(&mut self, alarm @ (member, kind): Alarm, raised: Option<AlarmCause>) {
+        let (held, now) = (self.model.cause(alarm), self.log[self.done].1);
+        // The member's own: its store or its disk is full.
+        if let Some(cause @ (AlarmCause::Quota | AlarmCause::Disk)) = raised
+            && held < raised
+        {
+            let is_due = self.may_fill && alarm == (MemberId(1), AlarmKind::NoSpace);
+            assert!(is_due, "nothing is full, and {alarm:?} is raised");
+            self.model.raise(alarm, cause);
+            (self.raised_at, self.done) = (now, self.done + 1);
+            return;
+        }
+        assert!(raised.is_none() || raised >= held, "{held:?} is forgotten of {alarm:?}");
+        let request = pb::AlarmRequest {
+            action: if raised.is_some() { 1 } else { 2 },
+            member_id: member.0,
+            alarm: if kind == AlarmKind::NoSpace { 1 } else { 2 },
+        };
+        let is_it = move |asked: &Request| matches!(asked, Request::Alarm(it) if *it == request);
+        let is_lifted = (held, raised) == (Some(AlarmCause::Quota), None)
+            && after_s(self.raised_at, LIFTED_AFTER_S) <= now;
+        self.take_unnumbered(is_it, Request::Alarm(request), is_lifted);
     }
 
     fn take_numbered(&mut self, revision: Revision) {

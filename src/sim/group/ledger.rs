@@ -124,7 +124,7 @@ impl Group {
             Effect::Alarm { member, kind, raised } => {
                 assert_eq!(*kind, AlarmKind::NoSpace, "members that agree raise an alarm");
                 ledger.alarms.retain(|other| other != member);
-                ledger.alarms.extend(raised.then_some(*member));
+                ledger.alarms.extend(raised.map(|_| *member));
             }
             Effect::Member(change) => {
                 ledger.members.apply(change);

@@ -141,3 +141,23 @@ pub(super) fn puts_anything(txn: &pb::TxnRequest) -> bool {
         _ => false,
     })
 }
+
+/// The put of a request that otherwise has only ranges, and whether it is in the branch `success`.
+pub(super) fn single_put(request: &Request) -> Option<(&pb::PutRequest, bool)> {
+    let txn = match request {
+        Request::Put(put) => return Some((put, true)),
+        Request::Txn(txn) => txn,
+        _ => return None,
+    };
+    let mut puts = Vec::new();
+    for (ops, branch) in [(&txn.success, true), (&txn.failure, false)] {
+        for op in ops {
+            match &op.request {
+                Some(Op::RequestPut(put)) => puts.push((put, branch)),
+                Some(Op::RequestRange(_)) => {}
+                _ => return None,
+            }
+        }
+    }
+    puts.pop().filter(|_| puts.is_empty())
+}

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringbolt::base::alarms::AlarmCause;
 use ringbolt::base::batch::ShardSet;
 use ringbolt::base::effect::{AlarmKind, Effect};
 use ringbolt::base::log::{Entry, HardState};
@@ -123,7 +124,11 @@ pub fn seeds() -> Vec<Vec<u8>> {
             Effect::Grant { id: LeaseId(5), ttl_s: 60 },
             Effect::Revoke { id: LeaseId(-5) },
             Effect::Compact { at: Revision(4) },
-            Effect::Alarm { member: MemberId(7), kind: AlarmKind::NoSpace, raised: true },
+            Effect::Alarm {
+                member: MemberId(7),
+                kind: AlarmKind::NoSpace,
+                raised: Some(AlarmCause::Quota),
+            },
         ],
         &[],
     ];

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringbolt::base::alarms::AlarmCause;
 use ringbolt::base::effect::AlarmKind;
 use ringbolt::base::prng::Prng;
 use ringbolt::base::record::{PutFields, Record};
@@ -130,7 +131,7 @@ fn seed(number: u64) -> Vec<u8> {
         }
         shard.store.grant(LeaseId(1 + round as i64), 60);
         if round == 1 {
-            shard.store.alarm(OURS.member, AlarmKind::NoSpace, true);
+            shard.store.alarm(OURS.member, AlarmKind::NoSpace, Some(AlarmCause::Quota));
         }
         if round == 3 {
             let at = Revision(revision - 15);

@@ -166,6 +166,8 @@ pub struct StoreSample {
     pub checkpoints: Option<u64>,
     /// The quota; 0: none.
     pub quota_bytes: Option<u64>,
+    /// What the quota has caused.
+    pub space: SpaceSample,
     /// Puts applied.
     pub puts: Option<u64>,
     /// Bytes of their keys and values.
@@ -184,6 +186,23 @@ pub struct StoreSample {
     pub kv_hashes: Option<Buckets>,
     /// Durations of snapshots.
     pub snapshots: Option<Buckets>,
+}
+
+/// What a scrape shows of a store near its quota.
+#[derive(Clone, Debug, Default)]
+pub struct SpaceSample {
+    /// Bytes above the quota for renewals of leases; 0 without a quota.
+    pub reserve_bytes: u64,
+    /// Puts applied under the NOSPACE alarm.
+    pub puts_under_alarm: u64,
+    /// Passes that have freed all compacted space.
+    pub reclaims: u64,
+    /// Writes that wait for such a pass.
+    pub waiting: i64,
+    /// Alarms that this member has cleared as the leader.
+    pub cleared_alarms: u64,
+    /// Whether a NOSPACE alarm is on that only an operator can clear.
+    pub needs_disarm: bool,
 }
 
 /// What a scrape shows of compactions.

@@ -63,7 +63,7 @@ const fn empty_ms<const N: usize, const FIRST_MS: u64>(
 use From::{Count, Empty, Real, Signed, Truth};
 
 #[rustfmt::skip]
-const FAMILIES: [Family; 102] = [
+const FAMILIES: [Family; 108] = [
     gauge("etcd_server_has_leader", Truth(|s| s.group.has_leader),
         "Whether a leader is known: 1 or 0."),
     gauge("etcd_server_is_leader", Truth(|s| s.group.is_leader),
@@ -187,6 +187,18 @@ const FAMILIES: [Family; 102] = [
         "Connections closed because the client flooded them."),
     gauge("ringbolt_disk_full", Truth(|s| Some(s.group.is_disk_full)),
         "1 while the log or a checkpoint finds no space."),
+    gauge("ringbolt_quota_reserve_bytes", Count(|s| Some(s.store.space.reserve_bytes)),
+        "Bytes above the quota that only renewals of Kubernetes' leases may use."),
+    counter("ringbolt_quota_reclaims_total", |s| Some(s.store.space.reclaims),
+        "Times that this member has freed all compacted space, because it was near its quota."),
+    gauge("ringbolt_quota_waiting_writes", Signed(|s| Some(s.store.space.waiting)),
+        "Writes that have met the quota, and wait at this leader while space is freed."),
+    counter("ringbolt_nospace_puts_total", |s| Some(s.store.space.puts_under_alarm),
+        "Puts applied under the NOSPACE alarm: renewals of leases, and compact_rev_key."),
+    counter("ringbolt_nospace_cleared_total", |s| Some(s.store.space.cleared_alarms),
+        "NOSPACE alarms that this member has cleared as the leader, without an operator."),
+    gauge("ringbolt_nospace_needs_disarm", Truth(|s| Some(s.store.space.needs_disarm)),
+        "1 while a NOSPACE alarm is on that more than the quota has raised, so that it stays."),
     gauge("ringbolt_lagging", Truth(|s| Some(s.group.is_lagging)),
         "1 while this member cannot apply what the cluster commits, and sends clients away."),
     gauge("ringbolt_lost", Truth(|s| Some(s.group.is_lost)),

@@ -14,18 +14,19 @@ mod window;
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
 
-use super::{ShardState, set_alarm};
+use super::ShardState;
+use crate::base::alarms::Alarms;
 use crate::base::batch::Placed;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::kube_key::Class;
 use crate::base::reject::Reject;
-use crate::base::{LeaseId, MemberId, Revision};
+use crate::base::{LeaseId, Revision};
 use crate::node::mail::{DependsOn, OperationId, Origin, Release, Submission, ToOrderer};
 use crate::node::view::{Blocked, EvalView, Overlay, ReadCache};
 use crate::node::waiting_writes::{WaitingWrites, window_bytes, write_of};
 use crate::node::{Outbox, StepContext};
 use crate::orderer::{LogOrder, Proposal};
-use crate::shard::eval::{self, Conditions, EvalStop, Missing, ReadKey, ReadValue};
+use crate::shard::eval::{self, Conditions, EvalStop, Missing, ReadKey, ReadValue, Write};
 use crate::wire::call::{Reply, Request};
 
 use blocked::{Aside, Parked};
@@ -53,7 +54,7 @@ pub(super) struct Evaluator {
     pub(super) read_cache: RefCell<ReadCache>,
     /// Alarms and compact revision as this term has decided them. They are committed once the
     /// shard's own are the same.
-    alarms: BTreeSet<(MemberId, AlarmKind)>,
+    alarms: Alarms,
     compact: Revision,
     latch: Option<Latch>,
     /// Writes that have not had their turn.
@@ -209,7 +210,7 @@ impl Evaluator {
             ctx.answer(origin, Err(reject), out);
             return Ok(());
         }
-        let conditions = self.conditions(ctx);
+        let conditions = self.conditions(ctx, write);
         let view = EvalView::new(&shard.store, &self.overlay, shard.applied, &self.read_cache)
             .omitting_values(!ctx.shared.previous_watchers.may_watch(request.first_key()));
         let plan = match eval::plan(&view, &conditions, write) {
@@ -221,8 +222,9 @@ impl Evaluator {
                 ctx.send_orderer(ToOrderer::Submit(submission), out);
                 return Ok(());
             }
-            Err(EvalStop::Refused(Reject::NoSpace)) if !conditions.no_space => {
-                ctx.send_orderer(ToOrderer::NoSpace(origin), out);
+            Err(EvalStop::Refused(Reject::NoSpace)) if !self.alarms.has(AlarmKind::NoSpace) => {
+                let submission = Submission::Write(origin, shard.id, request.clone());
+                ctx.send_orderer(ToOrderer::NoSpace(submission), out);
                 return Ok(());
             }
             Err(EvalStop::Refused(reject)) => {
@@ -280,14 +282,12 @@ impl Evaluator {
         }
     }
 
-    fn conditions(&self, ctx: &StepContext) -> Conditions {
-        let has = |wanted| self.alarms.iter().any(|(_, kind)| *kind == wanted);
+    fn conditions(&self, ctx: &StepContext, write: Write<'_>) -> Conditions {
         Conditions {
             current: ctx.shared.writes.newest_taken(),
             compact: self.compact,
-            no_space: has(AlarmKind::NoSpace),
-            corrupt: has(AlarmKind::Corrupt),
-            quota_left: ctx.quota_left(),
+            corrupt: self.alarms.has(AlarmKind::Corrupt),
+            room: ctx.room(&self.alarms, write),
         }
     }
 
@@ -354,7 +354,7 @@ impl Evaluator {
                 }
                 Effect::Compact { at } => self.compact = self.compact.max(*at),
                 Effect::Alarm { member, kind, raised } => {
-                    set_alarm(&mut self.alarms, (*member, *kind), *raised);
+                    self.alarms.set((*member, *kind), *raised);
                 }
                 // Evaluation compares with a word that all cores share.
                 Effect::Access(_) | Effect::Member(_) => {}
