@@ -1,4 +1,5 @@
-//! Keys and bytes by prefix, for `du`. Only the largest groups are kept, so memory is bounded.
+//! Live data and history by prefix, for `du`. Only the largest groups are kept, so memory is
+//! bounded.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -8,10 +9,10 @@ const GROUPS_KEPT: usize = 1_024;
 /// Bytes of a group's name that are kept.
 const NAME_BYTES_MAX: usize = 256;
 
-/// Live keys, and the bytes of their encoded `KeyValue`s.
+/// Live keys and the bytes of their encoded `KeyValue`s, or old versions and their stored bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// Keys.
+    /// Keys, or versions.
     pub keys: u64,
     /// Bytes.
     pub bytes: u64,
@@ -54,6 +55,57 @@ impl UsageQuery {
     }
 }
 
+/// Old versions by name. Names come in any order, and one may have very many small versions.
+///
+/// This is a Misra-Gries summary: each time that it is full, all weights fall by the median, and
+/// the names without weight go. So a name with more than a 1,024th of all bytes always stays.
+#[derive(Clone, Debug, Default)]
+pub struct HistoryTable {
+    /// What was counted since the name last came in, and its weight.
+    names: BTreeMap<Vec<u8>, (Usage, u64)>,
+    total: Usage,
+    has_dropped: bool,
+}
+
+impl HistoryTable {
+    /// Adds to a name.
+    pub fn add(&mut self, name: &[u8], usage: Usage) {
+        let name = &name[..name.len().min(NAME_BYTES_MAX)];
+        self.total += usage;
+        if let Some((known, weight)) = self.names.get_mut(name) {
+            *known += usage;
+            *weight = weight.saturating_add(usage.bytes);
+            return;
+        }
+        self.names.insert(name.to_vec(), (usage, usage.bytes));
+        if self.names.len() == 2 * GROUPS_KEPT {
+            let mut weights: Vec<u64> = self.names.values().map(|(_, weight)| *weight).collect();
+            let median = *weights.select_nth_unstable(GROUPS_KEPT - 1).1;
+            self.names.retain(|_, (_, weight)| {
+                *weight = weight.saturating_sub(median);
+                *weight > 0
+            });
+            self.has_dropped = true;
+        }
+    }
+
+    fn merge(&mut self, other: HistoryTable) {
+        let mut total = self.total;
+        total += other.total;
+        other.names.into_iter().for_each(|(name, (usage, _))| self.add(&name, usage));
+        (self.total, self.has_dropped) = (total, self.has_dropped | other.has_dropped);
+    }
+
+    /// The largest names, the largest first; the total; and whether names may lack a part.
+    #[must_use]
+    pub fn finish(self) -> (Vec<(Vec<u8>, Usage)>, Usage, bool) {
+        let mut rows: Vec<_> = self.names.into_iter().map(|(name, it)| (name, it.0)).collect();
+        rows.sort_by_key(|(_, usage)| Reverse(usage.bytes));
+        rows.truncate(GROUPS_KEPT);
+        (rows, self.total, self.has_dropped)
+    }
+}
+
 /// The groups so far.
 #[derive(Clone, Debug, Default)]
 pub struct UsageTable {
@@ -63,6 +115,10 @@ pub struct UsageTable {
     /// Bytes of the largest group that was dropped, if any was.
     floor: Option<u64>,
     total: Usage,
+    /// The history of the groups.
+    pub history: HistoryTable,
+    /// The same by single keys.
+    pub history_by_key: HistoryTable,
 }
 
 impl UsageTable {
@@ -102,6 +158,8 @@ impl UsageTable {
     /// Adds the table of another shard.
     pub fn merge(&mut self, mut other: UsageTable) {
         other.end_current();
+        self.history.merge(other.history);
+        self.history_by_key.merge(other.history_by_key);
         let mut total = self.total;
         total += other.total;
         // A group is dropped only after all of its parts are added.
@@ -141,6 +199,21 @@ mod tests {
                 "{key}"
             );
         }
+    }
+
+    #[test]
+    fn a_key_with_many_small_versions_stands_out_among_many_keys_with_a_large_one() {
+        let mut table = HistoryTable::default();
+        for number in 0..100_000_u64 {
+            table.add(&number.to_be_bytes(), Usage { keys: 1, bytes: 10_000 + number % 100 });
+            if number > 5_000 && number % 10 == 0 {
+                table.add(b"hot", Usage { keys: 1, bytes: 500 });
+            }
+            assert!(table.names.len() < 2 * GROUPS_KEPT);
+        }
+        let (rows, total, is_estimate) = table.finish();
+        assert_eq!((&rows[0].0[..], total.keys, is_estimate), (&b"hot"[..], 109_499, true));
+        assert!(rows[0].1.keys > 9_000, "{:?}", rows[0]);
     }
 
     #[test]

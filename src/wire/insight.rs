@@ -65,15 +65,26 @@ impl From<TopRow> for pb::TopRow {
     }
 }
 
+/// Single keys whose history an answer names.
+const HISTORY_KEYS: usize = 20;
+
+fn usage_row((name, Usage { keys, bytes }): (Vec<u8>, Usage)) -> pb::UsageRow {
+    pb::UsageRow { name: name.into(), keys, bytes }
+}
+
 impl From<UsageTable> for pb::UsageResponse {
-    fn from(table: UsageTable) -> pb::UsageResponse {
-        let row = |(name, Usage { keys, bytes }): (Vec<u8>, Usage)| pb::UsageRow {
-            name: name.into(),
-            keys,
-            bytes,
-        };
+    fn from(mut table: UsageTable) -> pb::UsageResponse {
+        let (rows, total, is_estimate) = std::mem::take(&mut table.history).finish();
+        let (keys, ..) = std::mem::take(&mut table.history_by_key).finish();
+        let history = Some(pb::UsageHistory {
+            rows: rows.into_iter().map(usage_row).collect(),
+            total: Some(usage_row((Vec::new(), total))),
+            is_estimate,
+            keys: keys.into_iter().take(HISTORY_KEYS).map(usage_row).collect(),
+        });
         let (rows, total, is_estimate) = table.finish();
-        let (rows, total) = (rows.into_iter().map(row).collect(), Some(row((Vec::new(), total))));
-        pb::UsageResponse { rows, total, is_estimate, ..pb::UsageResponse::default() }
+        let (rows, total) =
+            (rows.into_iter().map(usage_row).collect(), Some(usage_row((Vec::new(), total))));
+        pb::UsageResponse { rows, total, is_estimate, history, ..pb::UsageResponse::default() }
     }
 }

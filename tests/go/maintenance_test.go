@@ -3,6 +3,7 @@ package contract
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"crypto/sha1"
 	"crypto/sha256"
 	"encoding/binary"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
@@ -170,7 +172,7 @@ func TestAlarmShown(t *testing.T) {
 }
 
 // TestQuota: a full store refuses writes until space was made and the alarm
-// was lifted by hand.
+// was lifted. An operator need not wait for that.
 func TestQuota(t *testing.T) {
 	s := start(t, "--quota-backend-bytes=50000000")
 	kv, maintenance := pb.NewKVClient(s.conn), pb.NewMaintenanceClient(s.conn)
@@ -218,6 +220,63 @@ func TestQuota(t *testing.T) {
 		{name: "until it is lifted", call: "Alarm", req: fmt.Sprintf(`action:DEACTIVATE memberID:%d alarm:NOSPACE`, s.member.ID), want: "@* " + alarm},
 		{call: "Put", req: `key:"a" value:"1"`, want: fmt.Sprintf("@%d", now.Header.Revision+1)},
 	})
+}
+
+// TestFullStoreStaysAlive: what kube-apiserver needs passes the alarm, and the alarm ends by itself.
+func TestFullStoreStaysAlive(t *testing.T) {
+	if judge == "etcd" {
+		notChecked(t, "a full etcd refuses all puts until an operator acts")
+	}
+	const lease, full = "/cluster-7/leases/kube-node-lease/a", "etcdserver: mvcc: database space exceeded"
+	s := start(t, "--quota-backend-bytes=5000000", "--shards=4")
+	c := s.client()
+	update := func(key string, revision int64) (*clientv3.TxnResponse, error) {
+		return c.Txn(s.context()).If(clientv3.Compare(clientv3.ModRevision(key), "=", revision)).
+			Then(clientv3.OpPut(key, "1")).Else(clientv3.OpGet(key)).Commit()
+	}
+	created, err := update(lease, 0)
+	must(t, err)
+	value := make([]byte, 200_000)
+	for i := 0; err == nil && i < 100; i++ {
+		rand.Read(value)
+		_, err = c.Put(s.context(), "/cluster-7/configmaps/ci/loop", string(value))
+	}
+	if _, other := update(lease+"-new", 0); fmt.Sprint(err) != full || fmt.Sprint(other) != full {
+		t.Fatalf("a full store answers %v to the loop, and %v to a new lease", err, other)
+	}
+	said, err := s.insight("du", "/cluster-7/").Output()
+	if lines := strings.Split(string(said), "\n"); err != nil || !strings.HasSuffix(lines[1], " /cluster-7/configmaps/ci/") ||
+		!strings.Contains(string(said), "Most history: /cluster-7/configmaps/ci/loop,") {
+		t.Errorf("du: %v: %s", err, said)
+	}
+	renewed, err := update(lease, created.Header.Revision)
+	must(t, err)
+	announced, err := update("compact_rev_key", 0)
+	must(t, err)
+	if !renewed.Succeeded || !announced.Succeeded {
+		t.Fatalf("the renewal: %v; compact_rev_key: %v", renewed, announced)
+	}
+	_, err = c.Compact(s.context(), announced.Header.Revision)
+	must(t, err)
+	compacted := time.Now()
+	for _, err = update("a", 0); err != nil; _, err = update("a", 0) {
+		if fmt.Sprint(err) != full || time.Since(compacted) > time.Minute {
+			t.Fatalf("%v after the compaction: %v", time.Since(compacted), err)
+		}
+		time.Sleep(200 * time.Millisecond)
+	}
+	if time.Since(compacted) < 29*time.Second {
+		t.Errorf("the alarm has ended %v after the compaction", time.Since(compacted))
+	}
+	metrics := s.scrape()
+	for _, row := range []string{"ringbolt_nospace_puts_total 2", "ringbolt_nospace_cleared_total 1", "ringbolt_quota_reclaims_total 1"} {
+		if !strings.Contains(metrics, "\n"+row+"\n") {
+			t.Errorf("the metrics lack %s", row)
+		}
+	}
+	if !strings.Contains(s.log.text(), "cleared the NOSPACE alarm") {
+		t.Errorf("the log does not tell: %s", s.log.text())
+	}
 }
 
 func TestMaintenance(t *testing.T) {

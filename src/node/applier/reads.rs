@@ -219,7 +219,9 @@ impl Applier {
                 )
             }
             ReadWhat::Hash(of) => ReadJob::Hash(ask.id, Box::new(HashList::new(of))),
-            ReadWhat::Usage(query) => ReadJob::Usage(ask.id, Box::new(UsageScan::new(query))),
+            ReadWhat::Usage(query) => {
+                ReadJob::Usage(ask.id, Box::new(UsageScan::new(query, ask.at)))
+            }
             ReadWhat::Live { at, after } => {
                 let live = LiveRecords::new(at, after, SNAPSHOT_GATHER_BYTES);
                 ReadJob::Live(ask.id, Box::new(live.without_large_values()))

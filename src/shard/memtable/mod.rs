@@ -205,6 +205,11 @@ impl Memtable {
         changes.map(|logged| (&logged.record, self.keys.versions(logged.slot)))
     }
 
+    /// The changes after one of them, oldest first.
+    pub fn changes_after(&self, place: ChangeId) -> impl Iterator<Item = &Arc<Record>> {
+        self.log.iter_from(self.log.position_after(place)).map(|logged| &logged.record)
+    }
+
     /// The keys whose last version in this layer is on a lease, in no order. Copies: a key that
     /// shared the memory of its version would keep the value.
     pub fn keys_on(&self, id: LeaseId) -> impl Iterator<Item = Bytes> {

@@ -29,6 +29,7 @@ pub(in crate::shard) mod tests;
 mod throttle;
 mod undo_builder;
 mod usage;
+mod usage_history;
 mod values;
 
 use std::cell::{Cell, RefCell};

@@ -2,12 +2,15 @@
 //!
 //! It walks the keys in order. Where a group goes on and the layers have none of its next keys, it
 //! takes the sums of the tree's branches instead. Each key counts once, whenever a checkpoint ends.
+//! The count of the history follows.
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
 use super::Store;
+use super::usage_history::HistoryCount;
+use crate::base::Revision;
 use crate::base::range::{Direction, KeyRange, RangeEnd};
 use crate::base::usage::{Usage, UsageQuery, UsageTable};
 use crate::shard::memtable::Versions;
@@ -25,15 +28,18 @@ pub struct UsageScan {
     rest: KeyRange,
     /// The group whose next keys are summed up.
     jump: Option<KeyRange>,
+    has_counted_live: bool,
+    history: HistoryCount,
     table: UsageTable,
 }
 
 impl UsageScan {
-    /// Begins.
+    /// Begins. The history is counted up to a revision that the shard has applied.
     #[must_use]
-    pub fn new(query: UsageQuery) -> UsageScan {
+    pub fn new(query: UsageQuery, upto: Revision) -> UsageScan {
         let rest = KeyRange::of_prefix(query.prefix.clone());
-        UsageScan { query, rest, jump: None, table: UsageTable::default() }
+        let (history, table) = (HistoryCount::new(upto), UsageTable::default());
+        UsageScan { query, rest, jump: None, has_counted_live: false, history, table }
     }
 
     /// Looks at about `keys` more keys. The table, once it is complete.
@@ -41,7 +47,7 @@ impl UsageScan {
     /// # Errors
     /// [`ReadStop`] when a page is missing or damaged; the next step goes on from there.
     pub fn step(&mut self, store: &Store, mut keys: usize) -> Result<Option<UsageTable>, ReadStop> {
-        while keys > 0 {
+        while keys > 0 && !self.has_counted_live {
             let walked = match self.jump.clone() {
                 Some(group) => {
                     keys = keys.saturating_sub(JUMP_KEYS);
@@ -49,11 +55,11 @@ impl UsageScan {
                 }
                 None => self.walk(store, &mut keys)?,
             };
-            if walked == Walk::Ended {
-                return Ok(Some(std::mem::take(&mut self.table)));
-            }
+            self.has_counted_live = walked == Walk::Ended;
         }
-        Ok(None)
+        let is_complete = keys > 0
+            && self.history.step(store, (&self.query, &mut self.table), keys)? == Walk::Ended;
+        Ok(is_complete.then(|| std::mem::take(&mut self.table)))
     }
 
     /// Sums up the rest of a group, as far as the next key of the layers.
@@ -71,7 +77,7 @@ impl UsageScan {
     }
 
     fn walk(&mut self, store: &Store, keys: &mut usize) -> Result<Walk, ReadStop> {
-        let UsageScan { query, rest, jump, table } = self;
+        let UsageScan { query, rest, jump, table, .. } = self;
         let mut above = store.above(rest, Direction::Ascending, None).peekable();
         let (mut last, mut run, mut wrong) = (Vec::new(), 0, None);
         let mut count = |key: &[u8], bytes: Option<usize>, is_below: bool| {

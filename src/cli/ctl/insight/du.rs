@@ -1,4 +1,7 @@
-//! `du`: keys and bytes by prefix.
+//! `du`: live data and history by prefix.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use prost::Message as _;
 use serde_json::json;
@@ -18,8 +21,8 @@ use crate::wire::ringbolt::{UsageRequest, UsageResponse, UsageRow};
 pub(super) const COMMAND: CtlCommand = CtlCommand {
     name: "du",
     words: "[PREFIX]",
-    about: "Shows what fills the store: live keys and their bytes by prefix, the largest first. Of \
-            an etcd it has to read all keys with their values.",
+    about: "Shows what fills the store: live keys and their history by prefix, the largest first. \
+            Against etcd it has to read every value, and cannot show the history.",
     flags: &[
         flag("depth", "2", "segments after PREFIX by which keys are grouped"),
         flag("limit", "20", "rows, at most 1024"),
@@ -62,13 +65,12 @@ fn run(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
             Some(Ok(usage)) => usage,
             _ => scan(ctl, &api, &query)?,
         };
-    usage.rows.truncate(limit);
     // A single key is counted whole or not at all.
     usage.is_estimate &= depth > 0;
     ctl.say(if is_json {
-        format!("{}\n", json_of(&usage, &status))
+        format!("{}\n", json_of(&usage, &status, limit))
     } else {
-        text_of(&usage, &status, depth)
+        format!("{}\n{}", table_of(&usage, depth, limit), summary_of(&usage, &status))
     })
 }
 
@@ -87,7 +89,9 @@ fn scan(ctl: &mut Ctl<'_>, api: &Api, query: &UsageQuery) -> Result<UsageRespons
             table.add(query.group_of(&kv.key).0, Usage { keys: 1, bytes });
             page_bytes += bytes;
         }
-        let Some(last) = page.kvs.last().filter(|_| page.more) else { return Ok(table.into()) };
+        let Some(last) = page.kvs.last().filter(|_| page.more) else {
+            return Ok(UsageResponse { history: None, ..table.into() });
+        };
         let keys = page.kvs.len() as u64;
         request.key = [&last.key[..], b"\0"].concat().into();
         request.limit =
@@ -102,60 +106,128 @@ fn scan(ctl: &mut Ctl<'_>, api: &Api, query: &UsageQuery) -> Result<UsageRespons
 }
 
 /// Revisions since the last compaction. A scan does not tell.
-fn history(usage: &UsageResponse) -> Option<u64> {
+fn revisions(usage: &UsageResponse) -> Option<u64> {
     u64::try_from(usage.header?.revision.saturating_sub(usage.compact_revision.max(1))).ok()
 }
 
-fn text_of(usage: &UsageResponse, status: &pb::StatusResponse, depth: u32) -> String {
-    let total = usage.total.clone().unwrap_or_default();
-    let mark = if usage.is_estimate { "~" } else { "" };
-    let cells = |keys: u64, bytes: u64, name: String| {
-        let share = format!("{:.0}%", 100.0 * bytes as f64 / total.bytes.max(1) as f64);
-        vec![units::count(keys), format!("{mark}{}", units::bytes(bytes as f64)), share, name]
-    };
-    let mut rows = vec![
-        ["KEYS", "BYTES", "SHARE", if depth == 0 { "KEY" } else { "PREFIX" }]
-            .map(String::from)
-            .into(),
-    ];
-    let (mut keys, mut bytes) = (total.keys, total.bytes);
-    for row in &usage.rows {
-        let name =
-            if row.name.is_empty() { "(keys without a folder)".into() } else { escaped(&row.name) };
-        rows.push(cells(row.keys, row.bytes, name));
-        (keys, bytes) = (keys.saturating_sub(row.keys), bytes.saturating_sub(row.bytes));
-    }
-    rows.extend((keys > 0).then(|| cells(keys, bytes, "(all others)".to_owned())));
-    let mut text = columns(&rows, &|at| at == 3).join("\n");
-    text += &format!(
-        "\nLive data: {} in {} keys.",
-        units::bytes(total.bytes as f64),
-        units::count(total.keys)
-    );
-    text.extend(
-        history(usage).map(|count| format!(" History: {} revisions.", units::count(count))),
-    );
-    text += &format!(" On disk: {}", units::bytes(status.db_size as f64));
-    if status.db_size_quota > 0 {
-        text += &format!(
-            ", {:.0}% of the quota",
-            100.0 * status.db_size as f64 / status.db_size_quota as f64
-        );
-    }
-    text + ".\n"
+/// One row of the table.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct GroupSize {
+    keys: u64,
+    bytes: u64,
+    history_bytes: u64,
 }
 
-fn json_of(usage: &UsageResponse, status: &pb::StatusResponse) -> serde_json::Value {
-    let row =
-        |row: &UsageRow| json!({"name": escaped(&row.name), "keys": row.keys, "bytes": row.bytes});
+impl GroupSize {
+    fn sum(self) -> u64 {
+        self.bytes.saturating_add(self.history_bytes)
+    }
+}
+
+/// The groups with the most live data and history together, and then all others as one.
+fn largest(usage: &UsageResponse, total: GroupSize, limit: usize) -> Vec<(String, GroupSize)> {
+    let mut groups: BTreeMap<&[u8], GroupSize> = BTreeMap::new();
+    for row in &usage.rows {
+        groups.insert(&row.name, GroupSize { keys: row.keys, bytes: row.bytes, history_bytes: 0 });
+    }
+    for row in usage.history.iter().flat_map(|history| &history.rows) {
+        groups.entry(&row.name).or_default().history_bytes = row.bytes;
+    }
+    let name = |name: &[u8]| match name {
+        [] => "(keys without a folder)".to_owned(),
+        name => escaped(name),
+    };
+    let mut rows: Vec<_> = groups.into_iter().map(|(group, it)| (name(group), it)).collect();
+    rows.sort_by_key(|(_, figures)| Reverse(figures.sum()));
+    rows.truncate(limit);
+    let others = rows.iter().fold(total, |left, (_, row)| GroupSize {
+        keys: left.keys.saturating_sub(row.keys),
+        bytes: left.bytes.saturating_sub(row.bytes),
+        history_bytes: left.history_bytes.saturating_sub(row.history_bytes),
+    });
+    rows.extend((others != GroupSize::default()).then(|| ("(all others)".to_owned(), others)));
+    rows
+}
+
+fn table_of(usage: &UsageResponse, depth: u32, limit: usize) -> String {
+    let UsageRow { keys, bytes, .. } = usage.total.clone().unwrap_or_default();
+    let history = usage.history.as_ref();
+    let history_bytes = history.and_then(|it| it.total.as_ref()).map_or(0, |total| total.bytes);
+    let total = GroupSize { keys, bytes, history_bytes };
+    let size = |bytes: u64, is_estimate: bool| {
+        format!("{}{}", if is_estimate { "~" } else { "" }, units::bytes(bytes as f64))
+    };
+    let head = ["KEYS", "BYTES", "HISTORY", "SHARE", if depth == 0 { "KEY" } else { "PREFIX" }];
+    let mut rows = vec![Vec::from(head.map(String::from))];
+    rows.extend(largest(usage, total, limit).into_iter().map(|(name, row)| {
+        vec![
+            units::count(row.keys),
+            size(row.bytes, usage.is_estimate),
+            size(row.history_bytes, history.is_some_and(|it| it.is_estimate)),
+            format!("{:.0}%", 100.0 * row.sum() as f64 / total.sum().max(1) as f64),
+            name,
+        ]
+    }));
+    if history.is_none() {
+        rows.iter_mut().for_each(|row| drop(row.remove(2)));
+    }
+    let last = rows[0].len() - 1;
+    columns(&rows, &|at| at == last).join("\n")
+}
+
+fn summary_of(usage: &UsageResponse, status: &pb::StatusResponse) -> String {
+    let size = |bytes: u64| units::bytes(bytes as f64);
+    let total = usage.total.clone().unwrap_or_default();
+    let mut text =
+        format!("Live data: {} in {} keys.", size(total.bytes), units::count(total.keys));
+    if let Some(revisions) = revisions(usage) {
+        let total = usage.history.as_ref().and_then(|history| history.total.as_ref());
+        let bytes = total.map_or(String::new(), |total| format!(", {}", size(total.bytes)));
+        text += &format!(" History: {} revisions{bytes}.", units::count(revisions));
+    }
+    let in_use = status.db_size_in_use as f64;
+    text += &format!(
+        "\nOn disk: {}. In use: {}",
+        units::bytes(status.db_size as f64),
+        units::bytes(in_use)
+    );
+    if status.db_size_quota > 0 {
+        text += &format!(", {:.0}% of the quota", 100.0 * in_use / status.db_size_quota as f64);
+    }
+    text += ".\n";
+    if let Some(key) = usage.history.as_ref().and_then(|history| history.keys.first()) {
+        let (name, versions) = (escaped(&key.name), units::count(key.keys));
+        text += &format!("Most history: {name}, {} in {versions} old versions.\n", size(key.bytes));
+    }
+    text
+}
+
+fn json_of(usage: &UsageResponse, status: &pb::StatusResponse, limit: usize) -> serde_json::Value {
+    let rows = |rows: &[UsageRow], count: &str| -> Vec<_> {
+        let row =
+            |it: &UsageRow| json!({"name": escaped(&it.name), count: it.keys, "bytes": it.bytes});
+        rows.iter().take(limit).map(row).collect()
+    };
+    let history = usage.history.as_ref().map(|history| {
+        let total = history.total.clone().unwrap_or_default();
+        json!({
+            "rows": rows(&history.rows, "versions"),
+            "is_estimate": history.is_estimate,
+            "versions": total.keys,
+            "bytes": total.bytes,
+            "largest_keys": rows(&history.keys, "versions"),
+        })
+    });
     let total = usage.total.clone().unwrap_or_default();
     json!({
-        "rows": usage.rows.iter().map(row).collect::<Vec<_>>(),
+        "rows": rows(&usage.rows, "keys"),
         "is_estimate": usage.is_estimate,
         "keys": total.keys,
         "bytes": total.bytes,
-        "history_revisions": history(usage),
+        "history_revisions": revisions(usage),
+        "history": history,
         "disk_bytes": status.db_size,
+        "in_use_bytes": status.db_size_in_use,
         "quota_bytes": status.db_size_quota,
     })
 }

@@ -6,6 +6,7 @@ mod chains;
 mod hostile;
 mod leases;
 mod space;
+mod usage;
 mod values;
 
 use std::collections::BTreeSet;
