@@ -28,6 +28,7 @@ func main() {
 	binary := flag.String("kube-apiserver", "../bin/kube-apiserver", "the built apiserver")
 	keep := flag.Bool("keep", false, "keep data and logs even if nothing is wrong")
 	cost := flag.Bool("cost", false, "measure the server's CPU time per pod instead")
+	full := flag.Bool("full", false, "fill the store with the history of one object instead")
 	var size fleet
 	flag.IntVar(&size.nodes, "nodes", 100, "with -cost: hollow nodes")
 	flag.IntVar(&size.pods, "pods", 1000, "with -cost: pods")
@@ -40,6 +41,8 @@ func main() {
 	trial, within := judge, runWithin
 	if *cost {
 		trial, within = size.measure, runWithin+size.length()
+	} else if *full {
+		trial = overfill
 	}
 	klog.SetLogger(logr.Discard()) // What client-go has to say of a crash is expected.
 	if _, err := judged.Binary(); err != nil {
