@@ -19,8 +19,8 @@ pub const TLS_READ_BYTES: usize = 32 << 10;
 pub const PEER_FRAME_BYTES_MAX: usize = 2 * ANSWERS_BYTES_MAX;
 /// Time for the first words of a connection between members, TLS included.
 pub const PEER_GREETING_MS: u64 = 5_000;
-/// Bytes that are read from a connection before they are looked at. Not more: h2 closes a
-/// connection that has very many small DATA frames unread.
+/// Bytes that are read from a connection before they are looked at. This bounds the small
+/// DATA frames that h2 holds, each of which costs far more memory than its bytes.
 pub const ROUND_READ_BYTES: usize = 64 << 10;
 /// Answers handed to h2 on one connection and not written. Above it the rest waits.
 pub const CONNECTION_UNSENT_BYTES_MAX: usize = 256 << 10;
@@ -152,9 +152,8 @@ pub const STRETCH_CHANGES_MAX: usize = 8_192;
 /// Catch-up windows that one hub has open or keeps at a time. For a further watcher one that is
 /// kept goes, or it waits for its turn. All hubs together have twice as many open.
 pub const CATCH_UP_WINDOWS_MAX: usize = 4;
-/// Requests of one watch stream that wait for the hub. Above it a create is refused, a progress
-/// request is dropped and a cancel is carried out at once.
-pub const WATCH_REQUESTS_WAITING_MAX: usize = 10_000;
+/// Requests of one watch stream that wait for the hub. Above it the stream is not read.
+pub const WATCH_REQUESTS_WAITING_MAX: usize = 256;
 /// Renewed leases that one look for those that are due gives their new place; the rest waits for
 /// the next look.
 pub const LEASES_MOVED_PER_PASS: usize = 1_000;

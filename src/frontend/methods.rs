@@ -88,6 +88,9 @@ pub const KEY_METHODS: std::ops::Range<usize> = 0..5;
 /// Number of `Watch`.
 pub const WATCH: usize = 6;
 
+/// Number of `LeaseKeepAlive`.
+pub const KEEP_ALIVE: usize = 9;
+
 /// Number of `Defragment`, whose answer is the only one without a header.
 pub const DEFRAGMENT: usize = 16;
 
@@ -111,7 +114,7 @@ pub static METHODS: [Method; 57] = [
         "etcdserverpb.Watch",
         "Watch",
         BidiStream,
-        Serve::Machine(|| { Box::new(watch::Watch) })
+        Serve::Machine(|| { Box::new(watch::Watch::default()) })
     ),
     method!("etcdserverpb.Lease", "LeaseGrant", Unary, Serve::Unary(lease::grant)),
     method!("etcdserverpb.Lease", "LeaseRevoke", Unary, Serve::Unary(lease::revoke)),
@@ -246,6 +249,7 @@ mod tests {
         assert_eq!(find("/etcdserverpb.KV/range"), None);
         assert_eq!(METHODS[DEFRAGMENT].name, "Defragment");
         assert_eq!(METHODS[SNAPSHOT].name, "Snapshot");
+        assert_eq!(METHODS[KEEP_ALIVE].name, "LeaseKeepAlive");
         assert_eq!([METHODS[RANGE_STREAM].name, METHODS[WATCH].name], ["RangeStream", "Watch"]);
         let names: Vec<&str> = METHODS[KEY_METHODS].iter().map(|method| method.name).collect();
         assert_eq!(names, ["Range", "Txn", "Put", "RangeStream", "DeleteRange"]);

@@ -3,6 +3,7 @@
 
 mod abuse;
 mod authority;
+mod flow_control;
 mod gateway;
 mod http1;
 mod migration;

@@ -168,6 +168,7 @@ impl WatchedStream {
                 watcher.compacted = true;
                 assert_eq!(watcher.fragmented_bytes, 0, "watcher {id} ended in half a revision");
             }
+            WatchBody::Served => unreachable!("no request is empty"),
             WatchBody::Progress => self.progressed(message, standing),
             WatchBody::Events { events, fragment } => {
                 let watcher = self.watchers.get_mut(&id).expect("a watcher that exists");

@@ -5,7 +5,6 @@ use bytes::Bytes;
 use super::HubOutput;
 use super::hub::Hub;
 use super::watcher::{Bundle, Handle, Watcher, WatcherState};
-use crate::base::limits::WATCH_REQUESTS_WAITING_MAX;
 use crate::base::range::KeyRange;
 use crate::base::reject::AuthReject;
 use crate::base::shared::{RingPoint, Shared};
@@ -33,13 +32,15 @@ pub(super) struct WaitingRequest {
 /// A request, and the refusal if its user lacks the permission.
 #[derive(Debug)]
 pub(super) struct ScreenedRequest {
-    request: RequestUnion,
+    /// `None` asks for [`WatchBody::Served`].
+    request: Option<RequestUnion>,
     denied: Option<AuthReject>,
 }
 
 impl Hub {
     /// Takes a request of a watch stream; the stream is there from its first one on. The task that
-    /// reads the stream must pause while more than the stream's bytes are queued.
+    /// reads the stream must pause while more than the stream's bytes are queued, and while
+    /// `WATCH_REQUESTS_WAITING_MAX` of its requests are not served.
     pub fn on_request(
         &mut self,
         now: Tick,
@@ -48,9 +49,8 @@ impl Hub {
         shared: &Shared,
         out: &mut HubOutput,
     ) {
-        if let Some(request) = request.request_union {
-            self.take(now, call, ScreenedRequest { request, denied: None }, shared, out);
-        }
+        let request = request.request_union;
+        self.take(now, call, ScreenedRequest { request, denied: None }, shared, out);
     }
 
     pub(super) fn take(
@@ -69,17 +69,10 @@ impl Hub {
         let stream = &mut self.streams.all[slot];
         if stream.waiting == 0 && self.cursor.position() >= target.position {
             self.serve(now, slot, asked, shared, out);
-        } else if stream.waiting < WATCH_REQUESTS_WAITING_MAX {
+        } else {
             stream.waiting += 1;
             let stream = (slot, stream.serial);
             self.waiting.push_back(WaitingRequest { target, stream, asked });
-        } else {
-            match asked.request {
-                RequestUnion::CreateRequest(_) => self.refuse(slot, WatchRefusal::TooMany, out),
-                RequestUnion::CancelRequest(cancel) => self.cancel(slot, cancel.watch_id, out),
-                // A progress request may stay without an answer.
-                RequestUnion::ProgressRequest(_) => {}
-            }
         }
     }
 
@@ -92,9 +85,8 @@ impl Hub {
         shared: &Shared,
         out: &mut HubOutput,
     ) {
-        if let Some(request) = request.request_union {
-            self.take(now, call, ScreenedRequest { request, denied: Some(reject) }, shared, out);
-        }
+        let request = request.request_union;
+        self.take(now, call, ScreenedRequest { request, denied: Some(reject) }, shared, out);
     }
 
     /// Takes the waiting requests of a stream out, in their order.
@@ -137,6 +129,10 @@ impl Hub {
         shared: &Shared,
         out: &mut HubOutput,
     ) {
+        let Some(request) = request else {
+            let message = self.message(NO_WATCHER, WatchBody::Served);
+            return self.streams.send(stream, message, &self.metrics, out);
+        };
         match request {
             RequestUnion::CreateRequest(create) => {
                 match self.create(stream, (&create, denied), shared, out) {

@@ -509,6 +509,8 @@ pub enum WatchBody {
     },
     /// Everything up to the header's revision was sent.
     Progress,
+    /// The answer to an empty request: all earlier requests are served. Clients never see it.
+    Served,
 }
 
 /// Why a watcher was refused at creation.

@@ -9,7 +9,7 @@ use crate::frontend::header::Header;
 use crate::frontend::http_call::{HttpHandler, HttpStep, plain};
 use crate::frontend::machine::{CallMachine, MachineAction, MachineActions, SubcallId};
 use crate::frontend::message::{GrpcMessage, MESSAGE_BYTES_MAX};
-use crate::frontend::methods::RANGE;
+use crate::frontend::methods::{KEEP_ALIVE, RANGE};
 use crate::frontend::port::{Delivery, FrontendContext, Inbox};
 use crate::frontend::services::answer;
 
@@ -195,8 +195,8 @@ impl Connection {
         std::mem::take(&mut self.has_asked)
     }
 
-    /// Too many writes are under way. The client is told at the next housekeeping: one that tries
-    /// again at once would fill the core with its attempts, and all other clients would wait.
+    /// Too many writes or renewals are under way. The caller is told at the next housekeeping: one
+    /// that tries again at once would fill the core with its attempts, and all others would wait.
     fn refuse_request(&mut self, index: usize, sub: SubcallId) {
         let (slot, deadline) = (Some(index), self.now);
         let call = NodeCall { slot, sub, is_admitted: false, is_refused: true, deadline };
@@ -262,7 +262,8 @@ impl Connection {
             return;
         };
         stream.subs.retain(|(_, known)| *known != number);
-        if call.is_admitted && matches!(reply, Err(Reject::TooManyRequests)) {
+        let is_renewal = matches!(stream.kind, StreamKind::Grpc(KEEP_ALIVE, _)) && !call.is_refused;
+        if (call.is_admitted || is_renewal) && matches!(reply, Err(Reject::TooManyRequests)) {
             return self.refuse_request(index, call.sub);
         }
         if matches!(reply, Err(Reject::NoRoom)) && self.answer_in_pieces(index) {
@@ -390,10 +391,10 @@ impl Connection {
 
     /// Reads on where reading had stopped for want of room.
     pub(in crate::frontend) fn resume_reading(&mut self, index: usize) {
+        let may_read = self.slots.may_read(index);
         let Some(slot) = self.slots.slot(index) else {
             return;
         };
-        let may_read = slot.may_read();
         if let Some(stream) = slot.stream.as_mut()
             && stream.is_paused
             && may_read

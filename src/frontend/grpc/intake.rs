@@ -250,26 +250,24 @@ impl Connection {
     pub(in crate::frontend) fn read(&mut self, index: usize) {
         let bytes_max = self.ctx.settings.message_bytes_max();
         loop {
-            let Some(slot) = self.slots.slot(index) else {
-                return;
-            };
-            let may_read = slot.may_read();
-            let Some(stream) = slot.stream.as_mut().filter(|stream| stream.recv.is_some()) else {
+            let may_read = self.slots.may_read(index);
+            let Some(stream) = self.slots.stream(index).filter(|it| it.recv.is_some()) else {
                 return;
             };
             stream.is_paused = !may_read;
             if !may_read {
-                return;
+                return self.set_aside(index);
             }
             if matches!(stream.kind, StreamKind::Grpc(..)) {
                 let is_expanded = stream.decoder.encoding() != Encoding::Identity;
                 if is_expanded && self.expanded >= EXPANDED_BYTES_PER_TURN {
                     // Few bytes can expand to many: other connections have their turn first.
                     self.postponed.push(index);
-                    return;
+                    return self.set_aside(index);
                 }
                 match stream.decoder.next(bytes_max) {
                     Ok(Some(message)) => {
+                        stream.unfinished_since = None;
                         self.expanded += if is_expanded { message.len() } else { 0 };
                         self.message(index, message);
                         continue;
@@ -295,13 +293,22 @@ impl Connection {
                 Poll::Ready(None) => return self.client_ended(index),
                 Poll::Ready(Some(Err(_))) => return self.cancel(index),
                 Poll::Ready(Some(Ok(data))) => {
-                    // An error here says that the stream is gone; the next poll says it too.
-                    let _ = recv.flow_control().release_capacity(data.len());
                     if let Err(status) = self.take_data(index, data) {
                         return self.end(index, status);
                     }
                 }
             }
+        }
+    }
+
+    /// Keeps what arrives on a stream that is not read now.
+    fn set_aside(&mut self, index: usize) {
+        if let Some(slot) = self.slots.slot(index)
+            && let Some(Stream { recv: Some(recv), unfinished_since, .. }) = &mut slot.stream
+        {
+            // It is the server that keeps the rest of a request waiting.
+            *unfinished_since = None;
+            recv.set_aside(&mut Context::from_waker(&slot.waker));
         }
     }
 

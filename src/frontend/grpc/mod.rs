@@ -16,6 +16,7 @@ pub(super) mod migration;
 pub(super) mod output;
 pub(super) mod overflow;
 pub(super) mod pipe;
+mod recv_half;
 pub(super) mod room;
 pub(super) mod streams;
 mod tally;

@@ -213,7 +213,7 @@ impl Connection {
         let bytes = take(queue, granted, &mut left);
         let is_sent = send.send_data(bytes, false).is_ok();
         stream.moved = self.now;
-        self.slots.have_left(left.queued, left.held);
+        self.slots.have_left(self.now, left.queued, left.held);
         if !is_sent {
             return WriteStep::Reset;
         }

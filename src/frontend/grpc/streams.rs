@@ -11,6 +11,7 @@ use h2::{RecvStream, SendStream};
 use smallvec::SmallVec;
 
 use super::frame::Decoder;
+use super::recv_half::RecvHalf;
 use super::tally::Tally;
 use super::wakes::{SlotWake, Wakes};
 use crate::base::Tick;
@@ -29,11 +30,15 @@ use crate::wire::auth::Credentials;
 use crate::wire::call::Request;
 use crate::wire::etcdserverpb::RangeRequest;
 
+/// Messages that wait to be written on all streams of a connection. Above it only streams without
+/// such a message are read.
+const CONNECTION_QUEUE_MESSAGES_MAX: usize = 16 * STREAM_QUEUE_MESSAGES_MAX;
+
 /// One HTTP/2 stream.
 pub(in crate::frontend) struct Stream {
     pub(in crate::frontend) kind: StreamKind,
     /// The client's half, while it is read.
-    pub(in crate::frontend) recv: Option<RecvStream>,
+    pub(in crate::frontend) recv: Option<RecvHalf>,
     pub(in crate::frontend) decoder: Decoder,
     /// Bytes of it that the core's account holds.
     pub(in crate::frontend) request_bytes: usize,
@@ -143,7 +148,7 @@ impl Stream {
     ) -> Stream {
         Stream {
             kind,
-            recv: Some(recv),
+            recv: Some(RecvHalf::new(recv)),
             decoder: Decoder::default(),
             request_bytes: 0,
             unfinished_since: None,
@@ -179,20 +184,6 @@ pub(in crate::frontend) struct StreamSlot {
     pub(in crate::frontend) waker: Waker,
 }
 
-impl StreamSlot {
-    /// Whether the stream takes another message of the client.
-    pub(in crate::frontend) fn may_read(&self) -> bool {
-        let wants = match self.stream.as_ref().map(|stream| &stream.kind) {
-            Some(StreamKind::Grpc(_, CallRole::Machine(machine))) => machine.wants_message(),
-            Some(
-                StreamKind::Grpc(_, CallRole::Unary) | StreamKind::Http(PlainRequest::Reading(..)),
-            ) => true,
-            _ => false,
-        };
-        wants && self.queue.len() < STREAM_QUEUE_MESSAGES_MAX
-    }
-}
-
 /// All streams of a connection.
 #[derive(Default)]
 pub(in crate::frontend) struct Slots {
@@ -202,6 +193,8 @@ pub(in crate::frontend) struct Slots {
     /// Messages that wait to be written, and the bytes held for them.
     waiting: usize,
     held: usize,
+    /// When bytes of any stream last left.
+    moved: Tick,
 }
 
 impl Slots {
@@ -246,6 +239,28 @@ impl Slots {
         self.open
     }
 
+    /// Whether a stream takes another message of the client.
+    pub(in crate::frontend) fn may_read(&self, index: usize) -> bool {
+        let Some(StreamSlot { stream: Some(stream), queue, .. }) = self.slots.get(index) else {
+            return false;
+        };
+        let wants = match &stream.kind {
+            StreamKind::Grpc(_, CallRole::Machine(machine)) => machine.wants_message(),
+            StreamKind::Grpc(_, CallRole::Unary) | StreamKind::Http(PlainRequest::Reading(..)) => {
+                true
+            }
+            _ => false,
+        };
+        let has_room =
+            queue.len() < STREAM_QUEUE_MESSAGES_MAX && self.waiting < CONNECTION_QUEUE_MESSAGES_MAX;
+        wants && (has_room || queue.is_empty())
+    }
+
+    /// Bytes that wait on the streams that are not read.
+    pub(in crate::frontend) fn backlog(&self) -> usize {
+        self.iter().filter_map(|(_, stream)| stream.recv.as_ref()).map(RecvHalf::backlog).sum()
+    }
+
     /// Whether all streams can go on at another core.
     pub(in crate::frontend) fn may_move(&self) -> bool {
         self.iter().all(|(_, stream)| match &stream.kind {
@@ -273,7 +288,8 @@ impl Slots {
     }
 
     /// So many queued messages have left, and so many bytes that were held.
-    pub(in crate::frontend) fn have_left(&mut self, messages: usize, held: usize) {
+    pub(in crate::frontend) fn have_left(&mut self, now: Tick, messages: usize, held: usize) {
+        self.moved = now;
         self.waiting -= messages;
         self.held -= held;
     }
@@ -299,7 +315,12 @@ impl Slots {
                 StreamKind::Grpc(SNAPSHOT, _) => SNAPSHOT_IDLE_MS,
                 _ => ANSWER_IDLE_MS,
             };
-            (stream.moved.plus_ms(patience_ms) <= now).then_some(index)
+            // A stream that only waits for its turn is not at fault while the client reads others.
+            let moved = match stream.listed {
+                Listed::Small | Listed::Bulk => stream.moved.max(self.moved),
+                Listed::No | Listed::Window => stream.moved,
+            };
+            (moved.plus_ms(patience_ms) <= now).then_some(index)
         };
         self.slots.iter().enumerate().filter_map(is_unread).collect()
     }

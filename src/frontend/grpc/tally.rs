@@ -116,7 +116,7 @@ impl Connection {
             }
             WatchBody::Refused(_) => drop(watchers.asked.pop_front()),
             WatchBody::Canceled | WatchBody::Compacted(_) => drop(watchers.by_id.remove(&id)),
-            WatchBody::Progress => {}
+            WatchBody::Progress | WatchBody::Served => {}
         }
     }
 

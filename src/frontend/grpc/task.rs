@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use bytes::Bytes;
 use h2::server::{Builder, Handshake};
@@ -22,6 +23,7 @@ use super::pipe::Pipe;
 use super::streams::Listed;
 use super::wakes::{Wakes, connection_waker};
 use crate::base::{CoreId, Tick, limits};
+use crate::frontend::budget::WindowLoan;
 use crate::frontend::http_call::HttpHandler;
 use crate::frontend::port::{FrontendContext, Sleep};
 use crate::frontend::settings::FrontendSettings;
@@ -31,15 +33,16 @@ use crate::frontend::settings::FrontendSettings;
 /// at once, `ROUND_READ_BYTES`, holds fewer, so they take little memory.
 const PENDING_RESETS_MAX: usize = limits::STREAMS_PER_CONNECTION as usize;
 /// Streams that one connection, as long as it lives, may make the server reset by what breaks the
-/// rules. More of them: GOAWAY (MadeYouReset). Bytes that come for a call after it was refused are
-/// among them. What a stream had begun ends with it, so they cost little.
+/// rules. More of them: GOAWAY (MadeYouReset). What a stream had begun ends with it, so they cost
+/// little.
 const LOCAL_RESETS_MAX: usize = limits::STREAMS_PER_CONNECTION as usize;
-/// Streams that the server has reset and still knows for a second, so that what comes for them
-/// breaks no rule.
-const RESET_STREAMS_KEPT: usize = 1_000;
-/// Receive window of a stream and of a connection.
+/// The server remembers the streams that it has reset, so that late frames for them break no rule:
+/// as many as a client may believe to be open, for as long as the rest of a request may take.
+const RESET_STREAMS_KEPT: usize = limits::STREAMS_PER_CONNECTION as usize;
+const RESET_STREAMS_KEPT_FOR: Duration = Duration::from_millis(limits::REQUEST_REST_MS);
+/// Receive window of a stream.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-/// Receive window of a connection.
+/// Receive window of a connection, besides its [`WindowLoan`].
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 
 /// Rounds of one turn before others have theirs.
@@ -81,6 +84,10 @@ fn builder(settings: &FrontendSettings) -> Builder {
         .max_pending_accept_reset_streams(PENDING_RESETS_MAX)
         .max_local_error_reset_streams(Some(LOCAL_RESETS_MAX))
         .max_concurrent_reset_streams(RESET_STREAMS_KEPT)
+        .reset_stream_duration(RESET_STREAMS_KEPT_FOR)
+        // The library's limit on small DATA frames also counts, for ever, those that it discards
+        // for a stream that has ended. `ROUND_READ_BYTES` and `RecvHalf` bound its memory instead.
+        .data_frame_budget(usize::MAX)
         .max_send_buffer_size(limits::SEND_BUFFER_BYTES)
         .initial_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
@@ -105,6 +112,7 @@ struct Transport<P> {
     /// When it was pinged since.
     pinged: Option<Tick>,
     ping_pong: Option<PingPong>,
+    loan: WindowLoan,
 }
 
 /// A connection between two cores.
@@ -171,6 +179,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Http2Connection<P> {
             heard: state.now,
             pinged: None,
             ping_pong: None,
+            loan: WindowLoan::new(&settings.budget),
         };
         Http2Connection::new(transport, state)
     }
@@ -412,6 +421,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Http2Connection<P> {
             return Err(Over);
         }
         self.state.keep_house();
+        self.adjust_window();
         // What was ended is written by the next turn, which follows at once.
         self.wakes.signal();
         match self.transport.pinged {
@@ -421,6 +431,16 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Http2Connection<P> {
                 Ok(())
             }
             _ => Ok(()),
+        }
+    }
+
+    /// Streams that are not read would use up the connection's window, and stop all its other
+    /// calls. So the window grows by their backlog.
+    fn adjust_window(&mut self) {
+        if let Some(bytes) = self.transport.loan.resize(self.state.slots.backlog())
+            && let ConnectionPhase::Open(connection) = &mut self.transport.phase
+        {
+            connection.set_target_window_size(CONNECTION_WINDOW_BYTES + bytes);
         }
     }
 

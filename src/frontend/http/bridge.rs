@@ -67,7 +67,10 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Http2Bridge<'_, P> {
         let client = http2::ClientInfo { common_name: None, pings: Pings::Limited };
         let served = pin!(http2::serve(far, ctx, connection, client, handler));
         let carried = pin!(async {
-            let Ok((sender, link)) = h2::client::handshake(near).await else { return false };
+            // Small answers pile up here while the client is slow. The window bounds them.
+            let handshake =
+                h2::client::Builder::new().data_frame_budget(usize::MAX).handshake(near);
+            let Ok((sender, link)) = handshake.await else { return false };
             let exchange = pin!(self.exchange(sender, call));
             match select(link, exchange).await {
                 Either::Left((_, exchange)) => exchange.await,

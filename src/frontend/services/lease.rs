@@ -6,7 +6,9 @@ use bytes::Bytes;
 
 use super::check;
 use super::request::{check_size, decode};
+use crate::base::reject::Reject;
 use crate::base::{LeaseId, Revision};
+use crate::frontend::budget::RenewalPipeline;
 use crate::frontend::header::Header;
 use crate::frontend::machine::{CallMachine, MachineActions, SubcallId};
 use crate::frontend::message::{GrpcMessage, MessageWriter, generated, int_len};
@@ -98,16 +100,23 @@ pub fn leases_response(header: &Header, revision: Revision, ids: &[LeaseId]) -> 
 /// once, and the answers leave in the order of the messages.
 #[derive(Debug, Default)]
 pub struct KeepAlive {
-    /// Answers by request, oldest first; none while it is out.
-    answers: VecDeque<Option<Reply>>,
+    /// The lease of each request, oldest first, and its answer once that has come.
+    answers: VecDeque<(LeaseId, Option<Reply>)>,
+    /// Made with the first request.
+    pipeline: Option<RenewalPipeline>,
     /// Number of the oldest.
     first: u32,
     is_ended: bool,
 }
 
 impl KeepAlive {
+    fn count_pipelined(&mut self, settings: &FrontendSettings) {
+        let pipeline = self.pipeline.get_or_insert_with(|| RenewalPipeline::new(&settings.budget));
+        pipeline.set(self.answers.len().saturating_sub(1));
+    }
+
     fn flush(&mut self, out: &mut MachineActions<'_>) {
-        while let Some(reply) = self.answers.front_mut().and_then(Option::take) {
+        while let Some(reply) = self.answers.front_mut().and_then(|(_, reply)| reply.take()) {
             self.answers.pop_front();
             self.first = self.first.wrapping_add(1);
             match reply {
@@ -118,6 +127,7 @@ impl KeepAlive {
                 Err(reject) => return out.end(reject.into()),
             }
         }
+        self.count_pipelined(out.settings);
         if self.is_ended && self.answers.is_empty() {
             out.end(Status::OK);
         }
@@ -135,7 +145,8 @@ impl CallMachine for KeepAlive {
             Err(status) => return out.end(status),
         };
         let ahead = u32::try_from(self.answers.len()).unwrap_or(u32::MAX);
-        self.answers.push_back(None);
+        self.answers.push_back((LeaseId(request.id), None));
+        self.count_pipelined(out.settings);
         let sub = SubcallId(self.first.wrapping_add(ahead));
         out.submit(sub, Request::LeaseKeepAlive(LeaseId(request.id)));
     }
@@ -147,14 +158,22 @@ impl CallMachine for KeepAlive {
 
     fn on_reply(&mut self, sub: SubcallId, reply: Reply, out: &mut MachineActions<'_>) {
         let index = sub.0.wrapping_sub(self.first) as usize;
-        if let Some(answer) = self.answers.get_mut(index) {
+        if let Some((id, answer)) = self.answers.get_mut(index) {
+            // An error would end the stream with all of its leases. The connection has paused
+            // before it passed the refusal on, and to renew twice does no harm.
+            if matches!(reply, Err(Reject::TooManyRequests)) {
+                return out.submit(sub, Request::LeaseKeepAlive(*id));
+            }
             *answer = Some(reply);
         }
         self.flush(out);
     }
 
     fn wants_message(&self) -> bool {
-        self.answers.len() < KEEPALIVES_IN_FLIGHT_MAX
+        // A stream that is not read has a request under way, whose answer wakes it.
+        self.answers.is_empty()
+            || self.answers.len() < KEEPALIVES_IN_FLIGHT_MAX
+                && self.pipeline.as_ref().is_none_or(RenewalPipeline::has_room)
     }
 }
 
@@ -163,7 +182,6 @@ mod tests {
     use super::*;
     use crate::base::MemberId;
     use crate::base::Term;
-    use crate::base::reject::Reject;
     use crate::frontend::machine::MachineAction;
     use crate::frontend::status::Code;
     use prost::Message as _;

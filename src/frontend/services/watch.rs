@@ -7,17 +7,25 @@ use bytes::Bytes;
 
 use super::request::decode;
 use crate::base::Revision;
+use crate::base::limits::WATCH_REQUESTS_WAITING_MAX;
 use crate::frontend::header::Header;
 use crate::frontend::machine::{CallMachine, MachineActions, SubcallId};
 use crate::frontend::message::{GrpcMessage, MessageWriter, bytes_len, int_len};
 use crate::frontend::status::{CODE_NAMES, Status};
 use crate::wire::call::{Reply, Request, WatchBody, WatchMessage, WatchRefusal};
+use crate::wire::etcdserverpb as pb;
 
 const STREAM: SubcallId = SubcallId(0);
+/// Not every request has an answer. So an empty request follows after each batch of this many, and
+/// the hub confirms it when it has served the batch.
+const BATCH_REQUESTS: usize = WATCH_REQUESTS_WAITING_MAX / 2;
 
 /// One watch stream.
 #[derive(Debug, Default)]
-pub struct Watch;
+pub struct Watch {
+    /// Requests that the hub may not have served yet.
+    unconfirmed: usize,
+}
 
 impl CallMachine for Watch {
     fn may_move(&self) -> bool {
@@ -26,9 +34,21 @@ impl CallMachine for Watch {
 
     fn on_message(&mut self, message: Bytes, out: &mut MachineActions<'_>) {
         match decode(message) {
-            Ok(request) => out.submit(STREAM, Request::Watch(request)),
+            // etcd ignores it too.
+            Ok(pb::WatchRequest { request_union: None }) => {}
+            Ok(request) => {
+                out.submit(STREAM, Request::Watch(request));
+                self.unconfirmed += 1;
+                if self.unconfirmed.is_multiple_of(BATCH_REQUESTS) {
+                    out.submit(STREAM, Request::Watch(pb::WatchRequest::default()));
+                }
+            }
             Err(status) => out.end(status),
         }
+    }
+
+    fn wants_message(&self) -> bool {
+        self.unconfirmed < WATCH_REQUESTS_WAITING_MAX
     }
 
     fn on_reply(&mut self, _sub: SubcallId, reply: Reply, out: &mut MachineActions<'_>) {
@@ -41,6 +61,10 @@ impl CallMachine for Watch {
 
     fn on_watch(&mut self, _sub: SubcallId, message: WatchMessage, out: &mut MachineActions<'_>) {
         let bytes = message.bytes();
+        if matches!(message.body, WatchBody::Served) {
+            self.unconfirmed -= BATCH_REQUESTS;
+            return out.drained(STREAM, bytes);
+        }
         let response = watch_response(&out.header, message);
         out.respond_draining(response, STREAM, bytes);
     }
@@ -90,6 +114,7 @@ pub fn watch_response(header: &Header, message: WatchMessage) -> GrpcMessage {
             fields = events;
         }
         WatchBody::Progress => {}
+        WatchBody::Served => unreachable!("it is not passed on to the client"),
     }
     let header = header.at(at);
     let len = header.field_len()
@@ -123,7 +148,6 @@ mod tests {
     use crate::base::reject::AuthReject;
     use crate::base::{Revision, Sub};
     use crate::frontend::settings::FrontendSettings;
-    use crate::wire::etcdserverpb as pb;
     use crate::wire::mvccpb;
     use bytes::{BufMut, BytesMut};
     use prost::Message as _;

@@ -142,14 +142,17 @@ fn uploads_that_are_refused_while_they_come_end_no_connection() {
         });
         write.write_all(PREFACE).await.expect("written");
         write.write_all(&SETTINGS_FRAME).await.expect("written");
-        let streams = || (0..300).map(|index| 2 * index + 1);
-        let mut parts = [Vec::new(), Vec::new(), request(999, b"\x01\x01a")];
-        for stream in streams() {
-            parts[0].extend(head_frame(stream));
+        let mut parts = Vec::new();
+        for round in 0..3 {
+            let streams = (round * 5_000..(round + 1) * 5_000).map(|index| 2 * index + 1);
             // A message of 16 MiB begins, and goes on when it is refused already.
-            parts[0].extend(frame(DATA, 0, stream, &[0, 1, 0, 0, 0, 1, 2, 3]));
-            parts[1].extend(frame(DATA, 0, stream, &[9; 50]));
+            let begin = |stream| {
+                [head_frame(stream), frame(DATA, 0, stream, &[0, 1, 0, 0, 0, 1, 2, 3])].concat()
+            };
+            parts.push(streams.clone().flat_map(begin).collect());
+            parts.push(streams.flat_map(|stream| frame(DATA, 0, stream, &[9; 50])).collect());
         }
+        parts.push(request(99_999, b"\x01\x01a"));
         for part in parts {
             // The server may hang up, and then says why.
             let _ = write.write_all(&part).await;
@@ -161,6 +164,16 @@ fn uploads_that_are_refused_while_they_come_end_no_connection() {
         let end = String::from_utf8_lossy(&said[said.len().saturating_sub(100)..]).into_owned();
         assert!(!end.contains("too_many"), "{end:?}");
         assert_eq!(rig.port.submitted.borrow().len(), 1, "the last call is served");
+        rig.assert_settled();
+    });
+}
+
+#[test]
+fn a_flood_of_empty_frames_ends_the_connection() {
+    run(async {
+        let rig = Rig::new(silent_node);
+        let said = say(&rig, [head_frame(1), frame(DATA, 0, 1, &[]).repeat(200)].concat()).await;
+        assert!(contains(&said, b"too_many_data_frames"));
         rig.assert_settled();
     });
 }

@@ -196,6 +196,31 @@ fn a_stream_comes_line_by_line_until_the_client_goes() {
 }
 
 #[test]
+fn a_slow_client_gets_all_lines_of_a_stream() {
+    run(async {
+        let rig = rig(silent_node);
+        let (mut pipe, task) = connect(&rig);
+        let watch = post("/v3/watch", r#"{"create_request":{"key":"YQ=="}}"#);
+        pipe.write_all(watch.as_bytes()).await.expect("written");
+        settle().await;
+        let call = rig.calls()[0];
+        for body in std::iter::repeat_n(WatchBody::Progress, 1_000).chain([WatchBody::Canceled]) {
+            let message = WatchMessage { watch_id: 0, revision: Revision(8), body };
+            rig.deliver(Delivery::Watch(call, message));
+            // Each line leaves in a frame of its own.
+            settle().await;
+        }
+        let answer = read_until(&mut pipe, "\"canceled\":true}}\n\r\n").await;
+        assert_eq!(answer.matches("result").count(), 1_001);
+        drop(pipe);
+        settle().await;
+        rig.advance(1_000);
+        task.await.expect("no panic");
+        rig.assert_settled();
+    });
+}
+
+#[test]
 fn the_members_stop_ends_a_stream_with_an_error_on_its_last_line() {
     run(async {
         let rig = rig(silent_node);

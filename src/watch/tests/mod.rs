@@ -268,6 +268,7 @@ pub(super) fn words(message: &WatchMessage) -> String {
         WatchBody::Canceled => "canceled".to_owned(),
         WatchBody::Compacted(at) => format!("compacted {at}"),
         WatchBody::Progress => "progress".to_owned(),
+        WatchBody::Served => "served".to_owned(),
         WatchBody::Events { fragment, .. } => {
             let told = events(message).into_iter().map(|event| {
                 let kv = event.kv.expect("an event has a kv");

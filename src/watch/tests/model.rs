@@ -315,6 +315,7 @@ impl World {
                 seen.compacted = true;
                 self.compacted += 1;
             }
+            WatchBody::Served => unreachable!("no request is empty"),
             WatchBody::Progress => {
                 self.progressed += 1;
                 assert!(message.revision <= hub, "{context}");

@@ -495,22 +495,14 @@ fn a_gap_before_a_batch_is_asked_for() {
 }
 
 #[test]
-fn too_many_waiting_requests_are_refused_not_kept() {
-    use crate::base::limits::WATCH_REQUESTS_WAITING_MAX;
+fn an_empty_request_is_confirmed_after_the_requests_before_it() {
     let mut rig = rig();
-    rig.send(CALL, watch("a", "", 0, &["id=5"]));
-    rig.messages();
     rig.store.commit(&[put("a", "1")], None);
-    for _ in 0..WATCH_REQUESTS_WAITING_MAX {
-        rig.send(CALL, progress());
-    }
-    rig.send(CALL, watch("a", "", 0, &[]));
-    rig.send(CALL, cancel(5));
-    rig.send(CALL, progress());
-    let told: Vec<String> = rig.messages().iter().map(|(_, message)| words(message)).collect();
-    assert_eq!(told, ["-1@1 refused TooMany", "5@1 canceled"]);
+    rig.send(CALL, watch("a", "", 0, &["id=5"]));
+    rig.hub.on_request(rig.now, CALL, pb::WatchRequest::default(), &rig.store.shared, &mut rig.out);
+    assert!(rig.messages().is_empty(), "both wait for the committed write");
     rig.store.apply();
-    assert_eq!(rig.told(), Vec::<String>::new());
+    assert_eq!(rig.told(), ["5@2 created", "-1@2 served"]);
 }
 
 #[test]

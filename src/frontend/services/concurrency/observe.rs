@@ -146,7 +146,9 @@ impl CallMachine for Observe {
 
     fn on_watch(&mut self, _sub: SubcallId, message: WatchMessage, out: &mut MachineActions<'_>) {
         match &message.body {
-            WatchBody::Created | WatchBody::Progress => out.drained(WATCH, message.bytes()),
+            WatchBody::Created | WatchBody::Progress | WatchBody::Served => {
+                out.drained(WATCH, message.bytes())
+            }
             WatchBody::Events { events, .. } => self.events(&message, events, out),
             // What was missed does not matter: who leads now does.
             WatchBody::Compacted(_) | WatchBody::Canceled => {

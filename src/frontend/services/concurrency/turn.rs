@@ -125,7 +125,7 @@ impl Turn {
             return TurnStep::Waiting;
         }
         match &message.body {
-            WatchBody::Created | WatchBody::Progress => {
+            WatchBody::Created | WatchBody::Progress | WatchBody::Served => {
                 out.drained(WATCH, message.bytes());
                 return TurnStep::Waiting;
             }
