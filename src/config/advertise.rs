@@ -6,7 +6,7 @@ use super::url::Url;
 use super::validate::DEFAULT_NAME;
 
 const CLIENT: &str = "http://localhost:2379";
-const PEER: &str = "http://localhost:2380";
+pub(super) const PEER: &str = "http://localhost:2380";
 
 impl Config {
     /// Whether a default is advertised although all addresses of the machine are listened on.

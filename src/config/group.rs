@@ -41,6 +41,12 @@ impl InitialCluster {
         self.token == "etcd-cluster"
     }
 
+    /// Whether `--initial-advertise-peer-urls` has its default, which says little about the member.
+    #[must_use]
+    pub fn advertises_default(&self) -> bool {
+        matches!(&self.advertise_peer[..], [url] if url.as_str() == super::advertise::PEER)
+    }
+
     /// Reads `name=URL,name=URL`.
     pub(super) fn parse_members(text: &str) -> Result<Vec<(String, Url)>, String> {
         let mut members = Vec::new();

@@ -246,6 +246,8 @@ pub struct Config {
     pub client_tls: Option<Tls>,
     /// TLS between members.
     pub peer_tls: Option<Tls>,
+    /// TLS for calls to members with such URLs, or what is wrong with its flags.
+    pub peer_dial_tls: Result<Tls, String>,
     /// What MemberList says of this member, byte for byte.
     pub advertise_client: Vec<Url>,
     /// What changes of members are allowed.

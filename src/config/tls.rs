@@ -34,6 +34,8 @@ pub enum Pair {
         /// Years that it is good for.
         years: u64,
     },
+    /// There is none. A member can still call others that a proxy serves with TLS.
+    Absent,
 }
 
 /// TLS of one kind of port.
@@ -171,6 +173,12 @@ pub(super) fn for_peers(
         (tls.demands_certificate, tls.trusted_ca, tls.revoked) = (false, None, None);
     }
     Ok(Some(tls))
+}
+
+/// TLS for calls to other members; `served` is that of the member's own port. An error counts only
+/// when a member has to be called with TLS.
+pub(super) fn for_dialing(settings: &GivenSettings, served: Option<&Tls>) -> Result<Tls, String> {
+    served.cloned().map_or_else(|| read(settings, "peer-", Pair::Absent), Ok)
 }
 
 /// What is served in the clear though flags speak of certificates is said, as etcd does.

@@ -130,7 +130,8 @@ impl Url {
     }
 
     /// Like [`Url::is_same_place`], but also looks up host names.
-    pub(super) fn is_same_address(&self, other: &Url, resolve: Resolve<'_>) -> bool {
+    #[must_use]
+    pub fn is_same_address(&self, other: &Url, resolve: Resolve<'_>) -> bool {
         let address = |url: &Url| url.host.parse().ok().or_else(|| resolve(&url.host));
         self.is_same_place(other)
             || ((self.scheme, self.port) == (other.scheme, other.port)

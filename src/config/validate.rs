@@ -121,6 +121,7 @@ pub(super) fn config(
         listen_peer: listen.peer,
         listen_metrics: listen.metrics,
         client_tls,
+        peer_dial_tls: tls::for_dialing(settings, peer_tls.as_ref()),
         peer_tls,
         advertise_client,
         membership: membership(settings),

@@ -55,7 +55,7 @@ fn fill_in(args: &mut CtlArgs, config: &Config) {
 fn calling_pair(tls: &Tls) -> Option<(&Path, &Path)> {
     match (&tls.calling, &tls.pair) {
         (Some((cert, key)), _) | (None, Pair::Files { cert, key }) => Some((cert, key)),
-        (None, Pair::Made { .. }) => None,
+        (None, Pair::Made { .. } | Pair::Absent) => None,
     }
 }
 

@@ -33,6 +33,15 @@ pub(in crate::runtime) struct Listener {
     pub(in crate::runtime) urls: Vec<Url>,
 }
 
+/// A URL that is served, for the log.
+#[derive(Debug)]
+pub(in crate::runtime) struct BoundUrl {
+    pub(in crate::runtime) serves: Serves,
+    pub(in crate::runtime) url: Url,
+    /// The socket's host and port, or its path. For port 0 the kernel has chosen one.
+    pub(in crate::runtime) address: String,
+}
+
 /// Whether a URL asks for TLS.
 pub(in crate::runtime) fn is_secure(url: &Url) -> bool {
     matches!(url.scheme(), Scheme::Https | Scheme::Unixs)
@@ -156,6 +165,20 @@ impl Listener {
         };
         stream.set_nonblocking(true)?;
         Ok((stream, from))
+    }
+
+    /// Its URLs, with the address that they are bound to.
+    pub(in crate::runtime) fn bound(&self) -> impl Iterator<Item = BoundUrl> {
+        let address = match &self.socket {
+            ListenSocket::Tcp(socket) => socket.local_addr().map(|address| address.to_string()),
+            ListenSocket::Unix(_, path) => Ok(path.display().to_string()),
+        };
+        let (serves, address) = (self.serves, address.unwrap_or_default());
+        self.urls.iter().map(move |url| BoundUrl {
+            serves,
+            url: url.clone(),
+            address: address.clone(),
+        })
     }
 
     /// Whether some URL is served in the clear.

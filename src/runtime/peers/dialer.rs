@@ -32,7 +32,7 @@ const PEER_REDIAL_MS: (u64, u64) = (50, 1_000);
 pub(super) struct PeerAddress {
     pub(super) member: MemberId,
     pub(super) urls: Vec<Url>,
-    pub(super) tls: Option<Tls>,
+    pub(super) tls: Result<Tls, String>,
     pub(super) data_dir: PathBuf,
     /// Where connections come from; none: the kernel chooses.
     pub(super) local: Option<IpAddr>,
@@ -145,9 +145,7 @@ impl PeerAddress {
         let plain = |error: io::Error| error.to_string();
         let mut secure = None;
         if is_secure(url) {
-            let tls =
-                self.tls.as_ref().ok_or("--peer-cert-file and --peer-key-file are missing")?;
-            let config = client::for_peers(tls, &self.data_dir)?;
+            let config = client::for_peers(self.tls.as_ref()?, &self.data_dir)?;
             let tls = ClientConnection::new(config, server_name(url).map_err(plain)?);
             let mut tls = tls.map_err(|error| error.to_string())?;
             let wait = Some(Duration::from_millis(PEER_GREETING_MS));

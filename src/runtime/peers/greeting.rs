@@ -23,7 +23,7 @@ pub(in crate::runtime) struct Setup {
     pub(super) hello: Hello,
     /// What it has imported from etcd, for members that take over later.
     pub(super) digests: Option<Digests>,
-    pub(super) tls: Option<Tls>,
+    pub(super) tls: Result<Tls, String>,
     pub(super) data_dir: PathBuf,
     /// The address that this member dials from.
     pub(super) local: Option<IpAddr>,

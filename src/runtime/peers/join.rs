@@ -6,11 +6,12 @@ use std::time::Duration;
 use super::call::{blocking, call, read_hello};
 use super::dialer::{PeerAddress, local_address};
 use crate::base::MemberId;
-use crate::config::{Config, Founder, Url};
+use crate::config::{Config, Founder, InitialCluster, Resolve, Url};
 use crate::log;
 use crate::peers::Hello;
 use crate::runtime::clock::Clock;
 use crate::runtime::core::mailbox::{Arrival, Serves};
+use crate::runtime::names;
 use crate::runtime::net::acceptor::Acceptor;
 use crate::runtime::net::listener::{self, is_secure};
 use crate::runtime::net::tls::PortTls;
@@ -100,7 +101,7 @@ fn ask_members(config: &Config, urls: Vec<Url>) -> Result<Hello, String> {
         asks_members: true,
         ..Hello::default()
     };
-    let (tls, data_dir) = (config.peer_tls.clone(), config.data_dir.clone());
+    let (tls, data_dir) = (config.peer_dial_tls.clone(), config.data_dir.clone());
     let address =
         PeerAddress { member: MemberId(0), urls, tls, data_dir, local: local_address(config) };
     call(&address, &hello, |_| ()).map(|(answer, _)| answer)
@@ -119,12 +120,14 @@ fn founder(member: &Member) -> Founder {
 /// # Errors
 /// A sentence: no member answers, or this member was not added.
 pub fn join(config: &Config) -> Result<NewMember, String> {
-    let own: Vec<&str> = config.group.advertise_peer.iter().map(Url::as_str).collect();
+    let own = own_urls(&config.group);
     let listed: Vec<&Url> = config.group.members.iter().map(|(_, url)| url).collect();
-    for url in listed.iter().filter(|url| !own.contains(&url.as_str())) {
+    for url in listed.iter().filter(|url| !own.iter().any(|own| own.is_same_place(url))) {
         match ask_members(config, vec![(*url).clone()]) {
             Ok(answer) if !answer.members.is_empty() => {
-                return found(config, answer.cluster, &answer.members);
+                let (group, members) = (&config.group, &answer.members);
+                let me = names::patiently(|resolve| find_self(group, members, resolve))?;
+                return new_member(config, answer.cluster, me, members);
             }
             Ok(_) => log!(Warn, "a member does not know the others yet", "url" => url.as_str()),
             Err(why) => log!(Warn, "cannot ask a member who belongs to the cluster",
@@ -136,33 +139,100 @@ pub fn join(config: &Config) -> Result<NewMember, String> {
         .to_owned())
 }
 
+/// The URLs that the flags give this member. As in etcd, one that joins need not advertise any.
+fn own_urls(group: &InitialCluster) -> Vec<&Url> {
+    let named = group.own_urls();
+    if group.advertises_default() && !named.is_empty() {
+        return named;
+    }
+    group.advertise_peer.iter().collect()
+}
+
+/// Whether one of the URLs leads to the member.
+fn leads_to(urls: &[&Url], member: &Member, resolve: Resolve<'_>) -> bool {
+    let mut known = member.peer_ur_ls.iter().filter_map(|url| Url::parse(url).ok());
+    known.any(|known| urls.iter().any(|url| url.is_same_address(&known, resolve)))
+}
+
+/// The member that the URLs lead to. Names are looked up only if none of them is spelled alike.
+fn member_at<'m>(
+    urls: &[&Url],
+    members: &'m [Member],
+    resolve: Resolve<'_>,
+) -> Result<Option<&'m Member>, String> {
+    if let Some(member) = members.iter().find(|member| leads_to(urls, member, &|_| None)) {
+        return Ok(Some(member));
+    }
+    let mut found = members.iter().filter(|member| leads_to(urls, member, resolve));
+    match (found.next(), found.next()) {
+        (Some(one), Some(other)) => Err(format!(
+            "error validating peerURLs: {} leads to both member {:x} and member {:x}: spell this \
+             member's URL in --initial-advertise-peer-urls as `etcdctl member list` does",
+            texts(urls),
+            one.id,
+            other.id
+        )),
+        (one, _) => Ok(one),
+    }
+}
+
+fn texts(urls: &[&Url]) -> String {
+    urls.iter().map(|url| url.as_str()).collect::<Vec<_>>().join(",")
+}
+
 /// This member in the list of the others.
-fn found(config: &Config, cluster_id: u64, members: &[Member]) -> Result<NewMember, String> {
-    let own = &config.group.advertise_peer;
-    let listed = &config.group.members;
-    let is_listed = |member: &Member| {
-        member.peer_ur_ls.iter().any(|url| listed.iter().any(|(_, known)| known.as_str() == url))
+fn find_self<'m>(
+    group: &InitialCluster,
+    members: &'m [Member],
+    resolve: Resolve<'_>,
+) -> Result<&'m Member, String> {
+    let (own, has_run) = (own_urls(group), |member: &Member| !member.client_ur_ls.is_empty());
+    let me = match member_at(&own, members, resolve)? {
+        None => member_at(&group.own_urls(), members, resolve)?,
+        found => found,
     };
-    let is_own = |member: &&Member| {
-        own.iter().any(|url| member.peer_ur_ls.iter().any(|o| o == url.as_str()))
-    };
-    // The flags of a member that has run before name the members of that time.
-    let has_run = members.iter().find(is_own).is_some_and(|me| !me.client_ur_ls.is_empty());
-    if let Some(missing) = members.iter().find(|member| !has_run && !is_listed(member)) {
+    let Some(me) = me else {
         return Err(format!(
+            "error validating peerURLs: member count is unequal: no member is reached at {}: add \
+             this one first (etcdctl member add)",
+            texts(&own)
+        ));
+    };
+    if has_run(me) {
+        // A name alone does not replace a member: the flags may be a copy of those of one that
+        // still runs. They name the members of the time when it first started.
+        let advertised: Vec<&Url> = group.advertise_peer.iter().collect();
+        if leads_to(&advertised, me, resolve) {
+            return Ok(me);
+        }
+        return Err(format!(
+            "member {:x} has already been bootstrapped: to replace its data, give \
+             --initial-advertise-peer-urls={}; for a new member, correct --name and \
+             --initial-cluster, and add it first (etcdctl member add)",
+            me.id,
+            me.peer_ur_ls.join(",")
+        ));
+    }
+    let listed: Vec<&Url> = group.members.iter().map(|(_, url)| url).collect();
+    let is_listed =
+        |member| leads_to(&listed, member, &|_| None) || leads_to(&listed, member, resolve);
+    match members.iter().find(|member| !is_listed(member)) {
+        None => Ok(me),
+        Some(missing) => Err(format!(
             "error validating peerURLs: member count is unequal: --initial-cluster lacks member \
              {:x}, which is reached at {}",
             missing.id,
             missing.peer_ur_ls.join(",")
-        ));
+        )),
     }
-    let Some(me) = members.iter().find(is_own) else {
-        return Err(format!(
-            "error validating peerURLs: member count is unequal: no member is reached at {}: add \
-             this one first (etcdctl member add)",
-            own.iter().map(Url::as_str).collect::<Vec<_>>().join(",")
-        ));
-    };
+}
+
+fn new_member(
+    config: &Config,
+    cluster_id: u64,
+    me: &Member,
+    members: &[Member],
+) -> Result<NewMember, String> {
     if members.iter().filter(|member| member.is_learner).count() > config.membership.learners_max {
         return Err(
             "membership: too many learner members in cluster: raise --max-learners".to_owned()
@@ -177,4 +247,73 @@ fn found(config: &Config, cluster_id: u64, members: &[Member]) -> Result<NewMemb
         founders: members.iter().map(founder).collect(),
         has_joined: true,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DEFAULT: &str = "http://localhost:2380";
+
+    /// Who the member `name` is in a cluster where 1 has run at `first`, and 2 was added.
+    fn joins(name: &str, listed: &str, advertised: &str, first: &str) -> Result<u64, String> {
+        let entry = |entry: &str| {
+            let (name, url) = entry.split_once('=').expect("a name and a URL");
+            (name.to_owned(), Url::parse(url).expect("a URL"))
+        };
+        let group = InitialCluster {
+            name: name.to_owned(),
+            members: listed.split(',').map(entry).collect(),
+            token: String::new(),
+            advertise_peer: Url::parse_list(advertised).expect("URLs"),
+            existing: true,
+        };
+        let member = |id, url: &str, client_ur_ls| Member {
+            id,
+            peer_ur_ls: vec![url.to_owned()],
+            client_ur_ls,
+            ..Member::default()
+        };
+        let members = [member(1, first, vec!["x".into()]), member(2, "http://b.test:1", vec![])];
+        let resolve = |host: &str| match host {
+            "a" | "a.test" => Some([10, 0, 0, 1].into()),
+            "b" | "b.test" | "twin.test" => Some([10, 0, 0, 2].into()),
+            _ => None,
+        };
+        find_self(&group, &members, &resolve).map(|member| member.id)
+    }
+
+    #[test]
+    fn a_member_is_found_however_its_flags_spell_the_places() {
+        let (a, both) = ("http://a.test:1", "a=http://a.test:1,b=http://b.test:1");
+        for (name, listed, advertised, first, id) in [
+            ("b", "a=http://10.0.0.1:1,b=http://B.test.:1", "http://b.test:1", a, 2),
+            ("b", both, "http://b:1", a, 2),
+            ("other", both, "http://10.0.0.2:1", a, 2),
+            ("b", both, DEFAULT, a, 2),
+            ("b", both, "http://elsewhere:1", a, 2),
+            ("b", "a=http://localhost:2380,b=http://b:1", DEFAULT, DEFAULT, 2),
+            // A member with a new disk has the flags of its first start.
+            ("a", "a=http://a:1,gone=http://gone:1", "http://10.0.0.1:1", a, 1),
+            ("a", "a=http://localhost:2380,b=http://b:1", DEFAULT, DEFAULT, 1),
+        ] {
+            assert_eq!(joins(name, listed, advertised, first), Ok(id), "{listed} {advertised}");
+        }
+    }
+
+    #[test]
+    fn a_member_takes_no_identity_that_may_be_anothers() {
+        let (a, both) = ("http://a.test:1", "a=http://a.test:1,b=http://b.test:1");
+        for (name, listed, advertised, first, refusal) in [
+            ("a", both, "http://c:1", a, "member 1 has already been bootstrapped"),
+            ("a", both, DEFAULT, a, "member 1 has already been bootstrapped"),
+            ("c", "a=http://a:1,c=http://b:2", "http://b:2", a, "no member is reached at"),
+            ("c", "a=http://a:1,c=https://b:1", "https://b:1", a, "no member is reached at"),
+            ("b", "b=http://b:1,a=http://a:2", "http://b:1", a, "lacks member 1"),
+            ("b", "b=http://b:1", "http://b:1", "http://twin.test:1", "leads to both"),
+        ] {
+            let why = joins(name, listed, advertised, first).expect_err(refusal);
+            assert!(why.contains(refusal), "{why}");
+        }
+    }
 }

@@ -51,7 +51,7 @@ pub(in crate::runtime) fn peer_setup(
         birth: data_dir.identity.birth,
         ..Hello::default()
     };
-    let (tls, root) = (config.peer_tls.clone(), data_dir.root.clone());
+    let (tls, root) = (config.peer_dial_tls.clone(), data_dir.root.clone());
     Ok(Setup {
         hello,
         digests: data_dir.digests(),

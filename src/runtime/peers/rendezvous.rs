@@ -157,7 +157,7 @@ fn hello((cluster, member): (u64, MemberId), peer_urls: Vec<String>) -> Hello {
 
 fn ask(config: &Config, own: &Hello, members: &Members, member: MemberId) -> Result<Hello, String> {
     let urls = members.get(member).map(|it| it.peer_urls.join(",")).unwrap_or_default();
-    let (tls, data_dir) = (config.peer_tls.clone(), config.data_dir.clone());
+    let (tls, data_dir) = (config.peer_dial_tls.clone(), config.data_dir.clone());
     let (urls, local) = (Url::parse_list(&urls)?, local_address(config));
     let address = PeerAddress { member, urls, tls, data_dir, local };
     let hello = Hello { to: member.0, asks_members: true, ..own.clone() };

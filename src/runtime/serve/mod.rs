@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use self::set_up::run_core;
 use self::settings::start;
-use self::supervise::Ports;
+use self::supervise::{Ports, announce_url};
 use crate::base::CoreId;
 use crate::base::shared::Shared;
 use crate::config::Config;
@@ -125,15 +125,18 @@ pub fn serve(
         traces::export(tracing, Arc::clone(tracer), clock)?;
     }
     let [client_tls, metrics_tls, peer_tls] = credentials;
+    let bound = metrics.iter().chain(&clients).flat_map(Listener::bound).collect();
     let metrics = (!metrics.is_empty()).then(|| accept(&start, metrics, metrics_tls, give(&start)));
     let ports = Ports {
         clients: accept(&start, clients, client_tls, give(&start))?,
         metrics: metrics.transpose()?,
+        bound,
     };
     // A member that is alone may have a port that it cannot serve. It keeps it all the same, so
     // that no other process takes it.
     let (peers, idle) = match peer_setup(&config, data_dir, &start.metrics.peers) {
         Ok(setup) => {
+            peers.iter().flat_map(Listener::bound).for_each(|url| announce_url(&url));
             let acceptor = accept(&start, peers, peer_tls, give_orderer(&start.mailboxes))?;
             (Some(PeerPort::new(acceptor, setup, start.clock, &start.mailboxes)?), Vec::new())
         }

@@ -10,9 +10,10 @@ use crate::config::{Config, Scheme, Url};
 use crate::log;
 use crate::node::{Core, Damage, Replica, Stop, Topology};
 use crate::runtime::core::event_loop::EventLoop;
+use crate::runtime::core::mailbox::Serves;
 use crate::runtime::core::reactor::{self, sleep};
 use crate::runtime::net::acceptor::Acceptor;
-use crate::runtime::net::listener::is_secure;
+use crate::runtime::net::listener::{BoundUrl, is_secure};
 use crate::runtime::process::{notify, signals};
 use crate::runtime::storage::datadir::{mark_damaged, mark_rejoin, mark_switch, mark_used};
 
@@ -31,6 +32,8 @@ pub(super) struct Ports {
     pub(super) clients: Acceptor,
     /// Probes and metrics are also served while the member waits for others.
     pub(super) metrics: Option<Acceptor>,
+    /// The URLs of both.
+    pub(super) bound: Vec<BoundUrl>,
 }
 
 impl Ports {
@@ -127,7 +130,7 @@ pub(super) async fn orderer_core(
                 sleep(2 * start.node.tick_ms).await;
             }
             ports.all().for_each(Acceptor::open);
-            announce(start, config);
+            announce(start, config, &ports.bound);
             if has_waited || start.shared.status.has_others() {
                 notify::waiting("");
             }
@@ -204,7 +207,36 @@ async fn leave(
     end
 }
 
-fn announce(start: &ServerContext, config: &Config) {
+/// Logs where a URL is served.
+pub(super) fn announce_url(BoundUrl { serves, url, address }: &BoundUrl) {
+    if *serves == Serves::Peers {
+        log!(Info, "serving peer traffic", "address" => address.as_str(), "url" => url.as_str());
+        return;
+    }
+    if *serves == Serves::Metrics {
+        // etcd logs a URL here.
+        let address = match url.as_str().split_once("://") {
+            Some((scheme, _)) if url.port() == 0 && !url.is_unix() => {
+                format!("{scheme}://{address}")
+            }
+            _ => url.as_str().to_owned(),
+        };
+        log!(Info, "serving metrics", "address" => address);
+        return;
+    }
+    let is_http = *serves == Serves::Http || url.scheme() == Scheme::Http;
+    let traffic = if is_http { "http" } else { "grpc" };
+    log!(Info, "ready to serve client requests");
+    if is_secure(url) {
+        log!(Info, "serving client traffic securely",
+             "traffic" => traffic, "address" => address.as_str(), "url" => url.as_str());
+    } else {
+        log!(Info, "serving client traffic insecurely; this is strongly discouraged!",
+             "traffic" => traffic, "address" => address.as_str(), "url" => url.as_str());
+    }
+}
+
+fn announce(start: &ServerContext, config: &Config, bound: &[BoundUrl]) {
     let texts = |urls: &[Url]| urls.iter().map(|url| url.as_str().to_owned()).collect::<Vec<_>>();
     // Test harnesses wait for these two lines.
     log!(Info, "now serving peer/client/metrics",
@@ -215,22 +247,7 @@ fn announce(start: &ServerContext, config: &Config) {
       "listen-client-urls" => texts(&config.listen_client),
       "listen-metrics-urls" => texts(&config.listen_metrics));
     log!(Info, "grpc service status changed", "service" => "", "status" => "SERVING");
-    for url in &config.listen_metrics {
-        log!(Info, "serving metrics", "address" => url.as_str());
-    }
-    let grpc = config.listen_client.iter().map(|url| ("grpc", url));
-    let http = config.listen_client_http.iter().map(|url| ("http", url));
-    for (traffic, url) in grpc.chain(http) {
-        log!(Info, "ready to serve client requests");
-        if is_secure(url) {
-            log!(Info, "serving client traffic securely",
-                 "traffic" => traffic, "address" => url.as_str());
-        } else {
-            let traffic = if url.scheme() == Scheme::Http { "http" } else { traffic };
-            log!(Info, "serving client traffic insecurely; this is strongly discouraged!",
-                 "traffic" => traffic, "address" => url.as_str());
-        }
-    }
+    bound.iter().for_each(announce_url);
     log!(Info, "published local member to cluster through raft",
         "local-member-id" => format!("{:x}", start.settings.member_id),
         "cluster-id" => format!("{:x}", start.settings.cluster_id),

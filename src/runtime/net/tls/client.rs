@@ -98,13 +98,15 @@ impl Files<'_> {
 pub(in crate::runtime) fn for_peers(tls: &Tls, dir: &Path) -> Result<Arc<ClientConfig>, String> {
     let broken = |error: Error| format!("TLS cannot be set up: {error}");
     let provider = Arc::new(super::provider(&tls.cipher_suites)?);
-    let own = match &tls.calling {
-        Some((cert, key)) => {
-            super::own_pair(tls, ("client-cert-file", cert), ("client-key-file", key), &provider)?
-        }
-        None => {
+    let own_pair = |cert: (&str, &Path), key: (&str, &Path)| {
+        super::own_pair(tls, cert, key, &provider).map(Some)
+    };
+    let own = match (&tls.calling, &tls.pair) {
+        (Some((cert, key)), _) => own_pair(("client-cert-file", cert), ("client-key-file", key))?,
+        (None, Pair::Absent) => None,
+        (None, _) => {
             let (cert, key) = super::pair_files(tls, dir)?;
-            super::own_pair(tls, ("cert-file", &cert), ("key-file", &key), &provider)?
+            own_pair(("cert-file", &cert), ("key-file", &key))?
         }
     };
     let anchors = match (&tls.pair, &tls.trusted_ca) {
@@ -126,13 +128,15 @@ pub(in crate::runtime) fn for_peers(tls: &Tls, dir: &Path) -> Result<Arc<ClientC
         rules: Rules::load(tls)?,
         algorithms: provider.signature_verification_algorithms,
     };
-    let config = ClientConfig::builder_with_provider(provider)
+    let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&super::versions(tls))
         .map_err(broken)?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
-    Ok(Arc::new(config))
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    Ok(Arc::new(match own {
+        Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
+        None => builder.with_no_client_auth(),
+    }))
 }
 
 fn domain_name(domain: &str) -> Result<ServerName<'static>, String> {

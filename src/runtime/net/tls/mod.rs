@@ -138,6 +138,7 @@ fn pair_files(tls: &Tls, dir: &Path) -> Result<(PathBuf, PathBuf), String> {
             let folder = if tls.is_for_peers() { "fixtures/peer" } else { "fixtures/client" };
             made::pair(&tls.flag("auto-tls"), &dir.join(folder), hosts, *years)
         }
+        Pair::Absent => unreachable!("a port with TLS has a certificate"),
     }
 }
 
