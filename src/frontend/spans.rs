@@ -16,6 +16,10 @@ use crate::wire::etcdserverpb::{self as pb, request_op::Request as Op};
 const SPANS_MAX: usize = 2_048;
 /// Bytes of a key in an attribute.
 const KEY_BYTES_MAX: usize = 256;
+/// Entries that a `tracestate` may have.
+const STATE_ENTRIES_MAX: usize = 32;
+/// Bytes of a `tracestate` that are kept. The entries after them are dropped.
+const STATE_BYTES_MAX: usize = 2 << 10;
 
 /// The value of an attribute.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +39,8 @@ pub struct CallSpan {
     pub trace: u128,
     /// The caller's span, if it has one.
     pub parent: Option<u64>,
+    /// The caller's `tracestate`, which both spans pass on.
+    pub state: String,
     /// The IDs of the two spans.
     pub ids: [u64; 2],
     /// The operation's name and attributes, if the method has one.
@@ -82,7 +88,7 @@ impl Tracer {
             None => (draw(0) % 1_000_000 < u128::from(self.rate)).then(|| (draw(1) | 1, None))?,
         };
         let ids = [draw(2) as u64 | 1, draw(3) as u64 | 1];
-        Some(Box::new(CallSpan { trace, parent, ids, operation: None }))
+        Some(Box::new(CallSpan { trace, parent, state: String::new(), ids, operation: None }))
     }
 
     pub(super) fn end(&self, span: EndedSpan) {
@@ -107,7 +113,43 @@ fn read_traceparent(header: &[u8]) -> Option<(u128, u64, bool)> {
     (is_valid && trace != 0 && parent != 0).then_some((trace, parent as u64, flags & 1 == 1))
 }
 
+/// The entries of the headers `tracestate` as one list. `None`: one is malformed, and the W3C's
+/// rules then discard them all.
+fn read_tracestate<'a>(headers: impl Iterator<Item = &'a [u8]>) -> Option<String> {
+    let is_name = |name: &str| {
+        let is_allowed =
+            |it: u8| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'-' | b'*' | b'/');
+        name.starts_with(char::is_alphanumeric) && name.bytes().all(is_allowed)
+    };
+    let (mut keys, mut state, mut bytes) = (Vec::new(), String::new(), 0);
+    let entries = headers.flat_map(|header| header.split(|byte| *byte == b','));
+    for entry in entries.map(<[u8]>::trim_ascii).filter(|entry| !entry.is_empty()) {
+        let entry = str::from_utf8(entry).ok()?;
+        let (key, value) = entry.split_once('=')?;
+        let is_valid = key.len() <= 256
+            && key.splitn(2, '@').all(is_name)
+            && (1..=256).contains(&value.len())
+            && value.bytes().all(|byte| matches!(byte, b' '..=b'~') && byte != b'=');
+        if !is_valid || keys.contains(&key) || keys.len() == STATE_ENTRIES_MAX {
+            return None;
+        }
+        keys.push(key);
+        bytes += entry.len() + 1;
+        if bytes <= STATE_BYTES_MAX {
+            state.extend([if state.is_empty() { "" } else { "," }, entry]);
+        }
+    }
+    Some(state)
+}
+
 impl CallSpan {
+    /// Takes the headers `tracestate`. They count only beside a valid `traceparent`.
+    pub(super) fn inherit_state<'a>(&mut self, headers: impl Iterator<Item = &'a [u8]>) {
+        if self.parent.is_some() {
+            self.state = read_tracestate(headers).unwrap_or_default();
+        }
+    }
+
     /// Names the operation after the call's first request.
     pub(super) fn describe(&mut self, method: usize, request: &Request, prefix: &str) {
         if self.operation.is_none() {
@@ -203,6 +245,18 @@ mod tests {
         assert_eq!([traced(0, Some(SAMPLED)), traced(1_000_000, Some(&unsampled))], [1_000, 0]);
         assert_eq!([traced(0, Some("00-odd")), traced(1_000_000, Some("00-odd"))], [0, 1_000]);
         assert!((200..300).contains(&traced(250_000, None)));
+    }
+
+    #[test]
+    fn a_trace_state_is_passed_on_only_if_it_is_valid() {
+        let read = |headers: &[&str]| read_tracestate(headers.iter().map(|it| it.as_bytes()));
+        assert_eq!(read(&["a=1 ,, 7t@sys=x y", "b=2"]).as_deref(), Some("a=1,7t@sys=x y,b=2"));
+        for malformed in ["a", "a=", "A=1", "=1", "a=1=2", "a=1,a=2", "a@b@c=1", "a=\u{e9}"] {
+            assert_eq!(read(&["fine=1", malformed]), None, "{malformed}");
+        }
+        let entries: Vec<_> = (10..43).map(|at| format!("k{at}={}", "v".repeat(195))).collect();
+        assert_eq!(read(&[&entries[..32].join(",")]), Some(entries[..10].join(",")));
+        assert_eq!(read(&[&entries.join(",")]), None);
     }
 
     #[test]

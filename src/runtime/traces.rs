@@ -120,6 +120,7 @@ fn spans_of(call: EndedSpan, epoch_ns: u64) -> impl Iterator<Item = Span> {
     let [start_time_unix_nano, end_time_unix_nano] = times.map(|Tick(ns)| epoch_ns + ns);
     let common = Span {
         trace_id: span.trace.to_be_bytes().into(),
+        trace_state: span.state,
         start_time_unix_nano,
         end_time_unix_nano,
         ..Span::default()
@@ -136,7 +137,7 @@ fn spans_of(call: EndedSpan, epoch_ns: u64) -> impl Iterator<Item = Span> {
     let attributes = [
         ("rpc.system.name", "grpc"),
         ("rpc.method", name),
-        ("rpc.response.status_code", &upper_snake(CODE_NAMES[status.code as usize])),
+        ("rpc.response.status_code", &canonical_name(status.code)),
     ];
     // The codes that OpenTelemetry counts as faults of a server.
     let is_fault = matches!(
@@ -161,8 +162,9 @@ fn spans_of(call: EndedSpan, epoch_ns: u64) -> impl Iterator<Item = Span> {
     [server].into_iter().chain(operation)
 }
 
-/// `NotFound` as `NOT_FOUND`.
-fn upper_snake(name: &str) -> String {
+/// A code as gRPC's specification spells it: `NOT_FOUND` for Go's `NotFound`.
+fn canonical_name(code: Code) -> String {
+    let name = CODE_NAMES[code as usize].replace("Canceled", "Cancelled");
     let mut text = String::new();
     for (at, letter) in name.char_indices() {
         let follows_word = name[..at].ends_with(|it: char| it.is_ascii_lowercase());

@@ -97,7 +97,7 @@ func TestTracingFollowsTheCaller(t *testing.T) {
 	s := start(t, r.flags()...)
 	const id = "0af7651916cd43dd8448eb211c80319c"
 	for _, call := range [][2]string{{"unsampled", "-00"}, {"malformed", "-1"}, {"sampled", "-01"}} {
-		ctx := metadata.AppendToOutgoingContext(s.context(), "traceparent", "00-"+id+"-b7ad6b7169203331"+call[1])
+		ctx := metadata.AppendToOutgoingContext(s.context(), "traceparent", "00-"+id+"-b7ad6b7169203331"+call[1], "tracestate", "a=1, b=2")
 		_, err := pb.NewKVClient(s.conn).Range(ctx, &pb.RangeRequest{Key: []byte(call[0])})
 		must(t, err)
 	}
@@ -105,9 +105,24 @@ func TestTracingFollowsTheCaller(t *testing.T) {
 	r.mutex.Lock()
 	defer r.mutex.Unlock()
 	if parent := r.spans[string(span.ParentSpanId)]; hex.EncodeToString(span.TraceId) != id ||
-		hex.EncodeToString(parent.ParentSpanId) != "b7ad6b7169203331" || len(r.spans) != 2 {
+		hex.EncodeToString(parent.ParentSpanId) != "b7ad6b7169203331" || len(r.spans) != 2 ||
+		span.TraceState != "a=1,b=2" || parent.TraceState != span.TraceState {
 		t.Errorf("the spans are %v", r.spans)
 	}
+}
+
+func TestTracingNamesACancelledCall(t *testing.T) {
+	r := startReceiver(t)
+	s := start(t, r.flags("--distributed-tracing-sampling-rate=1000000")...)
+	ctx, cancel := context.WithCancel(s.context())
+	defer cancel()
+	stream, err := pb.NewLeaseClient(s.conn).LeaseKeepAlive(ctx)
+	must(t, err)
+	must(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}))
+	_, err = stream.Recv()
+	must(t, err)
+	cancel()
+	r.await(t, "rpc.response.status_code=CANCELLED", "store etcdserverpb.Lease/LeaseKeepAlive")
 }
 
 func TestTracingOutlastsAHangingReceiver(t *testing.T) {

@@ -20,6 +20,7 @@ use crate::base::secret::Secret;
 use crate::frontend::http_call::plain;
 use crate::frontend::methods::{self, Flow, METHODS, Serve};
 use crate::frontend::slow::RequestSummary;
+use crate::frontend::spans::CallSpan;
 use crate::frontend::status::{Code, Status};
 use crate::wire::auth::Credentials;
 
@@ -153,13 +154,7 @@ impl Connection {
             Ok((method, role, headers)) => {
                 let credentials = headers.credentials(self.common_name.as_ref());
                 let CallHeaders { requires_leader, timeout_ns, encoding, .. } = headers;
-                let span = self.ctx.settings.tracer.as_ref().and_then(|tracer| {
-                    let header = request.headers().get("traceparent").map(HeaderValue::as_bytes);
-                    tracer.begin(
-                        header,
-                        [self.now.0, self.id.into(), send.stream_id().as_u32().into()],
-                    )
-                });
+                let span = self.begin_span(request.headers(), send.stream_id().as_u32());
                 let recv = request.into_body();
                 let mut stream = Stream::new(StreamKind::Grpc(method, role), recv, send);
                 (stream.credentials, stream.span) = (credentials, span);
@@ -176,6 +171,15 @@ impl Connection {
                 refuse(send, &status);
             }
         }
+    }
+
+    /// The span of a call, if it is traced.
+    fn begin_span(&self, headers: &HeaderMap, stream: u32) -> Option<Box<CallSpan>> {
+        let tracer = self.ctx.settings.tracer.as_ref()?;
+        let parent = headers.get("traceparent").map(HeaderValue::as_bytes);
+        let mut span = tracer.begin(parent, [self.now.0, self.id.into(), stream.into()])?;
+        span.inherit_state(headers.get_all("tracestate").iter().map(HeaderValue::as_bytes));
+        Some(span)
     }
 
     /// Notes when a call begins and what its headers ask for.
