@@ -2,6 +2,7 @@ package contract
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -136,6 +138,35 @@ func TestInsightWithoutQuorum(t *testing.T) {
 	})
 	if said, _ := s.insight("top", "--cluster", "--once").Output(); !bytes.Contains(said, []byte("RESOURCE")) {
 		t.Errorf("top shows %q", said)
+	}
+}
+
+func TestSlowSortsAndFits(t *testing.T) {
+	needInsight(t)
+	s := start(t, "--warning-unary-request-duration=1ns")
+	long := strings.Repeat("k", 300)
+	s.call("Put", fmt.Sprintf(`key:%q value:%q`, long, strings.Repeat("v", 5000)))
+	s.call("Range", fmt.Sprintf(`key:%q`, long))
+	s.call("Range", `key:"newest"`)
+	type call struct {
+		Request string
+		Seconds float64
+		Bytes   int `json:"response_bytes"`
+	}
+	if got := insightOf[[]call](s, "slow", "--limit=1"); len(got) != 1 || !strings.Contains(got[0].Request, "newest") {
+		t.Errorf("the newest call is %+v", got)
+	}
+	if got := insightOf[[]call](s, "slow", "--limit=1", "--sort=answer"); len(got) != 1 || got[0].Bytes < 5000 {
+		t.Errorf("the largest answer is %+v", got)
+	}
+	bySeconds := func(a, b call) int { return cmp.Compare(b.Seconds, a.Seconds) }
+	if got := insightOf[[]call](s, "slow", "--sort=took"); len(got) < 3 || !slices.IsSortedFunc(got, bySeconds) {
+		t.Errorf("the slowest calls are %+v", got)
+	}
+	narrow, _ := s.insight("slow", "--width=70").Output()
+	whole, _ := s.insight("slow").Output()
+	if regexp.MustCompile(`.{71}`).Match(narrow) || !bytes.Contains(narrow, []byte("newest")) || !bytes.Contains(whole, []byte(long)) {
+		t.Errorf("slow shows\n%s\nand\n%s", narrow, whole)
 	}
 }
 

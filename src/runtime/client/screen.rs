@@ -24,6 +24,17 @@ pub enum Gesture {
     Other,
 }
 
+/// The columns of the terminal, if the standard output is one.
+#[must_use]
+pub fn terminal_width() -> Option<usize> {
+    io::stdout().is_terminal().then(|| size().0)
+}
+
+fn size() -> (usize, usize) {
+    let (columns, lines) = terminal::size().ok().filter(|size| size.0 > 0).unwrap_or((80, 24));
+    (columns.into(), lines.into())
+}
+
 /// The terminal is as before once this is dropped, or a signal stops the process.
 #[derive(Debug)]
 pub struct Screen(());
@@ -59,8 +70,7 @@ impl Screen {
     /// Columns and lines.
     #[must_use]
     pub fn size(&self) -> (usize, usize) {
-        let (columns, lines) = terminal::size().ok().filter(|size| size.0 > 0).unwrap_or((80, 24));
-        (columns.into(), lines.into())
+        size()
     }
 
     /// Shows these lines and nothing else. One of them stands out.

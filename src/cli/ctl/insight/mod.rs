@@ -52,6 +52,14 @@ fn positive(ctl: &Ctl<'_>, name: &str) -> Result<usize, CtlError> {
     number.ok_or_else(|| CtlError::new(BAD_ARGS, format!("--{name} has to be at least 1")))
 }
 
+/// Keeps the end of a name, which tells more than its start.
+fn shorten(name: &mut String, width: usize) {
+    if name.len() > width {
+        let dots = width.min(2);
+        name.replace_range(..name.len() + dots - width, &".".repeat(dots));
+    }
+}
+
 /// Lines with cells of ASCII in columns. The columns in `texts` stand left, the others right.
 pub(super) fn columns(rows: &[Vec<String>], texts: &dyn Fn(usize) -> bool) -> Vec<String> {
     let width = |at: usize| rows.iter().map(|row| row[at].len()).max().unwrap_or(0);

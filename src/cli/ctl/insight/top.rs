@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::sampler::{Row, Sampler, TopSample};
-use super::{columns, escaped, positive, wants_json};
+use super::{columns, escaped, positive, shorten, wants_json};
 use crate::base::load::{LoadFigure, TopBy, TopQuery};
 use crate::cli::ctl::endpoint::CLUSTER;
 use crate::cli::ctl::{BAD_ARGS, Ctl, CtlCommand, CtlError, ERROR};
@@ -201,14 +201,6 @@ fn table(sample: &TopSample, query: &TopQuery, width: usize) -> Vec<String> {
         row.extend(kept.iter().map(|at| figures[*at].clone()));
     }
     columns(&rows, &|at| at < names.len())
-}
-
-/// Keeps the end of a name, which tells more than its start.
-fn shorten(name: &mut String, width: usize) {
-    if name.len() > width {
-        let dots = width.min(2);
-        name.replace_range(..name.len() + dots - width, &".".repeat(dots));
-    }
 }
 
 fn cells(row: &Row, by: TopBy) -> Vec<String> {
