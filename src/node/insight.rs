@@ -14,8 +14,9 @@ impl Core {
             }
             InsightRequest::Slow => InsightFinding::Slow { calls: load.slow_calls(), now },
             InsightRequest::Top { session, lifetime_ms, query } => {
-                let (rows, interval_ns) = load.top(now, (session, lifetime_ms), query);
-                InsightFinding::Top { rows, interval_ns }
+                let (counts, interval_ns) = load.top(now, (session, lifetime_ms), query);
+                let members = self.ctx.shared.status.members().len();
+                InsightFinding::Top { counts, interval_ns, members }
             }
         };
         let revision = self.ctx.shared.ring.visible().revision;

@@ -1,7 +1,7 @@
 //! The Insight service between frontend and node.
 
 use super::ringbolt as pb;
-use crate::base::load::{SlowEntry, TopQuery, TopRow};
+use crate::base::load::{SlowEntry, TopCounts, TopQuery, TopRow};
 use crate::base::usage::{Usage, UsageQuery, UsageTable};
 use crate::base::{Revision, Tick};
 
@@ -37,10 +37,12 @@ pub struct InsightAnswer {
 pub enum InsightFinding {
     /// To `Top`.
     Top {
-        /// The heaviest first.
-        rows: Vec<TopRow>,
+        /// The rows and their total.
+        counts: TopCounts,
         /// The time in which they were counted.
         interval_ns: u64,
+        /// Members of the cluster.
+        members: usize,
     },
     /// To `Usage`.
     Usage {
@@ -56,6 +58,13 @@ pub enum InsightFinding {
         /// For their ages.
         now: Tick,
     },
+}
+
+impl From<TopCounts> for pb::TopResponse {
+    fn from(TopCounts { rows, total }: TopCounts) -> pb::TopResponse {
+        let rows = rows.into_iter().map(pb::TopRow::from).collect();
+        pb::TopResponse { rows, total: total.0.into(), ..pb::TopResponse::default() }
+    }
 }
 
 impl From<TopRow> for pb::TopRow {

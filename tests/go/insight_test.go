@@ -1,11 +1,13 @@
 package contract
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -15,17 +17,20 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sys/unix"
 )
 
 type topRow struct {
 	Resource, Name           string
 	Writes, Conflicts, Reads int
 	Watched                  int `json:"watched_bytes"`
+	Deleted                  int
 }
 
 type usageRow struct {
@@ -70,7 +75,7 @@ func topDuring(s *server, load func(), flags ...string) map[string]topRow {
 		for _, row := range sample.Rows {
 			name := row.Resource + " " + row.Name
 			sum := sums[name]
-			sums[name] = topRow{"", "", sum.Writes + row.Writes, sum.Conflicts + row.Conflicts, sum.Reads + row.Reads, sum.Watched + row.Watched}
+			sums[name] = topRow{"", "", sum.Writes + row.Writes, sum.Conflicts + row.Conflicts, sum.Reads + row.Reads, sum.Watched + row.Watched, sum.Deleted + row.Deleted}
 			quiet = 0
 		}
 		if turn == 0 {
@@ -114,6 +119,92 @@ func TestTop(t *testing.T) {
 	}
 	if got := sum(pick(members[0].scrapeRows(), "ringbolt_resource_writes_total", "resource=pods")); got != 20 {
 		t.Errorf("the member has counted %v writes of pods", got)
+	}
+}
+
+func TestTopCountsDeletedKeysLeasesAndLogins(t *testing.T) {
+	needInsight(t)
+	s := start(t)
+	c, ctx := s.client(), t.Context()
+	for i := range 50 {
+		s.call("Put", fmt.Sprintf(`key:"/registry/events/ci/%02d"`, i))
+	}
+	got := topDuring(s, func() {
+		_, _ = c.Txn(ctx).Then(clientv3.OpDelete("/registry/events/ci/0", clientv3.WithPrefix())).Commit()
+		_, _ = c.Delete(ctx, "/registry/events/ci/", clientv3.WithPrefix())
+		_, _ = c.Grant(ctx, 60)
+		_, _ = c.TimeToLive(ctx, 1)
+		_, _ = pb.NewAuthClient(s.conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: "a", Password: "b"})
+		if stream, err := pb.NewLeaseClient(s.conn).LeaseKeepAlive(ctx); err == nil {
+			for range 7 {
+				_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: 1})
+				_, _ = stream.Recv()
+			}
+		}
+	}, "--by=namespace")
+	want := map[string]topRow{
+		"events ci": {Writes: 2, Deleted: 50}, "(leases) LeaseGrant": {Writes: 1}, "(leases) LeaseKeepAlive": {Writes: 7},
+		"(leases) LeaseTimeToLive": {Reads: 1}, "(logins) Authenticate": {Reads: 1},
+	}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("top shows %+v", got)
+	}
+	if got := sum(pick(s.scrapeRows(), "ringbolt_resource_deleted_keys_total", "resource=events")); got != 50 {
+		t.Errorf("the member has counted %v deleted events", got)
+	}
+}
+
+func TestTopSaysWhatItLeavesOut(t *testing.T) {
+	needInsight(t)
+	s, _ := leader(t, runCluster(t, newCluster(t, 2)))
+	go func() {
+		for i := 0; t.Context().Err() == nil; i++ {
+			_, _ = pb.NewKVClient(s.conn).Range(t.Context(), &pb.RangeRequest{Key: fmt.Append(nil, i), Serializable: true})
+		}
+	}()
+	got := insightOf[struct {
+		Rows  []topRow
+		Total topRow
+	}](s, "top", "--once", "--by=key", "--limit=1")
+	if len(got.Rows) != 1 || got.Total.Reads <= got.Rows[0].Reads {
+		t.Errorf("top shows %+v", got)
+	}
+	for flag, isHinted := range map[string]bool{"--cluster=false": true, "--cluster": false} {
+		said, err := s.insight("top", "--once", flag).CombinedOutput()
+		if err != nil || !bytes.Contains(said, []byte("(total)")) || bytes.Contains(said, []byte("1 of 2 members")) != isHinted {
+			t.Errorf("top %s: %v: %s", flag, err, said)
+		}
+	}
+}
+
+func TestTopRestoresTheTerminal(t *testing.T) {
+	needInsight(t)
+	s := start(t)
+	for _, signal := range []syscall.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM} {
+		screen, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
+		must(t, err)
+		defer screen.Close()
+		must(t, unix.IoctlSetPointerInt(int(screen.Fd()), unix.TIOCSPTLCK, 0))
+		number, err := unix.IoctlGetInt(int(screen.Fd()), unix.TIOCGPTN)
+		must(t, err)
+		terminal, err := os.OpenFile(fmt.Sprint("/dev/pts/", number), os.O_RDWR|unix.O_NOCTTY, 0)
+		must(t, err)
+		top := s.insight("top")
+		top.Stdin, top.Stdout, top.Env = terminal, terminal, []string{"TERM=xterm"}
+		top.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
+		must(t, top.Start())
+		must(t, terminal.Close())
+		shown := bufio.NewReader(screen)
+		_, err = shown.ReadString('q') // Of "q quit".
+		must(t, err)
+		must(t, top.Process.Signal(signal))
+		rest, _ := io.ReadAll(shown) // A terminal without processes ends with an error.
+		_ = top.Wait()
+		mode, err := unix.IoctlGetTermios(int(screen.Fd()), unix.TCGETS)
+		must(t, err)
+		if mode.Lflag&unix.ECHO == 0 || !bytes.HasSuffix(rest, []byte("\x1b[?1049l")) || top.ProcessState.ExitCode() != 128+int(signal) {
+			t.Errorf("%v: %v, with the modes %x, after %q", signal, top.ProcessState, mode.Lflag, rest)
+		}
 	}
 }
 

@@ -12,7 +12,7 @@ mod subject;
 mod top;
 
 pub use subject::{LoadFigure, LoadFigures, Subject};
-pub use top::{TopBy, TopQuery, TopRow, TopTable};
+pub use top::{TopBy, TopCounts, TopQuery, TopRow, TopTable};
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -110,6 +110,12 @@ impl MemberLoad {
         Subject::new(prefix, key, is_range, |it| self.place_of(it, most).unwrap_or(PLACES))
     }
 
+    /// What a call without a key is about: its group, such as `(leases)`, and its method.
+    pub fn subject_of_calls(&self, group: &str, method: &str) -> Subject {
+        let place = self.place_of(group.as_bytes(), RESOURCES_MAX).unwrap_or(PLACES);
+        Subject::of_calls(group, method, place)
+    }
+
     fn place_of(&self, resource: &[u8], most: usize) -> Option<usize> {
         if resource.is_empty() || resource.len() > RESOURCE_BYTES_MAX || resource == OTHER {
             return None;
@@ -150,7 +156,7 @@ impl MemberLoad {
         now: Tick,
         (id, lifetime_ms): (u64, u64),
         query: TopQuery,
-    ) -> (Vec<TopRow>, u64) {
+    ) -> (TopCounts, u64) {
         let mut sessions = lock(&self.sessions);
         sessions.retain(|session| now < session.until);
         let place = match sessions.iter().position(|session| session.id == id) {
@@ -250,7 +256,8 @@ mod tests {
         let (load, query) = (MemberLoad::default(), TopQuery::default());
         let cores = [load.add_core(), load.add_core()];
         let top = |now, id| {
-            let (rows, ns) = load.top(Tick(0).plus_ms(now), (id, 100), query.clone());
+            let (TopCounts { rows, .. }, ns) =
+                load.top(Tick(0).plus_ms(now), (id, 100), query.clone());
             (rows.iter().map(|row| row.figures[LoadFigure::Writes]).sum::<u64>(), ns / 1_000_000)
         };
         write(&load, &cores[0], 1, "/registry/pods/a/before");

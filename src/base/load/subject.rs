@@ -6,7 +6,7 @@ use crate::base::kube_key::KubeKey;
 
 /// Bytes of a key that are kept.
 const KEY_BYTES_MAX: usize = 256;
-/// What a call counts as in the load as a whole, beside its bytes.
+/// What a call counts as in the load as a whole, beside its bytes. So does a deleted key.
 const CALL_BYTES: u64 = 1 << 10;
 
 /// What is counted. The order is that of `TopRow.figures` in proto/insight.proto.
@@ -30,11 +30,13 @@ pub enum LoadFigure {
     Ended,
     /// What these took together.
     Nanoseconds,
+    /// Keys that calls have deleted.
+    Deleted,
 }
 
 impl LoadFigure {
     /// All of them, in their order.
-    pub const ALL: [LoadFigure; 9] = [
+    pub const ALL: [LoadFigure; 10] = [
         LoadFigure::Writes,
         LoadFigure::WrittenBytes,
         LoadFigure::Conflicts,
@@ -44,6 +46,7 @@ impl LoadFigure {
         LoadFigure::Refusals,
         LoadFigure::Ended,
         LoadFigure::Nanoseconds,
+        LoadFigure::Deleted,
     ];
 
     /// What an amount of it weighs in a table that is sorted by `sort`; `None`: by the whole load.
@@ -51,7 +54,9 @@ impl LoadFigure {
     pub fn weight(self, amount: u64, sort: Option<LoadFigure>) -> u64 {
         match (self, sort) {
             (_, Some(sort)) => amount * u64::from(self == sort),
-            (LoadFigure::Writes | LoadFigure::Reads, None) => amount.saturating_mul(CALL_BYTES),
+            (LoadFigure::Writes | LoadFigure::Reads | LoadFigure::Deleted, None) => {
+                amount.saturating_mul(CALL_BYTES)
+            }
             (LoadFigure::WrittenBytes | LoadFigure::ReadBytes | LoadFigure::WatchedBytes, None) => {
                 amount
             }
@@ -124,6 +129,18 @@ impl Subject {
             resource: resource.start as u16..resource.end as u16,
             namespace_len: namespace_len as u8,
             is_range,
+        }
+    }
+
+    /// For calls that name no key. Their `group` stands for the resource, and their `method` for
+    /// the namespace.
+    pub(super) fn of_calls(group: &str, method: &str, place: usize) -> Subject {
+        Subject {
+            key: format!("{group}/{method}").into_bytes().into(),
+            resource: 0..group.len() as u16,
+            namespace_len: method.len() as u8,
+            is_range: false,
+            place: place as u16,
         }
     }
 

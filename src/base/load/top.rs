@@ -57,6 +57,15 @@ pub struct TopRow {
     pub is_estimate: bool,
 }
 
+/// What was counted in one interval.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TopCounts {
+    /// The heaviest first.
+    pub rows: Vec<TopRow>,
+    /// Of all rows, also of those that were dropped.
+    pub total: LoadFigures,
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 struct Counted {
     figures: LoadFigures,
@@ -72,6 +81,7 @@ pub struct TopTable {
     rows: BTreeMap<Vec<u8>, Counted>,
     /// The weight of the heaviest row that has left, if any has.
     floor: Option<u64>,
+    total: LoadFigures,
     id: Vec<u8>,
     rows_kept: usize,
 }
@@ -86,7 +96,8 @@ impl TopTable {
     /// An empty table for one of `cores` cores.
     pub(super) fn for_core(query: TopQuery, cores: usize) -> TopTable {
         let rows_kept = (MEMBER_ROWS_KEPT / cores).clamp(1, ROWS_KEPT);
-        TopTable { query, rows: BTreeMap::new(), floor: None, id: Vec::new(), rows_kept }
+        let (rows, total, id) = Default::default();
+        TopTable { query, rows, floor: None, total, id, rows_kept }
     }
 
     /// Counts. `client` is called only if rows are clients.
@@ -99,6 +110,7 @@ impl TopTable {
         if !subject.key().starts_with(&self.query.prefix) {
             return;
         }
+        amounts.iter().for_each(|(figure, amount)| self.total[*figure] += amount);
         let client = (self.query.by == TopBy::Client).then(client).unwrap_or_default();
         let [resource, name, mark]: [&[u8]; 3] = match self.query.by {
             TopBy::Resource => [subject.resource(), b"", b""],
@@ -136,10 +148,12 @@ impl TopTable {
         self.rows = rows.into_iter().take(self.rows_kept).collect();
     }
 
-    /// The heaviest rows of several tables together, the heaviest first.
-    pub fn sum(tables: impl Iterator<Item = TopTable>, query: &TopQuery) -> Vec<TopRow> {
+    /// The heaviest rows of several tables together.
+    pub fn sum(tables: impl Iterator<Item = TopTable>, query: &TopQuery) -> TopCounts {
         let (mut sums, mut cut_tables) = (BTreeMap::<Vec<u8>, (LoadFigures, usize)>::new(), 0);
+        let mut total = LoadFigures::default();
         for table in tables {
+            total.add(&table.total.0);
             cut_tables += usize::from(table.floor.is_some());
             for (id, row) in table.rows {
                 let (figures, exact_in_cut) = sums.entry(id).or_default();
@@ -155,7 +169,7 @@ impl TopTable {
             let is_estimate = exact_in_cut < cut_tables;
             TopRow { resource: resource.to_vec(), name: name.to_vec(), figures, is_estimate }
         };
-        sums.into_iter().take(ROWS_KEPT).map(row).collect()
+        TopCounts { rows: sums.into_iter().take(ROWS_KEPT).map(row).collect(), total }
     }
 }
 
@@ -186,7 +200,8 @@ mod tests {
                 .count(&subject, &[(LoadFigure::Writes, 1)], &mut || unreachable!("not by client"));
             assert!(table.rows.len() <= 2 * ROWS_KEPT);
         }
-        let rows = TopTable::sum([table].into_iter(), &query);
+        let TopCounts { rows, total } = TopTable::sum([table].into_iter(), &query);
+        assert_eq!(total[LoadFigure::Writes], 1_000_000);
         let TopRow { resource, name, figures, is_estimate } = &rows[0];
         assert_eq!((&resource[..], &name[..], *is_estimate), (&b"pods"[..], &b"0"[..], true));
         assert_eq!((figures[LoadFigure::Writes], rows.len()), (2_499, ROWS_KEPT));

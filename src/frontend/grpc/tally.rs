@@ -9,12 +9,12 @@ use super::streams::{CallRole, Stream, StreamKind};
 use crate::base::Tick;
 use crate::base::load::{LoadFigure, SlowEntry, Subject};
 use crate::base::reject::Reject;
-use crate::frontend::methods::{Flow, KEY_METHODS, METHODS, RANGE_STREAM, WATCH};
+use crate::frontend::methods::{Flow, KEY_METHODS, METHODS, RANGE_STREAM, Serve, WATCH};
 use crate::frontend::port::FrontendContext;
 use crate::frontend::services::check::is_write;
 use crate::frontend::slow::{RequestSummary, SlowCall};
 use crate::frontend::status::{Code, Status};
-use crate::wire::call::{Answer, Reply, Request, WatchBody, WatchMessage};
+use crate::wire::call::{Answer, OpAnswer, Reply, Request, TxnAnswer, WatchBody, WatchMessage};
 use crate::wire::etcdserverpb::watch_request::RequestUnion;
 
 /// What is counted of a stream.
@@ -24,11 +24,12 @@ pub(in crate::frontend) struct Tally {
     pub(in crate::frontend) request_bytes: usize,
     /// Bytes of the answer of a read so far.
     pub(in crate::frontend) read_bytes: u64,
-    /// Of a call on keys.
+    /// Of a call that is counted.
     pub(in crate::frontend) subject: Option<Subject>,
     is_read: bool,
     /// A conflict or a refusal.
     outcome: Option<LoadFigure>,
+    deleted: u64,
     watchers: Option<Box<WatchSubjects>>,
     /// The name of its client, once that was needed.
     client: Option<Arc<str>>,
@@ -49,7 +50,37 @@ impl Tally {
             Err(Reject::TooManyRequests | Reject::NoSpace) => Some(LoadFigure::Refusals),
             _ => None,
         };
+        self.deleted += match reply {
+            Ok(Answer::DeleteRange(answer)) => answer.deleted,
+            Ok(Answer::Txn(txn)) => deleted_by(txn),
+            _ => 0,
+        };
     }
+}
+
+fn deleted_by(txn: &TxnAnswer) -> u64 {
+    let deleted = |op: &OpAnswer| match op {
+        OpAnswer::DeleteRange(answer) => answer.deleted,
+        OpAnswer::Txn(nested) => deleted_by(nested),
+        OpAnswer::Range(_) | OpAnswer::Put(_) => 0,
+    };
+    txn.ops.iter().map(deleted).sum()
+}
+
+/// The group of a method whose calls are counted without a key, and whether it only reads.
+fn group_of(method: usize) -> Option<(&'static str, bool)> {
+    Some(match (METHODS[method].service, METHODS[method].name) {
+        ("etcdserverpb.Lease", name) => {
+            ("(leases)", matches!(name, "LeaseTimeToLive" | "LeaseLeases"))
+        }
+        // As a write, its bytes would tell the length of a password.
+        ("etcdserverpb.Auth", "Authenticate") => ("(logins)", true),
+        ("etcdserverpb.KV", "Compact") => ("(compactions)", false),
+        ("v3lockpb.Lock" | "v3electionpb.Election", name) => {
+            ("(locks)", matches!(name, "Leader" | "Observe"))
+        }
+        _ => return None,
+    })
 }
 
 impl Connection {
@@ -64,6 +95,7 @@ impl Connection {
             ctx.port.shared().load.subject(&ctx.settings.kubernetes_prefix, key, !end.is_empty())
         };
         let tally = &mut stream.tally;
+        let mut is_read = None;
         match request {
             Request::Watch(watch) if *method == WATCH => {
                 if let Some(RequestUnion::CreateRequest(create)) = &watch.request_union {
@@ -72,12 +104,20 @@ impl Connection {
                 }
                 return;
             }
-            _ if !KEY_METHODS.contains(method) || tally.subject.is_some() => return,
+            // Each renewal of a stream counts as a call.
+            Request::LeaseKeepAlive(_) if tally.subject.is_some() => is_read = Some(false),
+            _ if tally.subject.is_some() => return,
+            _ if !KEY_METHODS.contains(method) => {
+                let Some((group, only_reads)) = group_of(*method) else { return };
+                let load = &ctx.port.shared().load;
+                tally.subject = Some(load.subject_of_calls(group, METHODS[*method].name));
+                is_read = Some(only_reads);
+            }
             Request::Range(range) => tally.subject = Some(subject(&range.key, &range.range_end)),
             Request::DeleteRange(it) => tally.subject = Some(subject(&it.key, &it.range_end)),
             _ => tally.subject = Some(subject(request.first_key(), b"")),
         }
-        tally.is_read = !is_write(request);
+        tally.is_read = is_read.unwrap_or_else(|| !is_write(request));
         let written =
             [(LoadFigure::Writes, 1), (LoadFigure::WrittenBytes, tally.request_bytes as u64)];
         let amounts = if tally.is_read { &[(LoadFigure::Reads, 1)][..] } else { &written };
@@ -123,7 +163,15 @@ impl Connection {
     /// A stream has ended after `ns`.
     pub(in crate::frontend) fn count_end(&self, stream: &mut Stream, ns: u64) {
         let outcome = stream.tally.outcome.map_or((LoadFigure::Conflicts, 0), |figure| (figure, 1));
-        let amounts = [(LoadFigure::Ended, 1), (LoadFigure::Nanoseconds, ns), outcome];
+        // A stream of renewals, or the wait for a lock, lasts as long as clients want it to.
+        let is_timed = matches!(stream.kind, StreamKind::Grpc(method, _)
+            if KEY_METHODS.contains(&method) || matches!(METHODS[method].serve, Serve::Unary(_)));
+        let amounts = [
+            (LoadFigure::Ended, u64::from(is_timed)),
+            (LoadFigure::Nanoseconds, if is_timed { ns } else { 0 }),
+            (LoadFigure::Deleted, stream.tally.deleted),
+            outcome,
+        ];
         self.ctx.count((self.id, self.now), stream, None, &amounts);
     }
 
@@ -136,7 +184,9 @@ impl Connection {
             StreamKind::Grpc(method, CallRole::Machine(_))
                 if METHODS[method].flow == Flow::Unary || method == RANGE_STREAM =>
             {
-                let (subject, bytes) = (stream.tally.subject.as_ref(), stream.tally.read_bytes);
+                let subject =
+                    stream.tally.subject.as_ref().filter(|_| KEY_METHODS.contains(&method));
+                let bytes = stream.tally.read_bytes;
                 self.ctx.slow_call(self.now, method, ns).map(|it| it.of_list(subject, bytes))
             }
             StreamKind::Grpc(method, CallRole::Unary)

@@ -43,9 +43,9 @@ pub(in crate::frontend) fn slow(message: Bytes, _: &FrontendSettings) -> Result<
 pub(in crate::frontend) fn response(header: &Header, answer: InsightAnswer) -> GrpcMessage {
     let header = header.message(answer.revision);
     match answer.finding {
-        InsightFinding::Top { rows, interval_ns } => {
-            let rows = rows.into_iter().map(pb::TopRow::from).collect();
-            generated(&pb::TopResponse { header, interval_ns, rows })
+        InsightFinding::Top { counts, interval_ns, members } => {
+            let cluster_members = u32::try_from(members).unwrap_or(u32::MAX);
+            generated(&pb::TopResponse { header, interval_ns, cluster_members, ..counts.into() })
         }
         InsightFinding::Usage { table, compact } => {
             let response = pb::UsageResponse::from(table);

@@ -10,8 +10,8 @@ use crossterm::{cursor, execute, queue};
 
 use crate::runtime::process::signals;
 
-/// What a shell says of a process that SIGTERM has ended.
-const TERMINATED: i32 = 143;
+/// A shell adds this to the number of a signal that has ended a process.
+const SIGNALED: i32 = 128;
 
 /// What the person at the terminal has done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,9 +52,11 @@ impl Screen {
     /// # Errors
     /// What the system says.
     pub fn open() -> io::Result<Screen> {
-        signals::on_stop(|| {
+        signals::on_end(|signal| {
+            // Nothing is drawn after this.
+            let _output = io::stdout().lock();
             drop(Screen(()));
-            std::process::exit(TERMINATED)
+            std::process::exit(SIGNALED + signal)
         })?;
         let screen = Screen(());
         terminal::enable_raw_mode()?;

@@ -166,6 +166,16 @@ pub fn on_stop(told: impl FnOnce() + Send + 'static) -> io::Result<()> {
     on_signal(|_| told())
 }
 
+/// Has `told` called with the first signal by which a person or a terminal ends a tool. That signal
+/// then does not end the process. Before any other thread is started.
+pub(in crate::runtime) fn on_end(told: impl FnOnce(i32) + Send + 'static) -> io::Result<()> {
+    use Signal::{SIGALRM, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
+    let set = SigSet::from_iter([SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGALRM]);
+    set.thread_block()?;
+    let wait = move || set.wait().map(|signal| told(signal as i32));
+    std::thread::Builder::new().name("signals".to_owned()).spawn(wait).map(drop)
+}
+
 /// Calls `told` with the next stop signal, on a thread of its own.
 fn on_signal(told: impl FnOnce(i32) + Send + 'static) -> io::Result<()> {
     let thread = std::thread::Builder::new().name("signals".to_owned());

@@ -18,6 +18,7 @@ use crate::cli::ctl::{CtlError, ERROR};
 use crate::runtime::clock::Clock;
 use crate::runtime::process::signals::random_seed;
 use crate::wire::client::message::path;
+use crate::wire::mvccpb::event::EventType;
 use crate::wire::{etcdserverpb as pb, ringbolt};
 
 const TOP: &str = "/ringbolt.Insight/Top";
@@ -37,13 +38,28 @@ pub(super) struct Row {
     pub(super) is_estimate: bool,
 }
 
+impl Row {
+    /// Adds what one member has counted in so many seconds.
+    fn add(&mut self, figures: &[u64], seconds: f64) {
+        self.figures.add(figures);
+        self.rates.iter_mut().zip(figures).for_each(|(it, n)| *it += *n as f64 / seconds);
+    }
+}
+
 /// What one interval has shown.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TopSample {
     /// The heaviest first.
     pub(super) rows: Vec<Row>,
+    /// Of all rows, however many are shown.
+    pub(super) total: Row,
     pub(super) seconds: f64,
+    /// Members that have answered.
     pub(super) members: usize,
+    /// Members that the cluster has; 0 if the servers do not say.
+    pub(super) cluster_members: usize,
+    /// `--cluster` would ask more of them.
+    pub(super) has_unasked: bool,
     /// Endpoints that have not answered, and why.
     pub(super) failures: Vec<String>,
     /// The rows come from a watch, so they have only writes.
@@ -138,19 +154,27 @@ impl Sampler {
             seen.insert(answer.header.map(|header| header.member_id));
             let seconds = answer.interval_ns as f64 / 1e9;
             sample.seconds = sample.seconds.max(seconds);
-            for row in answer.rows.into_iter().filter(|_| seconds > 0.0) {
+            sample.cluster_members = sample.cluster_members.max(answer.cluster_members as usize);
+            if answer.interval_ns == 0 {
+                continue;
+            }
+            sample.total.add(&answer.total, seconds);
+            for row in answer.rows {
+                if answer.total.is_empty() {
+                    // A member of an earlier release tells only its rows.
+                    sample.total.add(&row.figures, seconds);
+                    sample.total.is_estimate |= row.is_estimate;
+                }
                 let (resource, name) = (row.resource.to_vec(), row.name.to_vec());
                 let sum = rows.entry((resource.clone(), name.clone())).or_default();
                 (sum.resource, sum.name) = (resource, name);
                 sum.is_estimate |= row.is_estimate;
-                sum.figures.add(&row.figures);
-                sum.rates
-                    .iter_mut()
-                    .zip(&row.figures)
-                    .for_each(|(it, n)| *it += *n as f64 / seconds);
+                sum.add(&row.figures, seconds);
             }
         }
         (sample.rows, sample.members) = (rows.into_values().collect(), seen.len());
+        sample.has_unasked = !self.args.is_on("cluster")
+            && sample.members + sample.failures.len() < sample.cluster_members;
         sample.rows.sort_by_key(|row| std::cmp::Reverse(row.figures.weight(self.query.sort)));
         Ok(sample)
     }
@@ -210,14 +234,16 @@ impl Sampler {
                     }
                     Err(why) => return *end = Some(why),
                 };
-                for kv in events.iter().filter_map(|event| event.kv.as_ref()) {
+                for event in events {
+                    let is_delete = event.r#type() == EventType::Delete;
+                    let Some(kv) = event.kv else { continue };
                     let subject = Subject::new(KUBERNETES_PREFIX, &kv.key, false, |_| 0);
-                    let bytes = kv.encoded_len() as u64;
-                    table.count(
-                        &subject,
-                        &[(LoadFigure::Writes, 1), (LoadFigure::WrittenBytes, bytes)],
-                        &mut Arc::default,
-                    );
+                    let amounts = [
+                        (LoadFigure::Writes, 1),
+                        (LoadFigure::WrittenBytes, kv.encoded_len() as u64),
+                        (LoadFigure::Deleted, u64::from(is_delete)),
+                    ];
+                    table.count(&subject, &amounts, &mut Arc::default);
                 }
             }
         };
@@ -235,10 +261,6 @@ fn take_watched(
     let (table, end) = &mut *watched.lock().unwrap_or_else(PoisonError::into_inner);
     end.take().map_or(Ok(()), Err)?;
     let (table, now) = (std::mem::replace(table, TopTable::new(query.clone())), clock.now());
-    let rows = TopTable::sum([table].into_iter(), query).into_iter().map(Into::into).collect();
-    Ok(ringbolt::TopResponse {
-        header: None,
-        interval_ns: now.since(std::mem::replace(since, now)),
-        rows,
-    })
+    let interval_ns = now.since(std::mem::replace(since, now));
+    Ok(ringbolt::TopResponse { interval_ns, ..TopTable::sum([table].into_iter(), query).into() })
 }

@@ -1,5 +1,6 @@
 //! `top`: the load by resource, namespace, key or client.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use serde_json::json;
@@ -26,8 +27,8 @@ pub(super) const COMMAND: CtlCommand = CtlCommand {
         flag(
             "sort",
             "load",
-            "load (bytes, and 1 KiB for each call), writes, written, conflicts, reads, read, \
-             watched or refused",
+            "load (bytes, and 1 KiB for each call and deleted key), writes, written, conflicts, \
+             reads, read, watched, refused or deleted",
         ),
         flag("prefix", "", "only calls whose first key begins so"),
         flag("once", "false", "print one interval, and end"),
@@ -39,18 +40,35 @@ pub(super) const COMMAND: CtlCommand = CtlCommand {
 
 const BY: [&str; 4] = ["resource", "namespace", "key", "client"];
 /// The figures that are shown: the word for `--sort`, and whether they are bytes.
-const SHOWN: [(&str, bool); 7] = [
-    ("writes", false),
-    ("written", true),
-    ("conflicts", false),
-    ("reads", false),
-    ("read", true),
-    ("watched", true),
-    ("refused", false),
+const SHOWN: [(LoadFigure, &str, bool); 8] = [
+    (LoadFigure::Writes, "writes", false),
+    (LoadFigure::WrittenBytes, "written", true),
+    (LoadFigure::Conflicts, "conflicts", false),
+    (LoadFigure::Reads, "reads", false),
+    (LoadFigure::ReadBytes, "read", true),
+    (LoadFigure::WatchedBytes, "watched", true),
+    (LoadFigure::Refusals, "refused", false),
+    (LoadFigure::Deleted, "deleted", false),
 ];
-/// The columns of figures in the order in which a narrow terminal loses them. The last one is MEAN.
-const DISPENSABLE: [usize; 8] = [2, 7, 5, 6, 4, 1, 3, 0];
-/// Columns that names keep before figures go.
+/// The figure whose column shows the mean time of a call.
+const MEAN: LoadFigure = LoadFigure::Nanoseconds;
+/// The figures that a watch of etcd yields.
+const WATCHED: [LoadFigure; 3] =
+    [LoadFigure::Writes, LoadFigure::WrittenBytes, LoadFigure::Deleted];
+/// The columns of figures. Among equally useful ones, a narrow terminal loses them in this order.
+const DISPENSABLE: [LoadFigure; 9] = [
+    LoadFigure::Conflicts,
+    MEAN,
+    LoadFigure::Deleted,
+    LoadFigure::WatchedBytes,
+    LoadFigure::Refusals,
+    LoadFigure::ReadBytes,
+    LoadFigure::WrittenBytes,
+    LoadFigure::Reads,
+    LoadFigure::Writes,
+];
+const TOTAL: &str = "(total)";
+/// Columns that names keep before figures other than zeros go.
 const NAMES_WIDTH_MIN: usize = 24;
 const FIRST_INTERVAL: Duration = Duration::from_secs(1);
 const INTERVALS: std::ops::RangeInclusive<Duration> =
@@ -75,11 +93,19 @@ fn run(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
         return ended;
     }
     let mut sampler = Sampler::begin(&ctl.args, query, interval)?;
+    // Scripts may read JSON together with the standard error.
+    let mut may_hint = !is_json;
     for wait in [first].into_iter().chain(std::iter::repeat(interval)) {
         pause(wait);
         let mut sample = sampler.take(is_once)?;
         sample.rows.truncate(limit);
         sample.failures.iter().for_each(|why| ctl.warn(&escaped(why.as_bytes())));
+        if sample.has_unasked && std::mem::take(&mut may_hint) {
+            ctl.warn(&format!(
+                "Only the calls to {} are shown; add --cluster for all",
+                source(&sample)
+            ));
+        }
         ctl.say(match is_json {
             true => format!("{}\n", json_of(&sample)),
             false => table(&sample, sampler.query(), usize::MAX).join("\n") + "\n",
@@ -96,14 +122,14 @@ fn query_of(ctl: &Ctl<'_>) -> Result<TopQuery, CtlError> {
     let wrong = |text: &str| CtlError::new(BAD_ARGS, text);
     let by = BY.iter().position(|word| *word == ctl.args.text("by"));
     let by = by.ok_or_else(|| wrong("--by is resource, namespace, key or client"))?;
-    let sort = SHOWN.iter().position(|(word, _)| *word == ctl.args.text("sort"));
+    let sort = SHOWN.iter().find(|it| it.1 == ctl.args.text("sort")).map(|it| it.0);
     if sort.is_none() && ctl.args.text("sort") != "load" {
         return Err(wrong(
-            "--sort is load, writes, written, conflicts, reads, read, watched or refused",
+            "--sort is load, writes, written, conflicts, reads, read, watched, refused or deleted",
         ));
     }
     let prefix = ctl.args.text("prefix").into();
-    Ok(TopQuery { by: TopBy::ALL[by], sort: sort.map(|at| LoadFigure::ALL[at]), prefix })
+    Ok(TopQuery { by: TopBy::ALL[by], sort, prefix })
 }
 
 fn of_terminal(why: std::io::Error) -> CtlError {
@@ -126,8 +152,8 @@ fn show_live(
             None => (sample, due) = (Some(sampler.take(false)?), elapsed() + interval),
             Some(Gesture::Leave | Gesture::Letter('q')) => return Ok(()),
             Some(Gesture::Letter('s')) => {
-                let next = query.sort.map_or(0, |figure| figure as usize + 1);
-                query.sort = LoadFigure::ALL[..SHOWN.len()].get(next).copied();
+                let now = SHOWN.iter().position(|it| Some(it.0) == query.sort);
+                query.sort = SHOWN.get(now.map_or(0, |at| at + 1)).map(|it| it.0);
             }
             Some(Gesture::Letter('c')) if sampler.is_watched() => {}
             Some(Gesture::Letter(letter)) => {
@@ -149,77 +175,117 @@ fn view(
     query: &TopQuery,
     (width, height): (usize, usize),
 ) -> (Vec<String>, usize) {
-    let sort = query.sort.map_or("load", |figure| SHOWN[figure as usize].0);
+    let sort = SHOWN.iter().find(|it| Some(it.0) == query.sort).map_or("load", |it| it.1);
     let source = match sample {
         None => "counting".to_owned(),
-        Some(sample) if sample.is_watched => "etcd shows only writes".to_owned(),
-        Some(TopSample { members: 1, .. }) => "1 member".to_owned(),
-        Some(sample) => format!("{} members", sample.members),
+        Some(sample) if sample.has_unasked => format!("{} (--cluster asks all)", source(sample)),
+        Some(sample) => source(sample),
     };
     let mut lines = vec![format!("{source}; sorted by {sort}"), KEYS.to_owned()];
     let mut sample = sample.cloned().unwrap_or_default();
     lines.extend(sample.failures.iter().map(|why| escaped(why.as_bytes())));
     let head = lines.len();
-    sample.rows.truncate(height.saturating_sub(head + 1));
+    // The head and the total take a line each.
+    sample.rows.truncate(height.saturating_sub(head + 2).max(1));
     lines.extend(table(&sample, query, width));
     lines.truncate(height);
     lines.iter_mut().for_each(|line| line.truncate(width));
     (lines, head)
 }
 
-/// The head and the rows, within so many columns.
+/// Where the figures come from.
+fn source(sample: &TopSample) -> String {
+    match (sample.members, sample.cluster_members) {
+        _ if sample.is_watched => "etcd shows only writes".to_owned(),
+        (members, all) if members < all => format!("{members} of {all} members"),
+        (1, _) => "1 member".to_owned(),
+        (members, _) => format!("{members} members"),
+    }
+}
+
+/// The figure that weighs most in a row, and so has given it its place.
+fn ranked_by(row: &Row) -> Option<LoadFigure> {
+    LoadFigure::ALL.into_iter().max_by_key(|it| it.weight(row.figures[*it], None))
+}
+
+fn is_used(sample: &TopSample, figure: LoadFigure) -> bool {
+    sample.rows.iter().any(|row| row.figures[figure] > 0)
+}
+
+/// The columns in the order in which a narrow terminal loses them: first those with only zeros,
+/// last those that rank a row. The one that ranks the first row always stays.
+fn dispensable(sample: &TopSample, query: &TopQuery) -> Vec<LoadFigure> {
+    let ranks = |row: &Row| query.sort.or_else(|| ranked_by(row));
+    let first = query.sort.or_else(|| sample.rows.first().and_then(ranks));
+    let mut order: Vec<_> = DISPENSABLE.into_iter().filter(|it| Some(*it) != first).collect();
+    order.sort_by_key(|figure| {
+        let ranked = sample.rows.iter().position(|row| ranks(row) == Some(*figure));
+        (ranked.map(Reverse), is_used(sample, *figure))
+    });
+    order
+}
+
+/// The head, the rows and their total, within so many columns.
 fn table(sample: &TopSample, query: &TopQuery, width: usize) -> Vec<String> {
-    let names: &[usize] = match query.by {
+    let head: &[usize] = match query.by {
         TopBy::Namespace => &[0, 1],
         by => &[by as usize],
     };
-    let mut head: Vec<String> = names.iter().map(|at| BY[*at].to_uppercase()).collect();
-    head.extend(SHOWN.iter().map(|(word, _)| word.to_uppercase() + "/s").chain(["MEAN".into()]));
-    let rows = sample.rows.iter().map(|row| cells(row, query.by));
-    let mut rows: Vec<Vec<String>> = [head].into_iter().chain(rows).collect();
-    let width_of =
-        |rows: &[Vec<String>], at: usize| rows.iter().map(|it| it[at].len()).max().unwrap_or(0) + 2;
-    let wanted: usize = (0..names.len()).map(|at| width_of(&rows, at)).sum();
-    let mut kept: Vec<usize> = (0..if sample.is_watched { 2 } else { DISPENSABLE.len() }).collect();
-    let taken =
-        |kept: &[usize]| kept.iter().map(|at| width_of(&rows, names.len() + at)).sum::<usize>();
-    for column in
-        DISPENSABLE.into_iter().filter(|at| query.sort != LoadFigure::ALL.get(*at).copied())
-    {
-        if kept.len() > 1 && taken(&kept) + wanted.min(NAMES_WIDTH_MIN) - 2 > width {
-            kept.retain(|at| *at != column);
+    let count = head.len();
+    let mut rows = vec![head.iter().map(|at| BY[*at].to_uppercase()).collect::<Vec<_>>()];
+    rows.extend(sample.rows.iter().map(|row| names(row, query.by)));
+    let total = (!sample.rows.is_empty()).then_some(&sample.total);
+    rows.extend(total.map(|_| [TOTAL, "-"][..count].iter().map(ToString::to_string).collect()));
+    let column = |figure| {
+        let word = SHOWN.iter().find(|it| it.0 == figure).map(|it| it.1.to_uppercase() + "/s");
+        let cells = sample.rows.iter().chain(total).map(|row| cell(row, figure));
+        (figure, [word.unwrap_or("MEAN".to_owned())].into_iter().chain(cells).collect())
+    };
+    // Scripts count columns from the left, so new ones go at the end.
+    let shown = LoadFigure::ALL.into_iter().filter(|it| DISPENSABLE.contains(it));
+    let mut figures: Vec<(LoadFigure, Vec<String>)> =
+        shown.filter(|it| !sample.is_watched || WATCHED.contains(it)).map(column).collect();
+    let width_of = |at: usize| rows.iter().map(|it| it[at].len()).max().unwrap_or(0) + 2;
+    let (first, wanted) = (width_of(0), (0..count).map(width_of).sum::<usize>());
+    let taken = |figures: &[(LoadFigure, Vec<String>)]| -> usize {
+        figures.iter().map(|it| it.1.iter().map(String::len).max().unwrap_or(0) + 2).sum()
+    };
+    for figure in dispensable(sample, query) {
+        let names = if is_used(sample, figure) { wanted.min(NAMES_WIDTH_MIN) } else { wanted };
+        if figures.len() > 1 && taken(&figures) + names - 2 > width {
+            figures.retain(|it| it.0 != figure);
         }
     }
-    let room = width.saturating_sub(taken(&kept)).saturating_add(2);
-    let first =
-        width_of(&rows, 0).min(if names.len() == 1 || wanted <= room { room } else { room / 2 });
-    for row in &mut rows {
-        let figures = row.split_off(names.len());
+    let room = width.saturating_sub(taken(&figures)).saturating_add(2);
+    let first = first.min(if count == 1 || wanted <= room { room } else { room / 2 });
+    for (at, row) in rows.iter_mut().enumerate() {
         row.iter_mut()
             .zip([first, room - first])
             .for_each(|(name, room)| shorten(name, room.saturating_sub(2)));
-        row.extend(kept.iter().map(|at| figures[*at].clone()));
+        row.extend(figures.iter().map(|(_, cells)| cells[at].clone()));
     }
-    columns(&rows, &|at| at < names.len())
+    columns(&rows, &|at| at < count)
 }
 
-fn cells(row: &Row, by: TopBy) -> Vec<String> {
+fn names(row: &Row, by: TopBy) -> Vec<String> {
     let name = |bytes: &[u8]| if bytes.is_empty() { "-".to_owned() } else { escaped(bytes) };
-    let mut cells = match by {
+    match by {
         TopBy::Resource => vec![name(&row.resource)],
         TopBy::Namespace => vec![name(&row.resource), name(&row.name)],
         TopBy::Key | TopBy::Client => vec![name(&row.name)],
-    };
-    for ((_, is_bytes), rate) in SHOWN.iter().zip(row.rates) {
-        let mark = if row.is_estimate && rate > 0.0 { "~" } else { "" };
-        cells.push(match (is_bytes, rate) {
-            (_, 0.0) => "0".to_owned(),
-            (true, _) => format!("{mark}{}", units::bytes(rate.round())),
-            (false, _) => format!("{mark}{}", units::rate(rate)),
-        });
     }
-    cells.push(mean_ns(row).map_or("-".to_owned(), |ns| units::time(ns as f64)));
-    cells
+}
+
+fn cell(row: &Row, figure: LoadFigure) -> String {
+    let Some((_, _, is_bytes)) = SHOWN.iter().find(|it| it.0 == figure) else {
+        return mean_ns(row).map_or("-".to_owned(), |ns| units::time(ns as f64));
+    };
+    let mark = if row.is_estimate { "~" } else { "" };
+    match (is_bytes, row.rates[figure as usize]) {
+        (_, 0.0) => "0".to_owned(),
+        (true, rate) => format!("{mark}{}", units::bytes(rate.round())),
+        (false, rate) => format!("{mark}{}", units::rate(rate)),
+    }
 }
 
 fn mean_ns(row: &Row) -> Option<u64> {
@@ -234,14 +300,17 @@ fn json_of(sample: &TopSample) -> serde_json::Value {
             "is_estimate": row.is_estimate,
             "mean_seconds": mean_ns(row).map(|ns| ns as f64 / 1e9),
         });
-        for ((word, is_bytes), amount) in SHOWN.iter().zip(row.figures.0) {
-            object[format!("{word}{}", if *is_bytes { "_bytes" } else { "" })] = amount.into();
+        for (figure, word, is_bytes) in SHOWN {
+            let name = format!("{word}{}", if is_bytes { "_bytes" } else { "" });
+            object[name] = row.figures[figure].into();
         }
         object
     };
     json!({
         "seconds": sample.seconds,
         "members": sample.members,
+        "cluster_members": Some(sample.cluster_members).filter(|members| *members > 0),
+        "total": row(&sample.total),
         "only_writes": sample.is_watched,
         "rows": sample.rows.iter().map(row).collect::<Vec<_>>(),
     })
@@ -251,11 +320,37 @@ fn json_of(sample: &TopSample) -> serde_json::Value {
 mod tests {
     use super::*;
 
+    fn row(resource: &str, amounts: &[(LoadFigure, u64)]) -> Row {
+        let name = b"production-shop".to_vec();
+        let mut row = Row { resource: resource.into(), name, ..Row::default() };
+        for (figure, amount) in amounts {
+            (row.figures[*figure], row.rates[*figure as usize]) = (*amount, *amount as f64);
+        }
+        row
+    }
+
+    #[test]
+    fn a_narrow_view_keeps_the_figures_that_rank_the_rows() {
+        let rows = vec![
+            row("events", &[(LoadFigure::Writes, 1), (LoadFigure::Deleted, 40_000)]),
+            row("configmaps", &[(LoadFigure::Reads, 3), (LoadFigure::ReadBytes, 3 << 20)]),
+            row("pods", &[(LoadFigure::WatchedBytes, 1 << 20), (LoadFigure::WrittenBytes, 9)]),
+        ];
+        let sample = TopSample { rows, ..TopSample::default() };
+        let query = TopQuery { by: TopBy::Namespace, ..TopQuery::default() };
+        for width in 20..150 {
+            let (lines, head) = view(Some(&sample), &query, (width, 24));
+            assert!(lines[head].contains("DELETED/s") && lines[head + 1].contains("40,000"));
+            let has_others = lines[head].contains(" READ/s") && lines[head].contains("WATCHED/s");
+            assert!(width < 60 || has_others && lines[head + 4].starts_with(TOTAL), "{lines:?}");
+        }
+    }
+
     #[test]
     fn the_view_fits_any_terminal_and_holds_no_control_character() {
         let (resource, name) =
             (b"pods".to_vec(), [&b"\x1b[2J\xc3\xa9\n"[..], &[b'n'; 200], b"-end"].concat());
-        let row = Row { resource, name, rates: [123_456.0; 9], ..Row::default() };
+        let row = Row { resource, name, rates: [123_456.0; 10], ..Row::default() };
         let sample = TopSample {
             rows: vec![row; 50],
             failures: vec!["\x07".into()],

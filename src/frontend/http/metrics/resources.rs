@@ -3,7 +3,7 @@
 use super::{Exposition, MetricKind, Sample};
 use crate::base::load::LoadFigure;
 
-const FAMILIES: [(LoadFigure, &str, &str); 7] = [
+const FAMILIES: [(LoadFigure, &str, &str); 8] = [
     (LoadFigure::Writes, "writes", "Calls that may write, by the resource of their first key."),
     (LoadFigure::WrittenBytes, "written_bytes", "Bytes of the requests of those calls."),
     (LoadFigure::Conflicts, "conflicts", "Transactions whose compare has failed."),
@@ -15,6 +15,7 @@ const FAMILIES: [(LoadFigure, &str, &str); 7] = [
         "refusals",
         "Calls that were refused for overload or for lack of space.",
     ),
+    (LoadFigure::Deleted, "deleted_keys", "Keys that calls have deleted."),
 ];
 
 pub(super) fn write(sample: &Sample, text: &mut Exposition) {
