@@ -2,9 +2,13 @@
 
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
+use smallvec::SmallVec;
+
 use super::canary::{Canary, is_planted};
 use super::change::Change;
 use super::effect::Effect;
+use super::range::KeyRange;
 use super::record::{KeyTransition, Record};
 use super::sync::atomic::{AtomicU32, Ordering};
 use super::{RaftIndex, Revision, ShardId, Term};
@@ -75,7 +79,7 @@ pub struct Placed {
     pub previous: OnceLock<Option<Arc<Record>>>,
     /// The encoded event, without and with the previous version; made by the first hub that
     /// needs it and shared by all watchers.
-    pub event: [OnceLock<bytes::Bytes>; 2],
+    pub event: [OnceLock<Bytes>; 2],
 }
 
 impl Placed {
@@ -102,6 +106,138 @@ impl Placed {
     }
 }
 
+/// The effects of one raft entry.
+#[derive(Debug)]
+struct EntryEffects {
+    effects: Vec<Placed>,
+    /// How many of them are records.
+    records: usize,
+}
+
+/// The effects of a batch in log order, with their totals.
+///
+/// A large operation spans many entries and may have millions of effects. They are added and summed
+/// up entry by entry, so that no step of the orderer has to copy or visit all of them.
+#[derive(Debug, Default)]
+pub struct Effects {
+    entries: SmallVec<[EntryEffects; 1]>,
+    len: usize,
+    records: usize,
+    log_bytes: usize,
+    /// Bytes of the versions that the records replaced, as far as these are known.
+    previous_bytes: usize,
+    /// The shards of the records.
+    shards: ShardSet,
+    compact: Option<Revision>,
+    /// The lowest and the highest key. Only an operation of several entries has them.
+    bounds: Option<(Bytes, Bytes)>,
+}
+
+impl Effects {
+    /// Adds the effects of the next entry. `more`: the operation continues in another one.
+    pub fn push(&mut self, effects: Vec<Placed>, more: bool) {
+        let mut records = 0;
+        for placed in &effects {
+            self.log_bytes += placed.effect.log_len();
+            let previous = placed.previous.get().and_then(Option::as_ref);
+            self.previous_bytes += previous.map_or(0, |previous| previous.log().len());
+            placed.shard.into_iter().for_each(|shard| self.shards.insert(shard));
+            match placed.effect {
+                Effect::Record(_) => records += 1,
+                Effect::Compact { at } => self.compact = Some(at),
+                _ => {}
+            }
+        }
+        if more || !self.entries.is_empty() {
+            self.widen_bounds(&effects);
+        }
+        self.len += effects.len();
+        self.records += records;
+        self.entries.push(EntryEffects { effects, records });
+    }
+
+    fn widen_bounds(&mut self, effects: &[Placed]) {
+        let keys = effects.iter().filter_map(|placed| match &placed.effect {
+            Effect::Record(record) => Some(record.key()),
+            _ => None,
+        });
+        let known = self.bounds.iter().flat_map(|(low, high)| [&low[..], &high[..]]);
+        let keys = keys.chain(known);
+        let bounds = keys.clone().min().zip(keys.max());
+        self.bounds =
+            bounds.map(|(low, high)| (Bytes::copy_from_slice(low), Bytes::copy_from_slice(high)));
+    }
+
+    /// How many effects there are.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Whether there are none.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// How many of them are records.
+    #[must_use]
+    pub fn records(&self) -> usize {
+        self.records
+    }
+
+    /// Their bytes in the log.
+    #[must_use]
+    pub fn log_bytes(&self) -> usize {
+        self.log_bytes
+    }
+
+    /// All effects.
+    pub fn iter(&self) -> impl Iterator<Item = &Placed> {
+        self.iter_from(0)
+    }
+
+    /// All effects but the first `offset`.
+    pub fn iter_from(&self, mut offset: usize) -> impl Iterator<Item = &Placed> {
+        self.entries.iter().flat_map(move |entry| {
+            let skipped = offset.min(entry.effects.len());
+            offset -= skipped;
+            &entry.effects[skipped..]
+        })
+    }
+
+    /// Every effect that is not a record, and the first record of each revision. It leaves out the
+    /// entries that only continue a large operation with further records.
+    pub fn outline(&self) -> impl Iterator<Item = &Placed> {
+        let entries = self.entries.iter().enumerate();
+        entries
+            .filter(|(number, entry)| *number == 0 || entry.records < entry.effects.len())
+            .flat_map(|(_, entry)| &entry.effects)
+    }
+
+    /// Returns false if it is certain that no key of the range changes.
+    #[must_use]
+    pub fn may_change(&self, range: &KeyRange) -> bool {
+        match &self.bounds {
+            Some((low, high)) => range.start <= *high && !range.ends_before(low),
+            None => self.records > 0,
+        }
+    }
+
+    /// The effects of each entry.
+    pub fn into_entries(self) -> impl Iterator<Item = Vec<Placed>> {
+        self.entries.into_iter().map(|entry| entry.effects)
+    }
+}
+
+impl From<Vec<Placed>> for Effects {
+    fn from(entry: Vec<Placed>) -> Effects {
+        let mut effects = Effects::default();
+        effects.push(entry, false);
+        effects
+    }
+}
+
 /// Effects in log order. Immutable but for what `Placed` fills in once.
 #[derive(Debug)]
 pub struct Batch {
@@ -118,7 +254,7 @@ pub struct Batch {
     /// The compact revision it sets, if it holds a compaction.
     pub compact: Option<Revision>,
     /// The changes, sorted by revision and sub.
-    pub effects: Vec<Placed>,
+    pub effects: Effects,
     /// Bytes of its effects and of what they replaced, about.
     pub bytes: u64,
     /// Whether each shard freezes what it has applied up to here: a checkpoint covers that.
@@ -132,20 +268,11 @@ impl Batch {
     pub fn new(
         (index, term): (RaftIndex, Term),
         (before, last): (Revision, Revision),
-        effects: Vec<Placed>,
+        effects: impl Into<Effects>,
         all: ShardSet,
     ) -> Batch {
-        let mut shards = ShardSet::default();
-        let mut compact = None;
-        for placed in &effects {
-            match placed.shard {
-                Some(shard) => shards.insert(shard),
-                None => shards = all,
-            }
-            if let Effect::Compact { at } = placed.effect {
-                compact = Some(at);
-            }
-        }
+        let effects = effects.into();
+        let shards = if effects.records < effects.len { all } else { effects.shards };
         let unapplied = AtomicU32::new(shards.len());
         Batch {
             index,
@@ -153,8 +280,8 @@ impl Batch {
             before,
             last,
             shards,
-            compact,
-            bytes: effects.iter().map(bytes_of).sum(),
+            compact: effects.compact,
+            bytes: (effects.log_bytes + effects.previous_bytes) as u64,
             effects,
             freezes: false,
             unapplied,
@@ -164,7 +291,7 @@ impl Batch {
     /// No entry of the log, but the place after one at which a checkpoint begins.
     #[must_use]
     pub fn checkpoint(at: (RaftIndex, Term), revision: Revision, all: ShardSet) -> Batch {
-        let empty = Batch::new(at, (revision, revision), Vec::new(), all);
+        let empty = Batch::new(at, (revision, revision), Effects::default(), all);
         Batch { freezes: true, shards: all, unapplied: AtomicU32::new(all.len()), ..empty }
     }
 
@@ -181,10 +308,4 @@ impl Batch {
         let left = self.unapplied.load(Ordering::SeqCst);
         left == 0 || left == 1 && is_planted(Canary::VisibleBeforeLastShard)
     }
-}
-
-fn bytes_of(placed: &Placed) -> u64 {
-    let previous =
-        placed.previous.get().and_then(Option::as_ref).map_or(0, |previous| previous.log().len());
-    (placed.effect.log_len() + previous) as u64
 }

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 
 use crate::base::alarms::{AlarmCause, Alarms};
-use crate::base::batch::Placed;
+use crate::base::batch::Effects;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::metrics::{Counter, Gauge, Histogram};
 use crate::base::reject::Reject;
@@ -140,7 +140,7 @@ impl Applied {
 
     /// Counts a batch. The leader counts a write of keys by its answer. A follower has no answers,
     /// and counts each revision by its first change. Everything else is counted by its effect.
-    pub(super) fn of(committed: Tick, effects: &[Placed], answers: Option<&[Prepared]>) -> Applied {
+    pub(super) fn of(committed: Tick, effects: &Effects, answers: Option<&[Prepared]>) -> Applied {
         let mut counts = [0; 7];
         for prepared in answers.unwrap_or_default() {
             match &prepared.reply {
@@ -150,7 +150,7 @@ impl Applied {
                 _ => {}
             }
         }
-        for placed in effects {
+        for placed in effects.outline() {
             match &placed.effect {
                 Effect::Record(record) if answers.is_none() && record.sub.0 == 0 => {
                     counts[usize::from(record.is_tombstone())] += 1;

@@ -23,6 +23,7 @@ pub(crate) mod copy;
 mod downgrade;
 mod etcd_access;
 mod forwarding;
+mod garbage;
 pub mod import;
 mod insight;
 mod leadership;
@@ -89,6 +90,7 @@ pub use topology::Topology;
 
 use applier::Applier;
 use confirmations::Confirmations;
+use garbage::Garbage;
 use page_waits::PageWaits;
 use reader::Reader;
 use renewer::Renewer;
@@ -166,6 +168,7 @@ impl Core {
             config,
             metrics: Arc::default(),
             own: VecDeque::new(),
+            garbage: Garbage::default(),
             batches_left: 0,
             has_moved_visible: false,
         };
@@ -296,7 +299,7 @@ impl Core {
         self.hub_step(out);
         self.own_mail(out);
         self.confirmations.ask(&mut self.ctx, out);
-        out.more |= !self.ctx.own.is_empty();
+        out.more |= !self.ctx.own.is_empty() || !self.ctx.garbage.is_empty();
         // What that mail began.
         out.more |= self.reader.has_work() || self.shards.iter().any(Applier::has_jobs);
         out.more |= self.hub.has_turns() || !self.hub_out.messages.is_empty();
@@ -535,6 +538,7 @@ impl Core {
             }
         }
         out.more |= self.reader.background(&mut self.ctx, out);
+        self.ctx.garbage.free_slice();
         if let Some(at) = self.submissions.expire(&mut self.ctx, out) {
             out.wake(at);
         }

@@ -60,7 +60,7 @@ pub fn read_snapshot(
     let mut members = Members::default();
     first.members().for_each(|change| members.apply(change));
     let later = batches.iter().filter(|batch| batch.index > first.meta_index);
-    for placed in later.flat_map(|batch| &batch.effects) {
+    for placed in later.flat_map(|batch| batch.effects.iter()) {
         match &placed.effect {
             Effect::Grant { id, ttl_s } => drop(leases.insert(*id, *ttl_s)),
             Effect::Revoke { id } => drop(leases.remove(id)),

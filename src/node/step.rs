@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::config::NodeConfig;
 use super::copy::CopyOp;
+use super::garbage::Garbage;
 use super::mail::{Mail, Origin, SharedToken, Submission, ToCore, ToOrderer, ToShard};
 use super::marks::Mark;
 use super::member_metrics::Applied;
@@ -160,6 +161,7 @@ pub(crate) struct StepContext {
     pub(crate) metrics: Arc<NodeMetrics>,
     /// Mail to this very core, delivered within the step.
     pub(crate) own: VecDeque<Mail>,
+    pub(crate) garbage: Garbage,
     /// How many more batches this step may publish.
     pub(crate) batches_left: usize,
     /// This core has moved V, and its own replica and hub have yet to see that.
@@ -214,7 +216,8 @@ impl StepContext {
 
     /// Whether this step can publish another batch.
     pub(crate) fn can_publish(&self) -> bool {
-        self.batches_left > 0 && self.shared.ring.make_room()
+        self.batches_left > 0
+            && self.shared.ring.make_room_with(|batch| self.garbage.add_batch(batch))
     }
 
     /// Publishes a committed batch, and wakes the other cores that have to apply it or wait for it.

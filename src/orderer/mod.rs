@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::base::batch::{Batch, Placed, ShardSet};
+use crate::base::batch::{Batch, Effects, Placed, ShardSet};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::crc::crc32c;
 use crate::base::effect::Effect;
@@ -170,7 +170,7 @@ impl Base {
 #[derive(Debug)]
 struct Assembly {
     /// Effects of an operation whose last entry is not committed yet.
-    unfinished: Vec<Placed>,
+    unfinished: Effects,
     cursor: RevisionCursor,
     shards: ShardSet,
 }
@@ -226,7 +226,7 @@ impl Orderer {
         let is_alone = config.voters.len() + config.learners.len() == 1;
         let kept_bytes_max = if is_alone { 0 } else { config.tail_bytes };
         let tail = Tail::new((base.index, base.term), logged, kept_bytes_max);
-        let assembly = Assembly { unfinished: Vec::new(), cursor, shards: config.shards };
+        let assembly = Assembly { unfinished: Effects::default(), cursor, shards: config.shards };
         Ok(Orderer {
             driver: Driver::new(config, hard_state, tail)?,
             assembly,
@@ -670,12 +670,12 @@ impl Assembly {
             EntryBody::Void => {
                 // A new term voids the unfinished operation of the old one.
                 if !is_planted(Canary::VoidOperationKept) {
-                    self.unfinished.clear();
+                    self.unfinished = Effects::default();
                 }
-                Vec::new()
+                Effects::default()
             }
             EntryBody::Effects { more, effects, .. } => {
-                self.unfinished.extend(effects);
+                self.unfinished.push(effects, more);
                 if more {
                     return Ok(None);
                 }

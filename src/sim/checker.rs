@@ -178,7 +178,7 @@ impl Checker {
 
     /// A batch was committed.
     pub fn committed(&mut self, batch: &Batch, now: Tick) {
-        for placed in &batch.effects {
+        for placed in batch.effects.iter() {
             let effect = &placed.effect;
             if let Some((known, _)) = self.log.get(self.seen) {
                 assert_eq!(

@@ -198,7 +198,7 @@ impl Hub {
                 break;
             };
             shown += 1;
-            for placed in &batch.effects {
+            for placed in batch.effects.iter() {
                 let Effect::Record(record) = &placed.effect else {
                     continue;
                 };

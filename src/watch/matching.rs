@@ -56,7 +56,7 @@ impl Hub {
     ) {
         let mut hits = std::mem::take(&mut self.hits);
         let mut matching = self.revision;
-        for (at, placed) in batch.effects.iter().enumerate().skip(self.offset) {
+        for (at, placed) in (self.offset..).zip(batch.effects.iter_from(self.offset)) {
             let Effect::Record(record) = &placed.effect else {
                 continue;
             };

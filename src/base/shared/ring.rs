@@ -160,6 +160,11 @@ impl BatchRing {
     /// Evicts old batches until another one fits. If that is not possible yet, it returns false,
     /// and the orderer is woken when V or a hub has moved on.
     pub fn make_room(&self) -> bool {
+        self.make_room_with(drop)
+    }
+
+    /// The same, but the evicted batches go to `dispose`, which must not use the ring.
+    pub fn make_room_with(&self, mut dispose: impl FnMut(Arc<Batch>)) -> bool {
         let mut usage = lock(&self.usage);
         let mut unneeded = usage.evicted;
         while usage.sizes.len() >= self.capacity() || usage.bytes > RING_BYTES_MAX {
@@ -175,7 +180,7 @@ impl BatchRing {
             usage.bytes -= usage.sizes.pop_front().expect("a full ring holds a batch");
             let evicted = lock(&self.slot(usage.evicted).batch).take();
             // Freeing a batch takes long, so the slot is unlocked first.
-            drop(evicted);
+            evicted.into_iter().for_each(|(_, batch)| dispose(batch));
         }
         true
     }

@@ -60,7 +60,7 @@ impl Subscriptions {
     fn match_keys(&mut self, batch: &Batch) -> bool {
         let Some(index) = &self.index else { return true };
         let mut excess = 0;
-        for placed in &batch.effects {
+        for placed in batch.effects.iter() {
             if self.cores.len() == self.ranges.len() {
                 break;
             }

@@ -256,7 +256,7 @@ impl Applier {
         let ShardState { id, store, alarms, .. } = &mut self.shard;
         // What the checkpoints of the start hold was applied in an earlier life. The member's own
         // matters stand in the first shard's alone.
-        for placed in &batch.effects {
+        for placed in batch.effects.iter() {
             let is_mine = placed.shard.is_none_or(|shard| shard == *id);
             if !is_mine || self.covered.has(batch.index, &placed.effect) {
                 continue;

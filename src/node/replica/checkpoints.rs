@@ -9,7 +9,6 @@ use std::sync::Arc;
 use crate::base::batch::Batch;
 use crate::base::block::BLOCK_BYTES;
 use crate::base::canary::{Canary, is_planted};
-use crate::base::effect::Effect;
 use crate::base::limits::CURRENT_LEAF_UNITS;
 use crate::base::{RaftIndex, Revision, ShardId, Term};
 use crate::node::mail::ToShard;
@@ -69,16 +68,13 @@ impl Checkpoints {
         let (last, _) = self.newest();
         assert!(batch.index > last, "entry {} is published after entry {last}", batch.index);
         self.last = ((batch.index, batch.term), batch.last);
-        let is_record =
-            |placed: &&crate::base::batch::Placed| matches!(placed.effect, Effect::Record(_));
-        self.records += batch.effects.iter().filter(is_record).count() as u64;
+        self.records += batch.effects.records() as u64;
         if batch.index <= self.found {
             return;
         }
-        let bytes = batch.effects.iter().map(|placed| placed.effect.log_len()).sum::<usize>();
         // An entry takes whole blocks: at low rates most of the log is padding, which a start reads
         // as well.
-        self.bytes += bytes.next_multiple_of(BLOCK_BYTES) as u64;
+        self.bytes += batch.effects.log_bytes().next_multiple_of(BLOCK_BYTES) as u64;
     }
 
     /// The last entry that was published.

@@ -307,8 +307,10 @@ impl Replica {
     ) -> Result<(), Malformed> {
         // Without a store, only the members are known as of the entry before.
         let has_store = self.has_store();
-        for placed in
-            batch.effects.iter().filter(|one| has_store || matches!(one.effect, Effect::Member(_)))
+        for placed in batch
+            .effects
+            .outline()
+            .filter(|one| has_store || matches!(one.effect, Effect::Member(_)))
         {
             if !self.state.apply(batch.index, &placed.effect, ctx.now)? {
                 continue;

@@ -174,7 +174,7 @@ impl ReplayedShard {
 
     /// Applies what its checkpoint does not cover of a batch.
     pub(in crate::node) fn apply(&mut self, batch: &Batch) -> Result<(), ReshardError> {
-        for placed in &batch.effects {
+        for placed in batch.effects.iter() {
             let is_mine = placed.shard.is_none_or(|shard| shard == self.stopped.id);
             if is_mine && !self.covered.has(batch.index, &placed.effect) {
                 if let Effect::Record(record) = &placed.effect {
