@@ -3,7 +3,6 @@
 use bytes::Bytes;
 
 use super::{Applier, Awaited, ShardState, is_due};
-use crate::base::shared::RingIndex;
 use crate::base::{Revision, Tick};
 use crate::node::mail::{ToCore, ToOrderer};
 use crate::node::{Damage, Notice, Outbox, StepContext, Stop, Topology};
@@ -193,22 +192,8 @@ impl Applier {
         }
     }
 
-    /// What is frozen at `position` is the state as of an entry: it goes to disk.
-    pub(super) fn checkpoint(
-        &mut self,
-        ctx: &mut StepContext,
-        position: RingIndex,
-        point: ChainPoint,
-        out: &mut Outbox,
-    ) {
-        if self.shard.position < position {
-            self.follow_ring(ctx, out);
-            ctx.advance_visible(out);
-        }
-        if self.shard.position < position {
-            assert!(out.stop.is_some(), "a shard has not reached its checkpoint");
-            return;
-        }
+    /// Begins to write the frozen layer, which is the state as of this entry.
+    pub(super) fn begin_checkpoint(&mut self, point: ChainPoint) {
         self.work.pruned = self.work.pruning;
         if self.work.defragmentation == Some(DefragmentStage::Asked) {
             self.work.defragmentation = Some(DefragmentStage::Prunes);
@@ -282,6 +267,7 @@ impl Applier {
         }
         self.work.has_deferred = self.shard.store.has_deferred();
         self.read_on(ctx, out);
+        self.progress.end_step();
         if self.work.retry_at.is_some_and(|at| at <= ctx.now) {
             self.work.retry_at = None;
             self.shard.store.retry_checkpoint();

@@ -5,34 +5,34 @@
 //! - Everything that belongs to a term is in the `Evaluator`, which is dropped when the term ends.
 //! - Writes are evaluated in the order of their revisions.
 //! - A write that waits for a page has no revision yet.
+//! - No read sees a part of a batch.
 //!
 //! Must not: do I/O or read a clock.
 //!
 //! Tests: tests/sim/member.rs, tests/sim/write_path.rs.
 
+mod apply;
 mod checkpoints;
 mod evaluator;
 mod read_queue;
 mod reads;
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use super::mail::{OperationId, Origin, Release, Submission, ToShard};
-use super::{Covered, Outbox, ShardStart, StepContext, Stop};
+use super::{Covered, Outbox, ShardStart, StepContext};
 use crate::base::alarms::Alarms;
-use crate::base::batch::Batch;
-use crate::base::effect::{AlarmKind, Effect};
 use crate::base::limits::OPERATIONS_MAX;
 use crate::base::record::{Malformed, Record};
 use crate::base::reject::Reject;
-use crate::base::shared::{RingIndex, ShardStep};
+use crate::base::shared::RingIndex;
 use crate::base::{Revision, ShardId, Term};
 use crate::shard::eval::ReadKey;
 use crate::shard::pages::PageRef;
 use crate::shard::store::{Store, StoreSettings};
 use crate::wire::call::Request;
 
+use apply::ApplyProgress;
 use checkpoints::PageWork;
 use evaluator::Evaluator;
 use read_queue::ReadQueue;
@@ -63,6 +63,7 @@ struct ShardState {
 #[derive(Debug)]
 pub(super) struct Applier {
     shard: ShardState,
+    progress: ApplyProgress,
     /// While this member leads.
     evaluator: Option<Evaluator>,
     /// The newest term that has ended here.
@@ -85,6 +86,7 @@ impl Applier {
         let alarms = start.alarms();
         Applier {
             shard: ShardState { id, store, alarms, position: 0, applied },
+            progress: ApplyProgress::default(),
             evaluator: None,
             closed: Term(0),
             early: VecDeque::new(),
@@ -107,7 +109,13 @@ impl Applier {
     pub(super) fn held(&self) -> impl Iterator<Item = (&'static str, usize)> {
         let reads = ("reads of a shard", self.reads.len());
         let writes = ("writes without a term", self.early.len());
-        [reads, writes].into_iter().chain(self.evaluator.iter().flat_map(Evaluator::held))
+        let applying = ("what waits for a batch to be applied", self.progress.waiting());
+        [reads, writes, applying].into_iter().chain(self.evaluator.iter().flat_map(Evaluator::held))
+    }
+
+    /// Whether sliced work goes on with the next step.
+    pub(super) fn has_jobs(&self) -> bool {
+        self.reads.has_ready() || self.progress.is_behind()
     }
 
     /// Whether an evaluation waits for a revision to be applied.
@@ -208,92 +216,11 @@ impl Applier {
         evaluator.release(&mut self.shard, ctx, (operation, release), out);
     }
 
-    // --- apply ----------------------------------------------------------------------------
-
-    /// Applies what is committed. True if anything was consumed.
-    pub(super) fn follow_ring(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
-        // Later batches wait for the next call, so that a busy orderer cannot keep the core here.
-        let committed = ctx.shared.ring.committed().position;
-        if self.shard.position == committed {
-            return false;
-        }
-        while self.shard.position < committed {
-            let ShardStep { position, revision, batch } =
-                ctx.shared.ring.next_for_shard(self.shard.position);
-            if let Some(batch) = batch.filter(|batch| batch.shards.contains(self.shard.id)) {
-                if let Err(what) = self.apply(ctx, &batch) {
-                    out.stop(Stop::invalid_entry(batch.index, what));
-                    return false;
-                }
-                if batch.freezes {
-                    self.shard.store.freeze(batch.last);
-                    self.work.has_asked = false;
-                }
-                batch.applied_by_one();
-            }
-            self.shard.applied = self.shard.applied.max(revision);
-            self.shard.position = position;
-        }
-        self.tell_size(ctx);
-        if self.wants_checkpoint(ctx) {
-            self.ask_for_checkpoint(ctx, out);
-        }
-        if let Some(evaluator) = &mut self.evaluator {
-            evaluator.on_applied(&mut self.shard, ctx, out);
-        }
-        true
-    }
-
     fn tell_size(&self, ctx: &StepContext) {
         let store = &self.shard.store;
         let (in_use, bytes) = ((store.bytes_in_use(), store.is_measured()), store.bytes());
         ctx.shared.store.set_shard_size(self.shard.id, in_use, bytes, store.live_keys());
         ctx.shared.store.set_layer_full(self.shard.id, store.is_overfull());
-    }
-
-    fn apply(&mut self, ctx: &StepContext, batch: &Batch) -> Result<(), Malformed> {
-        let is_new = !self.covered.was_found(batch.index);
-        let ShardState { id, store, alarms, .. } = &mut self.shard;
-        // What the checkpoints of the start hold was applied in an earlier life. The member's own
-        // matters stand in the first shard's alone.
-        for placed in batch.effects.iter() {
-            let is_mine = placed.shard.is_none_or(|shard| shard == *id);
-            if !is_mine || self.covered.has(batch.index, &placed.effect) {
-                continue;
-            }
-            match &placed.effect {
-                Effect::Record(record) => {
-                    // While a term is open, all records are this member's own.
-                    if self.evaluator.is_none() {
-                        check_next_version(store, record)?;
-                    }
-                    let is_wanted = || ctx.shared.previous_watchers.may_watch(record.key());
-                    if is_new && !placed.knows_previous() && is_wanted() {
-                        // The evaluation has not told it. No page is waited for.
-                        let before = store.at(record.key(), record.revision.before());
-                        before.into_iter().for_each(|before| drop(placed.previous.set(before)));
-                    }
-                    store.apply(Arc::clone(record));
-                    if is_new {
-                        count(ctx, record, alarms);
-                    }
-                }
-                Effect::Grant { id, ttl_s } => store.grant(*id, *ttl_s),
-                Effect::Revoke { id } => store.revoke(*id),
-                Effect::Compact { at } => store.compact(*at),
-                Effect::Access(change) => store.access(change),
-                Effect::Member(change) => store.member(change),
-                Effect::Upgrade(format) => store.upgrade(*format),
-                Effect::Alarm { member, kind, raised } => {
-                    store.alarm(*member, *kind, *raised);
-                    alarms.set((*member, *kind), *raised);
-                }
-            }
-            if let Some(evaluator) = &mut self.evaluator {
-                evaluator.applied(&placed.effect);
-            }
-        }
-        Ok(())
     }
 }
 
@@ -301,17 +228,4 @@ impl Applier {
 pub(super) fn check_next_version(store: &Store, record: &Record) -> Result<(), Malformed> {
     let error = Malformed("a record that does not follow the previous version of its key");
     if store.accepts(record) { Ok(()) } else { Err(error) }
-}
-
-/// Counts a record that was applied.
-fn count(ctx: &StepContext, record: &Record, alarms: &Alarms) {
-    if record.is_tombstone() {
-        ctx.metrics.deletes.one();
-    } else {
-        ctx.metrics.puts.one();
-        if alarms.has(AlarmKind::NoSpace) {
-            ctx.metrics.puts_under_alarm.one();
-        }
-        ctx.metrics.put_bytes.add((record.key().len() + record.value().len()) as u64);
-    }
 }

@@ -43,6 +43,11 @@ impl ReadQueue {
         self.ready.len() + self.waiting.len()
     }
 
+    /// Whether a read goes on with the next step.
+    pub(super) fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
     fn insert(&mut self, after: usize, read: QueuedRead) {
         let flow = read.flow.unwrap_or(KeyFlow { class: Class::Normal, id: 0 });
         self.ready.insert(flow, after, SLICE as u64, read);
@@ -50,14 +55,9 @@ impl ReadQueue {
 }
 
 impl Applier {
-    /// Whether a read goes on with the next step.
-    pub(in crate::node) fn has_jobs(&self) -> bool {
-        !self.reads.ready.is_empty()
-    }
-
     /// Takes a new read.
     pub(super) fn begin_read(&mut self, ctx: &mut StepContext, read: QueuedRead, out: &mut Outbox) {
-        match read.flow.is_none() || self.reads.spent < SLICE && !self.has_jobs() {
+        match read.flow.is_none() || self.reads.spent < SLICE && self.reads.ready.is_empty() {
             true => self.read_slice(ctx, read, out),
             false => self.reads.insert(usize::MAX, read),
         }

@@ -194,13 +194,8 @@ fn hold(
 }
 
 impl Applier {
-    /// Reads at a committed revision: applies up to it first, which never waits, since what is
-    /// committed is in the ring.
-    pub(super) fn read(&mut self, ctx: &mut StepContext, ask: ReadAsk, out: &mut Outbox) {
-        if self.shard.position < ask.position {
-            self.follow_ring(ctx, out);
-            ctx.advance_visible(out);
-        }
+    /// Begins a read whose keys are applied up to its revision.
+    pub(super) fn start_read(&mut self, ctx: &mut StepContext, ask: ReadAsk, out: &mut Outbox) {
         let flow = flow_of(&ask.what, &ctx.config.kubernetes_prefix);
         let job = match ask.what {
             ReadWhat::Asks(mut left) => {
