@@ -48,7 +48,7 @@ impl ChangeLog {
         self.blocks.is_empty()
     }
 
-    fn get(&self, at: usize) -> Option<&LoggedRecord> {
+    pub(super) fn get(&self, at: usize) -> Option<&LoggedRecord> {
         self.blocks.get(at / BLOCK_CHANGES)?.get(at % BLOCK_CHANGES)
     }
 

@@ -134,6 +134,11 @@ impl Memtable {
         self.newest
     }
 
+    /// The first change, and every `nth` one after it.
+    pub fn every_nth_change(&self, nth: usize) -> impl Iterator<Item = ChangeId> {
+        (0..).step_by(nth).map_while(|at| self.log.get(at)).map(|logged| logged.record.at())
+    }
+
     /// What the layer adds to the number of live keys of `range`.
     #[must_use]
     pub fn net(&self, range: &KeyRange) -> i64 {

@@ -302,7 +302,8 @@ impl Store {
         let frozen = self.frozen.as_ref().expect("a checkpoint merges a layer");
         // A member that starts from this checkpoint may not know of a later compaction yet.
         checkpoint.cut = self.cut.min(frozen.compact);
-        checkpoint.gathered = UndoBuilder::new(&frozen.table, checkpoint.cut);
+        let copy_bytes = usize::try_from(self.settings.memtable_bytes).unwrap_or(usize::MAX);
+        checkpoint.gathered = UndoBuilder::new(&frozen.table, checkpoint.cut, copy_bytes);
         checkpoint.versions = undo_len(&self.trees) + frozen.table.version_count() as u64;
         let first = Separation { next_number: 0, is_converted: self.trees.current.is_none() };
         let state = self.trees.separation.unwrap_or(first);
@@ -324,6 +325,9 @@ impl Store {
     ) -> Result<(), ReadStop> {
         let StoreCheckpoint { stage, gathered, separator, conversion, progress, .. } = checkpoint;
         let CheckpointStage::Merging(kind, merge) = stage else { return Ok(()) };
+        if *kind == TreeKind::Undo {
+            gathered.prepare_undo(self, budget)?;
+        }
         let (kind, deltas, mut wrong) = (*kind, self.deltas.get_mut(), None);
         let mut take = |change: &TreeChange, old: Option<Bytes>| match old {
             Some(old) if conversion.takes(&change.key) => {
@@ -346,6 +350,7 @@ impl Store {
             tree::MergeStep::Paused => {}
             tree::MergeStep::Wanted(pages) => return Err(ReadStop::Wanted(pages)),
             tree::MergeStep::Done(root) => {
+                assert!(kind != TreeKind::Undo || gathered.is_undo_taken(), "history was left out");
                 if kind == TreeKind::Values {
                     checkpoint.has_garbage = root.is_some() && merge.is_sweep_cut_short();
                 }
@@ -368,7 +373,7 @@ impl Store {
             TreeKind::Current => {
                 Box::new(conversion.among(gathered.newest(&frozen.table, separator.bytes_min())))
             }
-            TreeKind::Undo => Box::new(gathered.take_undo()),
+            TreeKind::Undo => Box::new(gathered.undo()),
             TreeKind::Values => {
                 checkpoint.progress.begin_values(separator.appended_bytes as u64);
                 let spare_bytes = Some(self.settings.sizes.sweep_bytes).filter(|_| !self.is_tight);

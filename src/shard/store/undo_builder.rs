@@ -2,8 +2,11 @@
 //!
 //! The merge goes by key and `undo` by revision, so what each change replaced waits in between:
 //! versions of the layer are there anyway, what comes from the old tree is made a delta at once or
-//! copied. It waits in buckets of neighbouring revisions, each of which is put in order when its
+//! copied. It waits in buckets of neighbouring changes, each of which is put in order when its
 //! turn comes.
+//!
+//! A layer of short tombstones may replace far more bytes than fit in memory. So the copies have a
+//! limit, and further versions are read from the old tree again when their turn comes.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -12,21 +15,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::MetaChanges;
 use super::delta::Deltas;
 use super::separation::Separator;
+use super::{MetaChanges, Store};
 use crate::base::limits::MERGE_AHEAD_CHANGES;
 use crate::base::range::{Direction, KeyRange};
 use crate::base::record::{KeyTransition, Malformed, Record};
 use crate::base::{ChangeId, LeaseId, Revision};
 use crate::shard::memtable::{Memtable, Versions};
+use crate::shard::mvcc::source::ReadStop;
 use crate::shard::tree::{
-    Delta, Form, LeafValue, REPLACED_COST_BYTES, StoredVersion, TreeChange, UndoChain, leased_key,
-    reference_of, undo_key,
+    Delta, Form, LeafValue, REPLACED_COST_BYTES, StoredVersion, TreeChange, TreeKind, UndoChain,
+    leased_key, reference_of, undo_key,
 };
 
-/// Changes of one bucket, about.
-const BUCKET_CHANGES: u64 = 512;
+/// Changes of one bucket at most.
+const BUCKET_CHANGES: usize = 512;
 /// What a change costs of a budget in bytes, whatever it replaced.
 const ENTRY_COST_BYTES: usize = 64;
 
@@ -52,6 +56,10 @@ enum ReplacedVersion {
         log: Bytes,
         before: Named,
     },
+    /// One of the old tree that was not copied.
+    LeftBelow {
+        before: Named,
+    },
     Delta(Delta),
 }
 
@@ -64,10 +72,15 @@ type PrefetchedVersions = Rc<RefCell<VecDeque<Versions>>>;
 #[derive(Debug)]
 pub(super) struct UndoBuilder {
     cut: Revision,
-    first: Revision,
-    /// Revisions of a bucket.
-    width: u64,
+    /// The first change of each bucket.
+    starts: Vec<ChangeId>,
     buckets: VecDeque<Vec<PendingUndo>>,
+    /// Bytes of the old tree's versions that may still be copied.
+    copy_bytes_left: usize,
+    /// The bucket whose turn has come, its next change last.
+    sorted: Vec<PendingUndo>,
+    /// The entries that the merge into `undo` takes next.
+    ready: Rc<RefCell<VecDeque<TreeChange>>>,
     /// Buckets and changes of the next one of which deltas were tried.
     encoded: (usize, usize),
     leased: MetaChanges,
@@ -80,9 +93,11 @@ impl UndoBuilder {
     pub(super) fn none() -> UndoBuilder {
         UndoBuilder {
             cut: Revision(0),
-            first: Revision(0),
-            width: 1,
+            starts: Vec::new(),
             buckets: VecDeque::new(),
+            copy_bytes_left: 0,
+            sorted: Vec::new(),
+            ready: Rc::default(),
             encoded: (0, 0),
             leased: BTreeMap::new(),
             ahead: PrefetchedVersions::default(),
@@ -90,17 +105,12 @@ impl UndoBuilder {
         }
     }
 
-    /// Of a layer of which no version below `cut` is needed but the newest ones.
-    pub(super) fn new(table: &Memtable, cut: Revision) -> UndoBuilder {
-        let Some((first, _)) = table.history(Revision(-1)).next() else {
-            return UndoBuilder::none();
-        };
-        let first = first.revision;
-        let span = (table.last_change().0.0 - first.0).unsigned_abs() + 1;
-        let count = (table.version_count() as u64).div_ceil(BUCKET_CHANGES);
-        let width = span.div_ceil(count);
-        let buckets = (0..span.div_ceil(width)).map(|_| Vec::new()).collect();
-        UndoBuilder { cut, first, width, buckets, ..UndoBuilder::none() }
+    /// Of a layer of which no version below `cut` is needed but the newest ones. It copies up to
+    /// `copy_bytes` of the versions that the layer replaces.
+    pub(super) fn new(table: &Memtable, cut: Revision, copy_bytes: usize) -> UndoBuilder {
+        let starts: Vec<ChangeId> = table.every_nth_change(BUCKET_CHANGES).collect();
+        let buckets = starts.iter().map(|_| Vec::new()).collect();
+        UndoBuilder { cut, starts, buckets, copy_bytes_left: copy_bytes, ..UndoBuilder::none() }
     }
 
     /// The newest version of each key of the layer, in key order. Each key has to be taken in the
@@ -178,22 +188,27 @@ impl UndoBuilder {
                         true => None,
                         false => deltas.make(&Record::decode(log.clone())?, version),
                     };
-                    // A copy: what waits must not keep a page.
-                    let whole =
-                        || ReplacedVersion::Below { log: Bytes::copy_from_slice(log), before };
-                    delta.map_or_else(whole, ReplacedVersion::Delta)
+                    delta.map_or_else(|| self.copy(log, before), ReplacedVersion::Delta)
                 }
             };
             // What a compaction has cut already never reaches the disk.
             if version.revision >= self.cut {
                 let replaced =
                     if version.revision == self.cut { ReplacedVersion::Nothing } else { replaced };
-                let place = (version.revision.0 - self.first.0).unsigned_abs() / self.width;
-                let place = usize::try_from(place).expect("few buckets");
+                let place = self.starts.partition_point(|start| *start <= version.at()) - 1;
                 self.buckets[place].push(PendingUndo { record: Arc::clone(version), replaced });
             }
         }
         Ok(chain)
+    }
+
+    /// Copies a version of the old tree if there is room. What waits must not keep a page.
+    fn copy(&mut self, log: &[u8], before: Named) -> ReplacedVersion {
+        let Some(left) = self.copy_bytes_left.checked_sub(log.len()) else {
+            return ReplacedVersion::LeftBelow { before };
+        };
+        self.copy_bytes_left = left;
+        ReplacedVersion::Below { log: Bytes::copy_from_slice(log), before }
     }
 
     fn take_lease(&mut self, key: &Bytes, before: LeaseId, versions: &Versions) {
@@ -234,17 +249,38 @@ impl UndoBuilder {
         self.wrong.take()
     }
 
-    /// What goes into `undo`, in order.
-    pub(super) fn take_undo(&mut self) -> impl Iterator<Item = TreeChange> + use<> {
-        let mut buckets = std::mem::take(&mut self.buckets);
-        let mut bucket = Vec::new();
-        std::iter::from_fn(move || {
-            while bucket.is_empty() {
-                bucket = buckets.pop_front()?;
-                bucket.sort_unstable_by_key(|one: &PendingUndo| std::cmp::Reverse(one.record.at()));
+    /// What goes into `undo`, in order. It has only the entries that [`Self::prepare_undo`] made.
+    pub(super) fn undo(&self) -> impl Iterator<Item = TreeChange> + use<> {
+        let ready = Rc::clone(&self.ready);
+        std::iter::from_fn(move || ready.borrow_mut().pop_front())
+    }
+
+    /// Makes more entries of `undo` than a step of the merge can take with this budget, or all that
+    /// are left. So the merge never mistakes a pause for the end.
+    ///
+    /// # Errors
+    /// [`ReadStop`] when a page of the old tree is missing or damaged.
+    pub(super) fn prepare_undo(&mut self, store: &Store, budget: usize) -> Result<(), ReadStop> {
+        let mut ready = self.ready.borrow_mut();
+        // The merge looks at the entry after the last one that it takes, so the newest does not count.
+        let mut bytes: usize = ready.iter().rev().skip(1).map(TreeChange::cost).sum();
+        while bytes < budget {
+            while self.sorted.is_empty() {
+                let Some(bucket) = self.buckets.pop_front() else { return Ok(()) };
+                self.sorted = bucket;
+                self.sorted.sort_unstable_by_key(|one| std::cmp::Reverse(one.record.at()));
             }
-            bucket.pop().map(|one| one.change())
-        })
+            let change = self.sorted.last().expect("the bucket is not empty").change(store)?;
+            self.sorted.pop();
+            bytes += ready.back().map_or(0, TreeChange::cost);
+            ready.push_back(change);
+        }
+        Ok(())
+    }
+
+    /// Whether the merge has taken all entries of `undo`.
+    pub(super) fn is_undo_taken(&self) -> bool {
+        self.buckets.is_empty() && self.sorted.is_empty() && self.ready.borrow().is_empty()
     }
 
     /// What goes into `leased`.
@@ -268,7 +304,8 @@ impl ReplacedVersion {
 }
 
 impl PendingUndo {
-    fn change(&self) -> TreeChange {
+    fn change(&self, store: &Store) -> Result<TreeChange, ReadStop> {
+        let read;
         let form = match &self.replaced {
             ReplacedVersion::Nothing => Form::Nothing,
             ReplacedVersion::Before(record) => Form::Whole { log: record.log(), before: None },
@@ -276,10 +313,18 @@ impl PendingUndo {
                 Form::Whole { log: record.log(), before: *before }
             }
             ReplacedVersion::Below { log, before } => Form::Whole { log, before: *before },
+            ReplacedVersion::LeftBelow { before } => {
+                let entry = store.tree(TreeKind::Current).get(self.record.key())?;
+                let entry = entry.ok_or(Malformed("a key that the merge has seen is missing"));
+                let split = entry.and_then(|entry| UndoChain::split(&entry));
+                (read, _) = split.map_err(|what| store.damaged(TreeKind::Current, what))?;
+                Form::Whole { log: &read, before: *before }
+            }
             ReplacedVersion::Delta(delta) => Form::Delta(delta),
         };
         let value = form.encode(self.record.turn(), self.record.key());
-        TreeChange { key: Bytes::copy_from_slice(&undo_key(self.record.at())), value: Some(value) }
+        let key = Bytes::copy_from_slice(&undo_key(self.record.at()));
+        Ok(TreeChange { key, value: Some(value) })
     }
 }
 

@@ -18,7 +18,7 @@ pub struct TreeChange {
 
 impl TreeChange {
     /// Bytes that it moves, and takes of a page.
-    pub(super) fn cost(&self) -> usize {
+    pub(in crate::shard) fn cost(&self) -> usize {
         self.key.len() + self.value.as_ref().map_or(0, LeafValue::len) + ENTRY_OVERHEAD_BYTES
     }
 }

@@ -446,7 +446,9 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
         let branch = self.path.last().expect("a branch is gone through");
         let (kind, drop_below) = (self.kind, self.drop_below);
         let mut wanted = Vec::new();
-        let mut changes = self.changes.in_sight().0.peekable();
+        // Changes of `undo` lie above all of its pages, and may be too large to hold many at once.
+        let in_sight = (kind != TreeKind::Undo).then(|| self.changes.in_sight().0);
+        let mut changes = in_sight.into_iter().flatten().peekable();
         for place in branch.next..branch.page.len() {
             let child = branch.child(place)?;
             let upper = branch.upper_of(place)?;

@@ -3,6 +3,7 @@
 mod allocator_scan;
 mod base;
 mod chains;
+mod deletions;
 mod hostile;
 mod leases;
 mod space;
