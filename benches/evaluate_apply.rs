@@ -5,6 +5,7 @@
 //!
 //! `cargo bench --bench evaluate_apply`; the times are per operation.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::hint::black_box;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request as Op;
+use ringbolt::base::effect::Effect;
 use ringbolt::base::prng::Prng;
 use ringbolt::base::record::{PutFields, Record};
 use ringbolt::base::{LeaseId, MemberId, Revision, ShardId, Sub};
@@ -39,10 +41,10 @@ impl View for Newest<'_> {
         Ok(self.0.newest(key).expect("everything is in memory"))
     }
 
-    fn range(&self, ask: &ShardAsk) -> Result<ShardRun, Missing> {
+    fn range(&self, ask: &ShardAsk) -> Result<Cow<'_, ShardRun>, Missing> {
         let key = ask.range.as_single().expect("these operations name single keys");
         let records: Vec<_> = self.newest(key)?.into_iter().collect();
-        Ok(ShardRun { count: records.len() as u64, records, more: false })
+        Ok(Cow::Owned(ShardRun { count: records.len() as u64, records, more: false }))
     }
 
     fn lease_exists(&self, id: LeaseId) -> Result<bool, Missing> {
@@ -131,10 +133,13 @@ impl Shard {
         let view = Newest(&self.store);
         let plan = plan(&view, &conditions, write).expect("nothing refuses it");
         self.revision = self.revision.next();
-        let outcome = materialise(&view, &plan, self.revision);
+        let outcome = materialise(&view, (write, plan), self.revision, &|_| ShardId(0));
         black_box(&outcome.answer);
-        for change in outcome.changes {
-            self.store.apply(change.record);
+        for placed in outcome.effects {
+            let Effect::Record(record) = placed.effect else {
+                unreachable!("a put makes a record")
+            };
+            self.store.apply(record);
         }
     }
 

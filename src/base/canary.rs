@@ -22,6 +22,8 @@ pub enum Canary {
     VisibleBeforeLastShard,
     /// A lease expires though it was renewed while its shards were latched.
     ExpiryUnchecked,
+    /// Keys that were gathered without the latch are not checked against the writes in flight.
+    GatheredKeysUnchecked,
     /// Reads of one key do not look at the patch of its leaf.
     PatchIgnored,
     /// A start believes the commit index of a torn frame.

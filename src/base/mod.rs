@@ -30,6 +30,7 @@ pub(crate) mod number_hasher;
 pub mod previous;
 pub mod prng;
 pub mod range;
+pub mod range_set;
 pub mod record;
 pub mod reject;
 pub mod secret;

@@ -20,7 +20,7 @@ use crate::base::usage::{UsageQuery, UsageTable};
 use crate::base::{CoreId, LeaseId, RaftIndex, Revision, ShardId, Term};
 use crate::lease::SharedDeadline;
 use crate::orderer::{Prepared, Proposal};
-use crate::shard::eval::{ReadKey, ReadValue};
+use crate::shard::eval::{DeletedRanges, GatheredKeys, ReadKey, ReadValue};
 use crate::shard::mvcc::hash::{HashOf, HashedVersion};
 use crate::shard::mvcc::run::{ShardAsk, ShardRun};
 use crate::shard::pages::HeldPages;
@@ -151,11 +151,37 @@ pub enum ReadShare {
     History(HistoryWindow),
 }
 
+/// The keys that each shard gathers for an operation before it is latched.
+#[derive(Debug)]
+pub struct GatherAsk {
+    /// The ranges that the operation may delete.
+    pub ranges: DeletedRanges,
+    /// The leases that it ends, or puts keys on.
+    pub leases: Vec<LeaseId>,
+    /// The rights that have to cover the keys on these leases, if any.
+    pub guard: Guard,
+    /// A shard leaves out the remaining leases when it has found so many keys.
+    pub lease_keys_max: usize,
+}
+
+/// What a latched shard has read for an operation.
+#[derive(Debug, Default)]
+pub struct LatchedShare {
+    /// The answers to the asks.
+    pub given: Vec<(ReadKey, ReadValue)>,
+    /// The keys that it has gathered, with its first answer.
+    pub gathered: Option<GatheredKeys>,
+    /// The writes in flight that all this depends on.
+    pub rests: DependsOn,
+}
+
 /// The release of a latch: what the operation did to the shard.
 #[derive(Clone, Debug, Default)]
 pub struct Release {
     /// Its records on this shard, for the overlay.
     pub records: Vec<Arc<Record>>,
+    /// The records were too many for the overlay, so the shard waits until it has applied this.
+    pub awaits: Option<Revision>,
     /// What else it changed: leases that are gone, a compaction, an alarm.
     pub effects: Vec<Effect>,
 }
@@ -251,6 +277,8 @@ pub enum ToShard {
     Evaluate(Term, Origin, Request),
     /// Read.
     Read(ReadAsk),
+    /// Find these keys while writes go on, and keep them up to date until the operation's latch.
+    Gather(OperationId, Arc<GatherAsk>),
     /// Stop evaluating, read these, wait for the release. Asked again of a shard that is latched
     /// already, it reads more.
     Latch(OperationId, Vec<ReadKey>),
@@ -293,9 +321,10 @@ pub enum ToOrderer {
     Propose(Proposal),
     /// A write has met the quota while no alarm was on.
     NoSpace(Submission),
-    /// The shard is latched and this is what it read; whether any of it rests on what is in flight,
-    /// and on which revision at most.
-    Latched(OperationId, Vec<(ReadKey, ReadValue)>, DependsOn),
+    /// The shard has gathered the keys of an operation, and is ready for its latch.
+    Gathered(OperationId),
+    /// The shard is latched, and this is what it read.
+    Latched(OperationId, Box<LatchedShare>),
     /// The core evaluates nothing of the term that has ended.
     Closed(CoreId),
     /// No read of the core holds history below this revision any more.

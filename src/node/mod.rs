@@ -538,6 +538,9 @@ impl Core {
             }
         }
         out.more |= self.reader.background(&mut self.ctx, out);
+        if let Some(replica) = &mut self.replica {
+            replica.background(&mut self.ctx, out);
+        }
         self.ctx.garbage.free_slice();
         if let Some(at) = self.submissions.expire(&mut self.ctx, out) {
             out.wake(at);

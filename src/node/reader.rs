@@ -489,7 +489,7 @@ fn leases_of(ask: &LeaseAsk) -> &[LeaseId] {
 fn lease_reply(
     ask: &mut LeaseAsk,
     guard: &Guard,
-    gathered: &ReadSet,
+    gathered: &mut ReadSet,
     revision: Revision,
 ) -> ReadStep {
     let right = match ask {
@@ -505,7 +505,7 @@ fn lease_reply(
     match ask {
         LeaseAsk::Left(LeaseLeft { id, ttl_s, granted_s }) => {
             let (id, ttl_s, granted_s) = (*id, *ttl_s, *granted_s);
-            let keys = keys_of(id).to_vec();
+            let keys = gathered.take_lease_keys(id).expect("every shard was asked");
             ReadStep::End(Ok(Answer::LeaseTimeToLive { revision, id, ttl_s, granted_s, keys }))
         }
         LeaseAsk::Renewal(id) => ReadStep::Renew(*id),
@@ -526,7 +526,8 @@ fn read_txn(
     let view = gathered.with_leases(|id| unreachable!("a range names lease {id}"));
     let plan = eval::plan(&view, &conditions, Write::Txn(txn))?;
     assert!(!plan.writes, "a transaction of ranges was planned to write");
-    Ok(eval::materialise(&view, &plan, at).answer)
+    let shard_of = |_: &[u8]| unreachable!("a transaction of ranges makes no record");
+    Ok(eval::materialise(&view, (Write::Txn(txn), plan), at, &shard_of).answer)
 }
 
 /// The oldest revision that a transaction's ranges name and may read; one below the compact

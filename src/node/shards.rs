@@ -13,9 +13,9 @@ use crate::wire::etcdserverpb::{RequestOp, TxnRequest};
 /// The shards that one ask concerns.
 pub(super) fn shards_of_ask(ask: &ReadKey, router: Router) -> ShardSet {
     match ask {
-        ReadKey::Key(key) => router.shards_of(&KeyRange::single(key.clone())),
+        ReadKey::Key(key) | ReadKey::Head(key) => router.shards_of(&KeyRange::single(key.clone())),
         ReadKey::Range(ask) => router.shards_of(&ask.range),
-        ReadKey::LeaseKeys(_) | ReadKey::LeaseRecords(_) => router.all(),
+        ReadKey::LeaseKeys(_) => router.all(),
     }
 }
 

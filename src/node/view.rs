@@ -1,5 +1,6 @@
 //! A shard's own state as evaluation and reads see it.
 
+use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,9 +13,10 @@ use crate::base::record::Record;
 use crate::base::{LeaseId, Revision};
 use crate::shard::eval::{Missing, ReadKey, ReadValue, View};
 use crate::shard::memtable::size_of_version;
-use crate::shard::mvcc::run::{ShardAsk, ShardRange, ShardRun};
+use crate::shard::mvcc::cursor::Budget;
+use crate::shard::mvcc::run::{Content, ShardAsk, ShardRange, ShardRun, SliceProgress};
 use crate::shard::mvcc::source::{AsOf, ReadStop, VersionSource};
-use crate::shard::store::{LeasedBelow, NewestHead, Overlaid, Store};
+use crate::shard::store::{LeaseKeysAt, NewestHead, Overlaid, Store};
 
 /// Times that a write may read a key and still wait for pages aside. One that reads more holds up
 /// what comes after it and keeps what it has read: its pages need not be in memory together.
@@ -60,6 +62,8 @@ pub(super) enum Blocked {
     Applied(Revision),
     /// Pages are missing, or damaged.
     Pages(ReadStop),
+    /// The slice is used up.
+    Slice,
 }
 
 /// What was read, kept while an operation waits for the rest: nothing else is evaluated meanwhile,
@@ -68,8 +72,8 @@ pub(super) enum Blocked {
 pub(super) struct ReadCache {
     ranges: BTreeMap<ShardAsk, PartialRange>,
     /// Newest versions by key; `None` as long as nothing was lacking, as for most writes.
-    keys: Option<BTreeMap<Bytes, Option<Arc<Record>>>>,
-    leased: BTreeMap<LeaseId, LeasedBelow>,
+    keys: Option<BTreeMap<Bytes, NewestHead>>,
+    leases: BTreeMap<LeaseId, PartialLease>,
 }
 
 /// A range as far as it was read.
@@ -77,6 +81,13 @@ pub(super) struct ReadCache {
 enum PartialRange {
     UnderWay(Box<ShardRange>),
     Done(ShardRun),
+}
+
+/// The keys of a lease as far as they were found.
+#[derive(Debug)]
+enum PartialLease {
+    UnderWay(Box<LeaseKeysAt>),
+    Done(Vec<Bytes>),
 }
 
 /// The newest state of one shard, what is in flight included. Notes what an evaluation rests on
@@ -96,9 +107,10 @@ pub(super) struct EvalView<'a> {
     ranged: Cell<bool>,
     /// How often a single key was read.
     keys_read: Cell<usize>,
-    /// `newest_head` may leave out a value, and whether it has.
+    /// Whether `newest_head` may leave out a value.
     may_omit_values: bool,
-    has_omitted_value: Cell<bool>,
+    /// What may still be read in this slice.
+    budget: Cell<Budget>,
     /// The last key that was read, and its version. A compare, a plan and its result each ask for
     /// the same one.
     last_read: RefCell<Option<(Bytes, NewestHead)>>,
@@ -122,19 +134,30 @@ impl<'a> EvalView<'a> {
             ranged: Cell::new(false),
             keys_read: Cell::new(0),
             may_omit_values: false,
-            has_omitted_value: Cell::new(false),
+            budget: Cell::new(Budget::UNBOUNDED),
             last_read: RefCell::new(None),
         }
     }
 
-    /// Lets a write replace a large value without reading it.
-    pub(super) fn omitting_values(self, may_omit_values: bool) -> EvalView<'a> {
-        EvalView { may_omit_values, ..self }
+    /// Lets a write replace a large value without reading it. That must not change between a plan
+    /// and its result.
+    pub(super) fn omit_values(&mut self, may_omit_values: bool) {
+        self.may_omit_values = may_omit_values;
     }
 
-    /// Whether a version that this view has returned lacks its value.
-    pub(super) fn has_omitted_value(&self) -> bool {
-        self.has_omitted_value.get()
+    /// Limits the view to one slice of reading.
+    pub(super) fn within(self, budget: Budget) -> EvalView<'a> {
+        EvalView { budget: Cell::new(budget), ..self }
+    }
+
+    /// Whether something is left of the slice.
+    pub(super) fn has_budget(&self) -> bool {
+        let Budget { keys, bytes } = self.budget.get();
+        keys > 0 && bytes > 0
+    }
+
+    fn spend(&self, keys: usize, bytes: usize) {
+        self.budget.set(self.budget.get().less(keys, bytes));
     }
 
     pub(super) fn rests(&self) -> DependsOn {
@@ -147,7 +170,7 @@ impl<'a> EvalView<'a> {
         match (self.stop.take(), self.wants_applied.get()) {
             (Some(stop), _) => Blocked::Pages(stop),
             (None, Some(revision)) => Blocked::Applied(revision),
-            (None, None) => unreachable!("a shard lacks nothing of its own else"),
+            (None, None) => Blocked::Slice,
         }
     }
 
@@ -156,30 +179,32 @@ impl<'a> EvalView<'a> {
         self.ranged.get() || self.keys_read.get() > KEYS_ASIDE_MAX
     }
 
-    fn read(&self, key: &Bytes, may_omit_value: bool) -> Result<Option<Arc<Record>>, Missing> {
+    fn read(&self, key: &Bytes, may_omit_value: bool) -> Result<NewestHead, Missing> {
         self.keys_read.set(self.keys_read.get() + 1);
         let mut last_read = self.last_read.borrow_mut();
-        let head = match &*last_read {
+        Ok(match &*last_read {
             Some((last, head)) if last == key && (may_omit_value || !head.lacks_value) => head,
             _ => &last_read.insert((key.clone(), self.look_up(key, may_omit_value)?)).1,
-        };
-        self.has_omitted_value.set(self.has_omitted_value.get() || head.lacks_value);
-        Ok(head.record.clone())
+        }
+        .clone())
     }
 
     fn look_up(&self, key: &Bytes, may_omit_value: bool) -> Result<NewestHead, Missing> {
         let in_flight = self.overlay.records.get(key).inspect(|it| self.rest_on(it.revision));
-        let whole = || self.noted(self.overlaid().newest(key));
-        // The read cache holds only whole versions.
-        let record = match &mut self.read_cache.borrow_mut().keys {
-            Some(keys) if keys.contains_key(key) => keys[key].clone(),
-            Some(keys) => keys.entry(key.clone()).or_insert(whole()?).clone(),
-            None if may_omit_value && in_flight.is_none() => {
-                return self.noted(self.store.newest_head(key));
+        let keys = &mut self.read_cache.borrow_mut().keys;
+        let cached = keys.as_ref().and_then(|keys| keys.get(key));
+        if let Some(head) = cached.filter(|head| may_omit_value || !head.lacks_value) {
+            return Ok(head.clone());
+        }
+        let head = self.noted(match may_omit_value && in_flight.is_none() {
+            true => self.store.newest_head(key),
+            false => {
+                self.overlaid().newest(key).map(|record| NewestHead { record, lacks_value: false })
             }
-            None => whole()?,
-        };
-        Ok(NewestHead { record, lacks_value: false })
+        })?;
+        self.spend(0, head.record.as_ref().map_or(0, |record| record.kv().len()));
+        keys.iter_mut().for_each(|keys| drop(keys.insert(key.clone(), head.clone())));
+        Ok(head)
     }
 
     fn overlaid(&self) -> Overlaid<'a> {
@@ -211,36 +236,55 @@ impl<'a> EvalView<'a> {
 
     /// Answers one ask.
     pub(super) fn give(&self, ask: &ReadKey) -> Result<ReadValue, Missing> {
-        match ask {
+        let given = match ask {
             ReadKey::Key(key) => self.newest(key).map(ReadValue::Key),
-            ReadKey::Range(ask) => self.range(ask).map(ReadValue::Run),
+            ReadKey::Head(key) => self.newest_head(key).map(ReadValue::Head),
+            ReadKey::Range(ask) => self.range(ask).map(|run| ReadValue::Run(run.into_owned())),
             ReadKey::LeaseKeys(id) => self.lease_keys(*id).map(ReadValue::Keys),
-            ReadKey::LeaseRecords(id) => {
-                let keys = self.lease_keys(*id)?;
-                let found: Vec<_> = keys.iter().map(|key| self.newest(key)).collect();
-                let found = found.into_iter().collect::<Result<Vec<_>, Missing>>()?;
-                let records: Vec<_> = found.into_iter().flatten().collect();
-                Ok(ReadValue::Run(ShardRun { count: records.len() as u64, records, more: false }))
+        };
+        self.spend(1, 0);
+        given
+    }
+
+    /// The keys attached to a lease, for the translator of a move. A serving shard gathers them
+    /// before it is latched instead.
+    fn lease_keys(&self, id: LeaseId) -> Result<Vec<Bytes>, Missing> {
+        assert!(self.overlay.records.is_empty(), "a lease's keys are read beside writes in flight");
+        let leases = &mut self.read_cache.borrow_mut().leases;
+        let begin =
+            || PartialLease::UnderWay(Box::new(LeaseKeysAt::new(self.store, id, self.applied)));
+        let reading = leases.entry(id).or_insert_with(begin);
+        loop {
+            match reading {
+                PartialLease::Done(keys) => return Ok(keys.clone()),
+                PartialLease::UnderWay(finder) => {
+                    let keys = self.noted(finder.step(self.store, &mut self.budget.get().keys))?;
+                    *reading = PartialLease::Done(keys.ok_or(Missing)?);
+                }
             }
         }
     }
 
-    /// The keys attached to a lease, attachments in flight included.
-    fn lease_keys(&self, id: LeaseId) -> Result<Vec<Bytes>, Missing> {
-        let found = {
-            let mut read_cache = self.read_cache.borrow_mut();
-            self.store.keys_of(id, read_cache.leased.entry(id).or_default())
-        };
-        let mut keys = self.noted(found)?;
-        keys.retain(|key| !self.overlay.records.contains_key(key));
-        for (key, record) in &self.overlay.records {
-            if record.lease == id && !record.is_tombstone() {
-                self.rest_on(record.revision);
-                keys.push(key.clone());
+    /// Reads a range, or goes on with it.
+    fn read_range(&self, source: &dyn VersionSource, ask: &ShardAsk) -> Result<ShardRun, Missing> {
+        let ranges = &mut self.read_cache.borrow_mut().ranges;
+        let begin = || PartialRange::UnderWay(Box::new(ShardRange::new(ask.clone(), source)));
+        let reading = ranges.entry(ask.clone()).or_insert_with(begin);
+        loop {
+            match reading {
+                PartialRange::Done(run) => return Ok(run.clone()),
+                PartialRange::UnderWay(range) => {
+                    let (keys, bytes) = (range.visited(), range.taken().1);
+                    let step = range.step(source, self.budget.get());
+                    self.spend(range.visited() - keys, range.taken().1.saturating_sub(bytes));
+                    let SliceProgress::Done(run) = self.noted(step)? else {
+                        self.spend(usize::MAX, 0);
+                        return Err(Missing);
+                    };
+                    *reading = PartialRange::Done(run);
+                }
             }
         }
-        keys.sort();
-        Ok(keys)
     }
 
     /// Sees to it that everything up to a revision that is asked for is applied.
@@ -259,38 +303,28 @@ impl<'a> EvalView<'a> {
 }
 
 impl ReadCache {
-    /// Reads a range, or goes on with it.
-    fn range(&mut self, source: &dyn VersionSource, ask: &ShardAsk) -> Result<ShardRun, ReadStop> {
-        let begin = || PartialRange::UnderWay(Box::new(ShardRange::new(ask.clone(), source)));
-        let reading = self.ranges.entry(ask.clone()).or_insert_with(begin);
-        if let PartialRange::UnderWay(range) = reading {
-            *reading = PartialRange::Done(range.finish(source)?);
-        }
-        let PartialRange::Done(run) = reading else { unreachable!("it was finished") };
-        Ok(run.clone())
-    }
-
     /// Forgets everything: something else is evaluated.
     pub(super) fn clear(&mut self) {
         self.ranges.clear();
         self.keys = None;
-        self.leased.clear();
+        self.leases.clear();
     }
 }
 
 impl View for EvalView<'_> {
     fn newest(&self, key: &Bytes) -> Result<Option<Arc<Record>>, Missing> {
-        self.read(key, false)
+        self.read(key, false).map(|head| head.record)
     }
 
-    fn newest_head(&self, key: &Bytes) -> Result<Option<Arc<Record>>, Missing> {
+    fn newest_head(&self, key: &Bytes) -> Result<NewestHead, Missing> {
         self.read(key, self.may_omit_values)
     }
 
-    fn range(&self, ask: &ShardAsk) -> Result<ShardRun, Missing> {
+    fn range(&self, ask: &ShardAsk) -> Result<Cow<'_, ShardRun>, Missing> {
         if let (AsOf::Newest, Some(key)) = (ask.as_of, ask.range.as_single()) {
-            let records: Vec<_> = self.newest(key)?.into_iter().collect();
-            return Ok(ShardRun { count: records.len() as u64, records, more: false });
+            let head = self.read(key, ask.content != Content::Values)?;
+            let records: Vec<_> = head.record.into_iter().collect();
+            return Ok(Cow::Owned(ShardRun { count: records.len() as u64, records, more: false }));
         }
         self.ranged.set(true);
         let overlaid = self.overlaid();
@@ -304,7 +338,7 @@ impl View for EvalView<'_> {
                 self.store
             }
         };
-        self.noted(self.read_cache.borrow_mut().range(source, ask))
+        self.read_range(source, ask).map(Cow::Owned)
     }
 
     fn lease_exists(&self, id: LeaseId) -> Result<bool, Missing> {

@@ -34,13 +34,13 @@ pub(super) struct WaitingWrites {
     queues: u16,
 }
 
-/// A request that one shard evaluates.
+/// A put, a delete or a transaction as evaluation takes it.
 pub(super) fn write_of(request: &Request) -> Write<'_> {
     match request {
         Request::Put(put) => Write::Put(put),
         Request::DeleteRange(delete) => Write::Delete(delete),
         Request::Txn(txn) => Write::Txn(txn),
-        other => unreachable!("{other:?} is no write of one shard"),
+        other => unreachable!("{other:?} is no write"),
     }
 }
 

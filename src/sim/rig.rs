@@ -96,25 +96,26 @@ impl Rig {
 
     /// Steps a core until it rests; its mail and its disk operations stay on their way.
     pub fn step(&mut self, core: u16) {
-        loop {
-            let again = self.machine.step(CoreId(core), self.now);
-            for (from, to, mail) in std::mem::take(&mut self.machine.sent) {
-                let _ = self.post.send(self.now, (from, to), mail, 0);
-            }
-            for op in std::mem::take(&mut self.machine.disk) {
-                self.disk.begin(op);
-            }
-            for (shard, op) in std::mem::take(&mut self.machine.pages) {
-                self.pages.begin(shard, op);
-            }
-            let replies = std::mem::take(&mut self.machine.replies);
-            self.replies.extend(replies.into_iter().map(|(_, call, reply)| (call, reply)));
-            let told = std::mem::take(&mut self.machine.told);
-            self.told.extend(told.into_iter().map(|(_, call, message)| (call, message)));
-            if !again.more {
-                return;
-            }
+        while self.step_once(core) {}
+    }
+
+    /// One step of a core. Returns whether it has more to do.
+    pub fn step_once(&mut self, core: u16) -> bool {
+        let again = self.machine.step(CoreId(core), self.now);
+        for (from, to, mail) in std::mem::take(&mut self.machine.sent) {
+            let _ = self.post.send(self.now, (from, to), mail, 0);
         }
+        for op in std::mem::take(&mut self.machine.disk) {
+            self.disk.begin(op);
+        }
+        for (shard, op) in std::mem::take(&mut self.machine.pages) {
+            self.pages.begin(shard, op);
+        }
+        let replies = std::mem::take(&mut self.machine.replies);
+        self.replies.extend(replies.into_iter().map(|(_, call, reply)| (call, reply)));
+        let told = std::mem::take(&mut self.machine.told);
+        self.told.extend(told.into_iter().map(|(_, call, message)| (call, message)));
+        again.more
     }
 
     /// Lays a path's letters before their core, up to and with the first that `last` names.

@@ -18,7 +18,7 @@ use ringbolt::sim::{group, world};
 
 use crate::seeds::first_line;
 
-const CANARIES: [Canary; 19] = [
+const CANARIES: [Canary; 20] = [
     Canary::AcknowledgedBeforeSync,
     Canary::SuperblockBeforePages,
     Canary::LogReleasedEarly,
@@ -26,6 +26,7 @@ const CANARIES: [Canary; 19] = [
     Canary::DirectoryNotSynced,
     Canary::VisibleBeforeLastShard,
     Canary::ExpiryUnchecked,
+    Canary::GatheredKeysUnchecked,
     Canary::PatchIgnored,
     Canary::ValueFreedEarly,
     Canary::WindowIgnored,

@@ -21,6 +21,7 @@ use ringbolt::wire::etcdserverpb::request_op::Request as Op;
 mod access;
 mod checkpoints;
 mod idle_cores;
+mod large;
 mod leases;
 mod peers;
 mod quota;

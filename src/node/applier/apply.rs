@@ -217,9 +217,11 @@ fn may_change(batch: &Batch, what: &ReadWhat) -> bool {
     match what {
         ReadWhat::Range(ask, _) => effects.may_change(&ask.range),
         ReadWhat::Asks(asks) => asks.iter().any(|ask| match ask {
-            ReadKey::Key(key) => effects.may_change(&KeyRange::single(key.clone())),
+            ReadKey::Key(key) | ReadKey::Head(key) => {
+                effects.may_change(&KeyRange::single(key.clone()))
+            }
             ReadKey::Range(ask) => effects.may_change(&ask.range),
-            _ => true,
+            ReadKey::LeaseKeys(_) => true,
         }),
         _ => true,
     }

@@ -285,9 +285,8 @@ impl Applier {
             self.tell_size(ctx);
             ctx.send_orderer(ToOrderer::Defragmented(self.shard.id), out);
         }
-        // Each slice makes room for a little more.
-        if let Some(evaluator) = self.evaluator.as_mut().filter(|one| one.has_queued()) {
-            evaluator.run(&mut self.shard, ctx, out);
+        if let Some(evaluator) = &mut self.evaluator {
+            evaluator.background(&mut self.shard, ctx, out);
         }
         self.shard.store.take_jobs(&mut out.page_jobs);
         // A write that has got its page here goes to the log with the next step.

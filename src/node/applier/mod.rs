@@ -115,7 +115,9 @@ impl Applier {
 
     /// Whether sliced work goes on with the next step.
     pub(super) fn has_jobs(&self) -> bool {
-        self.reads.has_ready() || self.progress.is_behind()
+        self.reads.has_ready()
+            || self.progress.is_behind()
+            || self.evaluator.as_ref().is_some_and(Evaluator::has_jobs)
     }
 
     /// Whether an evaluation waits for a revision to be applied.
@@ -130,6 +132,10 @@ impl Applier {
                 self.evaluate(ctx, term, (origin, request), out);
             }
             ToShard::Read(ask) => self.read(ctx, ask, out),
+            ToShard::Gather(operation, ask) => {
+                let evaluator = self.evaluator.as_mut().expect("a coordinator works within a term");
+                evaluator.gather(operation, ask);
+            }
             ToShard::Latch(operation, asks) => self.latch(ctx, operation, asks, out),
             ToShard::Release(operation, release) => self.release(ctx, operation, release, out),
             ToShard::CatchUp(ask) => self.catch_up(ctx, ask, out),

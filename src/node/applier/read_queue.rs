@@ -100,8 +100,9 @@ impl Applier {
                 })
             }
             Ok(None) => {
-                self.reads.insert(FLOW_READS_MAX - 1, read);
-                SLICE
+                // Even a read of single keys counts if it has more of them than a slice.
+                self.reads.spent += SLICE;
+                return self.reads.insert(FLOW_READS_MAX - 1, read);
             }
             Err(stop) => {
                 let awaited = self.shard.request_pages(stop, out);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::Applier;
 use super::read_queue::QueuedRead;
 use crate::base::answers::Reservation;
-use crate::base::kube_key::KeyFlow;
+use crate::base::kube_key::{Class, KeyFlow};
 use crate::base::limits::STRETCH_CHANGES_MAX;
 use crate::base::range::KeyRange;
 use crate::base::{CoreId, Revision};
@@ -17,7 +17,7 @@ use crate::shard::mvcc::cursor::Budget;
 use crate::shard::mvcc::run::{ShardRange, SliceProgress};
 use crate::shard::mvcc::source::{AsOf, ReadStop};
 use crate::shard::store::{
-    HashList, HistoryCursor, LeaseKeysAt, LiveRecords, Store, UsageScan, ValueCursor,
+    HashList, HistoryCursor, LeaseKeysAt, LiveRecords, NewestHead, Store, UsageScan, ValueCursor,
 };
 
 /// What a shard gathers of one answer in any case, and so many records however large they are.
@@ -69,7 +69,8 @@ fn flow_of(what: &ReadWhat, prefix: &str) -> Option<KeyFlow> {
         ReadWhat::Range(ask, _) => of(&ask.range),
         ReadWhat::Asks(asks) => asks.iter().find_map(|ask| match ask {
             ReadKey::Range(ask) => of(&ask.range),
-            ReadKey::Key(_) | ReadKey::LeaseKeys(_) | ReadKey::LeaseRecords(_) => None,
+            ReadKey::LeaseKeys(_) => Some(KeyFlow { class: Class::Normal, id: 0 }),
+            ReadKey::Key(_) | ReadKey::Head(_) => None,
         }),
         ReadWhat::Hash(_)
         | ReadWhat::Usage(_)
@@ -136,9 +137,17 @@ impl Asks {
         store: &Store,
         budget: Budget,
     ) -> Result<Option<ReadShare>, ReadStop> {
+        let mut budget = budget;
         while let Some(ask) = self.left.last() {
+            if budget.keys == 0 {
+                return Ok(None);
+            }
             let given = match ask {
                 ReadKey::Key(key) => ReadValue::Key(store.at(key, self.at)?),
+                ReadKey::Head(key) => {
+                    let record = store.head_at(key, self.at)?;
+                    ReadValue::Head(NewestHead { record, lacks_value: true })
+                }
                 ReadKey::Range(ask) => {
                     let as_of = match ask.as_of {
                         AsOf::Newest => AsOf::At(self.at),
@@ -155,6 +164,7 @@ impl Asks {
                         SliceProgress::Done(run) => {
                             (self.bytes, self.visited) =
                                 (self.bytes + bytes, self.visited + range.visited());
+                            budget = budget.less(range.visited(), 0);
                             self.range = None;
                             ReadValue::Run(run)
                         }
@@ -163,12 +173,14 @@ impl Asks {
                 }
                 ReadKey::LeaseKeys(id) => {
                     let begin = || Box::new(LeaseKeysAt::new(store, *id, self.at));
-                    let keys = self.lease.get_or_insert_with(begin).step(store)?;
+                    let (lease, before) = (self.lease.get_or_insert_with(begin), budget.keys);
+                    let Some(keys) = lease.step(store, &mut budget.keys)? else { return Ok(None) };
+                    self.visited += before - budget.keys;
                     self.lease = None;
                     ReadValue::Keys(keys)
                 }
-                ReadKey::LeaseRecords(_) => unreachable!("only a latched shard is asked for them"),
             };
+            budget = budget.less(1, 0);
             self.given.extend(self.left.pop().map(|ask| (ask, given)));
         }
         let given = std::mem::take(&mut self.given);

@@ -8,12 +8,13 @@ use super::request::{RequestHeader, Untranslatable};
 use crate::auth::{Permit, Policy, Right, leases_of};
 use crate::base::access::ROOT;
 use crate::base::alarms::AlarmCause;
+use crate::base::batch::Placed;
 use crate::base::change::Change;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::limits::LEASE_TTL_MAX_S;
 use crate::base::record::Record;
 use crate::base::reject::Reject;
-use crate::base::{LeaseId, MemberId, Revision, Sub};
+use crate::base::{LeaseId, MemberId, Revision, ShardId, Sub};
 use crate::node::access::cover_keys;
 use crate::shard::eval::{self, Allowance, Conditions, EvalStop, Missing, ReadSet, Write};
 use crate::wire::auth::{Caller, Proof};
@@ -117,8 +118,10 @@ impl EtcdState {
         let view = read.with_leases(|id| self.leases.contains(&id));
         match eval::plan(&view, &conditions, write) {
             Ok(plan) if plan.writes => {
-                let changes = eval::materialise(&view, &plan, self.revision.next()).changes;
-                Ok(Outcome { changes: changes.into_iter().collect(), effect: None })
+                let revision = self.revision.next();
+                let outcome = eval::materialise(&view, (write, plan), revision, &|_| ShardId(0));
+                let changes = outcome.effects.into_iter().map(change_of).collect();
+                Ok(Outcome { changes, effect: None })
             }
             Err(EvalStop::Missing) => Err(Undecided::Missing),
             // Before 3.7 only the member that was asked looks at the ranges of a transaction.
@@ -151,8 +154,11 @@ impl EtcdState {
         }
         let account = self.policy.directory().users.get(&header.user);
         let is_root = account.is_some_and(|account| account.user.roles.contains(ROOT));
+        // All keys are looked up before the first miss counts, so that they are read together.
+        let versions: Vec<_> = read.lease_keys(id)?.iter().map(|key| read.newest(key)).collect();
+        let versions = versions.into_iter().collect::<Result<Vec<_>, Missing>>()?;
         let mut changes = Vec::new();
-        for (sub, previous) in (0..).map(Sub).zip(read.lease_records(id)?) {
+        for (sub, previous) in (0..).map(Sub).zip(versions.iter().flatten()) {
             let put = pb::PutRequest { key: previous.key_bytes(), ..pb::PutRequest::default() };
             if !is_root && !self.permits(header, &Request::Put(put), read)? {
                 return Ok(Outcome::default());
@@ -200,6 +206,12 @@ impl EtcdState {
         }
         Ok(true)
     }
+}
+
+fn change_of(placed: Placed) -> Change {
+    let Effect::Record(record) = placed.effect else { unreachable!("a write makes only records") };
+    let previous = placed.previous.into_inner().expect("the translator reads whole versions");
+    Change { record, previous }
 }
 
 fn puts_only_nested(write: Write<'_>) -> bool {

@@ -254,7 +254,7 @@ impl Translator {
     /// Gives the read set the answers of all shards, or asks for the pages that one lacks.
     fn gather(&mut self, ask: ReadKey, out: &mut Vec<ReshardOp>) -> Result<(), ImportError> {
         let owner = match &ask {
-            ReadKey::Key(key) => Some(self.router.shard_of(key)),
+            ReadKey::Key(key) | ReadKey::Head(key) => Some(self.router.shard_of(key)),
             _ => None,
         };
         let (overlay, mut answers) = (Overlay::default(), Vec::new());
@@ -270,6 +270,7 @@ impl Translator {
                 }
                 Err(Blocked::Pages(stop)) => stop,
                 Err(Blocked::Applied(_)) => unreachable!("nothing is in flight"),
+                Err(Blocked::Slice) => unreachable!("the view has no limit"),
             };
             return shard.request(stop, out).map_err(ImportError::Store);
         }

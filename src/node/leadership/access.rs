@@ -6,16 +6,13 @@ use std::sync::Arc;
 
 use super::coordinator::OperationKind;
 use super::{Leadership, Outbox};
-use crate::auth::{self, Policy, Right};
-use crate::base::LeaseId;
+use crate::auth::{self, Policy};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::effect::Effect;
 use crate::base::reject::Reject;
 use crate::node::StepContext;
-use crate::node::access::cover_keys;
 use crate::node::mail::{DependsOn, Guard, LeaseAsk, Origin, ToCore};
 use crate::node::member_state::MemberState;
-use crate::shard::eval::{Missing, ReadKey, ReadSet};
 use crate::wire::auth::Caller;
 use crate::wire::call::{Answer, Request};
 
@@ -43,7 +40,7 @@ impl Leadership {
         }
         let shards = ctx.topology.router().all();
         let kind = OperationKind::Access(origin, caller, request);
-        self.coordinator.begin(ctx, kind, shards, Vec::new(), out);
+        self.coordinator.begin(ctx, kind, shards, out);
     }
 
     /// Carries out what was let in if its caller has a right to all keys on its leases.
@@ -64,12 +61,7 @@ impl Leadership {
             }
             Request::LeaseKeepAlive(id) => LeaseAsk::Renewal(id),
             Request::LeaseLeases => LeaseAsk::List(state.leases.by_expiry()),
-            request => {
-                let shards = ctx.topology.router().all();
-                let asks = auth::leases_of(&request).into_iter().map(ReadKey::LeaseKeys).collect();
-                let kind = OperationKind::Write(origin, request, guard);
-                return self.coordinator.begin(ctx, kind, shards, asks, out);
-            }
+            request => return self.write(ctx, (origin, guard), request, out),
         };
         ctx.send_core(ctx.core, ToCore::LeaseKeys(origin, ask, guard), out);
     }
@@ -104,19 +96,4 @@ impl Leadership {
         }
         Ok(changes.into_iter().map(|change| Effect::Access(Arc::new(change))).collect())
     }
-}
-
-/// Whether the caller may write all keys that are on leases.
-pub(super) fn may_write(
-    guard: &Guard,
-    read: &ReadSet,
-    leases: &[LeaseId],
-) -> Result<bool, Missing> {
-    let Some(rights) = guard else { return Ok(true) };
-    for id in leases {
-        if !cover_keys(rights, Right::Write, read.lease_keys(*id)?) {
-            return Ok(false);
-        }
-    }
-    Ok(true)
 }

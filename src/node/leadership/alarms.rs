@@ -81,7 +81,7 @@ impl Leadership {
         out: &mut Outbox,
     ) {
         let shards = ctx.topology.router().all();
-        self.coordinator.begin(ctx, OperationKind::Alarm(origin, change), shards, Vec::new(), out);
+        self.coordinator.begin(ctx, OperationKind::Alarm(origin, change), shards, out);
     }
 
     /// Refuses a change of users or members while the cluster waits for its move back to etcd.

@@ -14,8 +14,12 @@
 //!
 //! The coordinator encodes the records of all shards itself. If each shard encoded its own, the
 //! orderer would have to wait until the last of them has arrived.
+//!
+//! An operation that deletes a range or ends a lease has a phase before that. The shards first
+//! gather its keys without a latch, so other writes do not wait for those pages.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use super::Outbox;
 use crate::base::alarms::AlarmCause;
@@ -23,12 +27,18 @@ use crate::base::batch::ShardSet;
 use crate::base::effect::AlarmKind;
 use crate::base::{LeaseId, MemberId, Revision, ShardId};
 use crate::node::StepContext;
-use crate::node::mail::{DependsOn, Guard, OperationId, Origin, Submission, ToShard};
+use crate::node::mail::{
+    DependsOn, GatherAsk, Guard, LatchedShare, OperationId, Origin, Submission, ToShard,
+};
 use crate::node::shards::shards_of_ask;
-use crate::shard::eval::{ReadKey, ReadSet, ReadValue};
+use crate::shard::eval::{ReadKey, ReadSet};
 use crate::wire::auth::Caller;
 use crate::wire::call::Request;
 use crate::wire::etcdserverpb as pb;
+
+/// Operations of clients whose keys the shards gather at a time. Each record that a shard applies
+/// is checked against all of them. Further ones wait for their turn; an expiry does not.
+const GATHERINGS_MAX: usize = 16;
 
 /// What an operation is for.
 #[derive(Debug)]
@@ -68,7 +78,7 @@ impl OperationKind {
     }
 
     /// The call that began it, if a client did: another leader may carry it out.
-    fn into_submission(self) -> Option<Submission> {
+    pub(super) fn into_submission(self) -> Option<Submission> {
         match self {
             OperationKind::Write(origin, request, None) => {
                 Some(Submission::Coordinate(origin, request))
@@ -138,45 +148,93 @@ pub(super) struct Operation {
 pub(super) struct Coordinator {
     operations: BTreeMap<OperationId, Operation>,
     next: OperationId,
+    /// Operations whose keys the shards gather or keep up to date, and those that wait for that.
+    gathering: BTreeSet<OperationId>,
+    waiting: VecDeque<(OperationId, GatherAsk)>,
 }
 
 impl Coordinator {
-    /// Begins an operation over `shards`: latches them and asks for what is known to be needed.
+    /// Begins an operation over `shards`, and latches them.
     pub(super) fn begin(
         &mut self,
         ctx: &mut StepContext,
         kind: OperationKind,
         shards: ShardSet,
-        asks: Vec<ReadKey>,
         out: &mut Outbox,
     ) {
+        let id = self.add(kind, shards);
+        self.latch(ctx, id, out);
+    }
+
+    /// Begins an operation over all shards. They gather its keys before they are latched.
+    pub(super) fn begin_gathering(
+        &mut self,
+        ctx: &mut StepContext,
+        kind: OperationKind,
+        ask: GatherAsk,
+        out: &mut Outbox,
+    ) {
+        let is_expiry = matches!(kind, OperationKind::Revoke(None, _));
+        let id = self.add(kind, ctx.topology.router().all());
+        match is_expiry || self.gathering.len() < GATHERINGS_MAX {
+            true => self.gather(ctx, id, ask, out),
+            false => self.waiting.push_back((id, ask)),
+        }
+    }
+
+    fn add(&mut self, kind: OperationKind, shards: ShardSet) -> OperationId {
         self.next += 1;
-        let mut operation = Operation {
-            kind,
-            shards,
-            read: ReadSet::new(),
-            awaited: 0,
-            rests: DependsOn::default(),
-        };
-        ask(ctx, self.next, &mut operation, shards, asks, out);
-        self.operations.insert(self.next, operation);
+        let (read, rests) = (ReadSet::new(), DependsOn::default());
+        self.operations.insert(self.next, Operation { kind, shards, read, awaited: 0, rests });
+        self.next
+    }
+
+    fn gather(&mut self, ctx: &mut StepContext, id: OperationId, ask: GatherAsk, out: &mut Outbox) {
+        let (operation, ask) = (self.operations.get_mut(&id).expect("it was added"), Arc::new(ask));
+        operation.awaited = operation.shards.len();
+        for shard in operation.shards.iter() {
+            ctx.send_shard(shard, ToShard::Gather(id, Arc::clone(&ask)), out);
+        }
+        self.gathering.insert(id);
+    }
+
+    /// A shard has gathered the keys of an operation. All are latched once all have.
+    pub(super) fn gathered(&mut self, ctx: &mut StepContext, id: OperationId, out: &mut Outbox) {
+        let operation = self.operations.get_mut(&id).expect("keys without an operation");
+        operation.awaited -= 1;
+        if operation.awaited == 0 {
+            self.latch(ctx, id, out);
+        }
+    }
+
+    fn latch(&mut self, ctx: &mut StepContext, id: OperationId, out: &mut Outbox) {
+        let operation = self.operations.get_mut(&id).expect("it was added");
+        ask(ctx, id, operation, operation.shards, Vec::new(), out);
     }
 
     /// A shard is latched and has answered. Gives the operation back once all have.
     pub(super) fn latched(
         &mut self,
+        ctx: &mut StepContext,
         id: OperationId,
-        given: Vec<(ReadKey, ReadValue)>,
-        rests: DependsOn,
+        share: LatchedShare,
+        out: &mut Outbox,
     ) -> Option<Operation> {
         let operation = self.operations.get_mut(&id).expect("a latch without an operation");
-        for (ask, given) in given {
+        for (ask, given) in share.given {
             operation.read.give(ask, given);
         }
-        operation.rests = operation.rests.and(rests);
+        operation.read.gathered.extend(share.gathered);
+        operation.rests = operation.rests.and(share.rests);
         operation.awaited -= 1;
         if operation.awaited > 0 {
             return None;
+        }
+        self.gathering.remove(&id);
+        if self.gathering.len() < GATHERINGS_MAX
+            && let Some((next, ask)) = self.waiting.pop_front()
+        {
+            self.gather(ctx, next, ask, out);
         }
         self.operations.remove(&id)
     }

@@ -1,27 +1,32 @@
 //! Decides operations whose shards are all latched.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use super::access::may_write;
 use super::coordinator::{AlarmChange, Operation, OperationKind, Physical};
+use super::execution::{Execution, ExecutionStage, Releases};
 use super::{Leadership, Outbox};
-use crate::auth::leases_of;
-use crate::base::batch::{Placed, ShardSet};
-use crate::base::change::Change;
+use crate::base::LeaseId;
+use crate::base::Revision;
+use crate::base::batch::Placed;
 use crate::base::effect::Effect;
-use crate::base::record::Record;
 use crate::base::reject::{AuthReject, Reject};
-use crate::base::{LeaseId, Revision, ShardId, Sub};
-use crate::lease::Cause;
 use crate::node::StepContext;
-use crate::node::mail::{DependsOn, Guard, OperationId, Origin, Release, Submission, ToShard};
+use crate::node::mail::{DependsOn, Guard, OperationId, Origin, Submission};
 use crate::node::member_state::MemberState;
+use crate::node::waiting_writes::write_of;
 use crate::orderer::{LogOrder, Prepared, Proposal};
-use crate::shard::eval::{self, EvalStop, Write};
+use crate::shard::eval::{self, EvalStop};
 use crate::wire::auth::{AuthAnswer, Caller};
 use crate::wire::call::{Answer, Reply, Request};
+
+/// What the first look at a latched operation comes to.
+enum Ruling {
+    Decided(Decided),
+    /// It is carried out, perhaps in slices.
+    Execute(ExecutionStage),
+    /// The shards have to read more.
+    Missing,
+}
 
 impl Leadership {
     /// All shards of an operation are latched: decides it, or asks for more.
@@ -33,71 +38,55 @@ impl Leadership {
         operation: Operation,
         out: &mut Outbox,
     ) {
-        let admitted = operation.kind.admitted().map(|origin| (origin, ctx.check_access(origin)));
-        if let Some((origin, Err(reject))) = admitted {
-            let decided = Decided::unchanged(origin, Err(reject), DependsOn::default());
-            return self.conclude(ctx, id, operation.shards, decided, out);
+        match self.rule(state, ctx, &operation, out) {
+            Ruling::Missing => self.coordinator.ask_more(ctx, id, operation, out),
+            Ruling::Execute(stage) => {
+                self.execute(state, ctx, Execution::new(id, operation, stage), out)
+            }
+            Ruling::Decided(decided) => {
+                self.conclude(ctx, (id, operation), Releases::default(), decided, out);
+            }
         }
-        let decided = match &operation.kind {
-            OperationKind::Write(origin, request, guard) => {
-                self.decide_write(state, ctx, (*origin, guard), request, &operation, out)
-            }
-            OperationKind::Access(origin, caller, request) => {
-                Ok(self.decide_access(state, ctx, *origin, caller, request))
-            }
-            OperationKind::Revoke(asked, ids) => {
-                self.decide_revoke(state, ctx, asked.as_ref(), ids, &operation)
-            }
-            OperationKind::Compact(origin, at, physical) => {
-                Ok(self.decide_compact(state, ctx, *origin, *at, *physical, operation.rests))
-            }
-            OperationKind::Alarm(origin, change) => {
-                Ok(self.decide_alarm(state, ctx, *origin, *change, operation.rests))
-            }
-        };
-        let Ok(decided) = decided else {
-            return self.coordinator.ask_more(ctx, id, operation, out);
-        };
-        self.conclude(ctx, id, operation.shards, decided, out);
     }
 
-    /// Proposes what was decided and lets the shards go on.
-    fn conclude(
+    fn rule(
         &mut self,
+        state: &mut MemberState,
         ctx: &mut StepContext,
-        id: OperationId,
-        shards: ShardSet,
-        decided: Decided,
+        operation: &Operation,
         out: &mut Outbox,
-    ) {
-        let router = ctx.topology.router();
-        let mut releases: BTreeMap<ShardId, Release> = BTreeMap::new();
-        for proposal in &decided.proposals {
-            for placed in &proposal.effects {
-                match (&placed.effect, placed.shard) {
-                    (Effect::Record(record), Some(shard)) => {
-                        let release = releases.entry(shard).or_default();
-                        release.records.push(Arc::clone(record));
-                    }
-                    (effect, _) => {
-                        for shard in router.all().iter() {
-                            releases.entry(shard).or_default().effects.push(effect.clone());
-                        }
-                    }
-                }
+    ) -> Ruling {
+        if let Some(origin) = operation.kind.admitted() {
+            if let Err(reject) = ctx.check_access(origin) {
+                return Ruling::Decided(Decided::unchanged(
+                    origin,
+                    Err(reject),
+                    DependsOn::default(),
+                ));
+            }
+            if operation.read.gathered.iter().any(|shard| shard.forbidden > 0) {
+                let reply = Err(AuthReject::PermissionDenied.into());
+                return Ruling::Decided(Decided::unchanged(origin, reply, operation.rests));
             }
         }
-        for proposal in decided.proposals {
-            self.proposals.offer(proposal);
-        }
-        for shard in shards.iter() {
-            let release = releases.remove(&shard).unwrap_or_default();
-            ctx.send_shard(shard, ToShard::Release(id, release), out);
-        }
-        assert!(releases.is_empty(), "an operation changed a shard that it had not latched");
-        if let Some((origin, reply)) = decided.answer {
-            self.answer(ctx, origin, reply, DependsOn::default(), out);
-        }
+        Ruling::Decided(match &operation.kind {
+            OperationKind::Write(origin, request, guard) => {
+                return self.decide_write(state, ctx, (*origin, guard), request, operation, out);
+            }
+            OperationKind::Revoke(asked, ids) => {
+                let origin = asked.as_ref().map(|(origin, _)| *origin);
+                return self.decide_revoke(state, ctx, origin, ids, operation.rests);
+            }
+            OperationKind::Access(origin, caller, request) => {
+                self.decide_access(state, ctx, *origin, caller, request)
+            }
+            OperationKind::Compact(origin, at, physical) => {
+                self.decide_compact(state, ctx, *origin, *at, *physical, operation.rests)
+            }
+            OperationKind::Alarm(origin, change) => {
+                self.decide_alarm(state, ctx, *origin, *change, operation.rests)
+            }
+        })
     }
 
     fn decide_write(
@@ -108,17 +97,8 @@ impl Leadership {
         request: &Request,
         operation: &Operation,
         out: &mut Outbox,
-    ) -> Result<Decided, eval::Missing> {
-        let write = match request {
-            Request::Put(put) => Write::Put(put),
-            Request::DeleteRange(delete) => Write::Delete(delete),
-            Request::Txn(txn) => Write::Txn(txn),
-            other => unreachable!("{other:?} is no write"),
-        };
-        if !may_write(guard, &operation.read, &leases_of(request))? {
-            let reply = Err(AuthReject::PermissionDenied.into());
-            return Ok(Decided::unchanged(origin, reply, operation.rests));
-        }
+    ) -> Ruling {
+        let write = write_of(request);
         let conditions = self.conditions(ctx, write);
         let rests = Cell::new(self.rests(state, ctx, operation.rests));
         // Every grant and every end is decided on this core, so the table knows what no shard
@@ -131,96 +111,45 @@ impl Leadership {
         });
         let plan = eval::plan(&view, &conditions, write);
         let rests = rests.get();
-        let plan = match plan {
-            Ok(plan) => plan,
-            Err(EvalStop::Missing) => return Err(eval::Missing),
+        match plan {
+            Ok(plan) => Ruling::Execute(ExecutionStage::of_write(ctx, operation, plan, rests)),
+            Err(EvalStop::Missing) => Ruling::Missing,
             Err(EvalStop::Refused(Reject::NoSpace)) if !self.lacks_space() => {
                 self.meet_quota(ctx, Submission::coordinated(origin, guard, request), out);
-                return Ok(Decided::default());
+                Ruling::Decided(Decided::default())
             }
             Err(EvalStop::Refused(reject)) => {
-                return Ok(Decided::unchanged(origin, Err(reject), rests));
+                Ruling::Decided(Decided::unchanged(origin, Err(reject), rests))
             }
-        };
-        if !plan.writes {
-            let header = ctx.shared.ring.committed().revision.max(rests.revision);
-            let outcome = eval::materialise(&view, &plan, header);
-            return Ok(Decided::unchanged(origin, Ok(outcome.answer), rests));
         }
-        let revision = ctx.shared.writes.take_revision();
-        let outcome = eval::materialise(&view, &plan, revision);
-        let answer = Some(origin.prepared(Ok(outcome.answer)));
-        let router = ctx.topology.router();
-        let placed = |change: Change| Placed::change(router.shard_of(change.record.key()), change);
-        let effects = outcome.changes.into_iter().map(placed).collect();
-        Ok(Decided::changed(LogOrder::At(revision), effects, answer))
     }
 
-    /// Each lease is looked at once more under the latch: from here on nothing saves it.
+    /// `origin` is `None` for an expiry.
     fn decide_revoke(
         &mut self,
-        state: &mut MemberState,
+        state: &MemberState,
         ctx: &StepContext,
-        asked: Option<&(Origin, Guard)>,
+        origin: Option<Origin>,
         ids: &[LeaseId],
-        operation: &Operation,
-    ) -> Result<Decided, eval::Missing> {
-        let origin = asked.map(|(origin, _)| *origin);
-        if let Some((origin, guard)) = asked
-            && !may_write(guard, &operation.read, ids)?
-        {
-            let reply = Err(AuthReject::PermissionDenied.into());
-            return Ok(Decided::unchanged(*origin, reply, operation.rests));
-        }
-        let mut decided = Decided::default();
+        rests: DependsOn,
+    ) -> Ruling {
         if origin.is_none() {
             assert!(self.leases.is_expiring, "leases expire outside an expiry pass");
-            self.leases.is_expiring = false;
         }
         if self.is_corrupt() {
-            let rests = self.rests(state, ctx, operation.rests);
+            self.leases.is_expiring &= origin.is_some();
+            let rests = self.rests(state, ctx, rests);
             let refuse = |origin| Decided::unchanged(origin, Err(Reject::Corrupt), rests);
-            return Ok(origin.map(refuse).unwrap_or_default());
+            return Ruling::Decided(origin.map(refuse).unwrap_or_default());
         }
-        for id in ids {
-            let records = operation.read.lease_records(*id)?;
-            if !self.lease_stands(state, *id) {
-                if let Some(origin) = origin {
-                    let reply = Err(Reject::LeaseNotFound);
-                    let in_flight = self.leases.is_in_flight(*id);
-                    let rests =
-                        self.rests(state, ctx, DependsOn { in_flight, ..DependsOn::default() });
-                    return Ok(Decided::unchanged(origin, reply, rests));
-                }
-                continue;
-            }
-            let cause = if origin.is_some() { Cause::Revoked } else { Cause::Expired };
-            // What was renewed since it was found due stays.
-            if !self.end_lease(state, *id, cause, ctx.now) {
-                continue;
-            }
-            let router = ctx.topology.router();
-            let mut effects: Vec<Placed> = Vec::with_capacity(records.len() + 1);
-            let mut place = LogOrder::After(ctx.shared.writes.newest_taken());
-            let mut header = ctx.shared.writes.newest_taken();
-            if !records.is_empty() {
-                let revision = ctx.shared.writes.take_revision();
-                place = LogOrder::At(revision);
-                header = revision;
-                for (sub, previous) in (0..).zip(records) {
-                    let shard = router.shard_of(previous.key());
-                    let record = Record::tombstone(previous.key(), revision, Sub(sub));
-                    let previous = Some(Arc::clone(previous));
-                    let record = Arc::new(record);
-                    effects.push(Placed::change(shard, Change { record, previous }));
-                }
-            }
-            effects.push(Placed::new(None, Effect::Revoke { id: *id }));
-            let answer = origin.map(|origin| origin.prepared(Ok(Answer::LeaseRevoke(header))));
-            let one = Decided::changed(place, effects, answer);
-            decided.proposals.extend(one.proposals);
+        if let Some((origin, id)) = origin.zip(ids.first())
+            && !self.lease_stands(state, *id)
+        {
+            let in_flight = self.leases.is_in_flight(*id);
+            let rests = self.rests(state, ctx, DependsOn { in_flight, ..DependsOn::default() });
+            return Ruling::Decided(Decided::unchanged(origin, Err(Reject::LeaseNotFound), rests));
         }
-        Ok(decided)
+        Ruling::Execute(ExecutionStage::of_revocation())
     }
 
     fn decide_compact(
@@ -314,14 +243,14 @@ impl Leadership {
 
 /// What an operation comes to.
 #[derive(Debug, Default)]
-struct Decided {
-    proposals: Vec<Proposal>,
-    answer: Option<(Origin, Reply)>,
+pub(super) struct Decided {
+    pub(super) proposals: Vec<Proposal>,
+    pub(super) answer: Option<(Origin, Reply)>,
 }
 
 impl Decided {
     /// Nothing changes. The answer leaves at once unless it rests on what is in flight.
-    fn unchanged(origin: Origin, reply: Reply, rests: DependsOn) -> Decided {
+    pub(super) fn unchanged(origin: Origin, reply: Reply, rests: DependsOn) -> Decided {
         if rests.in_flight {
             return Decided {
                 proposals: vec![Proposal::barrier(origin.prepared(reply), rests.revision)],

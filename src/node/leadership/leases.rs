@@ -11,16 +11,20 @@ use crate::base::reject::Reject;
 use crate::base::{LeaseId, Revision, ShardId, Tick};
 use crate::lease::{Cause, Renewal};
 use crate::node::StepContext;
-use crate::node::mail::{DependsOn, Guard, LeaseAsk, LeaseLeft, Origin, Submission, ToCore};
+use crate::node::mail::{
+    DependsOn, GatherAsk, Guard, LeaseAsk, LeaseLeft, Origin, Submission, ToCore,
+};
 use crate::node::member_state::MemberState;
 use crate::node::quota::GRANT_COST_BYTES;
 use crate::orderer::{LogOrder, Proposal, placed};
-use crate::shard::eval::ReadKey;
+use crate::shard::eval::DeletedRanges;
 use crate::wire::call::{Answer, ReplyTo, Request};
 use crate::wire::etcdserverpb as pb;
 
 /// Leases whose expiry one pass under a latch may carry out.
 const LEASE_EXPIRIES_PER_PASS: usize = 500;
+/// A pass takes no further lease once it has the keys of so many slices. Other writes wait for it.
+const EXPIRY_SLICES_PER_PASS: usize = 2;
 
 /// A call that waits until the end of a lease is committed.
 #[derive(Debug)]
@@ -40,6 +44,8 @@ pub(super) struct LeaseDecisions {
     waiting_count: usize,
     /// A pass of expiries has begun and is not decided.
     pub(super) is_expiring: bool,
+    /// The last lease that a pass has ended.
+    last_expired: Option<LeaseId>,
     /// Chooses IDs.
     prng: Prng,
 }
@@ -52,6 +58,7 @@ impl LeaseDecisions {
             waiting: BTreeMap::new(),
             waiting_count: 0,
             is_expiring: false,
+            last_expired: None,
             prng: Prng::new(seed),
         }
     }
@@ -162,9 +169,15 @@ impl Leadership {
         ids: Vec<LeaseId>,
         out: &mut Outbox,
     ) {
-        let asks = ids.iter().map(|id| ReadKey::LeaseRecords(*id)).collect();
-        let shards = ctx.topology.router().all();
-        self.coordinator.begin(ctx, OperationKind::Revoke(origin, ids), shards, asks, out);
+        let shards = usize::from(ctx.topology.router().shards());
+        let ask = GatherAsk {
+            ranges: DeletedRanges::default(),
+            leases: ids.clone(),
+            guard: origin.as_ref().and_then(|(_, guard)| guard.clone()),
+            lease_keys_max: (EXPIRY_SLICES_PER_PASS * ctx.config.read_slice_records)
+                .div_ceil(shards),
+        };
+        self.coordinator.begin_gathering(ctx, OperationKind::Revoke(origin, ids), ask, out);
     }
 
     /// Ends leases that are due: many under one latch, each at its own revision.
@@ -174,8 +187,7 @@ impl Leadership {
         ctx: &mut StepContext,
         out: &mut Outbox,
     ) -> bool {
-        // As with any revoke, nothing ends while the store is known to be damaged.
-        if self.leases.is_expiring || self.is_corrupt() {
+        if !self.may_expire() {
             return false;
         }
         let due = state.leases.due(ctx.now, LEASE_EXPIRIES_PER_PASS);
@@ -185,6 +197,13 @@ impl Leadership {
         self.leases.is_expiring = true;
         self.revoke(ctx, None, due, out);
         true
+    }
+
+    /// Whether a pass of expiries may begin. The last one has to be committed, so that other writes
+    /// get their turn between two passes.
+    pub(super) fn may_expire(&self) -> bool {
+        // As with any revoke, nothing ends while the store is known to be damaged.
+        !self.leases.is_expiring && self.leases.last_expired.is_none() && !self.is_corrupt()
     }
 
     /// Whether a lease exists, grants and ends that are decided included.
@@ -206,6 +225,9 @@ impl Leadership {
         let ends = state.leases.mark_going(id, cause, now);
         if ends {
             self.leases.ending.insert(id);
+            if cause == Cause::Expired {
+                self.leases.last_expired = Some(id);
+            }
         }
         ends
     }
@@ -261,6 +283,7 @@ impl Leadership {
     ) {
         let was_decided = self.leases.ending.remove(&id);
         assert!(was_decided, "the end of lease {id} is committed but not decided");
+        self.leases.last_expired.take_if(|last| *last == id);
         let waited = self.leases.waiting.remove(&id).unwrap_or_default();
         self.leases.waiting_count -= waited.len();
         for waiting in waited {

@@ -16,6 +16,7 @@ mod access;
 mod alarms;
 mod coordinator;
 mod decide;
+mod execution;
 mod format;
 mod leases;
 mod members;
@@ -23,9 +24,11 @@ mod space;
 
 use std::sync::Arc;
 
-use super::mail::{DependsOn, OperationId, Origin, Submission};
+use super::mail::{DependsOn, GatherAsk, Guard, LatchedShare, OperationId, Origin, Submission};
 use super::member_state::MemberState;
+use super::waiting_writes::write_of;
 use super::{Outbox, StepContext};
+use crate::auth::leases_of;
 use crate::base::access::Directory;
 use crate::base::alarms::Alarms;
 use crate::base::effect::{AlarmKind, Effect};
@@ -35,10 +38,11 @@ use crate::base::reject::Reject;
 use crate::base::{Revision, Term, Tick};
 use crate::compactor::Compactor;
 use crate::orderer::{OrdererOutput, Proposal, Proposals};
-use crate::shard::eval::{Conditions, ReadKey, ReadValue, Write};
+use crate::shard::eval::{self, Conditions, DeletedRanges, Write};
 use crate::wire::call::{Reply, Request};
 
 use coordinator::{Coordinator, OperationKind, Physical};
+use execution::Execution;
 use leases::LeaseDecisions;
 use members::MemberDecisions;
 use space::SpaceDecisions;
@@ -50,6 +54,8 @@ pub(super) struct Leadership {
     /// Evaluated operations that are not in the log yet.
     pub(super) proposals: Proposals,
     coordinator: Coordinator,
+    /// A large operation whose records are made in slices, while all shards are latched.
+    execution: Option<Execution>,
     leases: LeaseDecisions,
     members: MemberDecisions,
     // As decided. The member's own state has what of it is committed.
@@ -78,6 +84,7 @@ impl Leadership {
             term,
             proposals: Proposals::new(revision, ctx.config.entry_sizes),
             coordinator: Coordinator::default(),
+            execution: None,
             leases: LeaseDecisions::new(ctx.config.seed ^ term.0),
             members: MemberDecisions::begin(),
             alarms: state.alarms.clone(),
@@ -95,14 +102,18 @@ impl Leadership {
 
     /// Operations that are not in the log.
     pub(super) fn pending(&self) -> usize {
-        self.proposals.len() + self.coordinator.len()
+        self.proposals.len() + self.operations()
+    }
+
+    fn operations(&self) -> usize {
+        self.coordinator.len() + usize::from(self.execution.is_some())
     }
 
     /// What it holds for operations under way.
     pub(super) fn held(&self) -> [(&'static str, usize); 4] {
         [
             ("proposals", self.proposals.len()),
-            ("operations over several shards", self.coordinator.len()),
+            ("operations over several shards", self.operations()),
             ("decisions about leases", self.leases.in_flight()),
             ("writes that have met the quota", self.space.waiting()),
         ]
@@ -123,7 +134,8 @@ impl Leadership {
     /// Ends evaluation, and gives what was evaluated and is not in the log. Calls that were not
     /// evaluated go back to the cores that took them.
     pub(super) fn leave(self, ctx: &mut StepContext, out: &mut Outbox) -> Proposals {
-        let unevaluated = self.coordinator.abandon().chain(self.leases.abandon());
+        let executing = self.execution.and_then(Execution::abandon).into_iter();
+        let unevaluated = executing.chain(self.coordinator.abandon()).chain(self.leases.abandon());
         for submission in unevaluated.chain(self.members.abandon()).chain(self.space.abandon()) {
             ctx.send_back(Some(self.term), submission, out);
         }
@@ -165,9 +177,7 @@ impl Leadership {
     ) {
         match request {
             Request::Put(_) | Request::DeleteRange(_) | Request::Txn(_) => {
-                let shards = super::shards::shards_named(&request, ctx.topology.router());
-                let kind = OperationKind::Write(origin, request, None);
-                self.coordinator.begin(ctx, kind, shards, Vec::new(), out);
+                self.write(ctx, (origin, None), request, out);
             }
             Request::Compact(request) => {
                 let physical = if request.physical { Physical::Yes } else { Physical::No };
@@ -188,6 +198,30 @@ impl Leadership {
         }
     }
 
+    /// Begins a put, a delete or a transaction. A large one latches all shards, so that no other
+    /// write takes a revision between its slices.
+    fn write(
+        &mut self,
+        ctx: &mut StepContext,
+        (origin, guard): (Origin, Guard),
+        request: Request,
+        out: &mut Outbox,
+    ) {
+        let (write, router) = (write_of(&request), ctx.topology.router());
+        let ranges = DeletedRanges::of(write);
+        let leases = if guard.is_some() { leases_of(&request) } else { Vec::new() };
+        let shards = match guard.is_some() || eval::is_large(write, ctx.config.read_slice_records) {
+            true => router.all(),
+            false => super::shards::shards_named(&request, router),
+        };
+        let kind = OperationKind::Write(origin, request, guard.clone());
+        if ranges.is_empty() && leases.is_empty() {
+            return self.coordinator.begin(ctx, kind, shards, out);
+        }
+        let ask = GatherAsk { ranges, leases, guard, lease_keys_max: usize::MAX };
+        self.coordinator.begin_gathering(ctx, kind, ask, out);
+    }
+
     fn compact(
         &mut self,
         ctx: &mut StepContext,
@@ -198,7 +232,12 @@ impl Leadership {
     ) {
         let shards = ctx.topology.router().all();
         let kind = OperationKind::Compact(origin, at, physical);
-        self.coordinator.begin(ctx, kind, shards, Vec::new(), out);
+        self.coordinator.begin(ctx, kind, shards, out);
+    }
+
+    /// A shard has gathered the keys of an operation.
+    pub(super) fn gathered(&mut self, ctx: &mut StepContext, id: OperationId, out: &mut Outbox) {
+        self.coordinator.gathered(ctx, id, out);
     }
 
     /// A shard is latched and has answered. Decides the operation once all have.
@@ -206,10 +245,11 @@ impl Leadership {
         &mut self,
         state: &mut MemberState,
         ctx: &mut StepContext,
-        (id, given, rests): (OperationId, Vec<(ReadKey, ReadValue)>, DependsOn),
+        id: OperationId,
+        share: LatchedShare,
         out: &mut Outbox,
     ) {
-        if let Some(operation) = self.coordinator.latched(id, given, rests) {
+        if let Some(operation) = self.coordinator.latched(ctx, id, share, out) {
             self.decide(state, ctx, id, operation, out);
         }
     }
@@ -259,8 +299,7 @@ impl Leadership {
 
     /// When something is due though nothing arrives.
     pub(super) fn wake_at(&self, state: &MemberState) -> Option<Tick> {
-        let may_expire = !self.leases.is_expiring && !self.is_corrupt();
-        let expiry = state.leases.next_deadline().filter(|_| may_expire);
+        let expiry = state.leases.next_deadline().filter(|_| self.may_expire());
         expiry.into_iter().chain(self.compactor.wake_at()).min()
     }
 

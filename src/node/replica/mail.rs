@@ -27,9 +27,14 @@ impl Replica {
             ToOrderer::ShareToken(origin, token) => self.logins.share(origin, token, ctx.now, out),
             ToOrderer::Ask(origin, request) => self.ask(ctx, origin, &request, out),
             ToOrderer::Propose(proposal) => self.offer(proposal),
-            ToOrderer::Latched(id, given, rests) => {
+            ToOrderer::Gathered(id) => {
                 if let Some(leadership) = self.role.leadership_mut() {
-                    leadership.latched(&mut self.state, ctx, (id, given, rests), out);
+                    leadership.gathered(ctx, id, out);
+                }
+            }
+            ToOrderer::Latched(id, share) => {
+                if let Some(leadership) = self.role.leadership_mut() {
+                    leadership.latched(&mut self.state, ctx, id, *share, out);
                 }
             }
             ToOrderer::NoSpace(submission) => match self.role.leadership_mut() {

@@ -259,6 +259,13 @@ impl Replica {
         moved
     }
 
+    /// Goes on with a large operation, one slice in each step.
+    pub(in crate::node) fn background(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        if let Some(leadership) = self.role.leadership_mut() {
+            leadership.continue_execution(&mut self.state, ctx, out);
+        }
+    }
+
     /// Publishes committed batches, in order, while the ring has room.
     fn publish(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
         let mut moved = false;

@@ -1,183 +1,340 @@
 //! The second pass: the revision is known, records and answer are made.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::VecDeque;
+use std::ops::ControlFlow;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
-use super::{ChosenOps, Missing, View, WritePlan, deleted_by, range_ask};
-use crate::base::change::Change;
+use super::own_changes::OwnChanges;
+use super::{
+    Missing, View, Write, WritePlan, branch_of, deleted_by, newest_of, range_ask, replaced_by,
+    sees_own,
+};
+use crate::base::batch::Placed;
+use crate::base::effect::Effect;
 use crate::base::record::{PutFields, Record};
-use crate::base::{LeaseId, Revision, Sub};
+use crate::base::{LeaseId, Revision, ShardId, Sub};
 use crate::shard::mvcc::range;
-use crate::shard::mvcc::run::{self, ShardAsk};
-use crate::shard::mvcc::source::AsOf;
+use crate::shard::mvcc::run::{ShardAsk, ShardRun};
+use crate::shard::store::NewestHead;
 use crate::wire::call::{Answer, DeleteRangeAnswer, OpAnswer, PutAnswer, RangeAnswer, TxnAnswer};
-use crate::wire::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
+use crate::wire::etcdserverpb::request_op::Request as Op;
+use crate::wire::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
+
+/// So many bytes of a value count as one more key of a slice.
+const BYTES_PER_KEY: usize = 1 << 10;
+
+/// Names the shard of a key.
+type ShardOfKey<'a> = &'a dyn Fn(&[u8]) -> ShardId;
 
 /// What a write became.
 #[derive(Debug)]
 pub struct WriteOutcome {
-    /// The changes, by sub, each with what it replaced; empty if it writes nothing.
-    pub changes: Vec<Change>,
+    /// Its records in order, each with what it replaced if that was read. Empty if it writes
+    /// nothing.
+    pub effects: Vec<Placed>,
+    /// Their bytes in the log.
+    pub bytes: usize,
     /// What the client is told.
     pub answer: Answer,
 }
 
-/// Carries out a plan. `revision` is its own if it writes; else the header that its answer
-/// shows: the revision that the view stands at.
+/// Carries out a plan at once. See [`Materialiser::new`] and [`Materialiser::step`].
 ///
 /// # Panics
 /// If the view lacks what it had for the plan.
 #[must_use]
-pub fn materialise(view: &impl View, plan: &WritePlan<'_>, revision: Revision) -> WriteOutcome {
-    let base = if plan.writes { revision.before() } else { revision };
-    let reads_own = matches!(&plan.op, ChosenOps::Txn { ops, .. } if !is_single(ops));
-    let newest = BTreeMap::new();
-    let mut run = Materialiser { view, base, revision, reads_own, newest, changes: Vec::new() };
-    let answer = match run.op(&plan.op) {
-        OpAnswer::Range(range) => Answer::Range(range),
-        OpAnswer::Put(put) => Answer::Put(put),
-        OpAnswer::DeleteRange(delete) => Answer::DeleteRange(delete),
-        OpAnswer::Txn(txn) => Answer::Txn(txn),
-    };
-    assert_eq!(plan.writes, !run.changes.is_empty(), "a plan was wrong about writing");
-    WriteOutcome { changes: run.changes, answer }
-}
-
-/// Whether a branch is one plain operation: nothing reads what it wrote.
-fn is_single(ops: &[ChosenOps<'_>]) -> bool {
-    matches!(ops, [] | [ChosenOps::Range(_) | ChosenOps::Put(_) | ChosenOps::Delete(_)])
-}
-
-struct Materialiser<'v, V> {
-    view: &'v V,
-    base: Revision,
+pub fn materialise(
+    view: &impl View,
+    (write, plan): (Write<'_>, WritePlan),
     revision: Revision,
-    /// An operation may read what one before it wrote.
-    reads_own: bool,
-    /// The transaction's own newest versions, tombstones included, and where each key's first
-    /// change stands.
-    newest: BTreeMap<Bytes, (Arc<Record>, usize)>,
-    changes: Vec<Change>,
+    shard_of: ShardOfKey<'_>,
+) -> WriteOutcome {
+    let outcome = Materialiser::new(plan, revision, 0).step(view, write, shard_of, usize::MAX);
+    outcome.expect("no write has as many keys")
 }
 
-impl<V: View> Materialiser<'_, V> {
-    fn op(&mut self, op: &ChosenOps<'_>) -> OpAnswer {
-        match op {
-            ChosenOps::Range(request) => OpAnswer::Range(self.range(request)),
-            ChosenOps::Put(request) => OpAnswer::Put(self.put(request)),
-            ChosenOps::Delete(request) => OpAnswer::DeleteRange(self.delete(request)),
-            ChosenOps::Txn { succeeded, ops } => {
-                let ops = ops.iter().map(|op| self.op(op)).collect();
-                OpAnswer::Txn(TxnAnswer { revision: self.header(), succeeded: *succeeded, ops })
-            }
+/// A transaction whose operations are being carried out. The next one is the first without an
+/// answer.
+#[derive(Debug)]
+struct OpenTxn {
+    succeeded: bool,
+    answers: Vec<OpAnswer>,
+}
+
+/// A delete of a range that a slice has not finished.
+#[derive(Debug)]
+struct OpenDelete {
+    /// The last key of the view that was looked at.
+    after: Option<Vec<u8>>,
+    /// What the transaction itself has put into the rest of the range.
+    own: VecDeque<Arc<Record>>,
+    answer: DeleteRangeAnswer,
+}
+
+/// Carries out a plan in slices.
+#[derive(Debug)]
+pub struct Materialiser {
+    plan: WritePlan,
+    /// How many of the plan's choices were used.
+    chosen: usize,
+    revision: Revision,
+    /// The outermost transaction first.
+    txns: SmallVec<[OpenTxn; 1]>,
+    delete: Option<OpenDelete>,
+    /// `None` if no operation can read what another one wrote.
+    own: Option<OwnChanges<Arc<Record>>>,
+    effects: Vec<Placed>,
+    bytes: usize,
+}
+
+impl Materialiser {
+    /// `revision` is the write's own if it writes. Otherwise it is the header that the answer
+    /// shows: the revision that the view stands at. Room for `records` is reserved, so that no
+    /// slice has to move them.
+    #[must_use]
+    pub fn new(plan: WritePlan, revision: Revision, records: usize) -> Materialiser {
+        Materialiser {
+            own: plan.reads_own.then(OwnChanges::default),
+            effects: Vec::with_capacity(if plan.writes { records } else { 0 }),
+            plan,
+            chosen: 0,
+            revision,
+            txns: SmallVec::new(),
+            delete: None,
+            bytes: 0,
         }
+    }
+
+    /// Goes on for about `budget` keys. The view and the write must be those of the plan.
+    ///
+    /// # Panics
+    /// If the view lacks what it had for the plan.
+    pub fn step(
+        &mut self,
+        view: &impl View,
+        write: Write<'_>,
+        shard_of: ShardOfKey<'_>,
+        budget: usize,
+    ) -> Option<WriteOutcome> {
+        let mut slice = WriteSlice { state: self, view, shard_of, budget };
+        let answer = match write {
+            Write::Put(put) => Answer::Put(slice.put(put)),
+            Write::Delete(delete) => Answer::DeleteRange(slice.delete(delete)?),
+            Write::Txn(txn) => Answer::Txn(slice.txn(txn, 0)?),
+        };
+        assert_eq!(self.plan.writes, !self.effects.is_empty(), "a plan was wrong about writing");
+        Some(WriteOutcome { effects: std::mem::take(&mut self.effects), bytes: self.bytes, answer })
     }
 
     /// The revision that answers show: the transaction's own once it has changed something.
     fn header(&self) -> Revision {
-        if self.changes.is_empty() { self.base } else { self.revision }
-    }
-
-    fn range(&self, request: &RangeRequest) -> RangeAnswer {
-        let ask = range_ask(request);
-        let run = match ask.as_of {
-            AsOf::Newest if !self.newest.is_empty() => self.with_own(&ask.unbounded()),
-            _ => found(self.view.range(&ask)),
-        };
-        range::assemble(request, self.header(), vec![run])
-    }
-
-    fn put(&mut self, request: &PutRequest) -> PutAnswer {
-        let previous = self.replaced_by(request);
-        let (create, version) = match &previous {
-            Some(record) => (record.create, record.version + 1),
-            None => (self.revision, 1),
-        };
-        let value = match &previous {
-            Some(record) if request.ignore_value => record.value(),
-            _ => &request.value[..],
-        };
-        let lease = match &previous {
-            Some(record) if request.ignore_lease => record.lease,
-            _ => LeaseId(request.lease),
-        };
-        let record = Record::put(PutFields {
-            key: &request.key,
-            value,
-            revision: self.revision,
-            sub: self.next_sub(),
-            create,
-            version,
-            lease,
-        });
-        self.push(record, previous.clone());
-        PutAnswer { revision: self.revision, previous: previous.filter(|_| request.prev_kv) }
-    }
-
-    fn delete(&mut self, request: &DeleteRangeRequest) -> DeleteRangeAnswer {
-        let live = self.with_own(&deleted_by(request)).records;
-        for record in &live {
-            let tombstone = Record::tombstone(record.key(), self.revision, self.next_sub());
-            self.push(tombstone, Some(Arc::clone(record)));
+        match self.plan.writes && self.effects.is_empty() {
+            true => self.revision.before(),
+            false => self.revision,
         }
-        let deleted = live.len() as u64;
-        let previous = if request.prev_kv { live } else { Vec::new() };
-        DeleteRangeAnswer { revision: self.header(), deleted, previous }
     }
 
     fn next_sub(&self) -> Sub {
-        Sub(u32::try_from(self.changes.len()).expect("fewer changes than keys fit in memory"))
+        Sub(u32::try_from(self.effects.len()).expect("fewer changes than keys fit in memory"))
     }
 
-    /// Adds a change of a key whose live version was `before`.
-    fn push(&mut self, record: Record, before: Option<Arc<Record>>) {
-        let (record, mut previous) = (Arc::new(record), before);
-        if self.reads_own {
-            // Below the transaction's revision the key stood as its first change found it.
-            let first = self.newest.get(record.key()).map(|(_, first)| *first);
-            if let Some(first) = first {
-                previous = self.changes[first].previous.clone();
-            }
-            let first = first.unwrap_or(self.changes.len());
-            self.newest.insert(record.key_bytes(), (Arc::clone(&record), first));
-        }
-        self.changes.push(Change { record, previous });
-    }
-
-    fn replaced_by(&self, put: &PutRequest) -> Option<Arc<Record>> {
-        match self.newest.get(&put.key) {
-            Some((own, _)) => Some(Arc::clone(own)).filter(|own| !own.is_tombstone()),
-            None => found(super::replaced_by(self.view, put)),
+    /// The live version of a key whose version before the transaction was `below`.
+    fn live(&self, key: &Bytes, below: &NewestHead) -> Option<Arc<Record>> {
+        match &self.own {
+            Some(own) if own.hides(key) => own.puts.get(key).cloned(),
+            _ => below.record.clone(),
         }
     }
+}
 
-    /// All live versions of a range in key order, the transaction's own changes included.
-    fn with_own(&self, ask: &ShardAsk) -> run::ShardRun {
-        let run = found(self.view.range(ask));
-        let range = &ask.range;
-        let mut own = self.newest.range(range.start.clone()..);
-        let mut own = std::iter::from_fn(|| own.next().filter(|(key, _)| !range.ends_before(key)));
-        let Some(mut next_own) = own.next() else { return run };
-        let mut records = Vec::with_capacity(run.records.len());
-        let mut rest = run.records.into_iter().peekable();
-        loop {
-            while let Some(record) = rest.next_if(|record| record.key() < &next_own.0[..]) {
-                records.push(record);
-            }
-            rest.next_if(|record| record.key() == &next_own.0[..]);
-            let (newest, _) = next_own.1;
-            if !newest.is_tombstone() {
-                records.push(Arc::clone(newest));
-            }
-            match own.next() {
-                Some(next) => next_own = next,
-                None => break,
-            }
+/// The version of a key below the transaction's revision, if it was read.
+type Previous = OnceLock<Option<Arc<Record>>>;
+
+fn previous_of(below: NewestHead) -> Previous {
+    if below.lacks_value { Previous::new() } else { below.record.into() }
+}
+
+/// One slice of a [`Materialiser`]. An operation returns `None` if the budget ends before it does.
+struct WriteSlice<'s, V> {
+    state: &'s mut Materialiser,
+    view: &'s V,
+    shard_of: ShardOfKey<'s>,
+    budget: usize,
+}
+
+impl<V: View> WriteSlice<'_, V> {
+    /// Goes on with a transaction that is nested `depth` times.
+    fn txn(&mut self, txn: &TxnRequest, depth: usize) -> Option<TxnAnswer> {
+        if self.state.txns.len() == depth {
+            let succeeded = self.state.plan.choices[self.state.chosen];
+            let answers = Vec::with_capacity(branch_of(txn, succeeded).len());
+            self.state.chosen += 1;
+            self.state.txns.push(OpenTxn { succeeded, answers });
         }
-        records.extend(rest);
-        run::ShardRun { count: records.len() as u64, records, more: false }
+        let OpenTxn { succeeded, ref answers } = self.state.txns[depth];
+        for op in &branch_of(txn, succeeded)[answers.len()..] {
+            if self.budget == 0 {
+                return None;
+            }
+            let answer = match op.request.as_ref().expect("the plan has refused empty operations") {
+                Op::RequestRange(request) => OpAnswer::Range(self.range(request)),
+                Op::RequestPut(request) => OpAnswer::Put(self.put(request)),
+                Op::RequestDeleteRange(request) => OpAnswer::DeleteRange(self.delete(request)?),
+                Op::RequestTxn(nested) => OpAnswer::Txn(self.txn(nested, depth + 1)?),
+            };
+            self.spend(1);
+            self.state.txns[depth].answers.push(answer);
+        }
+        let ops = self.state.txns.pop().expect("the transaction is open").answers;
+        Some(TxnAnswer { revision: self.state.header(), succeeded, ops })
+    }
+
+    fn range(&mut self, request: &RangeRequest) -> RangeAnswer {
+        let ask = range_ask(request);
+        let run = match &self.state.own {
+            Some(own) if sees_own(Some(own), &ask) => self.with_own(own, &ask.unbounded()),
+            _ => found(self.view.range(&ask)).into_owned(),
+        };
+        self.spend(run.records.len());
+        range::assemble(request, self.state.header(), vec![run])
+    }
+
+    /// All live versions of a range, the transaction's own changes included.
+    fn with_own(&self, own: &OwnChanges<Arc<Record>>, ask: &ShardAsk) -> ShardRun {
+        let below = found(self.view.range(ask));
+        let below = below.records.iter().filter(|record| !own.hides(record.key()));
+        let puts = own.puts_in(&ask.range).map(|(_, record)| record);
+        // `assemble` puts them in order.
+        let records: Vec<_> = below.chain(puts).cloned().collect();
+        ShardRun { count: records.len() as u64, records, more: false }
+    }
+
+    fn put(&mut self, request: &PutRequest) -> PutAnswer {
+        let below = found(replaced_by(self.view, request));
+        let (live, revision) = (self.state.live(&request.key, &below), self.state.revision);
+        let (create, version) = match &live {
+            Some(record) => (record.create, record.version + 1),
+            None => (revision, 1),
+        };
+        let value = match &live {
+            Some(record) if request.ignore_value => record.value(),
+            _ => &request.value[..],
+        };
+        let lease = match &live {
+            Some(record) if request.ignore_lease => record.lease,
+            _ => LeaseId(request.lease),
+        };
+        let (key, sub) = (&request.key, self.state.next_sub());
+        let fields = PutFields { key, value, revision, sub, create, version, lease };
+        let record = Arc::new(Record::put(fields));
+        self.spend(value.len() / BYTES_PER_KEY);
+        if let Some(own) = &mut self.state.own {
+            own.puts.insert(key.clone(), Arc::clone(&record));
+        }
+        self.push(record, previous_of(below));
+        PutAnswer { revision, previous: live.filter(|_| request.prev_kv) }
+    }
+
+    fn delete(&mut self, request: &DeleteRangeRequest) -> Option<DeleteRangeAnswer> {
+        let range = deleted_by(request);
+        let mut delete = self.state.delete.take().unwrap_or_else(|| {
+            let own = self.state.own.iter().flat_map(|own| own.puts_in(&range));
+            let own = own.map(|(_, record)| Arc::clone(record)).collect();
+            let (revision, previous) = (self.state.revision, Vec::new());
+            OpenDelete {
+                after: None,
+                own,
+                answer: DeleteRangeAnswer { revision, deleted: 0, previous },
+            }
+        });
+        if let Some(key) = range.as_single() {
+            let below = found(newest_of(self.view, key, request.prev_kv));
+            if let Some(record) = below.record.clone() {
+                self.delete_key(request, &mut delete, (key, Some(&record)), previous_of(below));
+            }
+        } else if !self.delete_slice(request, &mut delete) {
+            self.state.delete = Some(delete);
+            return None;
+        }
+        self.delete_own(request, &mut delete, None);
+        self.state.own.iter_mut().for_each(|own| own.delete(&range));
+        Some(DeleteRangeAnswer { revision: self.state.header(), ..delete.answer })
+    }
+
+    /// Deletes the next keys that the view has in a range. Returns whether these were the last.
+    fn delete_slice(&mut self, request: &DeleteRangeRequest, delete: &mut OpenDelete) -> bool {
+        let (view, after, mut has_ended) = (self.view, delete.after.clone(), true);
+        found(view.visit_deleted((&deleted_by(request), after.as_deref()), &mut |key, version| {
+            let previous = version.map_or_else(Previous::new, |it| Some(Arc::clone(it)).into());
+            self.delete_key(request, delete, (key, version), previous);
+            self.spend(1);
+            if self.budget > 0 {
+                return ControlFlow::Continue(());
+            }
+            (delete.after, has_ended) = (Some(key.to_vec()), false);
+            ControlFlow::Break(())
+        }));
+        has_ended
+    }
+
+    /// Deletes a key that was live before the transaction, unless that has deleted it already.
+    fn delete_key(
+        &mut self,
+        request: &DeleteRangeRequest,
+        delete: &mut OpenDelete,
+        (key, below): (&[u8], Option<&Arc<Record>>),
+        previous: Previous,
+    ) {
+        self.delete_own(request, delete, Some(key));
+        if delete.own.front().is_some_and(|own| own.key() == key) {
+            let own = delete.own.pop_front();
+            self.tombstone(request, &mut delete.answer, (key, own.as_ref()), previous);
+        } else if !self.state.own.as_ref().is_some_and(|own| own.deleted.contains(key)) {
+            self.tombstone(request, &mut delete.answer, (key, below), previous);
+        }
+    }
+
+    /// Deletes the keys that the transaction itself has created: all, or those below a key.
+    fn delete_own(
+        &mut self,
+        request: &DeleteRangeRequest,
+        delete: &mut OpenDelete,
+        below: Option<&[u8]>,
+    ) {
+        let is_due = |own: &Arc<Record>| below.is_none_or(|below| own.key() < below);
+        while delete.own.front().is_some_and(is_due) {
+            let own = delete.own.pop_front().expect("it was looked at just now");
+            self.tombstone(request, &mut delete.answer, (own.key(), Some(&own)), None.into());
+        }
+    }
+
+    fn tombstone(
+        &mut self,
+        request: &DeleteRangeRequest,
+        answer: &mut DeleteRangeAnswer,
+        (key, live): (&[u8], Option<&Arc<Record>>),
+        previous: Previous,
+    ) {
+        answer.deleted += 1;
+        if request.prev_kv {
+            answer.previous.push(Arc::clone(live.expect("a version that is wanted was read")));
+        }
+        let tombstone = Record::tombstone(key, self.state.revision, self.state.next_sub());
+        self.push(Arc::new(tombstone), previous);
+    }
+
+    fn push(&mut self, record: Arc<Record>, previous: Previous) {
+        let shard = Some((self.shard_of)(record.key()));
+        let placed = Placed { previous, ..Placed::new(shard, Effect::Record(record)) };
+        self.state.bytes += placed.effect.log_len();
+        self.state.effects.push(placed);
+    }
+
+    fn spend(&mut self, keys: usize) {
+        self.budget = self.budget.saturating_sub(keys);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Evaluation of a write: two pure functions that turn a request into records and an answer.
 //!
 //! `plan` decides what the request changes, from the newest state including writes in flight.
-//! `materialise` encodes the records.
+//! `materialise` encodes the records. A [`Materialiser`] does the same in slices.
 //!
 //! Invariants:
 //! - Only `plan` can refuse a write. It runs before the write gets a revision.
@@ -14,12 +14,18 @@
 //! Tests: tests/sim/write_path.rs; tests/sim/member.rs compares with the naive model.
 
 mod compare;
+mod extent;
+mod gathered;
 mod materialise;
+mod own_changes;
 mod read_set;
 
+use std::borrow::Cow;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use crate::base::range::KeyRange;
 use crate::base::record::Record;
@@ -28,11 +34,18 @@ use crate::base::{LeaseId, Revision};
 use crate::shard::mvcc::range;
 use crate::shard::mvcc::run::{Content, ShardAsk, ShardRun};
 use crate::shard::mvcc::source::AsOf;
+use crate::shard::store::NewestHead;
 use crate::wire::etcdserverpb::request_op::Request as Op;
-use crate::wire::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
+use crate::wire::etcdserverpb::{
+    DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+};
 
-pub use materialise::{WriteOutcome, materialise};
+pub use extent::{DeletedRanges, is_large};
+pub use gathered::{GatheredKeys, KeyMap, KeyVisitor, visit_merged};
+pub use materialise::{Materialiser, WriteOutcome, materialise};
 pub use read_set::{ReadKey, ReadSet, ReadValue, WithLeases};
+
+use own_changes::OwnChanges;
 
 /// The view cannot say without more reading; it has noted what it lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,25 +60,49 @@ pub trait View {
     fn newest(&self, key: &Bytes) -> Result<Option<Arc<Record>>, Missing>;
 
     /// The same, for a caller that does not read the value. A view may leave out a large value.
-    /// Its owner must then discard the previous versions of changes.
     ///
     /// # Errors
     /// [`Missing`].
-    fn newest_head(&self, key: &Bytes) -> Result<Option<Arc<Record>>, Missing> {
-        self.newest(key)
+    fn newest_head(&self, key: &Bytes) -> Result<NewestHead, Missing> {
+        self.newest(key).map(|record| NewestHead { record, lacks_value: false })
     }
 
     /// The live versions of a range, as of the newest state or an older revision.
     ///
     /// # Errors
     /// [`Missing`].
-    fn range(&self, ask: &ShardAsk) -> Result<ShardRun, Missing>;
+    fn range(&self, ask: &ShardAsk) -> Result<Cow<'_, ShardRun>, Missing>;
+
+    /// Visits the live keys of a range that is deleted, in ascending order: all, or those that
+    /// follow a key. A view may leave out the versions unless the client wants them.
+    ///
+    /// # Errors
+    /// [`Missing`].
+    fn visit_deleted(
+        &self,
+        from: (&KeyRange, Option<&[u8]>),
+        visit: &mut KeyVisitor<'_>,
+    ) -> Result<(), Missing> {
+        visit_range(self, from, visit)
+    }
 
     /// Whether the lease exists.
     ///
     /// # Errors
     /// [`Missing`].
     fn lease_exists(&self, id: LeaseId) -> Result<bool, Missing>;
+}
+
+/// Visits the keys of a range that is read as a whole, with their versions.
+fn visit_range(
+    view: &(impl View + ?Sized),
+    (range, after): (&KeyRange, Option<&[u8]>),
+    visit: &mut KeyVisitor<'_>,
+) -> Result<(), Missing> {
+    let run = view.range(&ShardAsk::all(range.clone(), AsOf::Newest, Content::Values))?;
+    let first = run.records.partition_point(|record| Some(record.key()) <= after);
+    let _ = run.records[first..].iter().try_for_each(|record| visit(record.key(), Some(record)));
+    Ok(())
 }
 
 /// What holds for every write at the moment of its evaluation.
@@ -118,19 +155,13 @@ impl From<Missing> for EvalStop {
     }
 }
 
-/// The operations that will run, chosen and checked.
-#[derive(Debug)]
-enum ChosenOps<'a> {
-    Range(&'a RangeRequest),
-    Put(&'a PutRequest),
-    Delete(&'a DeleteRangeRequest),
-    Txn { succeeded: bool, ops: Vec<ChosenOps<'a>> },
-}
-
 /// A write that will not be refused.
-#[derive(Debug)]
-pub struct WritePlan<'a> {
-    op: ChosenOps<'a>,
+#[derive(Debug, Default)]
+pub struct WritePlan {
+    /// For each transaction that runs, whether its compares hold. A nested one follows its parent.
+    choices: SmallVec<[bool; 8]>,
+    /// An operation may read what one before it wrote.
+    reads_own: bool,
     /// Whether it changes anything, and so takes a revision.
     pub writes: bool,
 }
@@ -141,87 +172,108 @@ pub struct WritePlan<'a> {
 /// # Errors
 /// [`EvalStop::Refused`] leaves no trace. [`EvalStop::Missing`]: give the view what it lacks, call
 /// again.
-pub fn plan<'a>(
+pub fn plan(
     view: &impl View,
     conditions: &Conditions,
-    write: Write<'a>,
-) -> Result<WritePlan<'a>, EvalStop> {
+    write: Write<'_>,
+) -> Result<WritePlan, EvalStop> {
     if conditions.corrupt {
         return Err(EvalStop::Refused(Reject::Corrupt));
     }
     if conditions.room == Allowance::Nothing && cost(write) > 0 {
         return Err(EvalStop::Refused(Reject::NoSpace));
     }
-    let op = match write {
-        Write::Put(put) => ChosenOps::Put(put),
-        Write::Delete(delete) => ChosenOps::Delete(delete),
-        Write::Txn(txn) => choose(view, txn)?,
+    let mut plan = WritePlan::default();
+    if let Write::Txn(txn) = write {
+        choose(view, txn, &mut plan)?;
+    }
+    let mut check = WriteCheck {
+        view,
+        conditions,
+        choices: plan.choices.iter(),
+        own: plan.reads_own.then(OwnChanges::default),
+        writes: false,
+        missing: false,
     };
-    let (missing, writes) = (false, false);
-    let mut check = WriteCheck { view, conditions, writes, missing, deleted: Vec::new() };
-    let checked = check.op(&op);
+    let checked = match write {
+        Write::Put(put) => check.put(put),
+        Write::Delete(delete) => check.delete(delete),
+        Write::Txn(txn) => check.txn(txn),
+    };
     // What is missing may be refused before what is refused here.
     if check.missing {
         return Err(EvalStop::Missing);
     }
     checked?;
-    let writes = check.writes;
-    Ok(WritePlan { op, writes })
+    plan.writes = check.writes;
+    Ok(plan)
+}
+
+/// The operations that a transaction runs.
+fn branch_of(txn: &TxnRequest, succeeded: bool) -> &[RequestOp] {
+    if succeeded { &txn.success } else { &txn.failure }
 }
 
 /// Chooses the branches of a transaction and of those nested in it: all compares see the state
-/// before any of its changes.
-fn choose<'a>(view: &impl View, txn: &'a TxnRequest) -> Result<ChosenOps<'a>, EvalStop> {
-    let mut missing = false;
-    let mut succeeded = true;
+/// before any of its changes. It goes on past what is missing, so that the view learns at once of
+/// all that it lacks.
+fn choose(view: &impl View, txn: &TxnRequest, plan: &mut WritePlan) -> Result<(), EvalStop> {
+    let mut chosen = Ok(true);
     for compare in &txn.compare {
-        match compare::holds(view, compare) {
-            Ok(holds) => succeeded &= holds,
-            // The rest is looked at too, so that the view learns of all it lacks at once.
-            Err(Missing) => missing = true,
+        let holds = compare::holds(view, compare);
+        chosen = chosen.and_then(|all| holds.map(|holds| all && holds));
+    }
+    let branch = branch_of(txn, chosen?);
+    plan.choices.push(chosen?);
+    plan.reads_own |= branch.len() > 1;
+    let mut result = Ok(());
+    for op in branch {
+        match &op.request {
+            Some(Op::RequestTxn(nested)) => result = result.and(choose(view, nested, plan)),
+            Some(_) => {}
+            None => result = result.and(Err(EvalStop::Refused(Reject::KeyNotFound))),
         }
     }
-    if missing {
-        return Err(EvalStop::Missing);
-    }
-    let branch = if succeeded { &txn.success } else { &txn.failure };
-    let mut ops = Vec::with_capacity(branch.len());
-    for op in branch {
-        ops.push(match &op.request {
-            Some(Op::RequestRange(range)) => ChosenOps::Range(range),
-            Some(Op::RequestPut(put)) => ChosenOps::Put(put),
-            Some(Op::RequestDeleteRange(delete)) => ChosenOps::Delete(delete),
-            Some(Op::RequestTxn(nested)) => choose(view, nested)?,
-            None => return Err(EvalStop::Refused(Reject::KeyNotFound)),
-        });
-    }
-    Ok(ChosenOps::Txn { succeeded, ops })
+    result
 }
 
 struct WriteCheck<'v, V> {
     view: &'v V,
     conditions: &'v Conditions,
+    choices: std::slice::Iter<'v, bool>,
+    /// `None` if no operation can read what another one wrote.
+    own: Option<OwnChanges<()>>,
     writes: bool,
     missing: bool,
-    /// What the transaction has deleted so far.
-    deleted: Vec<KeyRange>,
 }
 
 impl<V: View> WriteCheck<'_, V> {
-    fn op(&mut self, op: &ChosenOps<'_>) -> Result<(), EvalStop> {
-        match op {
-            ChosenOps::Range(range) => self.range(range),
-            ChosenOps::Put(put) => self.put(put),
-            ChosenOps::Delete(delete) => {
-                let ask = deleted_by(delete);
-                if let Some(run) = self.noted(self.view.range(&ask)) {
-                    self.writes |= run.count > 0;
-                }
-                self.deleted.push(ask.range);
-                Ok(())
+    fn txn(&mut self, txn: &TxnRequest) -> Result<(), EvalStop> {
+        let succeeded = *self.choices.next().expect("each transaction that runs has a choice");
+        let mut ops = branch_of(txn, succeeded).iter().filter_map(|op| op.request.as_ref());
+        ops.try_for_each(|op| match op {
+            Op::RequestRange(range) => self.range(range),
+            Op::RequestPut(put) => self.put(put),
+            Op::RequestDeleteRange(delete) => self.delete(delete),
+            Op::RequestTxn(nested) => self.txn(nested),
+        })
+    }
+
+    fn delete(&mut self, delete: &DeleteRangeRequest) -> Result<(), EvalStop> {
+        let (range, mut has_keys) = (deleted_by(delete), false);
+        let read = match range.as_single() {
+            Some(key) => {
+                newest_of(self.view, key, delete.prev_kv).map(|it| has_keys = it.record.is_some())
             }
-            ChosenOps::Txn { ops, .. } => ops.iter().try_for_each(|op| self.op(op)),
-        }
+            None => self.view.visit_deleted((&range, None), &mut |_, _| {
+                has_keys = true;
+                ControlFlow::Break(())
+            }),
+        };
+        self.noted(read);
+        self.writes |= has_keys;
+        self.own.iter_mut().for_each(|own| own.delete(&range));
+        Ok(())
     }
 
     fn range(&mut self, request: &RangeRequest) -> Result<(), EvalStop> {
@@ -234,11 +286,8 @@ impl<V: View> WriteCheck<'_, V> {
             return Err(EvalStop::Refused(Reject::Compacted));
         }
         let ask = range_ask(request);
-        self.noted(self.view.range(&ask));
-        // The transaction's own changes may come between.
-        if self.writes && ask.as_of == AsOf::Newest {
-            self.noted(self.view.range(&ask.unbounded()));
-        }
+        let ask = if sees_own(self.own.as_ref(), &ask) { ask.unbounded() } else { ask };
+        self.missing |= self.view.range(&ask).is_err();
         Ok(())
     }
 
@@ -247,11 +296,14 @@ impl<V: View> WriteCheck<'_, V> {
         let lease = LeaseId(put.lease);
         let no_lease =
             lease != LeaseId::NONE && self.noted(self.view.lease_exists(lease)) == Some(false);
-        let newest = self.noted(replaced_by(self.view, put));
+        let newest = self.noted(replaced_by(self.view, put)).map(|newest| newest.record);
         let keeps = put.ignore_value || put.ignore_lease;
         // What the transaction itself has deleted is not there to be kept.
-        let deleted = || self.deleted.iter().any(|range| range.contains(&put.key));
+        let deleted = || self.own.as_ref().is_some_and(|own| own.deleted.contains(&put.key));
         let no_key = keeps && (matches!(newest, Some(None)) || deleted());
+        if let Some(own) = &mut self.own {
+            own.puts.insert(put.key.clone(), ());
+        }
         if self.conditions.room == Allowance::Updates && matches!(newest, Some(None)) {
             return Err(EvalStop::Refused(Reject::NoSpace));
         }
@@ -270,9 +322,23 @@ impl<V: View> WriteCheck<'_, V> {
     }
 }
 
+/// The live version of a key. It may lack its value unless that is needed.
+fn newest_of(view: &impl View, key: &Bytes, needs_value: bool) -> Result<NewestHead, Missing> {
+    match needs_value {
+        true => view.newest(key).map(|record| NewestHead { record, lacks_value: false }),
+        false => view.newest_head(key),
+    }
+}
+
 /// The version that a put replaces, with its value if the put needs that.
-fn replaced_by(view: &impl View, put: &PutRequest) -> Result<Option<Arc<Record>>, Missing> {
-    if put.prev_kv || put.ignore_value { view.newest(&put.key) } else { view.newest_head(&put.key) }
+fn replaced_by(view: &impl View, put: &PutRequest) -> Result<NewestHead, Missing> {
+    newest_of(view, &put.key, put.prev_kv || put.ignore_value)
+}
+
+/// Whether the transaction's own changes come between the versions that a read finds. Then its
+/// limit and order can only be applied to the whole range.
+fn sees_own<T>(own: Option<&OwnChanges<T>>, ask: &ShardAsk) -> bool {
+    ask.as_of == AsOf::Newest && own.is_some_and(|own| own.overlaps(&ask.range))
 }
 
 /// The range that a Range request names.
@@ -291,9 +357,8 @@ fn range_ask(request: &RangeRequest) -> ShardAsk {
 }
 
 /// What a DeleteRange deletes.
-fn deleted_by(request: &DeleteRangeRequest) -> ShardAsk {
-    let range = KeyRange::from_request(request.key.clone(), request.range_end.clone());
-    ShardAsk::all(range, AsOf::Newest, Content::Values)
+fn deleted_by(request: &DeleteRangeRequest) -> KeyRange {
+    KeyRange::from_request(request.key.clone(), request.range_end.clone())
 }
 
 /// What the quota counts for a write: the larger branch of a transaction, nested ones included.
@@ -304,7 +369,7 @@ pub fn cost(write: Write<'_>) -> u64 {
         Write::Put(put) => PUT_OVERHEAD_BYTES + (put.key.len() + put.value.len()) as u64,
         Write::Delete(_) => 0,
         Write::Txn(txn) => {
-            let branch = |ops: &'_ [crate::wire::etcdserverpb::RequestOp]| -> u64 {
+            let branch = |ops: &'_ [RequestOp]| -> u64 {
                 ops.iter().map(|op| op.request.as_ref().map_or(0, op_cost)).sum()
             };
             branch(&txn.success).max(branch(&txn.failure))

@@ -1,28 +1,31 @@
 //! A view made of what several shards answered.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Missing, View};
+use super::{GatheredKeys, KeyVisitor, Missing, View, visit_merged, visit_range};
 use crate::base::LeaseId;
 use crate::base::answers::Reservation;
+use crate::base::range::KeyRange;
 use crate::base::record::Record;
 use crate::shard::mvcc::run::{ShardAsk, ShardRun};
+use crate::shard::store::NewestHead;
 
 /// One thing to read.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReadKey {
     /// The live version of a key.
     Key(Bytes),
+    /// The same, but a large value may be left out.
+    Head(Bytes),
     /// The live versions of a range.
     Range(ShardAsk),
     /// The keys attached to a lease.
     LeaseKeys(LeaseId),
-    /// The live versions of the keys attached to a lease.
-    LeaseRecords(LeaseId),
 }
 
 /// What one shard says to one ask.
@@ -30,7 +33,9 @@ pub enum ReadKey {
 pub enum ReadValue {
     /// To `Key`.
     Key(Option<Arc<Record>>),
-    /// To `Range` and `LeaseRecords`: the shard's share.
+    /// To `Head`.
+    Head(NewestHead),
+    /// To `Range`: the shard's share.
     Run(ShardRun),
     /// To `LeaseKeys`: the shard's share, ascending.
     Keys(Vec<Bytes>),
@@ -42,6 +47,8 @@ pub struct ReadSet {
     known: BTreeMap<ReadKey, ReadValue>,
     missing: RefCell<Vec<ReadKey>>,
     held: Vec<Arc<Reservation>>,
+    /// Each shard's keys of the ranges that are deleted and of the leases, if they were gathered.
+    pub gathered: Vec<GatheredKeys>,
 }
 
 impl ReadSet {
@@ -69,6 +76,12 @@ impl ReadSet {
         self.known.insert(ask, merged);
     }
 
+    /// How many asks are answered.
+    #[must_use]
+    pub fn answered(&self) -> usize {
+        self.known.len()
+    }
+
     /// Keeps a share of the account of answers for what was given.
     pub fn hold(&mut self, held: Arc<Reservation>) {
         self.held.push(held);
@@ -84,7 +97,7 @@ impl ReadSet {
 
     /// A view of it, with leases as `exists` knows them: which there are is not gathered.
     pub fn with_leases<L: Fn(LeaseId) -> bool>(&self, exists: L) -> WithLeases<'_, L> {
-        WithLeases { gathered: self, exists }
+        WithLeases { read: self, exists }
     }
 
     /// The keys of a lease, ascending.
@@ -98,14 +111,22 @@ impl ReadSet {
         }
     }
 
-    /// The live versions of the keys of a lease, ascending.
+    /// The keys of a lease, which it forgets.
+    pub fn take_lease_keys(&mut self, id: LeaseId) -> Option<Vec<Bytes>> {
+        match self.known.remove(&ReadKey::LeaseKeys(id))? {
+            ReadValue::Keys(keys) => Some(keys),
+            other => unreachable!("LeaseKeys was answered with {other:?}"),
+        }
+    }
+
+    /// The live version of a key.
     ///
     /// # Errors
     /// [`Missing`].
-    pub fn lease_records(&self, id: LeaseId) -> Result<&[Arc<Record>], Missing> {
-        match self.known(ReadKey::LeaseRecords(id))? {
-            ReadValue::Run(run) => Ok(&run.records),
-            other => unreachable!("LeaseRecords was answered with {other:?}"),
+    pub fn newest(&self, key: &Bytes) -> Result<Option<Arc<Record>>, Missing> {
+        match self.known(ReadKey::Key(key.clone()))? {
+            ReadValue::Key(record) => Ok(record.clone()),
+            other => unreachable!("a key was answered with {other:?}"),
         }
     }
 
@@ -121,23 +142,39 @@ impl ReadSet {
 /// What was gathered, and which leases exist.
 #[derive(Debug)]
 pub struct WithLeases<'a, L> {
-    gathered: &'a ReadSet,
+    read: &'a ReadSet,
     exists: L,
 }
 
 impl<L: Fn(LeaseId) -> bool> View for WithLeases<'_, L> {
     fn newest(&self, key: &Bytes) -> Result<Option<Arc<Record>>, Missing> {
-        match self.gathered.known(ReadKey::Key(key.clone()))? {
-            ReadValue::Key(record) => Ok(record.clone()),
+        self.read.newest(key)
+    }
+
+    fn newest_head(&self, key: &Bytes) -> Result<NewestHead, Missing> {
+        match self.read.known(ReadKey::Head(key.clone()))? {
+            ReadValue::Head(head) => Ok(head.clone()),
             other => unreachable!("a key was answered with {other:?}"),
         }
     }
 
-    fn range(&self, ask: &ShardAsk) -> Result<ShardRun, Missing> {
-        match self.gathered.known(ReadKey::Range(ask.clone()))? {
-            ReadValue::Run(run) => Ok(run.clone()),
+    fn range(&self, ask: &ShardAsk) -> Result<Cow<'_, ShardRun>, Missing> {
+        match self.read.known(ReadKey::Range(ask.clone()))? {
+            ReadValue::Run(run) => Ok(Cow::Borrowed(run)),
             other => unreachable!("a range was answered with {other:?}"),
         }
+    }
+
+    fn visit_deleted(
+        &self,
+        from: (&KeyRange, Option<&[u8]>),
+        visit: &mut KeyVisitor<'_>,
+    ) -> Result<(), Missing> {
+        if self.read.gathered.is_empty() {
+            return visit_range(self, from, visit);
+        }
+        visit_merged(self.read.gathered.iter().map(|shard| &shard.in_ranges), from, visit);
+        Ok(())
     }
 
     fn lease_exists(&self, id: LeaseId) -> Result<bool, Missing> {

@@ -28,7 +28,8 @@ impl Leases {
         }
     }
 
-    pub(super) fn slots(&self, id: LeaseId) -> impl Iterator<Item = KeySlot> {
-        self.attached.get(&id).into_iter().flatten().copied()
+    /// The slots of a lease's keys from `first` on, ascending.
+    pub(super) fn slots(&self, id: LeaseId, first: KeySlot) -> impl Iterator<Item = KeySlot> {
+        self.attached.get(&id).into_iter().flat_map(move |slots| slots.range(first..)).copied()
     }
 }

@@ -18,8 +18,6 @@ mod versions;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 pub use self::versions::Versions;
 
 use self::index::{IndexCursor, KeyIndex};
@@ -134,6 +132,12 @@ impl Memtable {
         self.newest
     }
 
+    /// Its first change, if it has any.
+    #[must_use]
+    pub fn first_change(&self) -> Option<ChangeId> {
+        self.log.get(0).map(|logged| logged.record.at())
+    }
+
     /// The first change, and every `nth` one after it.
     pub fn every_nth_change(&self, nth: usize) -> impl Iterator<Item = ChangeId> {
         (0..).step_by(nth).map_while(|at| self.log.get(at)).map(|logged| logged.record.at())
@@ -206,19 +210,22 @@ impl Memtable {
 
     /// The changes above `revision`, oldest first, each with all versions of its key.
     pub fn history(&self, above: Revision) -> impl Iterator<Item = (&Arc<Record>, &Versions)> {
-        let changes = self.log.iter_from(self.log.position_above(above));
+        self.history_after((above, Sub(u32::MAX)))
+    }
+
+    /// The same from a place that may lie within a revision.
+    pub fn history_after(
+        &self,
+        after: ChangeId,
+    ) -> impl Iterator<Item = (&Arc<Record>, &Versions)> {
+        let changes = self.log.iter_from(self.log.position_after(after));
         changes.map(|logged| (&logged.record, self.keys.versions(logged.slot)))
     }
 
-    /// The changes after one of them, oldest first.
-    pub fn changes_after(&self, place: ChangeId) -> impl Iterator<Item = &Arc<Record>> {
-        self.log.iter_from(self.log.position_after(place)).map(|logged| &logged.record)
-    }
-
-    /// The keys whose last version in this layer is on a lease, in no order. Copies: a key that
-    /// shared the memory of its version would keep the value.
-    pub fn keys_on(&self, id: LeaseId) -> impl Iterator<Item = Bytes> {
-        self.leases.slots(id).map(|slot| Bytes::copy_from_slice(self.keys.key(slot)))
+    /// The keys whose last version in this layer is on a lease. Each has a number that never
+    /// changes, and they come in the order of these, from `first` on.
+    pub fn keys_on(&self, id: LeaseId, first: u32) -> impl Iterator<Item = (u32, &[u8])> {
+        self.leases.slots(id, first).map(|slot| (slot, self.keys.key(slot)))
     }
 
     /// Frees up to `count` changes and keys: a whole layer at once would take long. Nothing

@@ -1,3 +1,5 @@
+use bytes::Bytes;
+
 use super::*;
 use crate::base::record::PutFields;
 
@@ -45,8 +47,9 @@ impl Writer {
     }
 
     fn keys_on(&self, lease: i64) -> Vec<String> {
-        let keys = self.table.keys_on(LeaseId(lease));
-        let mut keys: Vec<_> = keys.map(|key| String::from_utf8_lossy(&key).into_owned()).collect();
+        let keys = self.table.keys_on(LeaseId(lease), 0);
+        let mut keys: Vec<_> =
+            keys.map(|(_, key)| String::from_utf8_lossy(key).into_owned()).collect();
         keys.sort();
         keys
     }

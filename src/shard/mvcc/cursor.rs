@@ -21,6 +21,12 @@ pub struct Budget {
 impl Budget {
     /// No bound: for callers that bound the work otherwise.
     pub const UNBOUNDED: Budget = Budget { keys: usize::MAX, bytes: usize::MAX };
+
+    /// What is left after so many keys and bytes.
+    #[must_use]
+    pub fn less(self, keys: usize, bytes: usize) -> Budget {
+        Budget { keys: self.keys.saturating_sub(keys), bytes: self.bytes.saturating_sub(bytes) }
+    }
 }
 
 /// How a step ended.

@@ -9,6 +9,7 @@
 //!
 //! Tests: tests.rs compares with the naive model of `sim`.
 
+pub(crate) mod comparison;
 pub(crate) mod cursor;
 pub mod hash;
 pub(crate) mod range;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::comparison::KeyComparison;
 use super::cursor::{Budget, CursorStep, RangeCursor};
 pub use super::source::Content;
 use super::source::{AsOf, CountState, PartialCount, ReadStop, VersionSource};
@@ -92,6 +93,8 @@ pub struct ShardAsk {
     pub(super) filter: Filter,
     /// The order by which the limit chooses, if that is not the order in which they are read.
     pub(super) best_by: Option<Sorting>,
+    /// Only versions for which this does not hold are wanted.
+    pub(super) violating: Option<KeyComparison>,
 }
 
 impl ShardAsk {
@@ -108,7 +111,16 @@ impl ShardAsk {
             count: true,
             filter: Filter::default(),
             best_by: None,
+            violating: None,
         }
+    }
+
+    /// The number of live keys in a range, and the first of them for which a comparison fails.
+    #[must_use]
+    pub fn first_violating(range: KeyRange, comparison: KeyComparison) -> ShardAsk {
+        let content = if comparison.needs_value() { Content::Values } else { Content::Keys };
+        let all = ShardAsk::all(range, AsOf::Newest, content);
+        ShardAsk { limit: Some(1), violating: Some(comparison), ..all }
     }
 
     /// The same of another state.
@@ -189,7 +201,8 @@ impl ShardRange {
         let goes_on = ask.after.is_some();
         assert!(!goes_on || !ask.count, "a count was asked for from the middle of a range");
         let takes = ask.content != Content::Count;
-        let visits_all = takes && (ask.limit.is_none() || ask.best_by.is_some());
+        let visits_all =
+            takes && (ask.limit.is_none() || ask.best_by.is_some() || ask.violating.is_some());
         let counting = match ask.count {
             false => Counting::Not,
             true if visits_all => Counting::Walking,
@@ -213,17 +226,11 @@ impl ShardRange {
     ///
     /// # Errors
     /// [`ReadStop`] when a page is missing or damaged.
+    #[cfg(test)]
     pub fn run(ask: ShardAsk, source: &dyn VersionSource) -> Result<ShardRun, ReadStop> {
-        ShardRange::new(ask, source).finish(source)
-    }
-
-    /// The rest of it at once.
-    ///
-    /// # Errors
-    /// [`ReadStop`] when a page is missing or damaged; the next call goes on from there.
-    pub fn finish(&mut self, source: &dyn VersionSource) -> Result<ShardRun, ReadStop> {
+        let mut range = ShardRange::new(ask, source);
         loop {
-            if let SliceProgress::Done(run) = self.step(source, Budget::UNBOUNDED)? {
+            if let SliceProgress::Done(run) = range.step(source, Budget::UNBOUNDED)? {
                 return Ok(run);
             }
         }
@@ -295,7 +302,8 @@ impl ShardRange {
         let first = run.records.len();
         let mut seen = 0;
         let step = cursor.step(source, budget, |record| {
-            let passes = ask.filter.passes(record);
+            let passes = ask.filter.passes(record)
+                && ask.violating.as_ref().is_none_or(|comparison| !comparison.holds(Some(record)));
             if passes && run.records.len() >= limit {
                 run.more = true;
                 return ControlFlow::Break(());

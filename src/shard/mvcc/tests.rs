@@ -26,7 +26,7 @@ use crate::base::record::{PutFields, Record};
 use crate::base::reject::Reject;
 use crate::base::{LeaseId, Revision, Sub};
 use crate::shard::store::tests::Paged;
-use crate::shard::store::{HashList, HistoryCursor, LeaseKeysAt, LeasedBelow, Overlaid};
+use crate::shard::store::{HashList, HistoryCursor, Overlaid};
 use crate::sim::model::{Model, shown};
 use crate::sim::requests::Requests;
 use crate::wire::call::{Answer, RangeAnswer, Request};
@@ -363,11 +363,7 @@ impl Store {
         for id in (1..5).map(LeaseId) {
             let mut keys = Vec::new();
             for shard in &mut self.shards {
-                let mut below = LeasedBelow::default();
-                let now = shard.read(|store| store.keys_of(id, &mut below));
-                let mut at = LeaseKeysAt::new(&shard.store, id, applied);
-                assert_eq!(shard.read(|store| at.step(store)), now);
-                keys.extend(now);
+                keys.extend(shard.lease_keys(id, applied));
             }
             keys.sort();
             assert_eq!(keys, self.model.keys_of(id), "lease {id}");

@@ -1,7 +1,7 @@
 //! Leases and the keys on them.
 //!
-//! A lease may have so many keys that the cache does not hold their pages together. So a caller
-//! that asks for them keeps what was found, and goes on from there when a page has come.
+//! A lease may have millions of keys. So they are found in slices, between which the store goes on
+//! applying changes and writing checkpoints. No value is read for that.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -11,88 +11,178 @@ use bytes::Bytes;
 use super::Store;
 use crate::base::range::{KeyRange, RangeEnd};
 use crate::base::{ChangeId, LeaseId, Revision, Sub};
-use crate::shard::mvcc::source::ReadStop;
+use crate::shard::memtable::Memtable;
+use crate::shard::mvcc::source::{AsOf, ReadStop, Walk};
 use crate::shard::tree::{TreeKind, lease_of, leased_key};
 
-/// Keys of a lease that the trees hold, as far as they were found.
-#[derive(Debug, Default)]
-pub struct LeasedBelow {
-    /// In which state of the trees.
-    of: Revision,
-    keys: Vec<Bytes>,
+/// Finds the keys that are on a lease.
+///
+/// Each key that it reports is on the lease at that moment. It reports every key that stays on the
+/// lease from its start to its end, some of them twice. A key only ever moves from a layer into the
+/// tree, so the scan cannot miss one if it looks into the tree last.
+#[derive(Debug)]
+pub struct LeaseScan {
+    id: LeaseId,
+    /// The layers that are left, each by its first change. The last one is next.
+    layers: Vec<ChangeId>,
+    /// Where it goes on in that layer.
+    next_number: u32,
+    /// The last entry of the tree that it has seen.
+    after: Option<Vec<u8>>,
 }
 
-/// Finds the keys that were on a lease at a revision: some of those that are, or changed since.
+impl LeaseScan {
+    /// Begins a scan.
+    #[must_use]
+    pub fn new(store: &Store, id: LeaseId) -> LeaseScan {
+        let layers = store.layers().filter_map(Memtable::first_change).collect();
+        LeaseScan { id, layers, next_number: 0, after: None }
+    }
+
+    /// Looks at up to `budget` more keys, and takes them off the budget. Returns whether the scan
+    /// has ended.
+    ///
+    /// # Errors
+    /// [`ReadStop`] when a page is missing or damaged; the next step goes on from there.
+    pub fn step(
+        &mut self,
+        store: &Store,
+        budget: &mut usize,
+        mut found: impl FnMut(&[u8]),
+    ) -> Result<bool, ReadStop> {
+        let id = self.id;
+        let mut check = |key: &[u8]| {
+            // A newer layer knows better.
+            if store.in_layers_as_of(key, AsOf::Newest).is_none_or(|newest| newest.lease == id) {
+                found(key);
+            }
+        };
+        while let Some(first) = self.layers.last() {
+            let layer = store.layers().find(|layer| layer.first_change() == Some(*first));
+            let next = self.next_number;
+            for (number, key) in layer.into_iter().flat_map(|layer| layer.keys_on(id, next)) {
+                let Some(left) = budget.checked_sub(1) else { return Ok(false) };
+                (*budget, self.next_number) = (left, number + 1);
+                check(key);
+            }
+            self.layers.pop();
+            self.next_number = 0;
+        }
+        self.step_in_tree(store, budget, check)
+    }
+
+    fn step_in_tree(
+        &mut self,
+        store: &Store,
+        budget: &mut usize,
+        mut check: impl FnMut(&[u8]),
+    ) -> Result<bool, ReadStop> {
+        let range = KeyRange { start: leased_key(self.id, b"").into(), end: RangeEnd::Open };
+        let (after, mut has_ended) = (self.after.clone(), Ok(true));
+        store.tree(TreeKind::Leased).walk(&range, after.as_deref(), &mut |entry| {
+            match lease_of(entry.key()) {
+                Ok((lease, _)) if lease != self.id => {}
+                Ok(_) if *budget == 0 => has_ended = Ok(false),
+                Ok((_, key)) => {
+                    *budget -= 1;
+                    key.into_iter().for_each(&mut check);
+                    entry.key().clone_into(self.after.get_or_insert_default());
+                    return ControlFlow::Continue(());
+                }
+                Err(what) => has_ended = Err(store.damaged(TreeKind::Leased, what)),
+            }
+            ControlFlow::Break(())
+        })?;
+        has_ended
+    }
+}
+
+/// Finds the keys that were on a lease at a revision. It scans for those that are on it now, and
+/// then checks each key that has changed between that revision and the end of the scan.
 #[derive(Debug)]
 pub struct LeaseKeysAt {
-    id: LeaseId,
+    scan: LeaseScan,
     at: Revision,
-    stage: LeaseStage,
-    /// Keys that may have been on it.
-    leased: Vec<Bytes>,
-    others: BTreeSet<Bytes>,
-    /// Changes up to here were looked at.
+    /// The last change when the scan ended.
+    upto: Option<ChangeId>,
+    /// The keys of the changes up to here are checked, or wait in `changed`.
     reached: ChangeId,
-    found: Vec<Bytes>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum LeaseStage {
-    /// Gathers the keys that are on it.
-    Leased,
-    /// Gathers the keys that have changed since.
-    Changed,
-    /// Looks at each of them.
-    Versions,
+    changed: Vec<Bytes>,
+    keys: BTreeSet<Bytes>,
+    /// The result, as far as it has been taken from `keys`.
+    sorted: Vec<Bytes>,
 }
 
 impl LeaseKeysAt {
     /// Begins to look for them in a store that has applied that revision.
     #[must_use]
     pub fn new(store: &Store, id: LeaseId, at: Revision) -> LeaseKeysAt {
-        // What a layer holds now may be in the trees later, after the place that is reached there.
-        let others = store.layers().flat_map(|layer| layer.keys_on(id)).collect();
-        let (stage, reached) = (LeaseStage::Leased, (at, Sub(u32::MAX)));
-        LeaseKeysAt { id, at, stage, leased: Vec::new(), others, reached, found: Vec::new() }
+        store.check_readable(at);
+        let (scan, reached) = (LeaseScan::new(store, id), (at, Sub(u32::MAX)));
+        let (changed, keys, sorted) = Default::default();
+        LeaseKeysAt { scan, at, upto: None, reached, changed, keys, sorted }
     }
 
-    /// Goes on. The keys, ascending, when it has them all.
+    /// Looks at up to `budget` more keys, and takes them off the budget. Returns the keys in
+    /// ascending order when it has them all.
     ///
     /// # Errors
-    /// [`ReadStop`] when a page is missing or damaged.
-    pub fn step(&mut self, store: &Store) -> Result<Vec<Bytes>, ReadStop> {
-        if self.stage == LeaseStage::Leased {
-            store.leased_below(self.id, &mut self.leased)?;
-            self.others.extend(self.leased.drain(..));
-            self.stage = LeaseStage::Changed;
+    /// [`ReadStop`] when a page is missing or damaged; the next step goes on from there.
+    pub fn step(
+        &mut self,
+        store: &Store,
+        budget: &mut usize,
+    ) -> Result<Option<Vec<Bytes>>, ReadStop> {
+        if self.upto.is_none() {
+            let found = |key: &[u8]| self.keys.extend([Bytes::copy_from_slice(key)]);
+            self.upto = self.scan.step(store, budget, found)?.then(|| store.last_change());
         }
-        if self.stage == LeaseStage::Changed {
-            self.pass_changes(store)?;
-            self.stage = LeaseStage::Versions;
+        let Some(upto) = self.upto else { return Ok(None) };
+        while *budget > 0 {
+            if let Some(key) = self.changed.last() {
+                let version = store.head_at(key, self.at)?;
+                match version.is_some_and(|version| version.lease == self.scan.id) {
+                    true => self.keys.insert(key.clone()),
+                    false => self.keys.remove(key),
+                };
+                self.changed.pop();
+            } else if self.reached < upto {
+                self.find_changed(store, upto, *budget)?;
+                continue;
+            } else if let Some(key) = self.keys.pop_first() {
+                self.sorted.push(key);
+            } else {
+                return Ok(Some(std::mem::take(&mut self.sorted)));
+            }
+            *budget -= 1;
         }
-        while let Some(key) = self.others.first() {
-            let version = store.at(key, self.at)?;
-            let key = self.others.pop_first().expect("it was looked at just now");
-            self.found.extend(version.filter(|it| it.lease == self.id).map(|_| key));
-        }
-        Ok(std::mem::take(&mut self.found))
+        Ok(None)
     }
 
-    fn pass_changes(&mut self, store: &Store) -> Result<(), ReadStop> {
-        let LeaseKeysAt { at, others, reached, .. } = self;
-        if reached.0 < store.tree_revision {
-            store.walk_undo(*reached, &mut |place, undone| {
-                if !others.contains(&undone.key) {
-                    others.insert(Bytes::copy_from_slice(&undone.key));
-                }
-                *reached = place;
-                ControlFlow::Continue(())
-            })?;
+    /// Takes the keys of the next changes, `count` at most.
+    fn find_changed(
+        &mut self,
+        store: &Store,
+        upto: ChangeId,
+        count: usize,
+    ) -> Result<(), ReadStop> {
+        let after = self.reached;
+        let mut take = |place: ChangeId, key: &[u8]| {
+            self.reached = place;
+            self.changed.push(Bytes::copy_from_slice(key));
+            let goes_on = place < upto && self.changed.len() < count;
+            if goes_on { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        };
+        if after < (store.tree_revision, Sub(u32::MAX))
+            && store.walk_undo(after, &mut |place, undone| take(place, &undone.key))?
+                == Walk::Broken
+        {
+            return Ok(());
         }
-        for (record, _) in store.layers().flat_map(|layer| layer.history(*at)) {
-            if !others.contains(record.key()) {
-                others.insert(Bytes::copy_from_slice(record.key()));
-            }
+        let frozen = store.frozen.iter().flat_map(|frozen| frozen.table.history_after(after));
+        let mut changes = frozen.chain(store.active.history_after(after));
+        if changes.try_for_each(|(record, _)| take(record.at(), record.key())).is_continue() {
+            self.reached = upto;
         }
         Ok(())
     }
@@ -103,45 +193,5 @@ impl Store {
     #[must_use]
     pub fn has_lease(&self, id: LeaseId) -> bool {
         self.leases.contains(&id)
-    }
-
-    /// The keys whose newest version is on a lease, ascending. `below` is empty at first, and is
-    /// handed in again as long as the newest versions are the same.
-    ///
-    /// # Errors
-    /// [`ReadStop`] when a page is missing or damaged.
-    pub fn keys_of(&self, id: LeaseId, below: &mut LeasedBelow) -> Result<Vec<Bytes>, ReadStop> {
-        if below.of != self.tree_revision {
-            *below = LeasedBelow { of: self.tree_revision, keys: Vec::new() };
-        }
-        self.leased_below(id, &mut below.keys)?;
-        let mut keys = below.keys.clone();
-        // A layer knows better than what is below it.
-        keys.retain(|key| self.layers().all(|layer| layer.versions_of(key).is_none()));
-        let frozen = self.frozen.iter().flat_map(|frozen| frozen.table.keys_on(id));
-        keys.extend(frozen.filter(|key| self.active.versions_of(key).is_none()));
-        keys.extend(self.active.keys_on(id));
-        keys.sort_unstable();
-        Ok(keys)
-    }
-
-    /// Adds the keys of a lease that the trees hold to those that were found before, ascending.
-    fn leased_below(&self, id: LeaseId, keys: &mut Vec<Bytes>) -> Result<(), ReadStop> {
-        let start = Bytes::from(leased_key(id, b""));
-        let range = KeyRange { start, end: RangeEnd::Open };
-        let after = keys.last().map(|last| leased_key(id, last));
-        let mut wrong = None;
-        self.tree(TreeKind::Leased).walk(&range, after.as_deref(), &mut |entry| {
-            match lease_of(entry.key()) {
-                Ok((lease, _)) if lease != id => return ControlFlow::Break(()),
-                Ok((_, key)) => keys.extend(key.map(Bytes::copy_from_slice)),
-                Err(what) => {
-                    wrong = Some(self.damaged(TreeKind::Leased, what));
-                    return ControlFlow::Break(());
-                }
-            }
-            ControlFlow::Continue(())
-        })?;
-        wrong.map_or(Ok(()), Err)
     }
 }

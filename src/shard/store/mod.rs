@@ -44,7 +44,7 @@ use crate::base::effect::AlarmKind;
 use crate::base::format::StorageFormat;
 use crate::base::members::MemberChange;
 use crate::base::record::{Malformed, Record};
-use crate::base::{LeaseId, MemberId, RaftIndex, Revision, Tick};
+use crate::base::{ChangeId, LeaseId, MemberId, RaftIndex, Revision, Sub, Tick};
 use crate::shard::PageSizes;
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::memtable::Memtable;
@@ -58,7 +58,7 @@ pub use allocator_scan::WorkError;
 pub use checkpoint::CheckpointEnd;
 pub use hash::HashList;
 pub use history_window::HistoryCursor;
-pub use leases::{LeaseKeysAt, LeasedBelow};
+pub use leases::{LeaseKeysAt, LeaseScan};
 pub use live::{LivePortion, LiveRecords};
 pub use overlaid::Overlaid;
 pub use read::NewestHead;
@@ -271,6 +271,13 @@ impl Store {
     #[must_use]
     pub fn accepts(&self, record: &Record) -> bool {
         self.active.accepts(record)
+    }
+
+    /// The store has applied all changes up to this one, and no later one.
+    #[must_use]
+    pub fn last_change(&self) -> ChangeId {
+        let in_trees = (self.tree_revision, Sub(u32::MAX));
+        self.layers().map(Memtable::last_change).fold(in_trees, ChangeId::max)
     }
 
     /// A lease exists from here on.

@@ -38,7 +38,7 @@ pub(super) struct Trail {
 }
 
 /// The newest version of a key, for a caller that can do without its value.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct NewestHead {
     /// `None`: the key is not live.
     pub record: Option<Arc<Record>>,
@@ -94,6 +94,15 @@ impl Store {
         self.live(key, (AsOf::At(revision), Content::Values))
     }
 
+    /// The same, but it may lack its value.
+    ///
+    /// # Errors
+    /// [`ReadStop`].
+    pub fn head_at(&self, key: &[u8], revision: Revision) -> Result<Option<Arc<Record>>, ReadStop> {
+        self.check_readable(revision);
+        self.live(key, (AsOf::At(revision), Content::Keys))
+    }
+
     fn live(&self, key: &[u8], wanted: (AsOf, Content)) -> Result<Option<Arc<Record>>, ReadStop> {
         let last = match self.in_layers_as_of(key, wanted.0) {
             Some(record) => Some(Arc::clone(record)),
@@ -105,7 +114,7 @@ impl Store {
         Ok(last.filter(|record| !record.is_tombstone()))
     }
 
-    fn in_layers_as_of(&self, key: &[u8], as_of: AsOf) -> Option<&Arc<Record>> {
+    pub(super) fn in_layers_as_of(&self, key: &[u8], as_of: AsOf) -> Option<&Arc<Record>> {
         self.layers().find_map(|layer| last_of(layer.versions_of(key)?, as_of))
     }
 

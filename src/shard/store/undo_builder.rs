@@ -262,7 +262,7 @@ impl UndoBuilder {
     /// [`ReadStop`] when a page of the old tree is missing or damaged.
     pub(super) fn prepare_undo(&mut self, store: &Store, budget: usize) -> Result<(), ReadStop> {
         let mut ready = self.ready.borrow_mut();
-        // The merge looks at the entry after the last one that it takes, so the newest does not count.
+        // The merge looks one entry ahead, so the newest one does not count.
         let mut bytes: usize = ready.iter().rev().skip(1).map(TreeChange::cost).sum();
         while bytes < budget {
             while self.sorted.is_empty() {

@@ -73,7 +73,8 @@ impl HistoryCount {
         }
         let (after, upto) = (self.after, self.upto);
         let layers = [store.frozen.as_ref().map(|frozen| &*frozen.table), Some(&store.active)];
-        let changes = layers.into_iter().flatten().flat_map(|layer| layer.changes_after(after));
+        let changes = layers.into_iter().flatten().flat_map(|layer| layer.history_after(after));
+        let changes = changes.map(|(record, _)| record);
         for record in changes.take_while(|record| record.revision <= upto) {
             if record.turn() != KeyTransition::Created && record.key().starts_with(&query.prefix) {
                 replaced_bytes(store, record)?.inspect(|bytes| count(record.key(), *bytes));

@@ -12,6 +12,10 @@ fn no_key_outlives_its_lease() {
     rig.step(1);
     let revoke = rig.call(0, Request::LeaseRevoke(LeaseId(7)));
     rig.step(0);
+    rig.deliver(0, 1, |mail| matches!(mail, Mail::Shard(_, ToShard::Gather(..))));
+    rig.step(1);
+    rig.deliver(1, 0, |mail| matches!(mail, Mail::Orderer(ToOrderer::Gathered(_))));
+    rig.step(0);
     rig.deliver(0, 1, |mail| matches!(mail, Mail::Shard(_, ToShard::Latch(..))));
     rig.step(1);
     let late = rig.call(1, Request::Put(put_of(&b, "late", 7)));
@@ -67,7 +71,7 @@ fn a_lease_that_is_being_granted_can_be_revoked() {
     let b = rig.key(1, 0);
     let granted = rig.call(0, grant(7));
     let revoke = rig.call(0, Request::LeaseRevoke(LeaseId(7)));
-    rig.step(0);
+    decide(&mut rig);
     let early = rig.call(1, Request::Put(put_of(&b, "x", 7)));
     rig.step(1);
     rig.run();

@@ -6,7 +6,7 @@ use ringbolt::wire::auth::{AuthAnswer, AuthRequest, Password};
 use super::*;
 
 /// The term ends, and another one opens.
-fn change_term(rig: &mut Rig) {
+pub(super) fn change_term(rig: &mut Rig) {
     rig.machine.step_down(rig.now);
     rig.run();
     assert!(!rig.machine.is_open());

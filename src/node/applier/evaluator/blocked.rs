@@ -1,4 +1,5 @@
-//! Evaluations that wait: for a page of the store, or for a revision to be applied.
+//! Evaluations that wait: for a page of the store, for a revision to be applied, or for their next
+//! slice.
 //!
 //! ```text
 //!             blocked by a page, and reads single keys only
@@ -22,22 +23,17 @@ use crate::node::applier::{Awaited, ShardState, is_due};
 use crate::node::mail::Origin;
 use crate::node::view::Blocked;
 use crate::node::{Outbox, StepContext};
-use crate::shard::eval::ReadKey;
 use crate::wire::call::Request;
 
+/// What an evaluation waits for.
 #[derive(Debug)]
-enum Until {
+pub(super) enum Until {
     /// This revision is applied.
     Applied(Revision),
     /// A page is read.
     Page(Awaited),
-}
-
-/// What everything else waits for, and what the latched operation wanted to read.
-#[derive(Debug)]
-pub(super) struct Parked {
-    until: Until,
-    asks: Vec<ReadKey>,
+    /// The next step begins a new slice.
+    NextStep,
 }
 
 /// A write that others pass.
@@ -51,7 +47,7 @@ pub(super) struct Aside {
 impl Evaluator {
     /// Whether the head of the queue waits for a revision to be applied.
     pub(in crate::node::applier) fn awaits_revision(&self) -> bool {
-        matches!(self.parked, Some(Parked { until: Until::Applied(_), .. }))
+        matches!(self.parked, Some(Until::Applied(_)))
     }
 
     /// The write at the head of the queue cannot be evaluated yet.
@@ -70,21 +66,14 @@ impl Evaluator {
             }
             until => {
                 self.queue_first(origin, request);
-                self.parked = Some(Parked { until, asks: Vec::new() });
+                self.parked = Some(until);
             }
         }
     }
 
-    /// The latched operation cannot read all that it asks for yet.
-    pub(super) fn park(
-        &mut self,
-        shard: &mut ShardState,
-        blocked: Blocked,
-        asks: Vec<ReadKey>,
-        out: &mut Outbox,
-    ) {
-        let until = until(shard, blocked, out);
-        self.parked = Some(Parked { until, asks });
+    /// Nothing is evaluated, and nothing is read for a latch, until this is over.
+    pub(super) fn park(&mut self, shard: &mut ShardState, blocked: Blocked, out: &mut Outbox) {
+        self.parked = Some(until(shard, blocked, out));
     }
 
     /// Something was applied.
@@ -96,14 +85,8 @@ impl Evaluator {
     ) {
         let applied = shard.applied;
         self.window.applied(applied);
-        let is_due = |parked: &mut Parked| match parked.until {
-            Until::Applied(wanted) => wanted <= applied,
-            Until::Page(_) => false,
-        };
-        match self.parked.take_if(is_due) {
-            Some(parked) => self.resume(shard, ctx, parked, out),
-            None => self.run(shard, ctx, out),
-        }
+        let is_due = |until: &Until| matches!(until, Until::Applied(wanted) if *wanted <= applied);
+        self.resume_if(shard, ctx, is_due, out);
     }
 
     /// A page was read; `None`: all that wait for one look again.
@@ -114,6 +97,7 @@ impl Evaluator {
         read: Awaited,
         out: &mut Outbox,
     ) {
+        self.gatherings.on_read(read);
         for at in (0..self.aside.len()).rev() {
             if is_due(self.aside[at].awaited, read) {
                 let Aside { origin, request, .. } = self.aside.swap_remove(at);
@@ -121,25 +105,19 @@ impl Evaluator {
                 self.queue_first(origin, request);
             }
         }
-        let is_parked = |parked: &mut Parked| match parked.until {
-            Until::Page(awaited) => is_due(awaited, read),
-            Until::Applied(_) => false,
-        };
-        match self.parked.take_if(is_parked) {
-            Some(parked) => self.resume(shard, ctx, parked, out),
-            None => self.run(shard, ctx, out),
-        }
+        let is_read = |until: &Until| matches!(until, Until::Page(page) if is_due(*page, read));
+        self.resume_if(shard, ctx, is_read, out);
     }
 
-    fn resume(
+    fn resume_if(
         &mut self,
         shard: &mut ShardState,
         ctx: &mut StepContext,
-        parked: Parked,
+        is_over: impl Fn(&Until) -> bool,
         out: &mut Outbox,
     ) {
-        match self.is_latched() {
-            true => self.read_latched(shard, ctx, parked.asks, out),
+        match self.parked.take_if(|until| is_over(until)).is_some() && self.latch.is_some() {
+            true => self.read_latched(shard, ctx, out),
             false => self.run(shard, ctx, out),
         }
     }
@@ -149,5 +127,6 @@ fn until(shard: &mut ShardState, blocked: Blocked, out: &mut Outbox) -> Until {
     match blocked {
         Blocked::Applied(revision) => Until::Applied(revision),
         Blocked::Pages(stop) => Until::Page(shard.request_pages(stop, out)),
+        Blocked::Slice => Until::NextStep,
     }
 }

@@ -1,6 +1,7 @@
 //! Evaluates the writes of one shard, within one term of this member.
 //!
-//! The coordinator latches several shards when one operation concerns all of them.
+//! The coordinator latches several shards when one operation concerns all of them. It also gets
+//! every write that is too large for one slice.
 //!
 //! Invariants:
 //! - A latched shard evaluates nothing until it is released. It goes on applying and reading.
@@ -9,27 +10,31 @@
 //! Tests: tests/sim/member.rs; tests/sim/write_path.rs.
 
 mod blocked;
+mod gathering;
+mod latch;
 mod window;
 
 use std::cell::RefCell;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
+use std::sync::Arc;
 
 use super::ShardState;
+use crate::base::Revision;
 use crate::base::alarms::Alarms;
-use crate::base::batch::Placed;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::kube_key::Class;
 use crate::base::reject::Reject;
-use crate::base::{LeaseId, Revision};
-use crate::node::mail::{DependsOn, OperationId, Origin, Release, Submission, ToOrderer};
+use crate::node::mail::{DependsOn, GatherAsk, OperationId, Origin, Submission, ToOrderer};
 use crate::node::view::{Blocked, EvalView, Overlay, ReadCache};
 use crate::node::waiting_writes::{WaitingWrites, window_bytes, write_of};
 use crate::node::{Outbox, StepContext};
 use crate::orderer::{LogOrder, Proposal};
-use crate::shard::eval::{self, Conditions, EvalStop, Missing, ReadKey, ReadValue, Write};
+use crate::shard::eval::{self, Conditions, EvalStop, ReadKey, Write, WriteOutcome};
 use crate::wire::call::{Reply, Request};
 
-use blocked::{Aside, Parked};
+use blocked::{Aside, Until};
+use gathering::Gatherings;
+use latch::Latch;
 use window::WriteWindow;
 
 /// What waits for its turn to be evaluated.
@@ -37,14 +42,6 @@ use window::WriteWindow;
 enum QueuedWork {
     Write(Origin, Request),
     Latch(OperationId, Vec<ReadKey>),
-}
-
-/// The operation for which the shard stands still.
-#[derive(Debug)]
-struct Latch {
-    operation: OperationId,
-    /// Leases whose end was applied before the release came: the log may be faster than the mail.
-    ended: BTreeSet<LeaseId>,
 }
 
 /// A shard's writes in flight, and those that wait to be evaluated.
@@ -57,6 +54,7 @@ pub(super) struct Evaluator {
     alarms: Alarms,
     compact: Revision,
     latch: Option<Latch>,
+    gatherings: Gatherings,
     /// Writes that have not had their turn.
     waiting: WaitingWrites,
     window: WriteWindow,
@@ -65,7 +63,7 @@ pub(super) struct Evaluator {
     /// A latch came last, so a waiting write comes next.
     is_writes_turn: bool,
     /// What the head of the queue, or the latched operation, waits for.
-    parked: Option<Parked>,
+    parked: Option<Until>,
     /// Writes that wait for a page while others pass.
     aside: Vec<Aside>,
 }
@@ -79,6 +77,7 @@ impl Evaluator {
             alarms: shard.alarms.clone(),
             compact: shard.store.compact_revision(),
             latch: None,
+            gatherings: Gatherings::default(),
             waiting: WaitingWrites::new(ctx.topology.router().shards()),
             window: WriteWindow::default(),
             queue: VecDeque::new(),
@@ -102,7 +101,7 @@ impl Evaluator {
     }
 
     /// What it holds for writes under way.
-    pub(super) fn held(&self) -> [(&'static str, usize); 5] {
+    pub(super) fn held(&self) -> [(&'static str, usize); 6] {
         let waiting = self.waiting.len()
             + self.queue.len()
             + self.aside.len()
@@ -111,6 +110,7 @@ impl Evaluator {
             ("writes that wait for a shard", waiting),
             ("writes in a window", self.window.in_flight()),
             ("latches", usize::from(self.latch.is_some())),
+            ("operations that gather keys", self.gatherings.len()),
             ("records in an overlay", self.overlay.records.len()),
             ("ends of leases in an overlay", self.overlay.leases_gone.len()),
         ]
@@ -138,13 +138,8 @@ impl Evaluator {
         self.queue.push_front(QueuedWork::Write(origin, request));
     }
 
-    /// Whether the shard stands still for an operation.
-    pub(super) fn is_latched(&self) -> bool {
-        self.latch.is_some()
-    }
-
     /// Whether writes or latches wait.
-    pub(super) fn has_queued(&self) -> bool {
+    fn has_queued(&self) -> bool {
         !self.queue.is_empty() || self.waiting.len() > 0
     }
 
@@ -183,8 +178,8 @@ impl Evaluator {
             match self.next(shard, ctx, out) {
                 None => return,
                 Some(QueuedWork::Latch(operation, asks)) => {
-                    self.latch = Some(Latch { operation, ended: BTreeSet::new() });
-                    self.read_latched(shard, ctx, asks, out);
+                    self.close_latch(operation, asks);
+                    self.read_latched(shard, ctx, out);
                 }
                 Some(QueuedWork::Write(origin, request)) => {
                     match self.evaluate(shard, ctx, origin, &request, out) {
@@ -210,16 +205,19 @@ impl Evaluator {
             ctx.answer(origin, Err(reject), out);
             return Ok(());
         }
+        if eval::is_large(write, ctx.config.read_slice_records) {
+            pass_to_coordinator(ctx, origin, request, out);
+            return Ok(());
+        }
         let conditions = self.conditions(ctx, write);
-        let view = EvalView::new(&shard.store, &self.overlay, shard.applied, &self.read_cache)
-            .omitting_values(!ctx.shared.previous_watchers.may_watch(request.first_key()));
+        let mut view = EvalView::new(&shard.store, &self.overlay, shard.applied, &self.read_cache);
+        view.omit_values(!ctx.shared.previous_watchers.may_watch(request.first_key()));
         let plan = match eval::plan(&view, &conditions, write) {
             Ok(plan) => plan,
             Err(EvalStop::Missing) => return Err((view.blocked(), view.holds_up())),
             // A grant may be on its way that this shard has not heard of.
             Err(EvalStop::Refused(Reject::LeaseNotFound)) => {
-                let submission = Submission::Coordinate(origin, request.clone());
-                ctx.send_orderer(ToOrderer::Submit(submission), out);
+                pass_to_coordinator(ctx, origin, request, out);
                 return Ok(());
             }
             Err(EvalStop::Refused(Reject::NoSpace)) if !self.alarms.has(AlarmKind::NoSpace) => {
@@ -236,7 +234,7 @@ impl Evaluator {
         if !plan.writes {
             let rests = self.rests(shard, ctx, view.rests());
             let header = ctx.shared.ring.committed().revision.max(rests.revision);
-            let outcome = eval::materialise(&view, &plan, header);
+            let outcome = eval::materialise(&view, (write, plan), header, &|_| shard.id);
             unchanged(ctx, origin, Ok(outcome.answer), rests, out);
             return Ok(());
         }
@@ -249,18 +247,14 @@ impl Evaluator {
         // From here to the send nothing refuses and nothing waits.
         let revision = ctx.shared.writes.take_revision();
         self.window.evaluated(revision, window_bytes(request));
-        let outcome = eval::materialise(&view, &plan, revision);
-        let lacks_previous = view.has_omitted_value();
-        let mut effects = Vec::with_capacity(outcome.changes.len());
-        for change in outcome.changes {
-            self.overlay.insert(&change.record);
-            effects.push(match lacks_previous {
-                true => Placed::new(Some(shard.id), Effect::Record(change.record)),
-                false => Placed::change(shard.id, change),
-            });
+        let WriteOutcome { effects, bytes, answer } =
+            eval::materialise(&view, (write, plan), revision, &|_| shard.id);
+        for placed in &effects {
+            if let Effect::Record(record) = &placed.effect {
+                self.overlay.insert(record);
+            }
         }
-        let bytes = effects.iter().map(|placed: &Placed| placed.effect.log_len()).sum();
-        let answer = Some(origin.prepared(Ok(outcome.answer)));
+        let answer = Some(origin.prepared(Ok(answer)));
         let proposal = Proposal { place: LogOrder::At(revision), effects, bytes, credit, answer };
         ctx.send_orderer(ToOrderer::Propose(proposal), out);
         Ok(())
@@ -291,86 +285,45 @@ impl Evaluator {
         }
     }
 
-    // --- latches --------------------------------------------------------------------------
-
-    /// The coordinator wants this shard to stand still and to read.
-    pub(super) fn latch(
-        &mut self,
-        shard: &mut ShardState,
-        ctx: &mut StepContext,
-        (operation, asks): (OperationId, Vec<ReadKey>),
-        out: &mut Outbox,
-    ) {
-        if self.latch.as_ref().is_some_and(|latch| latch.operation == operation) {
-            return self.read_latched(shard, ctx, asks, out);
-        }
-        // Operations are bounded where they begin, and each waits here once.
-        self.queue.push_back(QueuedWork::Latch(operation, asks));
-        self.run(shard, ctx, out);
+    /// Begins to gather the keys of an operation.
+    pub(super) fn gather(&mut self, operation: OperationId, ask: Arc<GatherAsk>) {
+        self.gatherings.begin(operation, ask);
     }
 
-    /// Reads for the operation that holds the latch.
-    pub(super) fn read_latched(
-        &mut self,
-        shard: &mut ShardState,
-        ctx: &mut StepContext,
-        asks: Vec<ReadKey>,
-        out: &mut Outbox,
-    ) {
-        let operation = self.latch.as_ref().expect("a latched shard").operation;
-        let view = EvalView::new(&shard.store, &self.overlay, shard.applied, &self.read_cache);
-        let given: Vec<Result<ReadValue, Missing>> =
-            asks.iter().map(|ask| view.give(ask)).collect();
-        if given.iter().any(Result::is_err) {
-            let blocked = view.blocked();
-            return self.park(shard, blocked, asks, out);
-        }
-        let rests = view.rests();
-        let given = asks.into_iter().zip(given.into_iter().flatten()).collect();
-        ctx.send_orderer(ToOrderer::Latched(operation, given, rests), out);
+    /// Whether sliced work goes on with the next step.
+    pub(super) fn has_jobs(&self) -> bool {
+        self.gatherings.has_ready() || matches!(self.parked, Some(Until::NextStep))
     }
 
-    /// The operation is decided: its effects enter the overlay before anything else is
-    /// evaluated.
-    pub(super) fn release(
+    /// Does this step's slice of the gathering, and of the reading under a latch.
+    pub(super) fn background(
         &mut self,
         shard: &mut ShardState,
         ctx: &mut StepContext,
-        (operation, release): (OperationId, Release),
         out: &mut Outbox,
     ) {
-        let latch = self.latch.take().filter(|latch| latch.operation == operation);
-        let latch = latch.expect("a shard is released by the operation that latched it");
-        // What is applied is not in flight any more.
-        for record in release.records.iter().filter(|record| record.revision > shard.applied) {
-            self.overlay.insert(record);
+        self.gatherings.walk(shard, ctx, out);
+        if shard.store.has_room(self.overlay.bytes()) {
+            self.gatherings.report(ctx, out);
         }
-        for effect in &release.effects {
-            match effect {
-                Effect::Revoke { id } => {
-                    if !latch.ended.contains(id) {
-                        self.overlay.leases_gone.insert(*id);
-                    }
-                }
-                Effect::Compact { at } => self.compact = self.compact.max(*at),
-                Effect::Alarm { member, kind, raised } => {
-                    self.alarms.set((*member, *kind), *raised);
-                }
-                // Evaluation compares with a word that all cores share.
-                Effect::Access(_) | Effect::Member(_) => {}
-                Effect::Record(_) | Effect::Grant { .. } | Effect::Upgrade(_) => {
-                    unreachable!("{effect:?} is not released as an effect")
-                }
-            }
+        if self.parked.take_if(|until| matches!(until, Until::NextStep)).is_some() {
+            self.read_latched(shard, ctx, out);
+            // The operation may be decided before this step ends, but not logged.
+            out.more = true;
         }
-        self.read_cache.get_mut().clear();
-        self.run(shard, ctx, out);
+        // Each slice of a checkpoint makes room for a little more.
+        if self.has_queued() {
+            self.run(shard, ctx, out);
+        }
     }
 
     /// An effect is applied: it is not in flight any more.
     pub(super) fn applied(&mut self, effect: &Effect) {
         match effect {
-            Effect::Record(record) => self.overlay.applied(record),
+            Effect::Record(record) => {
+                self.overlay.applied(record);
+                self.gatherings.applied(record);
+            }
             Effect::Revoke { id } => {
                 let was_released = self.overlay.leases_gone.remove(id);
                 if let Some(latch) = self.latch.as_mut().filter(|_| !was_released) {
@@ -380,6 +333,10 @@ impl Evaluator {
             _ => {}
         }
     }
+}
+
+fn pass_to_coordinator(ctx: &mut StepContext, origin: Origin, request: &Request, out: &mut Outbox) {
+    ctx.send_orderer(ToOrderer::Submit(Submission::Coordinate(origin, request.clone())), out);
 }
 
 /// Answers a call that changed nothing, once what it read is visible.

@@ -8,7 +8,7 @@ use crate::base::range::KeyRange;
 use crate::base::record::{PutFields, Record};
 use crate::base::{LeaseId, Revision, Sub};
 use crate::shard::mvcc::hash::{HashOf, HashSum, bucket_key};
-use crate::shard::store::{HashList, HistoryCursor, LeasedBelow};
+use crate::shard::store::{HashList, HistoryCursor};
 
 /// The compact revision.
 const FLOOR: Revision = Revision(50);
@@ -108,9 +108,7 @@ fn base_versions_merge_whatever_their_number() {
             }
             assert_eq!(hash(&mut shard, revision), naive_hash(revision), "at {revision}");
         }
-        let mut below = LeasedBelow::default();
-        let on_lease = shard.read(|store| store.keys_of(LeaseId(1), &mut below));
-        assert_eq!(on_lease, ["often"]);
+        assert_eq!(shard.lease_keys(LeaseId(1), Revision(57)), ["often"]);
     }
 }
 

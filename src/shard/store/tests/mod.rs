@@ -14,9 +14,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::{ScrubSettings, Store, StoreSettings, WorkError};
+use super::{LeaseKeysAt, ScrubSettings, Store, StoreSettings, WorkError};
 use crate::base::prng::Prng;
-use crate::base::{MemberId, RaftIndex, ShardId, Term, Tick};
+use crate::base::{LeaseId, MemberId, RaftIndex, Revision, ShardId, Term, Tick};
 use crate::shard::PageSizes;
 use crate::shard::mvcc::source::ReadStop;
 use crate::shard::pages::{FileIdentity, PageAction, PageOp, PageRef, Superblock, UNIT_BYTES};
@@ -91,6 +91,16 @@ impl Paged {
         panic!("a read that never ends");
     }
 
+    /// The keys that were on a lease at a revision, found in small slices.
+    pub(in crate::shard) fn lease_keys(&mut self, id: LeaseId, at: Revision) -> Vec<Bytes> {
+        let mut finder = LeaseKeysAt::new(&self.store, id, at);
+        loop {
+            if let Some(keys) = self.read(|store| finder.step(store, &mut 3)) {
+                return keys;
+            }
+        }
+    }
+
     /// Brings what a read lacks.
     pub(in crate::shard) fn bring(&mut self, stop: ReadStop) {
         let ReadStop::Wanted(pages) = stop else { panic!("{stop:?}") };
@@ -106,7 +116,7 @@ impl Paged {
     }
 
     /// Freezes what was applied up to a revision, if no checkpoint is under way.
-    pub(in crate::shard) fn begin(&mut self, revision: crate::base::Revision) {
+    pub(in crate::shard) fn begin(&mut self, revision: Revision) {
         if !self.store.has_checkpoint() {
             self.index += 1;
             self.store.freeze(revision);
@@ -138,7 +148,7 @@ impl Paged {
     }
 
     /// A whole checkpoint.
-    pub(in crate::shard) fn checkpoint(&mut self, revision: crate::base::Revision) {
+    pub(in crate::shard) fn checkpoint(&mut self, revision: Revision) {
         let mut prng = Prng::new(1);
         self.begin(revision);
         while self.work(&mut prng) {}

@@ -16,8 +16,8 @@ use ringbolt::shard::mvcc::hash::HashOf;
 use ringbolt::shard::mvcc::source::{AsOf, Content, CountState, ReadStop, VersionSource};
 use ringbolt::shard::pages::{Extent, FileId, PageAction, PageMedium, PageOp, Superblock};
 use ringbolt::shard::store::{
-    CheckpointEnd, HashList, HistoryCursor, LeaseKeysAt, LeasedBelow, ScrubSettings, Store,
-    StoreSettings, WorkError,
+    CheckpointEnd, HashList, HistoryCursor, LeaseKeysAt, ScrubSettings, Store, StoreSettings,
+    WorkError,
 };
 use ringbolt::shard::wal::{ChainPoint, Layout, Medium, SegmentId};
 
@@ -254,10 +254,8 @@ impl Shard {
             }
         }
         for lease in [0, 1, 2].map(LeaseId) {
-            let mut below = LeasedBelow::default();
-            self.call(|store| store.keys_of(lease, &mut below));
             let mut at = LeaseKeysAt::new(&self.store, lease, compact);
-            self.call(|store| at.step(store));
+            while self.call(|store| at.step(store, &mut 16)).is_some_and(|keys| keys.is_none()) {}
         }
         self.hash(compact);
         self.work();

@@ -1,0 +1,241 @@
+//! Operations on many keys: they take many steps, and other calls come in between.
+
+use ringbolt::base::format::StorageFormat;
+use ringbolt::base::prng::Prng;
+use ringbolt::sim::disk::CrashKind;
+
+use super::*;
+
+const SLICE: usize = 10;
+const KEYS: usize = 400;
+
+fn plan() -> MachinePlan {
+    let mut plan = MachinePlan::new(1, 2, 1);
+    plan.node.read_slice_records = SLICE;
+    plan.node.entry_sizes.entry_effects_max = 100;
+    plan
+}
+
+fn name(number: usize) -> Bytes {
+    format!("many/{number:04}").into()
+}
+
+fn range() -> pb::RangeRequest {
+    pb::RangeRequest { key: "many/".into(), range_end: "many0".into(), ..Default::default() }
+}
+
+fn delete_many() -> pb::DeleteRangeRequest {
+    pb::DeleteRangeRequest { key: range().key, range_end: range().range_end, prev_kv: false }
+}
+
+fn fill(rig: &mut Rig, numbers: std::ops::Range<usize>, value: &str, lease: i64) {
+    let puts = numbers.map(|number| Op::RequestPut(put_of(&name(number), value, lease)));
+    rig.ask(0, txn(puts.collect())).expect("the keys are put");
+}
+
+/// A member with `KEYS` keys on lease 7, at revision 2.
+fn filled() -> Rig {
+    let mut rig = Rig::new(plan());
+    rig.ask(0, grant(7)).expect("a lease");
+    fill(&mut rig, 0..KEYS, "v", 7);
+    rig
+}
+
+/// One step, after all disk operations have ended.
+fn step(rig: &mut Rig) {
+    rig.sync();
+    rig.step_once(0);
+}
+
+/// Steps until a call is answered. Returns the answer and the number of steps.
+fn await_reply(rig: &mut Rig, call: CallId) -> (Reply, usize) {
+    let mut replies = (1..10_000).filter_map(|steps| {
+        step(rig);
+        Some((rig.reply(call)?, steps))
+    });
+    replies.next().expect("an answer")
+}
+
+fn ask(rig: &mut Rig, request: Request) -> Reply {
+    let call = rig.call(0, request);
+    await_reply(rig, call).0
+}
+
+fn live(rig: &mut Rig) -> Vec<Bytes> {
+    let Ok(Answer::Range(found)) = rig.ask(0, Request::Range(range())) else { panic!("a list") };
+    found.records.iter().map(|record| record.key_bytes()).collect()
+}
+
+fn deleted(reply: Reply) -> (i64, u64) {
+    let Ok(Answer::DeleteRange(delete)) = reply else { panic!("{reply:?}") };
+    (delete.revision.0, delete.deleted)
+}
+
+#[test]
+fn each_large_operation_takes_a_step_for_each_slice() {
+    let all_new = (KEYS..2 * KEYS).map(|number| Op::RequestPut(put_of(&name(number), "v", 0)));
+    let all_gets = (0..KEYS).map(|number| Op::RequestRange(get(&name(number), 0)));
+    let compare = pb::Compare {
+        key: range().key,
+        range_end: range().range_end,
+        target_union: Some(pb::compare::TargetUnion::Version(1)),
+        ..Default::default()
+    };
+    let success = vec![pb::RequestOp { request: Some(Op::RequestPut(put_of(&name(0), "w", 0))) }];
+    let guarded = pb::TxnRequest { compare: vec![compare], success, failure: Vec::new() };
+    // The passes that go through all keys. Both shards read side by side.
+    for (request, passes) in [
+        (Request::DeleteRange(delete_many()), 1.5),
+        (txn(vec![Op::RequestDeleteRange(delete_many())]), 1.5),
+        (Request::LeaseRevoke(LeaseId(7)), 1.5),
+        (txn(all_new.collect()), 1.5),
+        (txn(all_gets.collect()), 0.5),
+        (Request::Txn(guarded), 0.5),
+        (Request::LeaseTimeToLive { id: LeaseId(7), keys: true }, 0.5),
+    ] {
+        let mut rig = filled();
+        let call = rig.call(0, request);
+        let (reply, steps) = await_reply(&mut rig, call);
+        let expected = passes * (KEYS / SLICE) as f64;
+        assert!((0.8 * expected..3.0 * expected).contains(&(steps as f64)), "{steps}: {reply:?}");
+        rig.run();
+        assert_eq!(rig.machine.held(), []);
+    }
+}
+
+#[test]
+fn a_delete_takes_the_keys_that_were_written_while_it_gathered() {
+    let mut rig = filled();
+    let call = rig
+        .call(0, Request::DeleteRange(pb::DeleteRangeRequest { prev_kv: true, ..delete_many() }));
+    (0..3).for_each(|_| step(&mut rig));
+    // The walk has passed these keys. The first two writes are applied, the others stay in flight.
+    let gone = |number| {
+        Request::DeleteRange(pb::DeleteRangeRequest { key: name(number), ..Default::default() })
+    };
+    assert_eq!(revision(Some(ask(&mut rig, put(&"many/0000+".into(), "new")))), 3);
+    assert_eq!(deleted(ask(&mut rig, gone(1))), (4, 1));
+    for request in [put(&"many/0002+".into(), "new"), put(&name(0), "changed"), gone(3)] {
+        rig.call(0, request);
+    }
+    rig.step(0);
+    rig.run();
+    let Some(Ok(Answer::DeleteRange(delete))) = rig.reply(call) else { panic!("a delete") };
+    assert_eq!((delete.revision.0, delete.deleted), (8, KEYS as u64));
+    let first = delete.previous.iter().take(5).map(|it| (it.key_bytes(), it.value().to_vec()));
+    let expected =
+        [("0000", "changed"), ("0000+", "new"), ("0002", "v"), ("0002+", "new"), ("0004", "v")];
+    assert!(first.eq(expected.map(|(key, value)| (format!("many/{key}").into(), value.into()))));
+    assert!(live(&mut rig).is_empty());
+}
+
+#[test]
+fn a_revocation_takes_the_keys_that_are_on_the_lease_at_its_revision() {
+    let mut rig = filled();
+    let call = rig.call(0, Request::LeaseRevoke(LeaseId(7)));
+    (0..3).for_each(|_| step(&mut rig));
+    let attach = |key: &'static str| Request::Put(put_of(&key.into(), "v", 7));
+    ask(&mut rig, put(&name(0), "detached")).expect("a put");
+    ask(&mut rig, attach("many/applied")).expect("a put");
+    for request in [put(&name(1), "detached"), attach("many/in flight")] {
+        rig.call(0, request);
+    }
+    rig.step(0);
+    rig.run();
+    assert_eq!(revision(rig.reply(call)), 7);
+    assert_eq!(live(&mut rig), [name(0), name(1)]);
+}
+
+#[test]
+fn no_read_sees_a_part_of_a_delete_and_reads_of_other_keys_pass_it() {
+    let mut rig = filled();
+    let other = Bytes::from("other");
+    rig.ask(0, put(&other, "v")).expect("a put");
+    let call = rig.call(0, Request::DeleteRange(delete_many()));
+    while rig.machine.shared.ring.committed().revision < Revision(4) {
+        step(&mut rig);
+    }
+    let inside = [0, KEYS - 1].map(|number| rig.call(0, Request::Range(get(&name(number), 0))));
+    let Ok(Answer::Range(found)) = ask(&mut rig, Request::Range(get(&other, 0))) else { panic!() };
+    assert_eq!((found.revision, found.count), (Revision(4), 1));
+    assert_eq!(
+        rig.machine.shared.ring.visible().revision,
+        Revision(3),
+        "it is still being applied"
+    );
+    rig.run();
+    assert_eq!(deleted(rig.reply(call).expect("an answer")), (4, KEYS as u64));
+    for read in inside {
+        let Some(Ok(Answer::Range(found))) = rig.reply(read) else { panic!("an answer") };
+        assert_eq!((found.revision, found.count), (Revision(4), 0));
+    }
+}
+
+#[test]
+fn a_delete_takes_effect_once_or_not_at_all_whenever_its_term_ends() {
+    let mut outcomes = [0, 0];
+    for steps in (1..90).step_by(2) {
+        let mut rig = filled();
+        let call = rig.call(0, Request::DeleteRange(delete_many()));
+        (0..steps).for_each(|_| step(&mut rig));
+        terms::change_term(&mut rig);
+        let reply = rig.reply(call).expect("an answer");
+        outcomes[usize::from(reply.is_ok())] += 1;
+        match reply {
+            Err(reject) => {
+                assert_eq!((reject, live(&mut rig).len()), (Reject::LeaderChanged, KEYS))
+            }
+            reply => assert_eq!((deleted(reply), live(&mut rig).len()), ((3, KEYS as u64), 0)),
+        }
+        assert_eq!(rig.machine.held(), [], "after {steps} steps");
+    }
+    assert!(outcomes[1] > 30, "only a delete that is partly in the log is refused: {outcomes:?}");
+}
+
+#[test]
+fn writes_pass_between_the_leases_that_expire_together() {
+    let mut rig = Rig::new(plan());
+    for (id, first) in (1..).zip((0..KEYS).step_by(40)) {
+        rig.ask(0, Request::LeaseGrant(pb::LeaseGrantRequest { ttl: 2, id })).expect("a lease");
+        fill(&mut rig, first..first + 40, "v", id);
+    }
+    rig.pass(1_900);
+    rig.now = rig.now.plus_ms(200);
+    let mut revisions = vec![11];
+    while rig.machine.shared.store.keys() != 1 {
+        revisions.push(revision(Some(ask(&mut rig, put(&"node".into(), "alive")))));
+    }
+    let longest = revisions.windows(2).map(|pair| pair[1] - pair[0]).max();
+    assert_eq!(longest, Some(2), "one lease at most ends between two writes: {revisions:?}");
+}
+
+#[test]
+fn a_delete_or_a_revocation_reads_no_large_value() {
+    let single = |number| {
+        Op::RequestDeleteRange(pb::DeleteRangeRequest { key: name(number), ..Default::default() })
+    };
+    for request in [
+        Request::DeleteRange(delete_many()),
+        Request::LeaseRevoke(LeaseId(7)),
+        txn((0..40).map(single).collect()),
+    ] {
+        let mut plan = plan();
+        plan.layout.segment_bytes = 8 << 20;
+        plan.node.checkpoint_behind = (1, u64::MAX);
+        plan.node.initial_format = StorageFormat::Separated;
+        let mut rig = Rig::new(plan.clone());
+        rig.ask(0, grant(7)).expect("a lease");
+        fill(&mut rig, 0..40, &"value".repeat(10_000), 7);
+        rig.pass(1_000);
+        rig.run();
+        rig.disk.crash(CrashKind::Killed, &mut Prng::new(1));
+        rig.pages.crash(CrashKind::Killed, &mut Prng::new(1));
+        let mut rig = Rig::open(plan, rig.disk, rig.pages, true);
+        // The keys are read now. Any further page could only hold values.
+        rig.ask(0, Request::Range(pb::RangeRequest { keys_only: true, ..range() })).expect("keys");
+        rig.ask(0, Request::LeaseTimeToLive { id: LeaseId(7), keys: true }).expect("keys");
+        rig.pages_wait = true;
+        assert_eq!(revision(Some(rig.ask(0, request))), 3);
+        assert_eq!(rig.machine.shared.store.keys(), 0);
+    }
+}
