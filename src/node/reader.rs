@@ -38,6 +38,8 @@ const HASH_SLICE_RECORDS: usize = 200;
 #[derive(Debug)]
 enum ReadKind {
     Range(Option<Box<RangeGather>>),
+    /// A long list that is complete, and is put in order in slices.
+    Sort(Box<RangeGather>),
     Txn(TxnRequest, ReadSet),
     LeaseKeys(LeaseAsk, Guard, ReadSet),
     /// Counts first: whether anything is live decides what counts.
@@ -79,8 +81,8 @@ pub(super) struct Reader {
     readings: BTreeMap<u64, OpenRead>,
     next: u64,
     holds: ReadHolds,
-    /// Hashes whose lists are complete and are summed up in slices.
-    summing: Vec<u64>,
+    /// Reads that have all their shares, and go on in slices: hashes and long lists.
+    finishing: Vec<u64>,
     /// What is left of lists that are read page by page.
     remaining: Remaining,
     /// For each list and transaction: whether its client has left.
@@ -276,43 +278,46 @@ impl Reader {
         self.holds.request_pruning(below, |below| allow_pruning(ctx, below, out));
     }
 
-    /// Whether there is something to sum up.
+    /// Whether a read goes on with the next step.
     pub(super) fn has_work(&self) -> bool {
-        !self.summing.is_empty()
+        !self.finishing.is_empty()
     }
 
-    /// Sums up hashes. True if there is more of it.
+    /// Sums up a slice of a hash, or sorts a slice of a list. True if there is more of it.
     pub(super) fn background(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
-        let Some(number) = self.summing.pop() else { return false };
-        let mut reading = self.readings.remove(&number).expect("a sum belongs to a read");
-        let ReadKind::HashSum(of, hashed, sum) = &mut reading.kind else {
-            unreachable!("a sum belongs to a hash")
+        let Some(number) = self.finishing.pop() else { return false };
+        let mut reading = self.readings.remove(&number).expect("a read that is under way");
+        let answer = match std::mem::replace(&mut reading.kind, ReadKind::NoRoom) {
+            ReadKind::Sort(gather) => self.sort_slice(ctx, &mut reading, gather),
+            ReadKind::HashSum(of, hashed, mut sum) => {
+                let hash = sum.step(HASH_SLICE_RECORDS);
+                reading.kind = ReadKind::HashSum(of, hashed, sum);
+                hash.map(|hash| hash_answer(ctx, &reading, (of, hashed), hash))
+            }
+            other => unreachable!("{other:?} does not go on in slices"),
         };
-        match sum.step(HASH_SLICE_RECORDS) {
+        match answer {
+            Some(answer) => self.end(ctx, reading, Ok(answer), out),
             None => {
                 self.readings.insert(number, reading);
-                self.summing.insert(0, number);
-            }
-            Some(hash) => {
-                let revision = reading.at;
-                let took_ns = ctx.now.since(reading.begun);
-                let answer = match hashed {
-                    WhichHash::Everything => {
-                        ctx.metrics.hashes.observe_ns(took_ns);
-                        Answer::Hash { revision, hash }
-                    }
-                    WhichHash::Kv => {
-                        ctx.metrics.kv_hashes.observe_ns(took_ns);
-                        let HashOf { revision: hashed, compact, .. } = *of;
-                        let known = KvHash { revision: hashed, compact, hash };
-                        ctx.shared.kv_hashes.remember(known);
-                        Answer::HashKv { revision, hash, compact, hashed }
-                    }
-                };
-                self.end(ctx, reading, Ok(answer), out);
+                self.finishing.insert(0, number);
             }
         }
-        !self.summing.is_empty()
+        self.has_work()
+    }
+
+    /// Returns the answer if the list is in order. Otherwise the read keeps the list.
+    fn sort_slice(
+        &mut self,
+        ctx: &StepContext,
+        reading: &mut OpenRead,
+        mut gather: Box<RangeGather>,
+    ) -> Option<Answer> {
+        if gather.sort_slice(ctx.config.read_slice_records) {
+            return Some(Answer::Range(gather.finish(reading.at, &mut self.remaining)));
+        }
+        reading.kind = ReadKind::Sort(gather);
+        None
     }
 
     fn begin(
@@ -357,7 +362,7 @@ impl Reader {
         while reading.awaited == 0 {
             let asks = match self.next_asks(ctx, number, &mut reading) {
                 ReadStep::Ask(asks) => asks,
-                ReadStep::Sum => break,
+                ReadStep::Sliced => break,
                 ReadStep::End(reply) => return self.end(ctx, reading, reply, out),
                 ReadStep::Renew(id) => {
                     let request = Request::LeaseKeepAlive(id);
@@ -379,9 +384,9 @@ impl Reader {
                 let mut gather = held.take().expect("a range is finished once");
                 let further = gather.further_asks();
                 if further.is_empty() {
-                    return ReadStep::End(Ok(Answer::Range(
-                        gather.finish(at, &mut self.remaining),
-                    )));
+                    let answer = self.sort_slice(ctx, reading, gather);
+                    self.finishing.extend(answer.is_none().then_some(number));
+                    return answer.map_or(ReadStep::Sliced, |answer| ReadStep::End(Ok(answer)));
                 }
                 let is_by_key = gather.is_by_key();
                 *held = Some(gather);
@@ -414,10 +419,10 @@ impl Reader {
             ReadKind::HashList(of, hashed, lists) => {
                 let sum = HashSum::new(std::mem::take(lists));
                 reading.kind = ReadKind::HashSum(*of, *hashed, Box::new(sum));
-                self.summing.push(number);
-                ReadStep::Sum
+                self.finishing.push(number);
+                ReadStep::Sliced
             }
-            ReadKind::HashSum(..) => ReadStep::Sum,
+            ReadKind::HashSum(..) | ReadKind::Sort(_) => ReadStep::Sliced,
             ReadKind::Usage(table) => {
                 let finding = InsightFinding::Usage { table: std::mem::take(table), compact };
                 ReadStep::End(Ok(Answer::Insight(Box::new(InsightAnswer {
@@ -464,13 +469,35 @@ impl Reader {
     }
 }
 
+fn hash_answer(
+    ctx: &StepContext,
+    reading: &OpenRead,
+    (of, which): (HashOf, WhichHash),
+    hash: u32,
+) -> Answer {
+    let (revision, took_ns) = (reading.at, ctx.now.since(reading.begun));
+    match which {
+        WhichHash::Everything => {
+            ctx.metrics.hashes.observe_ns(took_ns);
+            Answer::Hash { revision, hash }
+        }
+        WhichHash::Kv => {
+            ctx.metrics.kv_hashes.observe_ns(took_ns);
+            let HashOf { revision: hashed, compact, .. } = of;
+            ctx.shared.kv_hashes.remember(KvHash { revision: hashed, compact, hash });
+            Answer::HashKv { revision, hash, compact, hashed }
+        }
+    }
+}
+
 fn allow_pruning(ctx: &mut StepContext, below: Revision, out: &mut Outbox) {
     ctx.send_orderer(ToOrderer::ReadersReleased(ctx.core, below), out);
 }
 
 enum ReadStep {
     Ask(Vec<(ShardId, ReadWhat)>),
-    Sum,
+    /// It goes on in slices.
+    Sliced,
     End(Reply),
     /// The caller may renew the lease.
     Renew(LeaseId),

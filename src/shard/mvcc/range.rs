@@ -20,6 +20,7 @@ use crate::base::answers::Reservation;
 use crate::base::range::{Direction, KeyRange};
 use crate::base::record::Record;
 use crate::base::reject::Reject;
+use crate::base::sliced_sort::SlicedSort;
 use crate::wire::call::{EncodedKeys, RangeAnswer};
 use crate::wire::etcdserverpb::RangeRequest;
 use crate::wire::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -127,6 +128,9 @@ pub struct RangeGather {
     encoded: EncodedKeys,
     /// What the account of answers holds for the runs.
     held: Vec<Arc<Reservation>>,
+    /// The versions of all runs while they are sorted in slices, and then in their order.
+    sort: Option<SlicedSort<Arc<Record>>>,
+    sorted: Option<Vec<Arc<Record>>>,
 }
 
 impl RangeGather {
@@ -137,7 +141,17 @@ impl RangeGather {
         let runs = vec![ShardRun::default(); shards];
         let encoded = EncodedKeys::default();
         let (known, piece_keys, held) = (None, None, Vec::new());
-        RangeGather { request, as_of, runs, known, piece_keys, encoded, held }
+        RangeGather {
+            request,
+            as_of,
+            runs,
+            known,
+            piece_keys,
+            encoded,
+            held,
+            sort: None,
+            sorted: None,
+        }
     }
 
     /// Whether the client could be answered page by page.
@@ -237,15 +251,41 @@ impl RangeGather {
         self.runs.iter().enumerate().filter_map(again).collect()
     }
 
+    /// Sorts a slice of a long list, once all asks are answered. Returns whether it is ready for
+    /// [`Self::finish`], which sorts a short list by itself.
+    pub fn sort_slice(&mut self, slice: usize) -> bool {
+        let sorting = sorting_of(&self.request);
+        if self.sort.is_none() {
+            let is_long = self.runs.iter().map(|run| run.records.len()).sum::<usize>() > 2 * slice;
+            if !is_long || cut_before_sorting(&self.request).is_some() {
+                return true;
+            }
+            let lists = self.runs.iter_mut().map(|run| std::mem::take(&mut run.records));
+            self.sort = Some(match sorting.target {
+                SortTarget::Key => SlicedSort::of_sorted(lists),
+                _ => SlicedSort::of_unsorted(lists),
+            });
+        }
+        let step =
+            |sort: &mut SlicedSort<Arc<Record>>| sort.step(slice, |a, b| sorting.compare(a, b));
+        self.sorted = self.sort.as_mut().and_then(step);
+        self.sorted.is_some()
+    }
+
     /// The answer, with the store's `revision` for its header. What it says of the range after it
     /// is noted.
     #[must_use]
     pub fn finish(self, revision: Revision, remaining: &mut Remaining) -> RangeAnswer {
-        let RangeGather { mut request, as_of, runs, known, encoded, .. } = self;
+        let RangeGather { mut request, as_of, runs, known, encoded, sorted, .. } = self;
         if request.limit > 0 {
             request.limit -= encoded.keys as i64;
         }
-        let mut answer = assemble(&request, revision, runs);
+        let mut answer = match sorted {
+            Some(records) => {
+                cut(&request, revision, records, runs.iter().map(|run| run.count).sum())
+            }
+            None => assemble(&request, revision, runs),
+        };
         answer.count = known.unwrap_or(answer.count);
         answer.encoded = encoded;
         if let AsOf::At(at) = as_of {
@@ -282,19 +322,33 @@ pub fn assemble(request: &RangeRequest, revision: Revision, runs: Vec<ShardRun>)
         records.retain(|record| filter.passes(record));
     }
     let sorting = sorting_of(request);
-    let is_by_key = sorting.target == SortTarget::Key;
-    if let Some(wanted) = wanted(request).filter(|_| is_cut_by_key(request) && !is_by_key) {
+    if let Some(wanted) = cut_before_sorting(request) {
         records.sort_by(|a, b| a.key().cmp(b.key()));
         records.truncate(wanted);
     }
     // The sort finds the sorted runs and merges them.
     records.sort_by(|a, b| sorting.compare(a, b));
+    cut(request, revision, records, count)
+}
+
+/// How many of the first keys are sorted, if the limit applies before the order does.
+fn cut_before_sorting(request: &RangeRequest) -> Option<usize> {
+    wanted(request).filter(|_| is_cut_by_key(request) && request.sort_target() != SortTarget::Key)
+}
+
+/// The answer to `request` from versions that are filtered and in its order.
+fn cut(
+    request: &RangeRequest,
+    revision: Revision,
+    mut records: Vec<Arc<Record>>,
+    count: u64,
+) -> RangeAnswer {
     let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
     let more = limit.is_some_and(|limit| records.len() > limit);
     records.truncate(limit.unwrap_or(usize::MAX));
     if request.keys_only {
         // Values that were needed for the order, or that the transaction itself has put.
-        let needed = sorting.target == SortTarget::Value;
+        let needed = request.sort_target() == SortTarget::Value;
         for record in records.iter_mut().filter(|record| needed || !record.value().is_empty()) {
             *record = Arc::new(record.without_value());
         }
