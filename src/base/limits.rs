@@ -56,8 +56,10 @@ pub const HTTP1_IDLE_TIMEOUT_MS: u64 = 120_000;
 pub const REQUEST_BYTES_MAX: usize = 1_572_864;
 /// What a gRPC message may have above --max-request-bytes before it is refused unread.
 pub const REQUEST_OVERHEAD_BYTES: usize = 512 << 10;
-/// The most that --max-request-bytes may be set to; a larger setting is refused at start.
-pub const REQUEST_BYTES_CEILING: usize = 3 << 20;
+/// The largest write that a log and a store hold. A higher --max-request-bytes counts as this.
+pub const REQUEST_BYTES_CEILING: usize = 64 << 20;
+/// The same before storage format 3. A larger write is refused until the format is upgraded.
+pub const OLD_FORMAT_REQUEST_BYTES_MAX: usize = 3 << 20;
 /// Default of --max-txn-ops.
 pub const TXN_OPS_MAX: usize = 128;
 /// Depth of nested transactions. A deeper one is refused.
@@ -185,7 +187,7 @@ pub const COMPACTION_PATIENCE_NS: u64 = 8_000_000_000;
 /// quarter of the memory, before more are asked for.
 pub const LIST_PIECE_KEYS: usize = 20_000;
 /// A page of a foreign bolt file. It holds a few of the largest values; a longer one is refused.
-pub const BOLT_PAGE_BYTES_MAX: u64 = 64 << 20;
+pub const BOLT_PAGE_BYTES_MAX: u64 = 8 * REQUEST_BYTES_CEILING as u64;
 /// How many times such a file is read at most. Two are needed, and some of its first pages.
 pub const BOLT_PASSES_MAX: u64 = 8;
 /// Branches that one slice of the walk after a start looks at.
@@ -208,9 +210,9 @@ pub const PASSWORD_BYTES_MAX: usize = 72;
 
 // A batch must fit a segment with room for its frame, or the log could never take it.
 const _: () = assert!((ENTRY_BYTES_MAX * 4) < SEGMENT_BYTES as usize);
-// One operation of the largest request must fit the quota of an entry with its header.
-const _: () = assert!(REQUEST_BYTES_CEILING + REQUEST_OVERHEAD_BYTES < ENTRY_BYTES_MAX * 4);
-const _: () = assert!(REQUEST_BYTES_MAX <= REQUEST_BYTES_CEILING);
+// Earlier releases read no larger entry than that, so the writes of the old formats must fit it.
+const _: () = assert!(OLD_FORMAT_REQUEST_BYTES_MAX + REQUEST_OVERHEAD_BYTES < ENTRY_BYTES_MAX * 4);
+const _: () = assert!(REQUEST_BYTES_MAX <= OLD_FORMAT_REQUEST_BYTES_MAX);
 // A page that does not compress takes its header beside its bytes, and no more than its units.
 const _: () = assert!(PAGE_LOGICAL_BYTES_MAX.is_multiple_of(4096));
 

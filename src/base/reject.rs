@@ -47,6 +47,8 @@ pub enum Reject {
     LearnerNotReady,
     /// A member is not connected, or its release does not read the newest storage format.
     UpgradeUnready,
+    /// The write is larger than the cluster's storage format holds.
+    UpgradeNeeded,
     /// A member has this ID already.
     MemberExists,
     /// The addresses given for a member are none.

@@ -86,6 +86,16 @@ fn a_password_costs_what_a_core_can_bear() {
 }
 
 #[test]
+fn any_request_size_starts_and_one_that_is_not_honoured_warns() {
+    for (given, taken) in [(50 << 20, 50 << 20), (64 << 20, 64 << 20), (u64::MAX, 64 << 20)] {
+        let flag = format!("--max-request-bytes={given}");
+        let (config, warnings) = load_with(&[&flag], &[], None).expect("it starts");
+        assert_eq!(config.max_request_bytes as u64, taken);
+        assert_eq!(warnings.iter().any(|one| one.message.starts_with(&flag)), given > taken);
+    }
+}
+
+#[test]
 fn tokens_are_simple_or_signed() {
     assert_eq!(config(&["--auth-token-ttl=0"]).tokens, TokenConfig::Simple { ttl_s: 300 });
     assert_eq!(config(&["--auth-token-ttl=7"]).tokens, TokenConfig::Simple { ttl_s: 7 });
@@ -242,11 +252,6 @@ fn what_does_not_fit_is_refused_in_etcds_words() {
         ),
         (&["--wal-depth=0"], "--wal-depth must be 1 to 16"),
         (&["--shards=17"], "--shards must be 0 to 16"),
-        (
-            &["--max-request-bytes=10485760"],
-            "--max-request-bytes=10485760 is more than one entry of the log can hold; the most is \
-             3145728",
-        ),
         (
             &["--wal-segment-bytes=100"],
             "--wal-segment-bytes must be a multiple of 4096 between 8388608 and 1073741824",

@@ -128,7 +128,7 @@ pub(super) fn config(
         socket_reuse_port: flag_is_on(settings, "socket-reuse-port"),
         quota_bytes: quota(settings),
         max_txn_ops: usize_of(settings, "max-txn-ops"),
-        max_request_bytes: max_request_bytes(settings)?,
+        max_request_bytes: max_request_bytes(settings, warnings),
         max_concurrent_streams: u32_of(settings, "max-concurrent-streams"),
         keepalive_min_time_ms: ms_of(settings, "grpc-keepalive-min-time")?,
         keepalive_interval_ms: ms_of(settings, "grpc-keepalive-interval")?,
@@ -522,16 +522,16 @@ fn quota(settings: &GivenSettings) -> Option<u64> {
     }
 }
 
-fn max_request_bytes(settings: &GivenSettings) -> Result<usize, String> {
+fn max_request_bytes(settings: &GivenSettings, warnings: &mut Vec<Warning>) -> usize {
     let bytes = usize_of(settings, "max-request-bytes");
     if bytes > limits::REQUEST_BYTES_CEILING {
-        return Err(format!(
-            "--max-request-bytes={bytes} is more than one entry of the log can hold; the most is \
-             {}",
-            limits::REQUEST_BYTES_CEILING
-        ));
+        warnings.push(Warning::new(format!(
+            "--max-request-bytes={bytes} is more than one entry of the log can hold: requests of \
+             more than {} MiB are refused",
+            limits::REQUEST_BYTES_CEILING >> 20
+        )));
     }
-    Ok(bytes)
+    bytes.min(limits::REQUEST_BYTES_CEILING)
 }
 
 /// As in etcd, 0 means the default.

@@ -222,6 +222,11 @@ fn member_refusal(reject: Reject) -> Option<(Code, &'static str)> {
             "not all members run and read the newest storage format: start or upgrade the members \
              that `ringbolt ctl storage status` names",
         ),
+        Reject::UpgradeNeeded => (
+            C::InvalidArgument,
+            "etcdserver: request is too large: more than 3 MiB needs storage format 3: upgrade all \
+             members, then run `ringbolt ctl storage upgrade`",
+        ),
         Reject::LearnerNotReady => (
             C::FailedPrecondition,
             "etcdserver: can only promote a learner member which is in sync with leader",
@@ -445,6 +450,8 @@ mod tests {
     #[test]
     fn limits_of_our_own_are_named_as_they_are() {
         let text = |reject: Reject| Status::from(reject).message;
+        let old_format_mib = limits::OLD_FORMAT_REQUEST_BYTES_MAX >> 20;
+        assert!(text(Reject::UpgradeNeeded).contains(&format!(" {old_format_mib} MiB")));
         let cases = [
             (text(Reject::TxnTooDeep), format!(" {} deep", limits::TXN_DEPTH_MAX)),
             (

@@ -57,6 +57,8 @@ pub struct NodeConfig {
     pub page_sizes: crate::shard::PageSizes,
     /// The storage format of a cluster that this member founds.
     pub initial_format: StorageFormat,
+    /// Bytes of the largest write that this member takes from its clients.
+    pub request_bytes_max: usize,
     /// What the keys of Kubernetes begin with.
     pub kubernetes_prefix: String,
     /// Bytes of the writes that are in flight at a time, of all shards; 0: no limit.

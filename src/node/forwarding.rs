@@ -117,11 +117,7 @@ fn validated(mut request: Request) -> Result<Request, Reject> {
 
 /// Whether an answer has the shape that the frontend expects for a call.
 fn is_answer_to(submission: &Submission, answer: &Answer) -> bool {
-    let (Submission::Write(.., request)
-    | Submission::Coordinate(_, request)
-    | Submission::Guarded(.., request)
-    | Submission::Access(.., request)) = submission;
-    match (request, answer) {
+    match (submission.request(), answer) {
         (Request::Txn(txn), Answer::Txn(answer)) => is_answer_to_txn(txn, answer),
         (Request::ChangeMembers(MemberRequest::Add { .. }), _) => {
             matches!(answer, Answer::MemberAdded(..))

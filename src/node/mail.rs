@@ -257,6 +257,17 @@ impl Submission {
             | Submission::Access(origin, ..) => *origin,
         }
     }
+
+    /// What the call asks for.
+    #[must_use]
+    pub fn request(&self) -> &Request {
+        match self {
+            Submission::Write(.., request)
+            | Submission::Coordinate(_, request)
+            | Submission::Guarded(.., request)
+            | Submission::Access(.., request) => request,
+        }
+    }
 }
 
 /// A message from one core to another, or to itself, by its receiver.

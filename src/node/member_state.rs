@@ -54,12 +54,13 @@ pub(super) struct MemberState {
     members_as_of: Option<RaftIndex>,
     pub(super) compact: Revision,
     pub(super) format: StorageFormat,
-    /// Other members whose release reads the newest storage format.
-    pub(super) upgradable: BTreeSet<MemberId>,
+    /// The newest storage format that the release of each other member reads.
+    pub(super) readable: BTreeMap<MemberId, StorageFormat>,
     /// The first entry of the log is of a term of this process, so the cluster is new.
     pub(super) has_founded: bool,
-    /// A member of an earlier release has greeted this process. It has to be able to come back.
-    pub(super) has_met_older: bool,
+    /// The newest format of the earliest release that has greeted this process. That release has to
+    /// be able to come back.
+    pub(super) oldest_met: StorageFormat,
     pub(super) metrics: Arc<MemberMetrics>,
     pub(super) lease_metrics: Arc<LeaseMetrics>,
     /// What the checkpoint of the start covers.
@@ -121,9 +122,9 @@ impl MemberState {
             leases,
             metrics,
             format,
-            upgradable: BTreeSet::new(),
+            readable: BTreeMap::new(),
             has_founded: false,
-            has_met_older: false,
+            oldest_met: StorageFormat::NEWEST,
             alarms,
             directory: Arc::new(first.directory()),
             has_new_access: true,
@@ -224,10 +225,16 @@ impl MemberState {
         member == self.own || self.connected.contains_key(&member)
     }
 
-    /// The members that are not connected, or whose release does not read the newest format.
-    pub(super) fn unready_for_upgrade(&self) -> impl Iterator<Item = MemberId> {
-        let is_ready =
-            |id: &MemberId| *id == self.own || self.reaches(*id) && self.upgradable.contains(id);
+    /// The newest storage format that another member is known to read.
+    pub(super) fn readable_by(&self, member: MemberId) -> StorageFormat {
+        self.readable.get(&member).copied().unwrap_or_default()
+    }
+
+    /// The members that are not connected, or whose release does not read this format.
+    pub(super) fn unready_for(&self, format: StorageFormat) -> impl Iterator<Item = MemberId> {
+        let is_ready = move |id: &MemberId| {
+            *id == self.own || self.reaches(*id) && self.readable_by(*id) >= format
+        };
         self.members.iter().map(|(id, _)| id).filter(move |id| !is_ready(id))
     }
 

@@ -36,6 +36,8 @@ pub enum Notice {
     Admitted(MemberId),
     /// The cluster has this storage format from now on.
     Upgraded(StorageFormat),
+    /// The cluster's storage format does not hold the largest write that this member takes.
+    FormatTooOld(StorageFormat),
     /// A shard begins to convert its pages to that format, or has ended.
     Converting(ShardId, bool),
 }

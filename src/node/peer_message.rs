@@ -137,6 +137,6 @@ pub struct Greeting {
     pub history: u64,
     /// Whether its log says that this member has run.
     pub knows_receiver: bool,
-    /// Whether its release reads the newest storage format of this one.
-    pub is_upgradable: bool,
+    /// The newest storage format that both its release and this one read.
+    pub newest_format: StorageFormat,
 }

@@ -13,6 +13,8 @@ use crate::wire::call::Request;
 
 /// Bytes of the writes that wait, of all shards. Above it the longest flow loses its newest write.
 const WAITING_BYTES_MAX: u64 = 256 << 20;
+/// So many writes may wait in each queue whatever their size. One may exceed a queue's share.
+const WAITING_WRITES_MIN: usize = 8;
 /// The least that a write takes of the window, so that a window of 512 KiB holds 512 writes.
 pub(super) const WINDOW_WRITE_BYTES_MIN: u64 = 1 << 10;
 /// The window grows by its size for each such part of the round trip to the farthest member.
@@ -83,7 +85,8 @@ impl WaitingWrites {
             ctx.config.writes_waiting_max.div_ceil(self.queues.into()),
             WAITING_BYTES_MAX / u64::from(self.queues),
         );
-        while (self.waiting.len() > writes_max || self.waiting.cost() > bytes_max)
+        while (self.waiting.len() > writes_max
+            || self.waiting.cost() > bytes_max && self.waiting.len() > WAITING_WRITES_MIN)
             && let Some(write) = self.waiting.pop_longest()
         {
             ctx.metrics.classes[write.class as usize].waiting.add(-1);

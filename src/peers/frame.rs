@@ -20,6 +20,9 @@ use pb::frame::Message;
 /// Bytes for which a connection between members takes memory at once.
 const PEER_READ_BYTES_MAX: usize = 1 << 20;
 
+/// A connection gives back the memory of a buffer that has held more than this.
+pub const KEPT_BYTES_MAX: usize = 4 << 20;
+
 /// Bytes before a frame's head: both lengths and the checksum.
 const PREFIX_BYTES: usize = 12;
 
@@ -171,6 +174,9 @@ impl FrameDecoder {
         let checksum = prefix.get_u32_le();
         let head = self.received.split_to(head_len).freeze();
         let body = self.received.split_to(body_len);
+        if head_len + body_len > KEPT_BYTES_MAX {
+            self.received = BytesMut::from(&self.received[..]);
+        }
         if crc32c(&head) != checksum {
             return Err(Malformed("a frame of a member whose checksum is wrong"));
         }

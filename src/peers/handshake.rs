@@ -166,7 +166,8 @@ pub fn greeting(hello: &Hello) -> Greeting {
         has_reports: hello.version >= 2,
         history: hello.history,
         knows_receiver: hello.knows_receiver,
-        is_upgradable: hello.newest_format >= StorageFormat::NEWEST as u32,
+        newest_format: StorageFormat::of(hello.newest_format.max(1))
+            .unwrap_or(StorageFormat::NEWEST),
     }
 }
 
@@ -292,6 +293,9 @@ mod tests {
         let upgraded = Introduction { format: StorageFormat::Separated, ..RUNNING };
         assert!(is_refused(&judged(upgraded, &caller(2)), "upgrade that member"));
         assert_eq!(judged(upgraded, &Hello { newest_format: 2, ..caller(2) }), Verdict::Accept);
+        let newest = Introduction { format: StorageFormat::LargeWrites, ..RUNNING };
+        let earlier = Hello { newest_format: 2, ..caller(2) };
+        assert!(is_refused(&judged(newest, &earlier), "upgrade that member"));
     }
 
     #[test]

@@ -79,6 +79,7 @@ numbers!(Reject, number_of_refusal, refusal_of {
     TooManyLearners = 41,
     Unhealthy = 42,
     UpgradeUnready = 43,
+    UpgradeNeeded = 44,
     Auth(AuthReject::Failed) = 100,
     Auth(AuthReject::InvalidManagement) = 101,
     Auth(AuthReject::InvalidToken) = 102,
@@ -114,7 +115,7 @@ mod tests {
             assert!(refusal_of(number).is_none_or(|reject| number_of_refusal(reject) == number));
             assert!(kind_of(number).is_none_or(|kind| number_of_kind(kind) == number));
         }
-        assert_eq!((0..200).filter_map(refusal_of).count(), 66);
+        assert_eq!((0..200).filter_map(refusal_of).count(), 67);
         assert_eq!((0..200).filter_map(kind_of).count(), 11);
     }
 }

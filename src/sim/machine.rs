@@ -93,6 +93,7 @@ impl MachinePlan {
                 scrub: ScrubSettings { rest_ms: None, bytes_per_s: 1 << 20 },
                 page_sizes: PageSizes::default(),
                 initial_format: StorageFormat::Inline,
+                request_bytes_max: crate::base::limits::REQUEST_BYTES_MAX,
                 kubernetes_prefix: KUBERNETES_PREFIX.to_owned(),
                 write_window_bytes: 0,
                 writes_waiting_max: limits::WRITES_WAITING_MAX,
@@ -200,7 +201,7 @@ impl MachinePlan {
     pub fn draw_load(&mut self, seed: u64) {
         let (mut prng, node) = (Prng::new(seed ^ LOAD_SALT), &mut self.node);
         if prng.percent(50) {
-            node.initial_format = StorageFormat::Separated;
+            node.initial_format = StorageFormat::NEWEST;
         }
         node.page_sizes.separated_bytes_min = [1, 1, 8, 100, 2 << 10][prng.below(5) as usize];
         node.page_sizes.sweep_bytes = [500, 10_000, 64 << 20][prng.below(3) as usize];

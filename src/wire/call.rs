@@ -132,13 +132,25 @@ impl Request {
     /// Its line in the fair queues, by its first key. Keys of Kubernetes begin with `prefix`.
     #[must_use]
     pub fn flow(&self, prefix: &str) -> KeyFlow {
-        let bytes = match self {
-            Request::Put(put) => put.encoded_len(),
-            Request::DeleteRange(delete) => delete.encoded_len(),
-            Request::Txn(txn) => txn.encoded_len(),
-            _ => usize::MAX,
-        };
-        KeyFlow::of(prefix, self.first_key(), bytes)
+        KeyFlow::of(prefix, self.first_key(), self.write_bytes().unwrap_or(usize::MAX))
+    }
+
+    /// Whether a cluster with this storage format can hold what the request writes.
+    #[must_use]
+    pub fn fits(&self, format: StorageFormat) -> bool {
+        // The frontend has checked the limit of the newest format.
+        format == StorageFormat::NEWEST
+            || self.write_bytes().is_none_or(|bytes| bytes <= format.request_bytes_max())
+    }
+
+    /// Bytes of the message of a put, a delete or a transaction.
+    fn write_bytes(&self) -> Option<usize> {
+        match self {
+            Request::Put(put) => Some(put.encoded_len()),
+            Request::DeleteRange(delete) => Some(delete.encoded_len()),
+            Request::Txn(txn) => Some(txn.encoded_len()),
+            _ => None,
+        }
     }
 
     /// Empty if it names no key.

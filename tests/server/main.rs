@@ -9,6 +9,7 @@ mod auth;
 mod bench;
 mod crash;
 mod full_disk;
+mod large;
 mod machine;
 mod operator;
 mod power_cut;

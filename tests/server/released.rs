@@ -103,7 +103,7 @@ async fn check_access(client: &Client) {
 
 /// Waits until a member has the newest storage format, and has converted its pages to it.
 fn await_conversion(member: &Member) {
-    let lines = ["ringbolt_storage_format 2", "ringbolt_storage_converting_shards 0"];
+    let lines = ["ringbolt_storage_format 3", "ringbolt_storage_converting_shards 0"];
     member.wait_logged("converted the pages of a shard");
     wait_for("the conversion", || lines.iter().all(|line| member.metrics().contains(line)));
 }
@@ -140,14 +140,14 @@ fn released_directories_open_whole_and_convert_when_asked() {
         assert!(said("status").starts_with("Storage format 1;"), "it stays as it was");
         thread::scope(|scope| {
             let upgrade = scope.spawn(|| {
-                assert_eq!(said("upgrade"), "Storage format 2, the newest\n");
+                assert_eq!(said("upgrade"), "Storage format 3, the newest\n");
                 await_conversion(&member);
             });
             run(serve_until(&member, last_hash, || upgrade.is_finished()));
         });
         member.kill();
         let member = Member::start(&folder.path, &ports, &[]);
-        assert_eq!(said("status"), "Storage format 2, the newest\n");
+        assert_eq!(said("status"), "Storage format 3, the newest\n");
         run(async {
             let client = member.client().await;
             let after = client.range(get("/after")).await.expect("a range");

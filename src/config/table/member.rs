@@ -56,7 +56,7 @@ pub(super) const MEMBER: [Flag; 31] = [
     Flag::new("max-txn-ops", Uint, "128", Built,
         "Most operations of a transaction."),
     Flag::new("max-request-bytes", Uint, "1572864", Built,
-        "Largest write that is accepted."),
+        "Largest write that is accepted. More than 64 MiB counts as 64 MiB."),
     Flag::new("max-concurrent-streams", Uint32, "4294967295", Built,
         "Most calls under way on one connection."),
     Flag::new("grpc-keepalive-min-time", Duration, "5s", Built,
@@ -119,9 +119,10 @@ pub(super) const OWN: [Flag; 19] = [
         "Most bytes of log that stay on disk for members that are away.\n\
          A member that has missed more copies a store; the log after that copy is held besides.\n\
          A full disk releases this log."),
-    Flag::new("initial-storage-format", Choice(&["1", "2"]), "2", Own,
+    Flag::new("initial-storage-format", Choice(&["1", "2", "3"]), "3", Own,
         "Storage format of a cluster that this member founds. Give all founders the same one.\n\
-         1: slower with large values, but earlier releases can join."),
+         Earlier releases can join with 1 or 2. Both hold writes of up to 3 MiB,\n\
+         and 1 is slower with large values."),
     Flag::new("first-start", Bool, "false", Own,
         "This member has never run, so it may vote before a quorum of the others has admitted it.\n\
          For one start only. After the loss of a disk it can lose acknowledged writes."),

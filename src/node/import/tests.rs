@@ -248,10 +248,10 @@ fn what_no_etcd_writes_is_refused() {
     let said = refused(&etcd, 3);
     assert!(said.contains("contradicts itself"), "{said}");
     let mut etcd = good();
-    let value = Bytes::from(vec![1; 3 << 20]);
+    let value = Bytes::from(vec![1; 64 << 20]);
     etcd.push((3, 0), false, &KeyValue { value, ..version("large", 3, 3, 1) });
     let said = refused(&etcd, 1 << 30);
-    assert!(said.starts_with("the key \"large\" and its value have 3145733 B"), "{said}");
+    assert!(said.starts_with("the key \"large\" and its value have 67108869 B"), "{said}");
     type Spoil = fn(&mut Etcd);
     let others: [(Spoil, &str); 6] = [
         (|etcd| etcd.key.push((b"key".to_vec(), vec![])), "a revision that is none"),

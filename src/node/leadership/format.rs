@@ -24,20 +24,21 @@ impl Leadership {
         if state.format == StorageFormat::NEWEST {
             let rests = DependsOn::on(ctx.shared.writes.newest_taken());
             self.answer(ctx, origin, reply, rests, out);
-        } else if self.changes_members() || state.unready_for_upgrade().next().is_some() {
+        } else if self.changes_members()
+            || state.unready_for(StorageFormat::NEWEST).next().is_some()
+        {
             ctx.answer(origin, Err(Reject::UpgradeUnready), out);
         } else {
             self.propose_format(ctx, StorageFormat::NEWEST, Some(origin.prepared(reply)));
         }
     }
 
-    /// Gives a new cluster its format, once all members are known to read it. True if it did.
+    /// Gives a new cluster the newest format that all its members read, once all are known. True if
+    /// it did.
     pub(super) fn keep_format(&mut self, state: &MemberState, ctx: &StepContext) -> bool {
-        let format = ctx.config.initial_format;
-        let is_due = state.has_founded
-            && !state.has_met_older
-            && self.format < format
-            && state.unready_for_upgrade().next().is_none();
+        let format = ctx.config.initial_format.min(state.oldest_met);
+        let is_due =
+            state.has_founded && self.format < format && state.unready_for(format).next().is_none();
         if is_due {
             self.propose_format(ctx, format, None);
         }

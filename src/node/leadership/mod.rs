@@ -153,6 +153,9 @@ impl Leadership {
         if self.coordinator.len() >= OPERATIONS_MAX && begins_operation(&submission) {
             return ctx.answer(submission.origin(), Err(Reject::TooManyRequests), out);
         }
+        if !submission.request().fits(self.format) {
+            return ctx.answer(submission.origin(), Err(Reject::UpgradeNeeded), out);
+        }
         match submission {
             Submission::Coordinate(origin, request) => {
                 self.coordinate(state, ctx, origin, request, out);

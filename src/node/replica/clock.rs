@@ -36,6 +36,7 @@ impl Replica {
             self.log.orderer.campaign(&mut self.log.group);
         }
         self.has_replayed |= has_applied;
+        self.check_format(ctx, out);
         let due = self.next_tick.filter(|due| *due <= ctx.now);
         if let Some(due) = due {
             self.tick(ctx, due, out);
@@ -62,6 +63,18 @@ impl Replica {
             moved |= leadership.time(&mut self.state, ctx, out);
         }
         moved
+    }
+
+    /// Says once if the storage format is too old for the writes that this member takes.
+    fn check_format(&mut self, ctx: &StepContext, out: &mut Outbox) {
+        let format = self.state.format;
+        // Before that, the log may hold an upgrade that is not applied.
+        let is_known = self.has_store() && self.rounds.has_caught_up();
+        if self.checks_format_at.take_if(|at| is_known && *at <= ctx.now).is_some()
+            && format.request_bytes_max() < ctx.config.request_bytes_max
+        {
+            out.notices.push(Notice::FormatTooOld(format));
+        }
     }
 
     /// Whether this member may ask for votes now.

@@ -140,9 +140,9 @@ impl MemberLog {
         out: &mut Outbox,
     ) -> bool {
         let mut moved = false;
-        while self.wal.has_free_lane() && self.in_flight() < BATCHES_IN_FLIGHT_MAX {
+        while self.make_room(out) && self.in_flight() < BATCHES_IN_FLIGHT_MAX {
             moved |= proposals.as_mut().is_some_and(|waiting| self.form_entry(ctx, waiting, out));
-            if !self.orderer.has_unwritten() {
+            if !self.orderer.has_unwritten() || !self.make_room(out) {
                 break;
             }
             self.hard_state = self.orderer.hard_state();
@@ -165,6 +165,11 @@ impl MemberLog {
             moved = true;
         }
         moved
+    }
+
+    /// Whether a lane is free, and has room for the next entry if one waits.
+    fn make_room(&mut self, out: &mut Outbox) -> bool {
+        self.wal.make_room(self.orderer.unwritten().peek(), &mut out.disk)
     }
 
     fn in_flight(&self) -> usize {

@@ -2,6 +2,7 @@
 
 use super::Replica;
 use crate::base::effect::MOVE_BACK_ALARM;
+use crate::base::format::StorageFormat;
 use crate::base::reject::Reject;
 use crate::node::mail::{Origin, Submission, ToOrderer};
 use crate::node::{Mark, Outbox, StepContext, Stop};
@@ -97,11 +98,13 @@ impl Replica {
             return leadership.submit(&mut self.state, ctx, submission, out);
         }
         if let Some(leader) = self.role.followed().filter(|_| !is_forwarded) {
-            // An earlier release would hang up on this call.
-            if matches!(submission, Submission::Coordinate(_, Request::UpgradeFormat))
-                && !self.state.upgradable.contains(&leader)
-            {
+            // An earlier release would hang up on these calls, or name no remedy.
+            let (request, readable) = (submission.request(), self.state.readable_by(leader));
+            if matches!(request, Request::UpgradeFormat) && readable < StorageFormat::NEWEST {
                 return ctx.answer(submission.origin(), Err(Reject::UpgradeUnready), out);
+            }
+            if !request.fits(readable) {
+                return ctx.answer(submission.origin(), Err(Reject::UpgradeNeeded), out);
             }
             return self.forwarded.forward(ctx, leader, submission, out);
         }
@@ -129,7 +132,7 @@ impl Replica {
             Request::Format => Answer::Format(FormatAnswer {
                 revision: ctx.shared.ring.visible().revision,
                 format: self.state.format,
-                unready: self.state.unready_for_upgrade().collect(),
+                unready: self.state.unready_for(StorageFormat::NEWEST).collect(),
             }),
             Request::MoveLeader(target) => return self.move_leader(ctx, origin, *target, out),
             other => unreachable!("{other:?} is a matter of the leader"),

@@ -56,10 +56,9 @@ impl Replica {
         let has_promised = self.log.orderer.has_voted() || self.log.last() > RaftIndex(0);
         self.admission.greeted(&greeting, has_promised);
         self.peers.greeted(&greeting);
-        let Greeting { member, life, name, client_urls, is_upgradable, .. } = greeting;
-        self.state.upgradable.retain(|other| *other != member);
-        self.state.upgradable.extend(is_upgradable.then_some(member));
-        self.state.has_met_older |= !is_upgradable;
+        let Greeting { member, life, name, client_urls, newest_format, .. } = greeting;
+        self.state.readable.insert(member, newest_format);
+        self.state.oldest_met = self.state.oldest_met.min(newest_format);
         if self.callers.greeted(member, life) {
             self.admission.disconnected(member);
             self.backfills.forget(member);

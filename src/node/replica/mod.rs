@@ -53,6 +53,7 @@ use std::sync::Arc;
 
 use crate::base::batch::Batch;
 use crate::base::effect::Effect;
+use crate::base::format::StorageFormat;
 use crate::base::record::Malformed;
 use crate::base::{MemberId, RaftIndex, Term, Tick};
 use crate::lease::LeaseMetrics;
@@ -105,6 +106,9 @@ impl std::fmt::Display for BootError {
     }
 }
 
+/// Time for a new cluster to set its storage format, before a member warns that it is too old.
+const NEW_CLUSTER_FORMAT_MS: u64 = 10_000;
+
 /// The first core's own part.
 #[derive(Debug)]
 pub struct Replica {
@@ -147,6 +151,8 @@ pub struct Replica {
     next_tick: Option<Tick>,
     /// Before then this member asks for no votes.
     campaigns_at: Tick,
+    /// From then on it may warn that the storage format is too old. `None`: it has checked that.
+    checks_format_at: Option<Tick>,
     /// When the last step began.
     stepped: Tick,
 }
@@ -171,6 +177,9 @@ impl Replica {
         let wal = Wal::open_retaining(boot.layout, retention, &boot.recovered, now, &mut out.disk);
         let (store, roster) = (boot.store, boot.marks.roster.clone());
         let (admission, copying) = (Admission::new(&boot, config.membership), Copying::new(&boot));
+        let is_new = boot.recovered.last().index == RaftIndex(0);
+        let may_upgrade = is_new && config.initial_format == StorageFormat::NEWEST;
+        let format_ms = if may_upgrade { NEW_CLUSTER_FORMAT_MS } else { 0 };
         let log = MemberLog::new(boot, wal, &state.members, config, topology);
         let wait_ms = if store == StoreState::Whole { 0 } else { config.election_ms() };
         Ok(Replica {
@@ -204,6 +213,7 @@ impl Replica {
             is_stopping: false,
             next_tick: None,
             campaigns_at: now.plus_ms(wait_ms),
+            checks_format_at: Some(now.plus_ms(format_ms)),
             stepped: now,
         })
     }

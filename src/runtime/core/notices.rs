@@ -1,6 +1,7 @@
 //! Puts events of the node into words. Tools and log alerts match most of these texts.
 
 use crate::base::MemberId;
+use crate::base::format::StorageFormat;
 use crate::log;
 use crate::node::{HashCheck, Notice, Obstacle, QuotaAlarmEvent};
 
@@ -61,6 +62,7 @@ pub(super) fn log(own: MemberId, notice: Notice) {
                          lack the entry copy a store", "index" => index.0);
         }
         Notice::Upgraded(format) => log!(Info, "set the storage format", "format" => format as u64),
+        Notice::FormatTooOld(format) => log_format_too_old(format),
         Notice::Converting(shard, is_under_way) => {
             let verb = if is_under_way { "converting" } else { "converted" };
             log!(Info, &format!("{verb} the pages of a shard"), "shard" => u64::from(shard.0));
@@ -69,6 +71,12 @@ pub(super) fn log(own: MemberId, notice: Notice) {
             log!(Info, "the leader has admitted this member", "leader-id" => format!("{leader:x}"));
         }
     }
+}
+
+fn log_format_too_old(format: StorageFormat) {
+    log!(Warn, "--max-request-bytes is more than the storage format holds: larger writes are \
+                refused until you run `ringbolt ctl storage upgrade`",
+         "format" => format as u64, "largest-write-bytes" => format.request_bytes_max() as u64);
 }
 
 fn log_quota_alarm(event: QuotaAlarmEvent) {

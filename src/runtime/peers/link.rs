@@ -14,7 +14,7 @@ use crate::base::{MemberId, Tick};
 use crate::frontend::http::metrics::PeerMeters;
 use crate::log;
 use crate::node::Input;
-use crate::peers::{Channel, FrameDecoder, Hello, PeerFrame, encode};
+use crate::peers::{Channel, FrameDecoder, Hello, KEPT_BYTES_MAX, PeerFrame, encode};
 use crate::runtime::clock::Clock;
 use crate::runtime::net::pipe::SocketPipe;
 
@@ -37,6 +37,8 @@ pub(super) struct Link {
     pub(super) heard: Cell<Tick>,
     /// The shortest round trip so far: that of the path, without queues.
     pub(super) round_trip_ns: Cell<Option<u64>>,
+    /// A frame has begun to arrive. The other member's pings wait behind it.
+    pub(super) is_receiving: Cell<bool>,
     waiting: RefCell<BytesMut>,
     is_over: Cell<bool>,
     task: RefCell<Option<Waker>>,
@@ -60,6 +62,7 @@ impl Link {
             is_dialed,
             heard: Cell::new(clock.now()),
             round_trip_ns: Cell::new(None),
+            is_receiving: Cell::new(false),
             waiting: RefCell::default(),
             is_over: Cell::new(false),
             task: RefCell::default(),
@@ -111,7 +114,8 @@ impl Link {
         loop {
             let bytes: Bytes = poll_fn(|_| match self.waiting() {
                 0 => Poll::Pending,
-                _ => Poll::Ready(self.waiting.borrow_mut().split().freeze()),
+                1..=KEPT_BYTES_MAX => Poll::Ready(self.waiting.borrow_mut().split().freeze()),
+                _ => Poll::Ready(self.waiting.take().freeze()),
             })
             .await;
             if writer.write_all(&bytes).await.is_err() || writer.flush().await.is_err() {
@@ -160,6 +164,7 @@ impl Link {
                 }
             }
         }
+        self.is_receiving.set(frames.is_within_frame());
         if frames.is_within_frame() {
             take(Input::Receiving(self.members.0));
         }

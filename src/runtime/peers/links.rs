@@ -244,7 +244,10 @@ impl Links {
                     let is_silent = link.heard.get().plus_ms(silence_ms) < now;
                     if !stays || is_silent || histories_differ(own.history, link.history) {
                         link.end();
-                    } else if link.is_dialed || !other.has_dialed(link.channel) {
+                    } else if link.is_dialed
+                        || !other.has_dialed(link.channel)
+                        || link.is_receiving.get()
+                    {
                         link.push(PeerFrame::Ping(now.0));
                     }
                 }

@@ -147,6 +147,7 @@ fn node_config(config: &Config, data_dir: &DataDir) -> NodeConfig {
         },
         page_sizes: crate::shard::PageSizes::default(),
         initial_format: config.initial_format,
+        request_bytes_max: config.max_request_bytes,
         kubernetes_prefix: config.kubernetes_prefix.clone(),
         write_window_bytes: config.write_window_bytes,
         writes_waiting_max: WRITES_WAITING_MAX,

@@ -246,7 +246,11 @@ pub(in crate::runtime) fn carry_out(dir: &std::path::Path, op: LogOp) -> io::Res
             let bytes: Vec<&[u8]> = blocks.iter().map(|block| &block[..]).collect();
             file.write_all_at(&bytes.concat(), offset).and_then(|()| file.sync_data())
         }
-        LogAction::Rename { .. } | LogAction::Delete => unreachable!("a new log releases nothing"),
+        // A new log releases only a segment that stayed empty because an entry did not fit it.
+        LogAction::Rename { to } => {
+            std::fs::rename(path, dir.join(to.file_name())).and_then(|()| sync_dir(dir))
+        }
+        LogAction::Delete => std::fs::remove_file(path).and_then(|()| sync_dir(dir)),
     }
 }
 

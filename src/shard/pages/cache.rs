@@ -24,6 +24,11 @@ const SMALL_SHARE: usize = 10;
 const GONE_MAX: usize = 64;
 /// Passing pages that stay at a time. A list needs one of each checkpoint that wrote its values.
 const PASSING_MAX: usize = 1_024;
+/// A passing page of more bytes holds a single huge value. No reader needs two of these at a time,
+/// so they do not share the protection of the pages that a reader needs.
+const HUGE_PAGE_BYTES: usize = 4 << 20;
+/// Huge pages that stay in a cache that is over its bound.
+const HUGE_PAGES_MIN: usize = 4;
 /// The cache remembers one passing page for so many of its bytes.
 const BYTES_PER_PASSED: usize = 16 << 10;
 
@@ -49,6 +54,7 @@ pub(super) struct Cache {
     small: VecDeque<(u32, u64)>,
     large: VecDeque<(u32, u64)>,
     passing: VecDeque<(u32, u64)>,
+    huge: VecDeque<(u32, u64)>,
     /// Checksums of pages that have passed, each at a place that follows from it.
     passed: Vec<u32>,
     entries: u64,
@@ -65,6 +71,7 @@ impl Cache {
             small: VecDeque::new(),
             large: VecDeque::new(),
             passing: VecDeque::new(),
+            huge: VecDeque::new(),
             passed: vec![0; 1 + bytes_max / BYTES_PER_PASSED],
             entries: 0,
         }
@@ -109,7 +116,11 @@ impl Cache {
 
     /// Puts in a page that was read, and may not be read again.
     pub(super) fn put_passing(&mut self, at: PageRef, bytes: Bytes) {
+        let is_huge = bytes.len() > HUGE_PAGE_BYTES;
         self.put(at, bytes);
+        if is_huge {
+            self.note_huge(at);
+        }
         let place = at.checksum as usize % self.passed.len();
         if std::mem::replace(&mut self.passed[place], at.checksum) != at.checksum {
             self.passing.push_back((at.unit, self.entries));
@@ -117,6 +128,26 @@ impl Cache {
         if self.passing.len() > PASSING_MAX
             && let Some((unit, entry)) = self.passing.pop_front()
             && self.by_unit.get(&unit).is_some_and(|slot| slot.entry == entry)
+        {
+            self.remove(unit);
+        }
+    }
+
+    /// Puts in a page that was written. No reader waits for it, so a huge one needs room.
+    pub(super) fn put_written(&mut self, at: PageRef, bytes: Bytes) {
+        if bytes.len() <= HUGE_PAGE_BYTES || self.bytes + bytes.len() <= self.bytes_max {
+            self.put(at, bytes);
+        }
+    }
+
+    /// The newest page is huge: older ones like it go while the cache is over its bound.
+    fn note_huge(&mut self, at: PageRef) {
+        let pages = &self.by_unit;
+        self.huge.retain(|(unit, entry)| pages.get(unit).is_some_and(|slot| slot.entry == *entry));
+        self.huge.push_back((at.unit, self.entries));
+        while self.bytes > self.bytes_max
+            && self.huge.len() > HUGE_PAGES_MIN
+            && let Some((unit, _)) = self.huge.pop_front()
         {
             self.remove(unit);
         }
@@ -189,6 +220,18 @@ mod tests {
         assert_eq!(held, cache.bytes());
         let small = cache.by_unit.values().filter(|slot| !slot.is_large);
         assert_eq!(small.map(|slot| slot.bytes.len()).sum::<usize>(), cache.small_bytes);
+    }
+
+    #[test]
+    fn only_a_few_huge_pages_stay_beyond_its_bound() {
+        let (mut cache, huge) = (Cache::new(10_000, PAGES_MIN), vec![0; HUGE_PAGE_BYTES + 1]);
+        let huge = Bytes::from(huge);
+        put(&mut cache, 4);
+        cache.put_written(reference(5), huge.clone());
+        assert_eq!(cache.bytes(), 100);
+        (6..30).for_each(|unit| cache.put_passing(reference(unit), huge.clone()));
+        assert_eq!(cache.bytes(), 100 + HUGE_PAGES_MIN * huge.len());
+        assert!(cache.holds(reference(4)) && cache.holds(reference(29)));
     }
 
     #[test]

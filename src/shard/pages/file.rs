@@ -467,7 +467,7 @@ impl PageFile {
         Ok(match ended {
             CheckpointEvent::Worked => PageCompletion::Worked,
             CheckpointEvent::Written(at, page) => {
-                page.into_iter().for_each(|bytes| self.cache.put(at, bytes));
+                page.into_iter().for_each(|bytes| self.cache.put_written(at, bytes));
                 PageCompletion::Worked
             }
             CheckpointEvent::Durable(superblock) => {

@@ -8,7 +8,7 @@
 //! ```text
 //! offset  size  field
 //!      0     8  magic, "RINGSUPR"
-//!      8     4  format version, 1 or 2
+//!      8     4  format version, 1 to 3
 //!     12     4  checksum: CRC-32C of the unit, these four bytes taken as zero
 //!     16    16  data-dir id, random, made with the data directory
 //!     32     8  cluster id
@@ -100,7 +100,7 @@ pub struct Roots {
     pub meta: Option<StoredRoot>,
     /// Large values by number.
     pub values: Option<StoredRoot>,
-    /// What else storage format 2 keeps. `None`: the file has format 1.
+    /// What else the storage formats from 2 on keep. `None`: the file has format 1.
     pub separation: Option<Separation>,
 }
 
@@ -114,7 +114,11 @@ impl Roots {
     /// The format of these trees.
     #[must_use]
     pub fn format(&self) -> StorageFormat {
-        self.separation.map_or(StorageFormat::Inline, |_| StorageFormat::Separated)
+        match self.separation {
+            None => StorageFormat::Inline,
+            Some(Separation { has_large_writes: false, .. }) => StorageFormat::Separated,
+            Some(Separation { has_large_writes: true, .. }) => StorageFormat::LargeWrites,
+        }
     }
 }
 
@@ -125,6 +129,8 @@ pub struct Separation {
     pub next_number: u64,
     /// No large value of format 1 is left in `current`.
     pub is_converted: bool,
+    /// The file has format 3, so its pages may be too large for a release that reads only format 2.
+    pub has_large_writes: bool,
 }
 
 /// What a checkpoint says beside its pages.
@@ -309,10 +315,14 @@ fn fields(mut rest: &[u8], format: StorageFormat) -> Option<Superblock> {
         rest.advance(ROOT_BYTES);
     }
     let [current, undo, leased, meta, values] = trees;
-    let separation = Separation { next_number: rest.get_u64_le(), is_converted: rest[0] == 1 };
+    let separation = Separation {
+        next_number: rest.get_u64_le(),
+        is_converted: rest[0] == 1,
+        has_large_writes: format >= StorageFormat::LargeWrites,
+    };
     let counts =
         [sequence, applied.index.0, applied.term.0, applied.sequence, separation.next_number];
-    let separation = (format == StorageFormat::Separated).then_some(separation);
+    let separation = (format >= StorageFormat::Separated).then_some(separation);
     let identity =
         FileIdentity { data_dir, cluster, member: MemberId(member), shard, shards, hash_seed };
     let roots = Roots { current, undo, leased, meta, values, separation };

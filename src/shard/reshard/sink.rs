@@ -156,7 +156,8 @@ impl ShardSink {
 
     /// All trees are built: the superblock follows, of this state but for its roots.
     pub(super) fn seal(&mut self, state: CheckpointState, out: &mut Vec<ReshardOp>) {
-        let separation = state.roots.separation.map(|_| Separation::default());
+        let unconverted = |old| Separation { next_number: 0, is_converted: false, ..old };
+        let separation = state.roots.separation.map(unconverted);
         self.file.seal(CheckpointState { roots: Roots { separation, ..self.roots }, ..state });
         self.submit_pending(out);
     }

@@ -305,9 +305,10 @@ impl Store {
         let copy_bytes = usize::try_from(self.settings.memtable_bytes).unwrap_or(usize::MAX);
         checkpoint.gathered = UndoBuilder::new(&frozen.table, checkpoint.cut, copy_bytes);
         checkpoint.versions = undo_len(&self.trees) + frozen.table.version_count() as u64;
-        let first = Separation { next_number: 0, is_converted: self.trees.current.is_none() };
-        let state = self.trees.separation.unwrap_or(first);
-        let state = Some(state).filter(|_| frozen.format == StorageFormat::Separated);
+        let first = Separation { is_converted: self.trees.current.is_none(), ..Default::default() };
+        let has_large_writes = frozen.format >= StorageFormat::LargeWrites;
+        let state = Separation { has_large_writes, ..self.trees.separation.unwrap_or(first) };
+        let state = Some(state).filter(|_| frozen.format >= StorageFormat::Separated);
         let large_bytes = state.map_or(0, |_| frozen.large_bytes);
         checkpoint.progress = CheckpointProgress::of_layer(&frozen.table, large_bytes);
         checkpoint.separator = Separator::new(state, self.settings.sizes.separated_bytes_min);

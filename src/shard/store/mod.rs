@@ -318,11 +318,17 @@ impl Store {
         self.format = self.format.max(format);
     }
 
+    /// The storage format as of the last change that was applied.
+    #[must_use]
+    pub fn format(&self) -> StorageFormat {
+        self.format
+    }
+
     /// Whether `current` may hold large values of format 1 that checkpoints have to convert.
     #[must_use]
     pub fn is_converting(&self) -> bool {
         let is_converted = self.trees.separation.is_some_and(|it| it.is_converted);
-        self.format == StorageFormat::Separated && !is_converted && self.trees.current.is_some()
+        self.format >= StorageFormat::Separated && !is_converted && self.trees.current.is_some()
     }
 
     /// Notes a compaction. Nothing is forgotten before [`Store::cut`].

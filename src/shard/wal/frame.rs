@@ -43,7 +43,7 @@ use bytes::{Buf, Bytes};
 
 use crate::base::block::{BLOCK_BYTES, Blocks};
 use crate::base::crc::{crc32c, crc32c_append};
-use crate::base::limits::{COUNT_MAX, ENTRY_BYTES_MAX, ENTRY_EFFECTS_MAX};
+use crate::base::limits::{COUNT_MAX, ENTRY_BYTES_MAX, ENTRY_EFFECTS_MAX, REQUEST_BYTES_CEILING};
 use crate::base::log::{Chunks, Entry, HardState};
 use crate::base::{RaftIndex, Term};
 
@@ -52,15 +52,16 @@ use super::disk::SegmentId;
 /// Slices of one frame's payload. An entry of more is a bug of the sender.
 const WAL_CHUNKS_MAX: usize = 2 * ENTRY_EFFECTS_MAX;
 /// Payload of one frame in bytes. An entry of more is a bug of the sender.
-const WAL_PAYLOAD_BYTES_MAX: usize = 4 * ENTRY_BYTES_MAX;
+const WAL_PAYLOAD_BYTES_MAX: usize = REQUEST_BYTES_CEILING + ENTRY_BYTES_MAX;
 
 /// The format that this code writes, and the only one it reads.
 pub const VERSION: u16 = 1;
 /// Bytes of a frame in front of its table.
 pub const HEADER_BYTES: usize = 128;
-/// Bytes of the largest frame, padding included.
-pub const FRAME_BYTES_MAX: u64 =
-    padded(HEADER_BYTES + WAL_CHUNKS_MAX * TABLE_ENTRY_BYTES + WAL_PAYLOAD_BYTES_MAX);
+/// Bytes of the largest frame that a free lane always has room for, padding included. Only a write
+/// of more than 3 MiB makes a larger one.
+pub const USUAL_FRAME_BYTES_MAX: u64 =
+    padded(HEADER_BYTES + WAL_CHUNKS_MAX * TABLE_ENTRY_BYTES + 4 * ENTRY_BYTES_MAX);
 
 const MAGIC: [u8; 8] = *b"RINGBOLT";
 const TABLE_ENTRY_BYTES: usize = 8;

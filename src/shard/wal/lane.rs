@@ -10,14 +10,17 @@
 //!       |                                                 ^
 //!       +-------------------- recycled -------------------+
 //! ```
+//!
+//! For a frame that is larger than a segment, the last ready segment is made again, large enough.
+//! Such a segment is deleted when it is released, and never recycled.
 
 use std::collections::VecDeque;
 
 use crate::base::RaftIndex;
-use crate::base::block::Blocks;
+use crate::base::block::{BLOCK_BYTES, Blocks};
 
 use super::disk::{LogAction, LogFault, LogOp, SegmentId};
-use super::frame::FRAME_BYTES_MAX;
+use super::frame::USUAL_FRAME_BYTES_MAX;
 use super::scan::SegmentState;
 use crate::base::log::HardState;
 use crate::shard::disk::{DiskFault, Token, TokenCounter};
@@ -29,6 +32,9 @@ const WAL_ZERO_SLICE_BYTES: u64 = 1 << 20;
 /// Bytes of a lane's writes on average from which on a segment's zeros are promised by the
 /// filesystem, not written: they would take as much of the disk as the log itself.
 const WAL_LONG_WRITE_BYTES: u64 = 256 << 10;
+
+/// A segment for one large frame has room for small frames after it: this part of a usual segment.
+const LARGE_SEGMENT_SLACK_SHARE: u64 = 16;
 
 /// Up to where the log needs no frame any more.
 #[derive(Clone, Copy, Debug)]
@@ -61,6 +67,13 @@ struct Current {
     offset: u64,
     newest: u64,
     last_index: RaftIndex,
+}
+
+/// A segment without frames that can be written to.
+#[derive(Clone, Copy, Debug)]
+struct Ready {
+    sequence: u64,
+    len: u64,
 }
 
 /// What is done to the lane's files beside writing frames.
@@ -117,11 +130,13 @@ pub(super) struct Lane {
     segment_bytes: u64,
     full: VecDeque<Full>,
     current: Option<Current>,
-    ready: VecDeque<u64>,
+    ready: VecDeque<Ready>,
     /// Files to be made again under their old names.
     unprepared: VecDeque<u64>,
     next_segment: u64,
     job: Option<SegmentJob>,
+    /// Bytes of the segment that is being created, or was created last.
+    created_bytes: u64,
     is_out_of_space: bool,
     /// Average bytes of the last writes.
     write_bytes: u64,
@@ -146,6 +161,7 @@ impl Lane {
             unprepared: VecDeque::new(),
             next_segment: found.last().map_or(1, |segment| segment.id.sequence + 1),
             job: None,
+            created_bytes: segment_bytes,
             is_out_of_space: false,
             write_bytes: 0,
             writes: Vec::new(),
@@ -160,7 +176,7 @@ impl Lane {
                 lane.current = Some(Current { sequence, len, offset: end, newest, last_index });
             } else if len == segment_bytes && lane.unprepared.is_empty() {
                 // A full length says that every block was written; recovery synced the file.
-                lane.ready.push_back(sequence);
+                lane.ready.push_back(Ready { sequence, len });
             } else {
                 lane.unprepared.push_back(sequence);
             }
@@ -173,8 +189,11 @@ impl Lane {
 
     /// Whether a frame of `len` bytes, or more of them, can be written now.
     pub(super) fn is_free(&self, depth: usize, len: u64) -> bool {
-        let has_room = self.room() >= len || !self.ready.is_empty();
-        !self.is_retired && self.writes.len() < depth && has_room
+        !self.is_retired && self.writes.len() < depth && self.has_room(len)
+    }
+
+    fn has_room(&self, len: u64) -> bool {
+        self.room() >= len || self.ready.iter().any(|ready| ready.len >= len)
     }
 
     /// Whether this lane waits for space on the disk.
@@ -199,7 +218,7 @@ impl Lane {
 
     /// Where the next frame of `len` bytes goes: segment and offset. Rolls over if it must.
     pub(super) fn place(&mut self, len: u64) -> (SegmentId, u64) {
-        if self.room() < len {
+        while self.room() < len && !self.ready.is_empty() {
             self.roll();
         }
         let current = self.current.as_ref().expect("a frame is placed in a free lane only");
@@ -273,16 +292,16 @@ impl Lane {
                 return fault("deletion", cause);
             }
             (SegmentWork::Create, Ok(())) => Some(self.zeros(0)),
-            (SegmentWork::Zero { from, len }, Ok(())) if from + len < self.segment_bytes => {
+            (SegmentWork::Zero { from, len }, Ok(())) if from + len < self.created_bytes => {
                 Some(self.zeros(from + len))
             }
             (SegmentWork::Zero { .. }, Ok(())) => Some(SegmentWork::Sync),
             (SegmentWork::Sync, Ok(())) => {
-                self.add_ready(sequence);
+                self.add_ready(Ready { sequence, len: self.created_bytes });
                 None
             }
             (SegmentWork::Recycle { to }, Ok(())) => {
-                self.add_ready(to);
+                self.add_ready(Ready { sequence: to, len: self.segment_bytes });
                 None
             }
             (SegmentWork::Delete | SegmentWork::Discard, Ok(())) => None,
@@ -297,18 +316,20 @@ impl Lane {
         LogFault { what, segment: SegmentId { lane: self.id, sequence }, cause }
     }
 
-    fn add_ready(&mut self, sequence: u64) {
-        self.ready.push_back(sequence);
+    fn add_ready(&mut self, ready: Ready) {
+        self.ready.push_back(ready);
         self.is_out_of_space = false;
         if self.current.is_none() {
             self.roll();
         }
     }
 
-    /// Starts what the lane's files need next, one thing at a time.
+    /// Starts what the lane's files need next, one thing at a time. `frame_bytes` is the length of
+    /// a frame that waits for this lane.
     pub(super) fn submit_pending(
         &mut self,
         released: Released,
+        frame_bytes: u64,
         tokens: &mut TokenCounter,
         out: &mut Vec<LogOp>,
     ) {
@@ -322,22 +343,38 @@ impl Lane {
         let oldest = self.full.front().filter(|_| spare > 0);
         // A recycled file's blocks are written already; old frames in it are told by their number.
         let fits = oldest.is_some_and(|oldest| oldest.len == self.segment_bytes);
-        if wants_one && is_blank && fits {
+        let has_odd_spare = self.full.iter().take(spare).any(|full| full.len != self.segment_bytes);
+        let wants_large = frame_bytes > self.segment_bytes && !self.has_room(frame_bytes);
+        // On a full disk, a recycled file gives its space to the large segment that replaces it.
+        let recycles = if wants_large { self.is_out_of_space } else { wants_one };
+        if recycles && is_blank && fits {
             let to = self.number();
             self.take_oldest(SegmentWork::Recycle { to }, tokens, out);
-        } else if spare > spare_max || (oldest.is_some() && !fits) {
+        } else if spare > spare_max || has_odd_spare {
             self.take_oldest(SegmentWork::Delete, tokens, out);
+        } else if wants_large && !self.is_out_of_space {
+            // Only the last file may be made again: a failure deletes it, which must leave no gap.
+            if self.unprepared.is_empty() {
+                self.unprepared.extend(self.ready.pop_back().map(|ready| ready.sequence));
+            }
+            let len = frame_bytes + self.segment_bytes / LARGE_SEGMENT_SLACK_SHARE;
+            self.create(len.next_multiple_of(BLOCK_BYTES as u64), tokens, out);
         } else if wants_one && !self.is_out_of_space {
-            let sequence = self.number();
-            self.start(sequence, SegmentWork::Create, tokens, out);
+            self.create(self.segment_bytes, tokens, out);
         }
+    }
+
+    fn create(&mut self, len: u64, tokens: &mut TokenCounter, out: &mut Vec<LogOp>) {
+        self.created_bytes = len;
+        let sequence = self.number();
+        self.start(sequence, SegmentWork::Create, tokens, out);
     }
 
     /// Most loads need only the first lane. Another one gets no spare segment before its first
     /// write, if its own segment leaves room for a second write.
     fn is_unused(&self) -> bool {
         let is_empty = self.current.as_ref().is_some_and(|current| current.offset == 0);
-        self.id > 0 && is_empty && self.room() >= 2 * FRAME_BYTES_MAX
+        self.id > 0 && is_empty && self.room() >= 2 * USUAL_FRAME_BYTES_MAX
     }
 
     fn take_oldest(&mut self, work: SegmentWork, tokens: &mut TokenCounter, out: &mut Vec<LogOp>) {
@@ -379,7 +416,7 @@ impl Lane {
     ) {
         let lane = self.id;
         let action = match work {
-            SegmentWork::Create => LogAction::Create { len: self.segment_bytes },
+            SegmentWork::Create => LogAction::Create { len: self.created_bytes },
             SegmentWork::Zero { from, len } => {
                 LogAction::Zero { offset: from, len, may_promise: self.writes_are_long() }
             }
@@ -398,23 +435,23 @@ impl Lane {
     /// to write as many zeros beside them leaves them a third of their pace. Short ones come
     /// sooner where every block was written before.
     fn zeros(&self, from: u64) -> SegmentWork {
-        let rest = self.segment_bytes - from;
+        let rest = self.created_bytes - from;
         let len = if self.writes_are_long() { rest } else { rest.min(WAL_ZERO_SLICE_BYTES) };
         SegmentWork::Zero { from, len }
     }
 
     fn writes_are_long(&self) -> bool {
-        self.write_bytes >= WAL_LONG_WRITE_BYTES
+        self.write_bytes >= WAL_LONG_WRITE_BYTES || self.created_bytes > self.segment_bytes
     }
 
     fn roll(&mut self) {
-        let Some(sequence) = self.ready.pop_front() else {
+        let Some(Ready { sequence, len }) = self.ready.pop_front() else {
             return;
         };
         if let Some(Current { sequence, len, newest, last_index, .. }) = self.current.take() {
             self.full.push_back(Full { sequence, len, newest, last_index });
         }
-        let (len, last_index) = (self.segment_bytes, RaftIndex(0));
+        let last_index = RaftIndex(0);
         self.current = Some(Current { sequence, len, offset: 0, newest: 0, last_index });
     }
 }

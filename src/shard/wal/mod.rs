@@ -47,12 +47,12 @@ use crate::shard::disk::{DiskFault, Token, TokenCounter};
 
 pub use chain::ChainPoint;
 pub use disk::{LogAction, LogFault, LogOp, LogPosition, LogSpan, Medium, SegmentId};
-pub use frame::{FRAME_BYTES_MAX, fits_a_frame};
+pub use frame::fits_a_frame;
 pub use held::{FrameIndex, Retention};
 pub use recovery::{Corrupt, LogExpectation, LogVerdict, Recovered, recover, recover_intact_part};
 
 use chain::LogChain;
-use frame::{FrameAddress, FrameHeader, FrameKind, frame_len};
+use frame::{FrameAddress, FrameHeader, FrameKind, USUAL_FRAME_BYTES_MAX, frame_len};
 use held::FramePlace;
 use lane::{Lane, LaneCompletion, Released};
 
@@ -72,7 +72,7 @@ pub struct Layout {
     pub depth: usize,
     /// A write of fewer bytes is small.
     pub large_write_bytes: u64,
-    /// Bytes of a new segment, a multiple of 4 KiB. No frame may be larger.
+    /// Bytes of a new segment, a multiple of 4 KiB. A larger frame gets a larger segment.
     pub segment_bytes: u64,
 }
 
@@ -106,6 +106,8 @@ pub struct Wal {
     /// Memory of writes that have ended.
     pool: BlockPool,
     last_append: Tick,
+    /// Bytes of the frame that is written next; 0: not known.
+    next_frame_bytes: u64,
     fault: Option<LogFault>,
 }
 
@@ -163,6 +165,7 @@ impl Wal {
             tokens: TokenCounter::default(),
             pool: BlockPool::default(),
             last_append: now,
+            next_frame_bytes: 0,
             fault: None,
         };
         wal.retain(retention, out);
@@ -175,6 +178,16 @@ impl Wal {
     #[must_use]
     pub fn has_free_lane(&self) -> bool {
         self.free_lane().is_some()
+    }
+
+    /// Names the entry that is written next, if one waits, and returns [`Wal::has_free_lane`]. If
+    /// no segment can hold that entry, no lane is free until a larger one has been made for it.
+    pub fn make_room(&mut self, next: Option<&Entry>, out: &mut Vec<LogOp>) -> bool {
+        self.next_frame_bytes = next.map_or(0, frame_len);
+        if self.next_frame_bytes > self.layout.segment_bytes {
+            self.submit_pending(out);
+        }
+        self.has_free_lane()
     }
 
     /// Writes waiting entries, first to last, as many as go into one write: at least one. An
@@ -193,6 +206,7 @@ impl Wal {
             panic!("append is called with an entry");
         };
         let (segment, start) = self.lanes[lane].place(frame_len(first));
+        self.next_frame_bytes = 0;
         let run_max = self.lanes[lane].room().min(WAL_RUN_BYTES_MAX);
         let (mut blocks, mut frames) = (self.pool.take(), Vec::new());
         while let Some(entry) = waiting.peek() {
@@ -386,7 +400,7 @@ impl Wal {
         if small.count() >= self.layout.depth {
             return None;
         }
-        let len = FRAME_BYTES_MAX.min(self.layout.segment_bytes);
+        let len = USUAL_FRAME_BYTES_MAX.min(self.layout.segment_bytes).max(self.next_frame_bytes);
         let is_free = |lane: &Lane| lane.is_free(self.layout.depth, len);
         self.lanes.iter().position(is_free).filter(|_| self.fault.is_none())
     }
@@ -498,8 +512,10 @@ impl Wal {
             return;
         }
         let released = self.released();
+        // The first lane takes all frames that are larger than a segment.
+        let mut frame_bytes = self.next_frame_bytes;
         for lane in &mut self.lanes {
-            lane.submit_pending(released, &mut self.tokens, out);
+            lane.submit_pending(released, std::mem::take(&mut frame_bytes), &mut self.tokens, out);
         }
     }
 }

@@ -124,6 +124,11 @@ impl Evaluator {
         (origin, request): (Origin, Request),
         out: &mut Outbox,
     ) {
+        if !request.fits(shard.store.format()) {
+            // Only the coordinator knows whether an upgrade is on its way.
+            let submission = Submission::Coordinate(origin, request);
+            return ctx.send_orderer(ToOrderer::Submit(submission), out);
+        }
         let is_free = self.latch.is_none() && self.parked.is_none() && !self.has_queued();
         if is_free && self.window.has_room(ctx) && shard.store.has_room(self.overlay.bytes()) {
             self.queue_first(origin, request);

@@ -46,6 +46,11 @@ impl LogWriter {
             if is_stamped {
                 return Ok(());
             }
+            // A large entry waits for the operations that make its segment.
+            if !wal.make_room(entries.front(), ops) {
+                assert!(!ops.is_empty(), "a new log has no free lane and nothing to wait for");
+                continue;
+            }
             is_stamped = entries.is_empty();
             match is_stamped {
                 true => wal.stamp(now, hard_state, ops),

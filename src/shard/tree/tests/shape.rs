@@ -1,7 +1,7 @@
 //! What merges make of leaves: how full they are, and what they cost.
 
 use super::*;
-use crate::base::limits::{REQUEST_BYTES_CEILING, REQUEST_OVERHEAD_BYTES};
+use crate::base::limits::{OLD_FORMAT_REQUEST_BYTES_MAX, REQUEST_OVERHEAD_BYTES};
 
 fn name(number: u64) -> Vec<u8> {
     format!("/registry/pods/default/{number:09}").into_bytes()
@@ -210,9 +210,9 @@ fn a_large_record_has_a_leaf_of_its_own() {
 }
 
 #[test]
-fn the_largest_request_fits_a_page() {
+fn a_page_holds_no_more_than_twice_its_largest_request() {
     // What a message may bring; a lock's key is its name and a little more.
-    let bytes_max = REQUEST_BYTES_CEILING + REQUEST_OVERHEAD_BYTES;
+    let bytes_max = OLD_FORMAT_REQUEST_BYTES_MAX + REQUEST_OVERHEAD_BYTES;
     for key_bytes in [bytes_max + 20, bytes_max / 2, 10] {
         let value = vec![7; bytes_max.saturating_sub(key_bytes)];
         let keys = (0..5_u8).map(|last| {
@@ -233,10 +233,11 @@ fn the_largest_request_fits_a_page() {
         for (kind, changes) in
             [(TreeKind::Current, current), (TreeKind::Undo, undo), (TreeKind::Leased, leased)]
         {
-            // The disk of these tests refuses what is too long.
             let disk = Disk::new(64);
             let root = merge(&disk, kind, None, 0, changes, usize::MAX).0;
             assert_eq!(root.map(|root| root.total.live), Some(5), "{kind:?}");
+            let longest = disk.0.borrow().pages.values().map(|(_, page)| page.len()).max();
+            assert!(longest <= Some(2 * bytes_max + 4096), "{kind:?} has a page of {longest:?} B");
         }
     }
 }

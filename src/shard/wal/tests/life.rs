@@ -198,6 +198,34 @@ fn every_step_of_making_a_segment_may_fail_for_good() {
 }
 
 #[test]
+fn a_frame_larger_than_a_segment_gets_its_own_which_goes_when_it_is_released() {
+    let (mut rig, large) = (Rig::new(layout(2, 1)), entry(2, 1, 0, 300_000));
+    rig.append(small(1, 1));
+    rig.finish_all();
+    assert!(!rig.wal.make_room(Some(&large), &mut rig.pending));
+    // The first try finds no space, and leaves a log that opens.
+    let create = rig.pending.remove(0);
+    rig.wal.on_done(create.token, Err(DiskFault::NoSpace), &mut rig.pending).expect("not final");
+    rig.finish_all();
+    assert!(rig.wal.is_out_of_space() && !rig.wal.has_free_lane());
+    assert_eq!(rig.recover().expect("an undamaged log").entries.len(), 1);
+    rig.wal.retry_space(&mut rig.pending);
+    rig.finish_all();
+    assert!(rig.wal.make_room(Some(&large), &mut rig.pending));
+    rig.append(large.clone());
+    rig.finish_all();
+    assert_eq!(rig.restart().expect("an undamaged log").1, [small(1, 1), large]);
+    for index in 3..6 {
+        rig.append(entry(index, 1, 0, 20_000));
+        rig.finish_all();
+    }
+    rig.wal.release(RaftIndex(5), &mut rig.pending);
+    rig.finish_all();
+    let lengths = rig.disk.segments().expect("a good disk");
+    assert!(lengths.iter().all(|(_, len)| *len == rig.layout.segment_bytes), "{lengths:?}");
+}
+
+#[test]
 fn without_space_a_lane_lasts_as_long_as_its_segments() {
     let mut rig = Rig::bare(layout(1, 1));
     (0..3).for_each(|_| rig.finish(0));

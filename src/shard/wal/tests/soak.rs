@@ -13,6 +13,8 @@ struct Life {
     hard_state: HardState,
     commit: u64,
     salt: u64,
+    /// The length of a long entry that waits for a segment.
+    long_bytes: Option<usize>,
     sealed: HashMap<u32, (Entry, u32)>,
     /// Frames that a restart did not bring back.
     dead: BTreeSet<u32>,
@@ -29,6 +31,7 @@ impl Life {
             hard_state: hard_state(1, 0, 0),
             commit: 0,
             salt: 0,
+            long_bytes: None,
             sealed: HashMap::new(),
             dead: BTreeSet::new(),
         }
@@ -36,7 +39,7 @@ impl Life {
 
     fn step(&mut self) {
         match self.prng.below(100) {
-            0..=44 if self.rig.wal.has_free_lane() => self.append(),
+            0..=44 => self.append(),
             45..=49 if self.rig.wal.has_free_lane() => {
                 if self.prng.percent(50) {
                     self.hard_state.term.0 += 1;
@@ -58,7 +61,19 @@ impl Life {
         }
     }
 
+    /// Now and then an entry is longer than a segment. It may never come, as on a follower whose
+    /// entries are replaced while it waits for a segment.
     fn append(&mut self) {
+        if self.long_bytes.is_none() || self.prng.percent(10) {
+            self.long_bytes = self.prng.percent(3).then(|| 66_000 + self.prng.below(9000) as usize);
+        }
+        let len = self.long_bytes.unwrap_or_else(|| self.prng.below(9000) as usize);
+        let chunks = [len, 0, 0].map(|len| (Bytes::from(vec![0; len]), 0)).into_iter().collect();
+        let as_long = Entry { index: RaftIndex(1), term: Term(1), chunks };
+        if !self.rig.wal.make_room(Some(&as_long), &mut self.rig.pending) {
+            return;
+        }
+        self.long_bytes = None;
         let last = self.rig.wal.last();
         let mut next = last.index.0 + 1;
         let mut term = last.term.0.max(1);
@@ -72,7 +87,8 @@ impl Life {
         let mut waiting: VecDeque<Entry> = (0..1 + self.prng.below(3))
             .map(|ahead| {
                 self.salt += 1;
-                entry(next + ahead, term, self.salt, self.prng.below(9000) as usize)
+                let len = if ahead == 0 { len } else { self.prng.below(9000) as usize };
+                entry(next + ahead, term, self.salt, len)
             })
             .collect();
         self.hard_state.commit = RaftIndex(self.commit);
@@ -124,7 +140,8 @@ fn random_lives_keep_what_they_acknowledged() {
             for _ in 0..life.prng.below(120) {
                 life.step();
             }
-            if life.rig.notes.is_empty() {
+            while life.rig.notes.is_empty() {
+                life.rig.finish_all();
                 life.append();
             }
             // Something must have been durable once, or an empty log would be no loss.
