@@ -9,9 +9,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::limits::ANSWERS_BYTES_MAX;
 
 /// The account.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct AnswerBudget {
     held: AtomicUsize,
+    bytes_max: usize,
 }
 
 /// Bytes that the account holds until this is dropped.
@@ -21,7 +22,19 @@ pub struct Reservation {
     bytes: usize,
 }
 
+impl Default for AnswerBudget {
+    fn default() -> AnswerBudget {
+        AnswerBudget::new(ANSWERS_BYTES_MAX)
+    }
+}
+
 impl AnswerBudget {
+    /// An empty account with room for so many bytes.
+    #[must_use]
+    pub fn new(bytes_max: usize) -> AnswerBudget {
+        AnswerBudget { held: AtomicUsize::new(0), bytes_max }
+    }
+
     /// Bytes held.
     #[must_use]
     pub fn held(&self) -> usize {
@@ -32,14 +45,14 @@ impl AnswerBudget {
     /// read in pieces, each when its client has taken the one before.
     #[must_use]
     pub fn is_tight(&self) -> bool {
-        self.held() >= ANSWERS_BYTES_MAX / 2
+        self.held() >= self.bytes_max / 2
     }
 
     /// Whether all of the room is taken. From then on a large answer is refused that cannot be read
     /// in pieces, as that of a transaction.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.held() >= ANSWERS_BYTES_MAX
+        self.held() >= self.bytes_max
     }
 }
 

@@ -1,8 +1,6 @@
 //! The limits that several files need, with what happens at each.
 
-/// Connections per process. Above it a new connection is closed at once.
-pub const CONNECTIONS_MAX: usize = 20_000;
-/// Streams per connection that SETTINGS advertise; the flag may lower it. h2 refuses more.
+/// Streams per connection without --max-concurrent-streams. h2 refuses more.
 pub const STREAMS_PER_CONNECTION: u32 = 10_000;
 /// Header list of a request. A larger one resets the stream.
 pub const HEADER_LIST_BYTES_MAX: u32 = 64 << 10;
@@ -24,15 +22,17 @@ pub const PEER_GREETING_MS: u64 = 5_000;
 pub const ROUND_READ_BYTES: usize = 64 << 10;
 /// Answers handed to h2 on one connection and not written. Above it the rest waits.
 pub const CONNECTION_UNSENT_BYTES_MAX: usize = 256 << 10;
-/// Memory of answers that no client has taken, in the whole process. From half of it on a large
-/// list is read in pieces as its client takes them. Above it a large answer is refused that cannot
-/// be read so: a sorted or filtered list, or a transaction of lists.
+/// Default of --answer-buffer-bytes: memory of answers that no client has taken, in the whole
+/// process. From half of it on a large list is read in pieces as its client takes them. Above it a
+/// large answer is refused that cannot be read so: a sorted or filtered list, or a transaction.
 pub const ANSWERS_BYTES_MAX: usize = 256 << 20;
 /// Bytes of one piece of a list, about: what a client holds that does not read.
 pub const ANSWER_PIECE_BYTES: usize = 128 << 10;
-/// A client that takes nothing of a waiting answer or event for this long loses the stream.
+/// Default of --unread-timeout: a client that takes nothing of a waiting answer or event for this
+/// long loses the stream.
 pub const ANSWER_IDLE_MS: u64 = 120_000;
-/// Parts of requests gathered on a core. Above it a call that needs more is refused.
+/// Parts of requests gathered on a core, unless flags raise it. Above it a call that needs more is
+/// refused.
 pub const CORE_REQUEST_BYTES_MAX: usize = 256 << 20;
 /// Messages that wait to be written on one stream. Above it the stream is not read.
 pub const STREAM_QUEUE_MESSAGES_MAX: usize = 1_024;
@@ -41,9 +41,6 @@ pub const STREAM_QUEUE_MESSAGES_MAX: usize = 1_024;
 pub const REQUEST_REST_MS: u64 = 30_000;
 /// Messages that the body of one call in JSON holds. One more is refused.
 pub const JSON_REQUESTS_MAX: usize = 128;
-/// An answer that is written as JSON, before that. A larger one is refused: it would hold up
-/// its core.
-pub const JSON_ANSWER_BYTES_MAX: usize = 16 << 20;
 /// Headers of an HTTP/1 request. One more is refused.
 pub const HTTP1_HEADERS_MAX: usize = 128;
 /// Bytes read at once from an HTTP/1 connection; so much may come ahead of its turn.
@@ -202,9 +199,8 @@ pub const ACCESS_NAME_BYTES_MAX: usize = 4 << 10;
 pub const ACCESS_ENTRY_BYTES_MAX: usize = 1 << 20;
 /// All users and roles together; above it, changes are refused that do not take away.
 pub const ACCESS_BYTES_MAX: usize = 64 << 20;
-/// What a password's hash may cost at most, as a power of two: some 5 s of one core. Above it
-/// --bcrypt-cost is refused.
-pub const BCRYPT_COST_MAX: u32 = 16;
+/// The highest cost of a password's hash that bcrypt has, as a power of two.
+pub const BCRYPT_COST_MAX: u32 = 31;
 /// Password, as bcrypt takes it in. A longer one is refused.
 pub const PASSWORD_BYTES_MAX: usize = 72;
 
@@ -215,6 +211,13 @@ const _: () = assert!(OLD_FORMAT_REQUEST_BYTES_MAX + REQUEST_OVERHEAD_BYTES < EN
 const _: () = assert!(REQUEST_BYTES_MAX <= OLD_FORMAT_REQUEST_BYTES_MAX);
 // A page that does not compress takes its header beside its bytes, and no more than its units.
 const _: () = assert!(PAGE_LOGICAL_BYTES_MAX.is_multiple_of(4096));
+
+/// Time for a client to send a request, once `bytes` of it have come: `first_ms`, and as much again
+/// for each MiB. So a large request may be as slow as a small one, and a stalled one still ends.
+#[must_use]
+pub const fn time_for_request_ms(first_ms: u64, bytes: usize) -> u64 {
+    first_ms * (1 + (bytes >> 20) as u64)
+}
 
 /// Time for the answer to a request where an election takes `election_ms`: as long as etcd waits.
 #[must_use]

@@ -260,8 +260,8 @@ pub struct Config {
     pub max_txn_ops: usize,
     /// Largest write.
     pub max_request_bytes: usize,
-    /// Most calls under way on one connection.
-    pub max_concurrent_streams: u32,
+    /// Limits that etcd does not have by default.
+    pub limits: ClientLimits,
     /// Least time between two pings of a client.
     pub keepalive_min_time_ms: u64,
     /// Silence until the server pings; 0: never.
@@ -338,6 +338,23 @@ impl Config {
     pub fn client_urls(&self) -> Vec<String> {
         self.advertise_client.iter().map(|url| url.as_str().to_owned()).collect()
     }
+}
+
+/// What protects a member from its clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClientLimits {
+    /// Open connections.
+    pub connections: usize,
+    /// Calls under way on one connection.
+    pub streams: u32,
+    /// Snapshots under way.
+    pub snapshots: usize,
+    /// Passwords that wait for their hash; `None`: by rule.
+    pub waiting_logins: Option<usize>,
+    /// Memory of answers that no client has taken.
+    pub answers_bytes: usize,
+    /// Time for which a client may leave an answer unread; 0: no limit.
+    pub unread_ms: u64,
 }
 
 /// Bytes of pages in memory where the process may use `memory`.

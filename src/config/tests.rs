@@ -75,14 +75,40 @@ fn nothing_said_gives_etcds_defaults() {
 }
 
 #[test]
-fn a_password_costs_what_a_core_can_bear() {
+fn a_password_costs_what_bcrypt_allows() {
     let cost = |value: &str| {
         let given = format!("--bcrypt-cost={value}");
         load_with(&[&given], &[], None).map(|(config, _)| config.bcrypt_cost)
     };
     assert_eq!((cost("4"), cost("16")), (Ok(4), Ok(16)));
     assert_eq!((cost("0"), cost("32")), (Ok(10), Ok(10)), "as in etcd");
-    assert!(cost("17").is_err() && cost("31").is_err());
+    assert_eq!((cost("17"), cost("31")), (Ok(17), Ok(31)));
+}
+
+#[test]
+fn a_negative_duration_turns_off_what_it_times() {
+    let config = config(&["--grpc-keepalive-interval=-1s", "--corrupt-check-time=-1s"]);
+    assert_eq!((config.keepalive_interval_ms, config.corrupt_check_ms), (0, 0));
+}
+
+#[test]
+fn a_log_level_has_the_spellings_that_etcd_takes() {
+    for level in ["--log-level=WARN", "--log-level=warning"] {
+        assert_eq!(config(&[level]).log.level, LogLevel::Warn);
+    }
+}
+
+#[test]
+fn limits_that_etcd_does_not_have_can_be_lifted() {
+    let usual = config(&[]).limits;
+    assert_eq!((usual.connections, usual.streams, usual.snapshots), (20_000, 10_000, 2));
+    let zero = ["max-connections", "max-concurrent-streams", "max-concurrent-snapshots"];
+    let zero = zero.map(|name| format!("--{name}=0"));
+    let lifted = config(&zero.each_ref().map(String::as_str)).limits;
+    assert_eq!((lifted.connections, lifted.streams), (usize::MAX, u32::MAX));
+    assert_eq!(lifted.snapshots, usize::MAX);
+    assert_eq!(config(&["--max-concurrent-streams=50000"]).limits.streams, 50_000);
+    assert!(load_with(&["--answer-buffer-bytes=1MiB"], &[], None).is_err());
 }
 
 #[test]
@@ -204,7 +230,7 @@ fn help_and_version_go_to_standard_output() {
 
 #[test]
 fn what_does_not_fit_is_refused_in_etcds_words() {
-    let cases: [(&[&str], &str); 22] = [
+    let cases: [(&[&str], &str); 21] = [
         (&["foo"], "\"foo\" is not a valid flag"),
         (&["--name", "a", "--", "--b"], "\"--b\" is not a valid flag"),
         (&["--pre-vote", "false"], "\"false\" is not a valid flag"),

@@ -13,8 +13,8 @@ use super::tls::{self, ClientUrls, Tls};
 use super::token;
 use super::url::{Url, join};
 use super::{
-    AutoCompaction, Config, CoreCount, IoChoice, LogConfig, LogFormat, LogLevel, LogOutput,
-    Membership, QUOTA_BYTES_DEFAULT, TakeOver, Tracing, WalSync, Warning,
+    AutoCompaction, ClientLimits, Config, CoreCount, IoChoice, LogConfig, LogFormat, LogLevel,
+    LogOutput, Membership, QUOTA_BYTES_DEFAULT, TakeOver, Tracing, WalSync, Warning,
 };
 use crate::base::format::StorageFormat;
 use crate::base::limits::{self, BCRYPT_COST_MAX};
@@ -22,6 +22,9 @@ use crate::base::limits::{self, BCRYPT_COST_MAX};
 /// The least that --page-cache-bytes and --memtable-bytes may be set to: changes of some large
 /// requests come together.
 const MEMORY_SHARE_BYTES_MIN: u64 = 16 << 20;
+
+/// A hash of this cost takes about 5 s of one core.
+const BCRYPT_COST_USABLE_MAX: u32 = 16;
 
 const ELECTION_MS_MAX: u64 = 50_000;
 pub(super) const DEFAULT_NAME: &str = "default";
@@ -72,13 +75,10 @@ fn ns_of(settings: &GivenSettings, name: &str) -> i64 {
     }
 }
 
-/// A duration in milliseconds, rounded up so that a short one does not become "never".
-pub(super) fn ms_of(settings: &GivenSettings, name: &str) -> Result<u64, String> {
-    let ns = ns_of(settings, name);
-    let ns = u64::try_from(ns).map_err(|_| {
-        format!("--{name} must not be negative (set to {})", go::print_duration(ns))
-    })?;
-    Ok(ns.div_ceil(1_000_000))
+/// A duration in milliseconds, rounded up so that a short one does not become "never". As in
+/// etcd, a negative one means the same as 0.
+pub(super) fn ms_of(settings: &GivenSettings, name: &str) -> u64 {
+    u64::try_from(ns_of(settings, name)).unwrap_or(0).div_ceil(1_000_000)
 }
 
 /// Builds the configuration. The checks stand in etcd's order: of two mistakes the same one is
@@ -129,13 +129,13 @@ pub(super) fn config(
         quota_bytes: quota(settings),
         max_txn_ops: usize_of(settings, "max-txn-ops"),
         max_request_bytes: max_request_bytes(settings, warnings),
-        max_concurrent_streams: u32_of(settings, "max-concurrent-streams"),
-        keepalive_min_time_ms: ms_of(settings, "grpc-keepalive-min-time")?,
-        keepalive_interval_ms: ms_of(settings, "grpc-keepalive-interval")?,
-        keepalive_timeout_ms: ms_of(settings, "grpc-keepalive-timeout")?,
-        watch_progress_interval_ms: progress_interval(settings)?,
+        limits: client_limits(settings)?,
+        keepalive_min_time_ms: ms_of(settings, "grpc-keepalive-min-time"),
+        keepalive_interval_ms: ms_of(settings, "grpc-keepalive-interval"),
+        keepalive_timeout_ms: ms_of(settings, "grpc-keepalive-timeout"),
+        watch_progress_interval_ms: progress_interval(settings),
         auto_compaction,
-        bcrypt_cost: bcrypt_cost(settings, warnings)?,
+        bcrypt_cost: bcrypt_cost(settings, warnings),
         tokens: token::tokens(settings, warnings)?,
         cors: unless_all(list_of(settings, "cors")),
         pages_may_call: settings.is_given("cors"),
@@ -146,7 +146,7 @@ pub(super) fn config(
         log,
         warn_apply_ns: u64::try_from(ns_of(settings, "warning-apply-duration")).unwrap_or(0),
         warn_unary_ns: warn_unary_ns(settings),
-        corrupt_check_ms: ms_of(settings, "corrupt-check-time")?,
+        corrupt_check_ms: ms_of(settings, "corrupt-check-time"),
         compact_hash_check_ms,
         gates,
         cores,
@@ -162,7 +162,7 @@ pub(super) fn config(
         memtable_bytes: memory_of(settings, "memtable-bytes")?,
         log_retention_bytes: uint_of(settings, "log-retention-bytes"),
         initial_format: initial_format(settings),
-        page_scrub_interval_ms: ms_of(settings, "page-scrub-interval")?,
+        page_scrub_interval_ms: ms_of(settings, "page-scrub-interval"),
         checkpoint_records: uint_of(settings, "checkpoint-records").max(1),
     })
 }
@@ -251,7 +251,7 @@ fn check_fallback(settings: &GivenSettings) -> Result<(), String> {
 
 fn compact_hash_check_ms(settings: &GivenSettings, gates: &Gates) -> Result<u64, String> {
     match ns_of(settings, "compact-hash-check-time") {
-        1.. if gates.is_on("CompactHashCheck") => ms_of(settings, "compact-hash-check-time"),
+        1.. if gates.is_on("CompactHashCheck") => Ok(ms_of(settings, "compact-hash-check-time")),
         1.. => Ok(0),
         ns => {
             let set_to = go::print_duration(ns);
@@ -298,10 +298,10 @@ fn log(settings: &GivenSettings) -> Result<LogConfig, String> {
         rotate(settings, &mut outputs)?;
     }
     outputs.dedup();
-    let level = match text_of(settings, "log-level").as_str() {
+    let level = match text_of(settings, "log-level").to_lowercase().as_str() {
         "debug" => LogLevel::Debug,
         "info" | "" => LogLevel::Info,
-        "warn" => LogLevel::Warn,
+        "warn" | "warning" => LogLevel::Warn,
         "error" => LogLevel::Error,
         "dpanic" | "panic" => LogLevel::Panic,
         "fatal" => LogLevel::Fatal,
@@ -534,17 +534,36 @@ fn max_request_bytes(settings: &GivenSettings, warnings: &mut Vec<Warning>) -> u
     bytes.min(limits::REQUEST_BYTES_CEILING)
 }
 
+fn client_limits(settings: &GivenSettings) -> Result<ClientLimits, String> {
+    let unless_zero = |name| Some(usize_of(settings, name)).filter(|count| *count > 0);
+    let streams = match u32_of(settings, "max-concurrent-streams") {
+        _ if !settings.is_given("max-concurrent-streams") => limits::STREAMS_PER_CONNECTION,
+        0 => u32::MAX,
+        given => given,
+    };
+    let answers_bytes = memory_of(settings, "answer-buffer-bytes")?;
+    Ok(ClientLimits {
+        connections: unless_zero("max-connections").unwrap_or(usize::MAX),
+        streams,
+        snapshots: unless_zero("max-concurrent-snapshots").unwrap_or(usize::MAX),
+        waiting_logins: unless_zero("max-waiting-logins"),
+        answers_bytes: answers_bytes
+            .map_or(limits::ANSWERS_BYTES_MAX, |bytes| bytes.try_into().unwrap_or(usize::MAX)),
+        unread_ms: ms_of(settings, "unread-timeout"),
+    })
+}
+
 /// As in etcd, 0 means the default.
 fn warn_unary_ns(settings: &GivenSettings) -> u64 {
     let ns = ns_of(settings, "warning-unary-request-duration");
     u64::try_from(if ns == 0 { WARN_UNARY_NS_DEFAULT } else { ns }).unwrap_or(0)
 }
 
-fn progress_interval(settings: &GivenSettings) -> Result<u64, String> {
-    Ok(match ms_of(settings, "watch-progress-notify-interval")? {
+fn progress_interval(settings: &GivenSettings) -> u64 {
+    match ms_of(settings, "watch-progress-notify-interval") {
         0 => PROGRESS_INTERVAL_MS_DEFAULT,
         ms => ms.max(PROGRESS_INTERVAL_MS_MIN),
-    })
+    }
 }
 
 /// Shards, log depth and segment size: Ringbolt's own flags, bounded.
@@ -596,18 +615,19 @@ fn u32_of(settings: &GivenSettings, name: &str) -> u32 {
 }
 
 /// As in etcd, a cost that bcrypt does not have counts as the default.
-fn bcrypt_cost(settings: &GivenSettings, warnings: &mut Vec<Warning>) -> Result<u32, String> {
-    match u32_of(settings, "bcrypt-cost") {
-        cost @ 4..=BCRYPT_COST_MAX => Ok(cost),
-        cost @ ..=31 if cost > BCRYPT_COST_MAX => Err(format!(
-            "--bcrypt-cost={cost} would make every login take minutes; at most {BCRYPT_COST_MAX} \
-             is taken"
-        )),
-        _ => {
-            warnings.push(Warning::new("--bcrypt-cost is not within 4 and 16; 10 is used"));
-            Ok(10)
-        }
+fn bcrypt_cost(settings: &GivenSettings, warnings: &mut Vec<Warning>) -> u32 {
+    let cost = u32_of(settings, "bcrypt-cost");
+    if !(4..=BCRYPT_COST_MAX).contains(&cost) {
+        warnings.push(Warning::new("--bcrypt-cost is not within 4 and 31; 10 is used"));
+        return 10;
     }
+    if cost > BCRYPT_COST_USABLE_MAX {
+        warnings.push(Warning::new(format!(
+            "--bcrypt-cost={cost} makes each login take longer than clients wait: use \
+             {BCRYPT_COST_USABLE_MAX} or less"
+        )));
+    }
+    cost
 }
 
 fn usize_of(settings: &GivenSettings, name: &str) -> usize {

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
-use crate::base::limits::CORE_REQUEST_BYTES_MAX;
-
-/// Parts of requests gathered on all cores. Above it a call that needs more is refused.
-const PROCESS_REQUEST_BYTES_MAX: usize = 2 * CORE_REQUEST_BYTES_MAX;
+/// All cores together gather so many times the parts of requests that one may. Above it a call that
+/// needs more is refused.
+const PROCESS_REQUEST_SHARES: usize = 2;
 /// Answers handed to h2 and not written. Each core gets an equal share, and at most half. Above its
 /// share, each of its connections may have one slice under way.
 const PROCESS_UNSENT_BYTES_MAX: usize = 128 << 20;
@@ -47,8 +46,9 @@ impl BufferBudget {
         resize(&self.request_bytes, before, after);
     }
 
-    pub(super) fn requests_fit(&self) -> bool {
-        self.request_bytes.load(Ordering::Relaxed) <= PROCESS_REQUEST_BYTES_MAX
+    pub(super) fn requests_fit(&self, core_bytes_max: usize) -> bool {
+        self.request_bytes.load(Ordering::Relaxed)
+            <= core_bytes_max.saturating_mul(PROCESS_REQUEST_SHARES)
     }
 }
 

@@ -7,12 +7,14 @@ use http::header::{
     AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue,
 };
 use http::{Response, StatusCode};
+use prost::Message as _;
 
 use super::message::{GrpcMessage, PREFIX_BYTES};
 use super::methods::{self, Flow, METHODS, Method};
 use super::settings::FrontendSettings;
 use super::status::{Code, Status};
-use crate::base::limits::{JSON_ANSWER_BYTES_MAX, JSON_REQUESTS_MAX};
+use crate::base::limits::{BULK_SLICE_BYTES, JSON_REQUESTS_MAX};
+use crate::wire::etcdserverpb::RangeResponse;
 use crate::wire::json::Mapping;
 
 /// Paths below `/v3/`, and the service and method of each.
@@ -111,7 +113,8 @@ pub fn refusal(status: &Status, headers: HeaderMap) -> Response<Bytes> {
 /// An answer that is not written as JSON.
 pub(super) const ANSWER_TOO_LARGE: Status = Status::fixed(
     Code::ResourceExhausted,
-    "the answer is too large for JSON: ask for less at once, or use gRPC",
+    "the answer is too large for JSON: ask for less at once, use gRPC, or raise \
+     --answer-buffer-bytes",
 );
 
 /// How a call in JSON is answered.
@@ -143,13 +146,37 @@ impl JsonAnswers {
     }
 
     /// Writes the message of a gRPC call as JSON.
-    pub(super) fn message(&mut self, mut message: GrpcMessage) -> Result<GrpcMessage, Status> {
-        if message.remaining() > JSON_ANSWER_BYTES_MAX {
+    pub(super) fn message(
+        &mut self,
+        mut message: GrpcMessage,
+        settings: &FrontendSettings,
+    ) -> Result<GrpcMessage, Status> {
+        let is_list = self.mapping.answers_a_range() && message.remaining() > BULK_SLICE_BYTES;
+        if !is_list && message.remaining() > settings.json_answer_bytes_max() {
             return Err(ANSWER_TOO_LARGE);
         }
         let mut answer = message.take(usize::MAX);
         answer.advance(PREFIX_BYTES);
+        if is_list {
+            return self.list(answer);
+        }
         self.text(answer).map(|text| GrpcMessage::text(text.into()))
+    }
+
+    /// Writes the answer to a Range, but for its keys after the first: those are written as they
+    /// are sent.
+    fn list(&mut self, answer: Bytes) -> Result<GrpcMessage, Status> {
+        let answer = RangeResponse::decode(answer);
+        let mut answer = answer.map_err(|error| Status::new(Code::Internal, error.to_string()))?;
+        let mut kvs = std::mem::take(&mut answer.kvs).into_iter();
+        answer.kvs.extend(kvs.next());
+        let mut head = Bytes::from(self.text(answer.encode_to_vec().into())?);
+        // The keys are the only list in the answer.
+        let end = head.iter().rposition(|byte| *byte == b']').unwrap_or(head.len());
+        let tail = head.split_off(end);
+        let text = GrpcMessage::json_list(head, kvs, tail);
+        self.bytes = Some(text.remaining());
+        Ok(text)
     }
 
     /// Writes an answer as JSON.
@@ -313,6 +340,30 @@ mod tests {
         for (method, path, expect) in cases {
             assert_eq!(find(&method, path).expect_err(path).code, expect, "{path}");
         }
+    }
+
+    #[test]
+    fn a_large_list_is_the_text_that_the_general_mapping_writes() {
+        let kv = |number: i64| crate::wire::mvccpb::KeyValue {
+            key: vec![0xfb; 1 + number as usize % 5].into(),
+            value: vec![0xff; number as usize % 700].into(),
+            create_revision: number,
+            mod_revision: 10_i64.pow(number as u32 % 19),
+            version: number % 11,
+            lease: [0, -1, i64::MIN, i64::MAX, 99][number as usize % 5],
+        };
+        let kvs = (0..1_000).map(kv).chain([Default::default()]).collect();
+        let answer = RangeResponse { header: Some(Default::default()), kvs, more: true, count: 7 };
+        let (mut json, ..) = JsonAnswers::find(methods::RANGE).expect("it has JSON");
+        let expected = json.text(answer.encode_to_vec().into()).expect("an answer");
+        let message = super::super::message::generated(&answer);
+        let mut message = json.message(message, &FrontendSettings::default()).expect("an answer");
+        assert_eq!((message.remaining(), json.bytes), (expected.len(), Some(expected.len())));
+        let mut text = Vec::new();
+        while message.remaining() > 0 {
+            text.extend(message.take(333));
+        }
+        assert!(text == expected);
     }
 
     #[test]

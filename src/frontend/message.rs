@@ -9,8 +9,10 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{encode_varint, encoded_len_varint};
 
+use super::json_list;
 use crate::base::limits::BULK_SLICE_BYTES;
 use crate::base::record::{Record, put_bytes_field, put_int_field};
+use crate::wire::mvccpb::KeyValue;
 
 /// Bytes before each message.
 pub const PREFIX_BYTES: usize = 5;
@@ -40,6 +42,8 @@ pub struct Bulk {
 enum Piece {
     Bytes(Bytes),
     Records(Records),
+    /// Keys as elements of a list in JSON.
+    JsonKeys(std::vec::IntoIter<KeyValue>),
 }
 
 /// Records as a repeated field.
@@ -59,6 +63,20 @@ impl GrpcMessage {
         GrpcMessage::Bulk(Bulk {
             remaining: text.len(),
             pieces: VecDeque::from([Piece::Bytes(text)]),
+        })
+    }
+
+    /// A text in JSON: `head` ends within a list, which goes on with `kvs`.
+    #[must_use]
+    pub(super) fn json_list(
+        head: Bytes,
+        kvs: std::vec::IntoIter<KeyValue>,
+        tail: Bytes,
+    ) -> GrpcMessage {
+        let kvs_len: usize = kvs.as_slice().iter().map(json_list::element_len).sum();
+        GrpcMessage::Bulk(Bulk {
+            remaining: head.len() + kvs_len + tail.len(),
+            pieces: VecDeque::from([Piece::Bytes(head), Piece::JsonKeys(kvs), Piece::Bytes(tail)]),
         })
     }
 
@@ -101,6 +119,18 @@ impl Bulk {
                     if bytes.is_empty() {
                         self.pieces.pop_front();
                     }
+                }
+                Piece::JsonKeys(kvs) => {
+                    let mut text = Vec::new();
+                    while text.len() < room
+                        && let Some(kv) = kvs.next()
+                    {
+                        json_list::write_element(&kv, &mut text);
+                    }
+                    if kvs.len() == 0 {
+                        self.pieces.pop_front();
+                    }
+                    self.pieces.push_front(Piece::Bytes(text.into()));
                 }
                 Piece::Records(list) => {
                     if let Some(rest) = list.fill(&mut out, goal) {

@@ -16,6 +16,7 @@ pub mod grpc;
 mod header;
 pub mod http;
 pub(crate) mod http_call;
+mod json_list;
 pub mod machine;
 pub mod message;
 pub mod meters;

@@ -18,7 +18,7 @@ use super::settings::FrontendSettings;
 use super::slow::{LogSampler, SlowCall};
 use crate::base::load::CoreTally;
 use crate::base::shared::Shared;
-use crate::base::{CoreId, Tick, limits};
+use crate::base::{CoreId, Tick};
 use crate::wire::auth::Credentials;
 use crate::wire::call::{CallId, Reply, Request, WatchMessage};
 
@@ -275,7 +275,8 @@ impl FrontendContext {
         self.request_bytes.set(total - *by_stream);
         self.settings.budget.resize_request(*by_stream, held);
         *by_stream = held;
-        let fits_core = self.request_bytes.get() <= limits::CORE_REQUEST_BYTES_MAX;
-        held == 0 || fits_core && self.settings.budget.requests_fit()
+        let bytes_max = self.settings.core_request_bytes_max();
+        let fits_core = self.request_bytes.get() <= bytes_max;
+        held == 0 || fits_core && self.settings.budget.requests_fit(bytes_max)
     }
 }

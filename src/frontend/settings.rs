@@ -18,6 +18,12 @@ const KEEPALIVE_TIMEOUT_MS: u64 = 20_000;
 const REQUEST_TIMEOUT_MS: u64 = limits::request_timeout_ms(1_000);
 /// What a request in JSON may be longer than its message in base64: names and blanks.
 const JSON_OVERHEAD_BYTES: usize = 64 << 10;
+/// A core can receive so many of the largest messages at a time.
+const LARGEST_MESSAGES_PER_CORE: usize = 128;
+/// An answer in JSON may take this part of the memory for answers, or hold so many of the largest
+/// messages.
+const JSON_ANSWER_SHARE: usize = 16;
+const JSON_ANSWER_MESSAGES: usize = 4;
 
 /// What the member is and allows, frozen at start.
 #[derive(Clone, Debug)]
@@ -30,8 +36,12 @@ pub struct FrontendSettings {
     pub request_bytes_max: usize,
     /// --max-txn-ops.
     pub txn_ops_max: usize,
-    /// --max-concurrent-streams; ours applies if it is lower.
+    /// --max-concurrent-streams.
     pub streams_max: u32,
+    /// --answer-buffer-bytes.
+    pub answers_bytes_max: usize,
+    /// --unread-timeout.
+    pub unread_timeout_ms: u64,
     /// Time for an answer.
     pub request_timeout_ms: u64,
     /// Time for preface and settings.
@@ -64,6 +74,8 @@ impl Default for FrontendSettings {
             request_bytes_max: limits::REQUEST_BYTES_MAX,
             txn_ops_max: limits::TXN_OPS_MAX,
             streams_max: limits::STREAMS_PER_CONNECTION,
+            answers_bytes_max: limits::ANSWERS_BYTES_MAX,
+            unread_timeout_ms: limits::ANSWER_IDLE_MS,
             request_timeout_ms: REQUEST_TIMEOUT_MS,
             preface_timeout_ms: limits::PREFACE_TIMEOUT_MS,
             ping_interval_min_ms: PING_INTERVAL_MIN_MS,
@@ -84,6 +96,20 @@ impl FrontendSettings {
     #[must_use]
     pub fn message_bytes_max(&self) -> usize {
         self.request_bytes_max + limits::REQUEST_OVERHEAD_BYTES
+    }
+
+    /// Parts of requests, and answers in JSON, that one core holds. All cores hold twice as much.
+    #[must_use]
+    pub fn core_request_bytes_max(&self) -> usize {
+        let for_largest = LARGEST_MESSAGES_PER_CORE * self.message_bytes_max();
+        limits::CORE_REQUEST_BYTES_MAX.max(for_largest).max(self.answers_bytes_max)
+    }
+
+    /// The largest answer that is converted to JSON as a whole, which holds up its core.
+    #[must_use]
+    pub fn json_answer_bytes_max(&self) -> usize {
+        let for_largest = JSON_ANSWER_MESSAGES * self.message_bytes_max();
+        for_largest.max(self.answers_bytes_max / JSON_ANSWER_SHARE)
     }
 
     /// The largest body of a plain HTTP request: such a message in JSON.

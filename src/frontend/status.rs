@@ -185,7 +185,7 @@ fn own_refusal(reject: Reject) -> Option<(Code, &'static str)> {
         Reject::NoRoom => (
             C::ResourceExhausted,
             "ringbolt: too many bytes of answers wait for clients that do not read them; ask \
-             for less at once, or try again later",
+             for less at once, try again later, or raise --answer-buffer-bytes",
         ),
         // Ours alone: etcd has no such limit.
         Reject::TxnTooDeep => (
@@ -195,7 +195,8 @@ fn own_refusal(reject: Reject) -> Option<(Code, &'static str)> {
         // Ours alone: etcd copies no data for a snapshot, so it has none of these.
         Reject::SnapshotsBusy => (
             C::ResourceExhausted,
-            "ringbolt: two snapshots are under way already; try again when one has ended",
+            "ringbolt: too many snapshots are under way; try again when one has ended, or raise \
+             --max-concurrent-snapshots",
         ),
         Reject::SnapshotNoSpace => (
             C::ResourceExhausted,

@@ -59,6 +59,8 @@ pub struct NodeConfig {
     pub initial_format: StorageFormat,
     /// Bytes of the largest write that this member takes from its clients.
     pub request_bytes_max: usize,
+    /// Snapshots under way at a time. One more is refused.
+    pub snapshots_max: usize,
     /// What the keys of Kubernetes begin with.
     pub kubernetes_prefix: String,
     /// Bytes of the writes that are in flight at a time, of all shards; 0: no limit.

@@ -33,8 +33,6 @@ use crate::shard::memtable::size_of_version;
 use crate::shard::store::LargeValue;
 use crate::wire::call::{Answer, SnapshotTicket};
 
-/// Snapshots under way at a time. One more is refused.
-const SNAPSHOTS_MAX: usize = 2;
 /// Time between two checks whether a client still wants a snapshot.
 const SNAPSHOT_LOOK_MS: u64 = 1_000;
 /// Records that may wait for the keeper, in bytes. So the shards read on while it writes a run.
@@ -194,7 +192,8 @@ impl SnapshotBuilder {
             // Its client left before it began.
             return;
         }
-        if self.savings.iter().filter(|saving| !saving.is_over).count() >= SNAPSHOTS_MAX {
+        if self.savings.iter().filter(|saving| !saving.is_over).count() >= ctx.config.snapshots_max
+        {
             return ctx.answer(origin, Err(Reject::SnapshotsBusy), out);
         }
         let RingPoint { revision: at, position, compact, .. } = ctx.begin_read();

@@ -24,6 +24,12 @@ impl Mapping {
         Some(Mapping { request: method.input(), answer: method.output() })
     }
 
+    /// Whether its answer is a `RangeResponse`.
+    #[must_use]
+    pub fn answers_a_range(&self) -> bool {
+        self.answer.name() == "RangeResponse"
+    }
+
     /// Reads the requests that stand in `text` one after the other, `count_max` at most; what
     /// comes after those is not looked at.
     ///

@@ -233,7 +233,7 @@ func TestSnapshotsBusy(t *testing.T) {
 	must(t, err)
 	_, err = open()
 	must(t, err)
-	const busy = "ResourceExhausted: ringbolt: two snapshots are under way already; try again when one has ended"
+	const busy = "ResourceExhausted: ringbolt: too many snapshots are under way; try again when one has ended, or raise --max-concurrent-snapshots"
 	if _, err = open(); problem(err) != busy {
 		t.Fatalf("the third snapshot: %v", err)
 	}

@@ -10,6 +10,7 @@ mod bench;
 mod crash;
 mod full_disk;
 mod large;
+mod limits;
 mod machine;
 mod operator;
 mod power_cut;

@@ -126,10 +126,10 @@ fn what_would_lock_out_or_is_not_there_is_refused() {
 }
 
 #[test]
-fn a_hash_that_costs_too_much_is_none() {
+fn a_hash_with_a_cost_that_bcrypt_does_not_have_is_none() {
     let hash = |cost: &str| format!("$2a${cost}${}", "a".repeat(53));
     assert!(is_bcrypt(hash("10").as_bytes()));
-    for cost in ["03", "31", "1x", "99"] {
+    for cost in ["03", "32", "1x", "99"] {
         assert!(!is_bcrypt(hash(cost).as_bytes()), "{cost}");
     }
     assert!(!is_bcrypt(&hash("10").as_bytes()[..59]));

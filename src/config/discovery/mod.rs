@@ -114,7 +114,8 @@ pub(super) fn check(settings: &GivenSettings, from_file: bool) -> Result<(), Str
 fn service(settings: &GivenSettings) -> Result<Service, String> {
     // 0 means no limit. A socket needs one, so a day stands in.
     let time = |name| {
-        ms_of(settings, name).map(|ms| Duration::from_millis(if ms == 0 { 86_400_000 } else { ms }))
+        let ms = ms_of(settings, name);
+        Duration::from_millis(if ms == 0 { 86_400_000 } else { ms })
     };
     let files = ["discovery-cacert", "discovery-cert", "discovery-key"];
     let files = files.map(|name| text_of(settings, name));
@@ -126,10 +127,10 @@ fn service(settings: &GivenSettings) -> Result<Service, String> {
     Ok(Service {
         token: text_of(settings, "discovery-token"),
         endpoints: list_of(settings, "discovery-endpoints"),
-        dial: time("discovery-dial-timeout")?,
-        request: time("discovery-request-timeout")?,
-        silence: time("discovery-keepalive-time")?,
-        ping: time("discovery-keepalive-timeout")?,
+        dial: time("discovery-dial-timeout"),
+        request: time("discovery-request-timeout"),
+        silence: time("discovery-keepalive-time"),
+        ping: time("discovery-keepalive-timeout"),
         is_secure,
         is_unverified,
         cacert,

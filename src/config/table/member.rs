@@ -58,7 +58,7 @@ pub(super) const MEMBER: [Flag; 31] = [
     Flag::new("max-request-bytes", Uint, "1572864", Built,
         "Largest write that is accepted. More than 64 MiB counts as 64 MiB."),
     Flag::new("max-concurrent-streams", Uint32, "4294967295", Built,
-        "Most calls under way on one connection."),
+        "Most calls under way on one connection. Without this flag: 10,000."),
     Flag::new("grpc-keepalive-min-time", Duration, "5s", Built,
         "The server disconnects a client that pings more often."),
     Flag::new("grpc-keepalive-interval", Duration, "2h", Built,
@@ -81,7 +81,7 @@ pub(super) const MEMBER: [Flag; 31] = [
 ];
 
 #[rustfmt::skip]
-pub(super) const OWN: [Flag; 19] = [
+pub(super) const OWN: [Flag; 24] = [
     Flag::new("cores", Uint32Or("auto"), "auto", Own,
         "Cores to run on. 0: all that the process may use.\n\
          auto: the same, but at most 16, and at most one for each 128 MiB of memory.\n\
@@ -113,6 +113,17 @@ pub(super) const OWN: [Flag; 19] = [
         "Bytes of the writes that are in flight at a time. Others wait in fair queues.\n\
          A follower forwards four times as many bytes.\n\
          It grows with the distance between members. 0: no limit, so no write passes another."),
+    Flag::new("max-connections", Uint32, "20000", Own,
+        "Most open connections of clients. 0: as many as the limit on open files allows."),
+    Flag::new("max-concurrent-snapshots", Uint32, "2", Own,
+        "Most snapshots under way at a time. Each needs memory and disk space. 0: no limit."),
+    Flag::new("max-waiting-logins", Uint32, "0", Own,
+        "Most passwords that wait to be checked. 0: 64 for each core, up to 1,024."),
+    Flag::new("answer-buffer-bytes", Size, "0", Own,
+        "Memory for answers that clients have not read yet, at least 16 MiB. 0: 256 MiB.\n\
+         It bounds sorted or filtered lists, lists in transactions, and answers in JSON."),
+    Flag::new("unread-timeout", Duration, "2m", Own,
+        "A stream ends if its client reads nothing of a waiting answer for so long. 0: never."),
     Flag::new("kubernetes-prefix", Text, "/registry", Own,
         "The --etcd-prefix of the API servers. Below it leases come first and events last."),
     Flag::new("log-retention-bytes", Size, "4294967296", Own,

@@ -70,7 +70,7 @@ pub(super) const AUTH: [Flag; 3] = [
         "Kind of token that users get: simple, or \
          jwt,sign-method=ES256,pub-key=FILE,priv-key=FILE,ttl=10m."),
     Flag::new("bcrypt-cost", Uint, "10", Built,
-        "Cost of a password's hash, as a power of two: 4 to 16."),
+        "Cost of a password's hash, as a power of two: 4 to 31."),
     Flag::new("auth-token-ttl", Uint, "300", Built,
         "Seconds that an unused simple token lives."),
 ];

@@ -18,7 +18,7 @@ use super::streams::{
     StreamKind,
 };
 use super::wakes::Wakes;
-use crate::base::limits::REQUEST_REST_MS;
+use crate::base::limits::{REQUEST_REST_MS, time_for_request_ms};
 use crate::base::reject::Reject;
 use crate::base::{CoreId, Tick};
 use crate::frontend::spans::EndedSpan;
@@ -554,7 +554,7 @@ impl Connection {
         let encoding = stream.decoder.encoding();
         let message = match &mut stream.json {
             None => self.ctx.compressor.borrow_mut().compress(encoding, message),
-            Some(json) => match json.message(message) {
+            Some(json) => match json.message(message, &self.ctx.settings) {
                 // Text is no reference to shared records, so the core's account holds it: all of
                 // a single answer, the newest of a stream, whose machine bounds what waits.
                 Ok(text) => {
@@ -624,9 +624,10 @@ impl Connection {
         let ends = |(index, stream): (usize, &Stream)| {
             let unfinished = stream.unfinished_since.filter(|_| stream.recv.is_some());
             has_unfinished |= unfinished.is_some();
+            let rest_ms = time_for_request_ms(REQUEST_REST_MS, stream.request_bytes);
             if stream.deadline <= now {
                 Some((index, Status::DEADLINE_EXCEEDED))
-            } else if unfinished.is_some_and(|since| since.plus_ms(REQUEST_REST_MS) <= now) {
+            } else if unfinished.is_some_and(|since| since.plus_ms(rest_ms) <= now) {
                 Some((index, Status::REST_TOO_LATE))
             } else if stream.requires_leader && is_leaderless {
                 Some((index, Reject::NoLeader.into()))

@@ -23,7 +23,7 @@ impl Connection {
             return;
         };
         let credentials = stream.credentials.clone();
-        // An answer in JSON is turned to text as a whole, and bounded by that.
+        // An answer in JSON is read as a whole, and bounded by the room.
         if let Request::Range(range) = &request
             && is_divisible(range)
             && stream.json.is_none()
@@ -102,7 +102,7 @@ impl Connection {
 
     /// Ends the streams whose clients have taken nothing for too long.
     pub(in crate::frontend) fn end_unread(&mut self) {
-        for index in self.slots.unread(self.now) {
+        for index in self.slots.unread(self.now, self.ctx.settings.unread_timeout_ms) {
             if let Some(stream) = self.slots.stream(index)
                 && let SendHalf::Open(send) = &mut stream.send
             {

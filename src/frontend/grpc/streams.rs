@@ -16,7 +16,7 @@ use super::tally::Tally;
 use super::wakes::{SlotWake, Wakes};
 use crate::base::Tick;
 use crate::base::answers::{AnswerBudget, Reservation};
-use crate::base::limits::{ANSWER_IDLE_MS, SNAPSHOT_IDLE_MS, STREAM_QUEUE_MESSAGES_MAX};
+use crate::base::limits::{SNAPSHOT_IDLE_MS, STREAM_QUEUE_MESSAGES_MAX};
 use crate::base::number_hasher::NumberHasher;
 use crate::frontend::gateway::JsonAnswers;
 use crate::frontend::http_call::HttpContinuation;
@@ -305,15 +305,15 @@ impl Slots {
     }
 
     /// Streams with messages of which the client has taken nothing for too long.
-    pub(in crate::frontend) fn unread(&self, now: Tick) -> Vec<usize> {
+    pub(in crate::frontend) fn unread(&self, now: Tick, timeout_ms: u64) -> Vec<usize> {
         if self.waiting == 0 {
             return Vec::new();
         }
         let is_unread = |(index, slot): (usize, &StreamSlot)| {
             let stream = slot.stream.as_ref().filter(|_| !slot.queue.is_empty())?;
             let patience_ms = match stream.kind {
-                StreamKind::Grpc(SNAPSHOT, _) => SNAPSHOT_IDLE_MS,
-                _ => ANSWER_IDLE_MS,
+                StreamKind::Grpc(SNAPSHOT, _) => SNAPSHOT_IDLE_MS.max(timeout_ms),
+                _ => timeout_ms,
             };
             // A stream that only waits for its turn is not at fault while the client reads others.
             let moved = match stream.listed {

@@ -79,7 +79,7 @@ pub async fn serve<P>(
 fn builder(settings: &FrontendSettings) -> Builder {
     let mut builder = Builder::new();
     builder
-        .max_concurrent_streams(settings.streams_max.min(limits::STREAMS_PER_CONNECTION))
+        .max_concurrent_streams(settings.streams_max)
         .max_header_list_size(limits::HEADER_LIST_BYTES_MAX)
         .max_pending_accept_reset_streams(PENDING_RESETS_MAX)
         .max_local_error_reset_streams(Some(LOCAL_RESETS_MAX))

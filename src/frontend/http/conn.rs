@@ -25,10 +25,17 @@ use super::reply::{CorsOrigin, HttpReply};
 use super::upgrade::Upgrade;
 use super::write::{HTTP1_WRITE_TIMEOUT_MS, head_text, send};
 use crate::base::Tick;
-use crate::base::limits::{HTTP1_HEAD_TIMEOUT_MS, HTTP1_IDLE_TIMEOUT_MS, HTTP1_READ_BYTES};
+use crate::base::limits::{
+    HTTP1_HEAD_TIMEOUT_MS, HTTP1_IDLE_TIMEOUT_MS, HTTP1_READ_BYTES, time_for_request_ms,
+};
 use crate::base::reject::Reject;
 use crate::wire::auth::Credentials;
 use crate::wire::call::{CallId, Reply};
+
+/// The time by which a request has to be whole, now that so many bytes of it have come.
+fn extended(end: Tick, bytes: usize) -> Tick {
+    end.plus_ms(time_for_request_ms(HTTP1_HEAD_TIMEOUT_MS, bytes) - HTTP1_HEAD_TIMEOUT_MS)
+}
 
 /// Serves one HTTP/1 connection until it ends. `connection` is a free slot of this core.
 pub async fn serve<P>(
@@ -278,7 +285,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Conn<P> {
 
     /// Reads more of a request, of which `held` bytes are there beside the input.
     async fn read_on(&mut self, held: usize, end: Tick) -> Result<(), NoRequest> {
-        self.read_more(end, false).await?;
+        self.read_more(extended(end, held + self.input.len()), false).await?;
         let NodeRoute { ctx, request_bytes, .. } = &mut self.lane;
         match ctx.hold_request_bytes(request_bytes, held + self.input.len()) {
             true => Ok(()),
@@ -294,7 +301,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Conn<P> {
             let (head_bytes, bytes) = match httparse::parse_chunk_size(&self.input) {
                 Ok(httparse::Status::Complete(read)) => read,
                 Ok(httparse::Status::Partial) if self.input.len() < HTTP1_READ_BYTES => {
-                    self.read_more(end, false).await?;
+                    self.read_on(body.len(), end).await?;
                     continue;
                 }
                 _ => return refused(StatusCode::BAD_REQUEST),
@@ -310,7 +317,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Conn<P> {
             }
             self.input.advance(head_bytes);
             if bytes == 0 {
-                self.trailers(end).await?;
+                self.trailers(extended(end, body.len())).await?;
                 return Ok(body.freeze());
             }
             let chunk = self.part(bytes + 2, body.len(), end).await?;

@@ -23,7 +23,7 @@ use super::bridge::Http2Bridge;
 use super::upgrade::Upgrade;
 use super::websocket::{CloseCode, FrameReader, Opcode, SocketEvent, close, frame};
 use super::write::{head_text, send};
-use crate::base::limits::{HTTP1_READ_BYTES, JSON_ANSWER_BYTES_MAX};
+use crate::base::limits::HTTP1_READ_BYTES;
 
 /// After its last message on a WebSocket the server waits so long for the client to hang up.
 const WEBSOCKET_CLOSE_MS: u64 = 2_000;
@@ -59,6 +59,8 @@ struct SocketAnswers {
     response: Option<ResponseFuture>,
     body: Option<RecvStream>,
     decoder: Decoder,
+    /// A larger answer ends the call.
+    bytes_max: usize,
 }
 
 impl SocketAnswers {
@@ -75,7 +77,7 @@ impl SocketAnswers {
         }
         let Some(body) = &mut self.body else { return ended(Status::CANCELED) };
         loop {
-            match self.decoder.next(JSON_ANSWER_BYTES_MAX) {
+            match self.decoder.next(self.bytes_max) {
                 Ok(None) => {}
                 Ok(Some(message)) => return Poll::Ready(SocketStep::Answer(message)),
                 Err(_) => return ended(gateway::ANSWER_TOO_LARGE),
@@ -142,6 +144,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Http2Bridge<'_, P> {
         let is_ready = poll_fn(|cx| sender.poll_ready(cx)).await.is_ok();
         let sent = sender.send_request(grpc_request(path, request.headers()), false);
         let (true, Ok((response, requests))) = (is_ready, sent) else { return };
+        let bytes_max = self.ctx.settings.json_answer_bytes_max();
         let mut talk = Talk {
             carrier: self,
             json,
@@ -155,6 +158,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Http2Bridge<'_, P> {
                 response: Some(response),
                 body: None,
                 decoder: Decoder::default(),
+                bytes_max,
             },
             held: 0,
         };

@@ -251,7 +251,12 @@ fn http2_carries_the_same_calls() {
             ("/v3/kv/put", "no", 400, "the request's body is not the JSON".to_owned()),
             ("/v3/lease/keepalive", "", 200, String::new()),
             ("/v3/lease/keepalive", &many, 400, "128 messages at most".to_owned()),
-            ("/v3/kv/range", r#"{"key":"YQ==","limit":20000}"#, 429, "too large".to_owned()),
+            (
+                "/v3/kv/range",
+                r#"{"key":"YQ==","limit":20000}"#,
+                200,
+                "\"count\":\"20000\"".to_owned(),
+            ),
             ("/v3/kv/range", r#"{"key":"YQ==","limit":900}"#, 200, "\"count\":\"900\"".to_owned()),
         ];
         for (path, body, status, part) in cases {

@@ -324,6 +324,27 @@ fn a_call_that_takes_too_long_is_told_so() {
 }
 
 #[test]
+fn a_large_request_has_more_time_with_each_mib_that_has_come() {
+    run(async {
+        let rig = Rig::new(plain_node);
+        let mut client = rig.connect().await;
+        let (response, mut send) = client.start(PUT);
+        let whole = framed(&put("k", 1_500_000));
+        send.send_data(whole.slice(..1_200_000), false).expect("sent");
+        for _ in 0..50 {
+            settle().await;
+        }
+        rig.advance(2 * REQUEST_REST_MS - 1_000);
+        settle().await;
+        send.send_data(whole.slice(1_200_000..), true).expect("sent");
+        let (_, end) = answer::<pb::PutResponse>(response).await;
+        assert_eq!(end, ended(0, ""));
+        client.close().await;
+        rig.assert_settled();
+    });
+}
+
+#[test]
 fn a_request_whose_rest_does_not_come_holds_its_bytes_for_a_while_only() {
     run(async {
         let rig = Rig::new(silent_node);

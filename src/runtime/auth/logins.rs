@@ -24,8 +24,8 @@ use crate::runtime::process::signals;
 use crate::wire::auth::{AuthRequest, Caller, Credentials, Login, Password, Proof};
 use crate::wire::call::Request;
 
-/// Passwords that wait for their hash, for each thread. With one more, a call of the address that
-/// has most of them is refused.
+/// Passwords that wait for their hash, for each thread, without --max-waiting-logins. With one
+/// more, a call of the address that has most of them is refused.
 const PASSWORDS_WAITING_MAX: usize = 64;
 /// There is one thread that hashes passwords for each core, up to this many.
 const HASHING_THREADS_MAX: u16 = 16;
@@ -156,9 +156,13 @@ struct HashJob {
 
 impl PasswordHasher {
     /// Starts the threads, which end with the process.
-    pub(in crate::runtime) fn open(logins: Logins, cores: u16) -> io::Result<Arc<PasswordHasher>> {
+    pub(in crate::runtime) fn open(
+        logins: Logins,
+        cores: u16,
+        places: Option<usize>,
+    ) -> io::Result<Arc<PasswordHasher>> {
         let threads = cores.min(HASHING_THREADS_MAX);
-        let places = PASSWORDS_WAITING_MAX * usize::from(threads);
+        let places = places.unwrap_or(PASSWORDS_WAITING_MAX * usize::from(threads));
         let queue = Mutex::new(FairQueue::default());
         let hasher = Arc::new(PasswordHasher { logins, queue, places, called: Condvar::new() });
         for _ in 0..threads {

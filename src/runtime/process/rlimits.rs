@@ -5,8 +5,6 @@ use std::thread;
 
 use rlimit::Resource;
 
-use crate::base::limits::CONNECTIONS_MAX;
-
 /// Raises the limit on open files to the most that the kernel allows this process. Shells and
 /// containers often begin with 1,024, which is there for programs that call `select`.
 pub fn raise_open_files() {
@@ -51,7 +49,7 @@ pub fn check_threads(cores: u16) -> Result<(), String> {
     })
 }
 
-/// Connections that a member on so many cores may have at a time.
+/// Connections that the limit on open files leaves to a member on so many cores.
 ///
 /// # Errors
 /// A sentence, if the limit on open files leaves none.
@@ -64,7 +62,7 @@ pub fn connections_max(cores: u16) -> Result<usize, String> {
              nofile= of the container, or run on fewer --cores"
         ));
     }
-    Ok(CONNECTIONS_MAX.min(files - own))
+    Ok(files - own)
 }
 
 /// Files that this process may have open.

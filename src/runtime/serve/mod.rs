@@ -96,7 +96,7 @@ pub fn serve(
         [] => Processors::new(cores, config.cores),
         named => Processors::named(named)?,
     };
-    let connections = rlimits::connections_max(cores)?;
+    let connections = rlimits::connections_max(cores)?.min(config.limits.connections);
     // The operator meant the flag for one start. The cluster may have grown since.
     let is_restarted = std::env::var_os(signals::RESTARTED).is_some();
     config.membership.is_forced &= !is_restarted;
@@ -116,7 +116,8 @@ pub fn serve(
     memory::give_back()
         .map_err(|error| format!("cannot start the thread that gives memory back: {error}"))?;
     let clock = Clock::new();
-    let passwords = PasswordHasher::open(Logins::new(clock, config.bcrypt_cost, tokens), cores)
+    let logins = Logins::new(clock, config.bcrypt_cost, tokens);
+    let passwords = PasswordHasher::open(logins, cores, config.limits.waiting_logins)
         .map_err(|error| format!("cannot start the threads that hash passwords: {error}"))?;
     let made = (clock, passwords, grant);
     let start = Arc::new(start(&config, data_dir, topology, &processors, &boot, connections, made));
@@ -266,7 +267,8 @@ fn give(start: &Arc<ServerContext>) -> Give {
         let placement = &start.mailboxes.placement;
         let open = placement.connections();
         if open >= start.connections_max {
-            log!(Warn, "a connection is refused: as many are open as may be",
+            log!(Warn, "a connection is refused: as many are open as may be; raise \
+                        --max-connections, or the limit on open files",
                  "connections" => open);
             return;
         }

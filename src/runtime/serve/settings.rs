@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use super::ServerContext;
+use crate::base::answers::AnswerBudget;
 use crate::base::limits::{
     CACHE_PAGES_MIN, CHECKPOINT_LOG_BYTES, READ_SLICE_RECORDS, REQUEST_OVERHEAD_BYTES,
     WATCH_STREAM_BYTES_MAX, WRITES_WAITING_MAX, request_timeout_ms,
@@ -49,8 +50,10 @@ pub(super) fn start(
     let tracer = config.tracing.as_ref();
     let tracer = tracer.map(|it| Arc::new(Tracer::new(it.rate, signals::random_seed())));
     let is_damaged = boot.log_damage.is_some() || boot.store_damage.is_some();
+    let mut shared = Shared::new(cores, topology.router().shards());
+    shared.answers = Arc::new(AnswerBudget::new(config.limits.answers_bytes));
     ServerContext {
-        shared: Arc::new(Shared::new(cores, topology.router().shards())),
+        shared: Arc::new(shared),
         mailboxes: Arc::new(Mailboxes::new(&topology, &processors.beside_orderer())),
         node: Arc::new(node_config(config, data_dir)),
         starts: boot.starts.clone(),
@@ -147,6 +150,7 @@ fn node_config(config: &Config, data_dir: &DataDir) -> NodeConfig {
         },
         page_sizes: crate::shard::PageSizes::default(),
         initial_format: config.initial_format,
+        snapshots_max: config.limits.snapshots,
         request_bytes_max: config.max_request_bytes,
         kubernetes_prefix: config.kubernetes_prefix.clone(),
         write_window_bytes: config.write_window_bytes,
@@ -163,7 +167,9 @@ fn settings(config: &Config, data_dir: &DataDir) -> FrontendSettings {
         member_id: data_dir.identity.member.member_id,
         request_bytes_max: config.max_request_bytes,
         txn_ops_max: config.max_txn_ops,
-        streams_max: config.max_concurrent_streams,
+        streams_max: config.limits.streams,
+        answers_bytes_max: config.limits.answers_bytes,
+        unread_timeout_ms: or_never(config.limits.unread_ms),
         request_timeout_ms: request_timeout_ms(config.election_ms),
         ping_interval_min_ms: config.keepalive_min_time_ms,
         keepalive_interval_ms: or_never(config.keepalive_interval_ms),

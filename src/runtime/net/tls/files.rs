@@ -20,7 +20,7 @@ use crate::config::{Pair, Tls};
 use crate::log;
 
 /// Largest file of certificates, keys or revoked serial numbers.
-const TLS_FILE_BYTES_MAX: u64 = 4 << 20;
+const TLS_FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// Tells a file that was written again: seconds and nanoseconds of its time, its number, its size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
