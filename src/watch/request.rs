@@ -14,9 +14,6 @@ use crate::wire::etcdserverpb as pb;
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
 
-/// Watchers on one stream. One more is refused.
-const WATCHERS_PER_STREAM_MAX: usize = 100_000;
-
 /// What an answer that belongs to no watcher names.
 const NO_WATCHER: i64 = -1;
 
@@ -168,9 +165,6 @@ impl Hub {
         let range = range_of(create);
         if range.is_empty() {
             return Err(WatchRefusal::EmptyRange);
-        }
-        if self.streams.all[stream].watchers.len() >= WATCHERS_PER_STREAM_MAX {
-            return Err(WatchRefusal::TooMany);
         }
         let id = self.streams.all[stream].choose_id(create.watch_id);
         let id = id.ok_or(WatchRefusal::DuplicateId)?;

@@ -536,6 +536,4 @@ pub enum WatchRefusal {
     EmptyRange,
     /// The start revision is negative.
     NegativeStart,
-    /// The stream has as many watchers as it may have.
-    TooMany,
 }

@@ -81,7 +81,6 @@ fn reason(refusal: WatchRefusal) -> Cow<'static, str> {
         WatchRefusal::DuplicateId => "mvcc: duplicate watch ID provided on the WatchStream",
         WatchRefusal::EmptyRange => "mvcc: watcher range is empty",
         WatchRefusal::NegativeStart => "etcdserver: mvcc: required revision has been compacted",
-        WatchRefusal::TooMany => "etcdserver: too many requests",
     };
     reason.into()
 }
