@@ -6,7 +6,7 @@ use prost::Message as _;
 use super::{answer, call, log, needed, reports};
 use crate::base::crc::crc32c;
 use crate::base::kv_hashes::KvHash;
-use crate::base::limits::PEER_FRAME_BYTES_MAX;
+use crate::base::limits::{PEER_FRAME_BYTES_MAX, REQUEST_BYTES_CEILING};
 use crate::base::log::Entry;
 use crate::base::record::Malformed;
 use crate::base::secret::Secret;
@@ -18,9 +18,11 @@ use crate::wire::peer as pb;
 use pb::frame::Message;
 
 /// Bytes for which a connection between members takes memory at once.
+const PEER_READ_BYTES_MIN: usize = 8 << 10;
 const PEER_READ_BYTES_MAX: usize = 1 << 20;
 
-/// A connection gives back the memory of a buffer that has held more than this.
+/// A connection gives back the memory of a buffer that has held more than this. A larger payload
+/// is not copied either, because that would hold up the heartbeats.
 pub const KEPT_BYTES_MAX: usize = 4 << 20;
 
 /// Bytes before a frame's head: both lengths and the checksum.
@@ -45,6 +47,15 @@ pub enum PeerFrame {
 
 /// Appends a frame to `out`.
 pub fn encode(said: PeerFrame, out: &mut BytesMut) {
+    encode_sharing(said, out, |out, chunk| out.put_slice(chunk));
+}
+
+/// The same, but `put_large` takes the place of copying for each large chunk of the body.
+pub fn encode_sharing(
+    said: PeerFrame,
+    out: &mut BytesMut,
+    mut put_large: impl FnMut(&mut BytesMut, &Bytes),
+) {
     let (mut entries, mut pages) = (Vec::new(), Vec::new());
     let message = match said {
         PeerFrame::Message(message) => encode_message(message, &mut entries),
@@ -65,7 +76,7 @@ pub fn encode(said: PeerFrame, out: &mut BytesMut) {
     let chunks = || payload.clone().chain(&pages);
     let body_len: usize = chunks().map(Bytes::len).sum();
     let start = out.len();
-    out.reserve(PREFIX_BYTES + frame.encoded_len() + body_len);
+    out.reserve(PREFIX_BYTES + frame.encoded_len() + body_len.min(KEPT_BYTES_MAX));
     out.put_bytes(0, PREFIX_BYTES);
     frame.encode(out).expect("the buffer grows");
     let head = &out[start + PREFIX_BYTES..];
@@ -74,7 +85,9 @@ pub fn encode(said: PeerFrame, out: &mut BytesMut) {
     prefix.put_u32_le(length(head_len));
     prefix.put_u32_le(length(body_len));
     prefix.put_u32_le(checksum);
-    chunks().for_each(|chunk| out.put_slice(chunk));
+    for chunk in chunks() {
+        if chunk.len() > KEPT_BYTES_MAX { put_large(out, chunk) } else { out.put_slice(chunk) }
+    }
 }
 
 /// The head of a message. Its entries go to `entries`.
@@ -141,8 +154,12 @@ impl FrameDecoder {
         let missing = self.lengths().map_or(0, |(head, body)| {
             (PREFIX_BYTES + head + body).saturating_sub(self.received.len())
         });
-        // Memory is taken as bytes come, whatever a length says.
-        self.received.reserve(missing.clamp(1 << 13, PEER_READ_BYTES_MAX));
+        // Memory is taken as bytes come, whatever a length says. Once many have come, it is taken
+        // for the largest write at once: a buffer that grows in steps is copied at each.
+        self.received.reserve(match self.received.len() > KEPT_BYTES_MAX {
+            true => missing.min(REQUEST_BYTES_CEILING) + PEER_READ_BYTES_MIN,
+            false => missing.clamp(PEER_READ_BYTES_MIN, PEER_READ_BYTES_MAX),
+        });
         &mut self.received
     }
 
@@ -193,7 +210,9 @@ impl FrameDecoder {
         let said = match message {
             Message::Raft(message) => {
                 // The log keeps the payload, and nothing of what came before and after it.
-                let body = Bytes::copy_from_slice(&body);
+                // A large one has its buffer to itself already.
+                let is_large = body.len() > KEPT_BYTES_MAX;
+                let body = if is_large { body.freeze() } else { Bytes::copy_from_slice(&body) };
                 PeerMessage::Raft(log::decode(message, body, self.members)?)
             }
             Message::Call(message) => PeerMessage::Call(call::decode(message)?),

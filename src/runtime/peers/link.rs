@@ -14,7 +14,7 @@ use crate::base::{MemberId, Tick};
 use crate::frontend::http::metrics::PeerMeters;
 use crate::log;
 use crate::node::Input;
-use crate::peers::{Channel, FrameDecoder, Hello, KEPT_BYTES_MAX, PeerFrame, encode};
+use crate::peers::{Channel, FrameDecoder, Hello, KEPT_BYTES_MAX, PeerFrame, encode_sharing};
 use crate::runtime::clock::Clock;
 use crate::runtime::net::pipe::SocketPipe;
 
@@ -39,6 +39,8 @@ pub(super) struct Link {
     pub(super) round_trip_ns: Cell<Option<u64>>,
     /// A frame has begun to arrive. The other member's pings wait behind it.
     pub(super) is_receiving: Cell<bool>,
+    /// Large payloads, each after the bytes that precede it. They are sent before `waiting`.
+    shared: RefCell<Vec<Bytes>>,
     waiting: RefCell<BytesMut>,
     is_over: Cell<bool>,
     task: RefCell<Option<Waker>>,
@@ -63,6 +65,7 @@ impl Link {
             heard: Cell::new(clock.now()),
             round_trip_ns: Cell::new(None),
             is_receiving: Cell::new(false),
+            shared: RefCell::default(),
             waiting: RefCell::default(),
             is_over: Cell::new(false),
             task: RefCell::default(),
@@ -83,12 +86,14 @@ impl Link {
 
     /// Bytes that wait to be sent.
     pub(super) fn waiting(&self) -> usize {
-        self.waiting.borrow().len()
+        self.shared.borrow().iter().map(Bytes::len).sum::<usize>() + self.waiting.borrow().len()
     }
 
     /// Adds a frame. Those of one turn leave together.
     pub(super) fn push(&self, said: PeerFrame) {
-        encode(said, &mut self.waiting.borrow_mut());
+        encode_sharing(said, &mut self.waiting.borrow_mut(), |before, large| {
+            self.shared.borrow_mut().extend([before.split().freeze(), large.clone()]);
+        });
         self.wake();
     }
 
@@ -118,10 +123,12 @@ impl Link {
                 _ => Poll::Ready(self.waiting.take().freeze()),
             })
             .await;
-            if writer.write_all(&bytes).await.is_err() || writer.flush().await.is_err() {
-                return self.meters.sent_failures.one();
+            for part in self.shared.take().into_iter().chain([bytes]) {
+                if writer.write_all(&part).await.is_err() || writer.flush().await.is_err() {
+                    return self.meters.sent_failures.one();
+                }
+                self.meters.sent_bytes.add(part.len() as u64);
             }
-            self.meters.sent_bytes.add(bytes.len() as u64);
         }
     }
 
