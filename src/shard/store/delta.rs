@@ -14,6 +14,8 @@ use crate::shard::tree::Delta;
 
 /// A shorter value is kept whole when it is replaced.
 const DELTA_VALUE_BYTES_MIN: usize = 64;
+/// So is a longer one. A delta is made in one step, which would hold up the core.
+const DELTA_VALUE_BYTES_MAX: usize = 4 << 20;
 
 /// Up to here both values fit the window of zstd's lowest level.
 const LOW_LEVEL_BYTES_MAX: usize = 512 << 10;
@@ -57,7 +59,8 @@ impl Deltas {
             && version.create == next.create
             && version.version + 1 == next.version;
         let is_plain = !dictionary.starts_with(&DICTIONARY_MAGIC) && !dictionary.is_empty();
-        if !follows || !is_plain || value.len() < DELTA_VALUE_BYTES_MIN {
+        let is_long = value.len().max(dictionary.len()) > DELTA_VALUE_BYTES_MAX;
+        if !follows || !is_plain || is_long || value.len() < DELTA_VALUE_BYTES_MIN {
             return None;
         }
         if value.len() >= PROBED_BYTES_MIN && !are_alike(value, dictionary) {
