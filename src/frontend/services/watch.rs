@@ -29,7 +29,9 @@ pub struct Watch {
 
 impl CallMachine for Watch {
     fn may_move(&self) -> bool {
-        true
+        // After a move the watchers catch up for a moment, and progress requests get no answer
+        // meanwhile. So a burst of requests is served first.
+        self.unconfirmed < BATCH_REQUESTS
     }
 
     fn on_message(&mut self, message: Bytes, out: &mut MachineActions<'_>) {
