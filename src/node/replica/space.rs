@@ -62,6 +62,8 @@ impl Reclaiming {
 pub(super) struct Recovery {
     /// All members have had headroom since then.
     since: Option<Tick>,
+    /// This member has had headroom since then.
+    own_since: Option<Tick>,
     /// The log has named a member that holds the alarm up.
     has_named: bool,
 }
@@ -92,14 +94,15 @@ impl Replica {
 
     /// With each tick: a leader clears the quota's alarm if all members have had headroom for long.
     pub(super) fn watch_headroom(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
-        if !self.role.leadership().is_some_and(|term| term.has_quota_alarm()) {
+        let has_alarm = self.role.leadership().is_some_and(|term| term.has_quota_alarm());
+        if !has_alarm || !ctx.fill().has_headroom() {
             self.recovery = Recovery::default();
             return;
         }
-        if !ctx.fill().has_headroom() {
-            self.recovery.since = None;
-            return;
-        }
+        let has_lasted =
+            |since: &mut Option<Tick>| since.get_or_insert(ctx.now).plus_ms(HEADROOM_MS) <= ctx.now;
+        // The others often free their space a moment later, which is worth no warning.
+        let is_late = has_lasted(&mut self.recovery.own_since);
         let peers = self.state.members.iter().map(|(id, _)| (id, self.peers.get(id)));
         let heard: Vec<_> =
             peers.filter(|(_, peer)| peer.is_heard(ctx.now, ctx.config.election_ms())).collect();
@@ -108,12 +111,12 @@ impl Replica {
         });
         if let Some((member, _)) = full {
             self.recovery.since = None;
-            if !std::mem::replace(&mut self.recovery.has_named, true) {
+            if is_late && !std::mem::replace(&mut self.recovery.has_named, true) {
                 out.notices.push(Notice::QuotaAlarm(QuotaAlarmEvent::Held(*member)));
             }
             return;
         }
-        let is_due = self.recovery.since.get_or_insert(ctx.now).plus_ms(HEADROOM_MS) <= ctx.now;
+        let is_due = has_lasted(&mut self.recovery.since);
         // A member that has just come back is waited for, but does not begin the time anew.
         let have_reported = heard.iter().all(|(_, peer)| peer.report.is_some());
         if let Some(term) = self.role.leadership_mut().filter(|_| is_due && have_reported) {
