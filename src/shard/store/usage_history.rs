@@ -17,7 +17,7 @@ use crate::shard::tree::{
 };
 
 /// A change is as much work as so many live keys.
-const CHANGE_COST: usize = 8;
+const CHANGE_COST: usize = 24;
 /// So are so many bytes of an entry of `undo`.
 const COST_BYTES: usize = 256;
 

@@ -16,7 +16,7 @@ use crate::cli::units;
 use crate::runtime::clock::Clock;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
-use crate::wire::ringbolt::{UsageRequest, UsageResponse, UsageRow};
+use crate::wire::ringbolt::{UsageHistory, UsageRequest, UsageResponse, UsageRow};
 
 pub(super) const COMMAND: CtlCommand = CtlCommand {
     name: "du",
@@ -175,6 +175,12 @@ fn table_of(usage: &UsageResponse, depth: u32, limit: usize) -> String {
     columns(&rows, &|at| at == last).join("\n")
 }
 
+/// The key with the most history, if that is a hundredth of all history or more.
+fn outstanding_key(history: &UsageHistory) -> Option<&UsageRow> {
+    let total = history.total.as_ref()?.bytes;
+    history.keys.first().filter(|key| key.bytes >= total / 100)
+}
+
 fn summary_of(usage: &UsageResponse, status: &pb::StatusResponse) -> String {
     let size = |bytes: u64| units::bytes(bytes as f64);
     let total = usage.total.clone().unwrap_or_default();
@@ -195,7 +201,7 @@ fn summary_of(usage: &UsageResponse, status: &pb::StatusResponse) -> String {
         text += &format!(", {:.0}% of the quota", 100.0 * in_use / status.db_size_quota as f64);
     }
     text += ".\n";
-    if let Some(key) = usage.history.as_ref().and_then(|history| history.keys.first()) {
+    if let Some(key) = usage.history.as_ref().and_then(outstanding_key) {
         let (name, versions) = (escaped(&key.name), units::count(key.keys));
         text += &format!("Most history: {name}, {} in {versions} old versions.\n", size(key.bytes));
     }
