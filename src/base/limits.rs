@@ -145,12 +145,11 @@ pub const WATCH_STREAM_BYTES_MAX: usize = 4 << 20;
 /// Bytes of one catch-up answer, events of one revision never split.
 pub const CATCH_UP_MESSAGE_BYTES: usize = 1 << 20;
 /// Changes that a history window looks at in one slice. From what layers hold a window is one
-/// slice, and ends early, never within a revision, and says how far it came. A slice has to pass
-/// more changes than a step applies, or a watcher would never catch up.
+/// slice, and ends early, and says how far it came. A slice has to pass more changes than a step
+/// applies, or a watcher would never catch up.
 pub const STRETCH_CHANGES_MAX: usize = 8_192;
-/// Catch-up windows that one hub has open or keeps at a time. For a further watcher one that is
-/// kept goes, or it waits for its turn. All hubs together have twice as many open.
-pub const CATCH_UP_WINDOWS_MAX: usize = 4;
+/// Catch-up windows that all hubs have open at a time. A hub that needs another waits for its turn.
+pub const CATCH_UP_WINDOWS_MAX: usize = 8;
 /// Requests of one watch stream that wait for the hub. Above it the stream is not read.
 pub const WATCH_REQUESTS_WAITING_MAX: usize = 256;
 /// Renewed leases that one look for those that are due gives their new place; the rest waits for

@@ -9,15 +9,14 @@ use super::copy::CopyEvent;
 use super::marks::Mark;
 use crate::auth::Rights;
 use crate::base::answers::Reservation;
-use crate::base::change::HistoryWindow;
+use crate::base::change::{HistoryFilter, HistoryWindow};
 use crate::base::effect::Effect;
-use crate::base::range::KeyRange;
 use crate::base::record::Record;
 use crate::base::reject::Reject;
 use crate::base::secret::Secret;
 use crate::base::shared::RingIndex;
 use crate::base::usage::{UsageQuery, UsageTable};
-use crate::base::{CoreId, LeaseId, RaftIndex, Revision, ShardId, Term};
+use crate::base::{ChangeId, CoreId, LeaseId, RaftIndex, Revision, ShardId, Term};
 use crate::lease::SharedDeadline;
 use crate::orderer::{Prepared, Proposal};
 use crate::shard::eval::{DeletedRanges, GatheredKeys, ReadKey, ReadValue};
@@ -121,9 +120,9 @@ pub enum ReadWhat {
     },
     /// For a snapshot: changes.
     History {
-        /// After this revision.
-        after: Revision,
-        /// Up to and including this one.
+        /// After this place.
+        after: ChangeId,
+        /// Up to and including this revision.
         upto: Revision,
     },
     /// For a snapshot: values that `Live` has left out.
@@ -208,20 +207,20 @@ pub struct LeaseLeft {
     pub granted_s: i64,
 }
 
-/// A watcher's question to a shard.
+/// A question to a shard for watchers that are behind.
 #[derive(Clone, Debug)]
 pub struct CatchUp {
     /// The hub that asks.
     pub core: CoreId,
     /// Its number for the question.
     pub number: u64,
-    /// The keys.
-    pub range: KeyRange,
-    /// Changes after this revision.
-    pub after: Revision,
-    /// Up to and including this one.
+    /// What its watchers want.
+    pub filter: Arc<HistoryFilter>,
+    /// Changes after this place.
+    pub after: ChangeId,
+    /// Up to and including this revision.
     pub upto: Revision,
-    /// Bytes after which the shard stops at the end of a revision.
+    /// Bytes after which the shard ends the window early.
     pub bytes_max: usize,
 }
 

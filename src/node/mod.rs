@@ -149,8 +149,12 @@ impl Core {
         let oldest = starts.iter().min_by_key(|start| start.superblock.state.applied.index);
         let oldest = oldest.expect("a member has a shard").superblock.state;
         shared.begin_at(oldest.revision, oldest.compact_revision, oldest.applied.index);
+        let cores = topology.all_cores().count();
         let settings = HubSettings {
             stream_bytes: config.watch_stream_bytes,
+            slice: 4 * config.read_slice_records,
+            pack_events: (config.read_slice_records / 4).max(2),
+            cores,
             ..HubSettings::new(
                 shards_count,
                 config.progress_interval_ms,
@@ -505,7 +509,7 @@ impl Core {
             }
             ToCore::HistoryWindow(number, shard, window) => {
                 let window = window.map_err(Compacted);
-                self.hub.on_window(AskId(number), shard, window, &mut self.hub_out);
+                self.hub.on_window(AskId(number), shard, window);
             }
             ToCore::LeaseKeys(origin, ask, guard) => {
                 self.reader.lease_keys(&mut self.ctx, origin, (ask, guard), out);
@@ -560,7 +564,7 @@ impl Core {
                 let catch_up = mail::CatchUp {
                     core: self.ctx.core,
                     number: ask.id.0,
-                    range: ask.range.clone(),
+                    filter: Arc::clone(&ask.filter),
                     after: ask.after,
                     upto: ask.upto,
                     bytes_max: ask.bytes_max,

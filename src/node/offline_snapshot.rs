@@ -18,6 +18,7 @@ use super::snapshot::changes_since;
 use super::{Boot, Contents, Ownership};
 use crate::base::Revision;
 use crate::base::batch::Batch;
+use crate::base::change::{HistoryFilter, end_of};
 use crate::base::effect::Effect;
 use crate::base::members::Members;
 use crate::base::range::KeyRange;
@@ -91,7 +92,7 @@ fn read_shard(
     batches.iter().try_for_each(|batch| shard.apply(batch)).map_err(|why| why.to_string())?;
     let (file, store) = (FileId(shard.stopped.id), &mut shard.stopped.store);
     let compact = store.compact_revision();
-    let mut after = compact.max(Revision(0));
+    let after = compact.max(Revision(0));
     let mut live = LiveRecords::new(after, None, SLICE.bytes);
     let mut has_live = compact > Revision(0);
     while has_live {
@@ -102,9 +103,10 @@ fn read_shard(
         }
     }
     // A watch from the compact revision sees the deletions of that revision.
-    after = after.before().max(Revision(0));
-    while after < revision {
-        let mut history = HistoryCursor::new(KeyRange::all(), after, revision, SLICE.bytes);
+    let mut after = end_of(after.before().max(Revision(0)));
+    let all = HistoryFilter::of(&KeyRange::all(), false);
+    while after < end_of(revision) {
+        let mut history = HistoryCursor::new(Arc::clone(&all), after, revision, SLICE.bytes);
         let window = loop {
             if let Some(window) = with_pages(store, (file, files), |store| history.step(store))? {
                 break window;

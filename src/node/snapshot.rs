@@ -23,12 +23,12 @@ use super::members::described;
 use super::reader::Reader;
 use super::replica::Replica;
 use super::{Contents, Outbox, SaveAction, SaveOp, SaveReport, StepContext, ValueDemand};
-use crate::base::change::HistoryWindow;
+use crate::base::change::{HistoryWindow, end_of};
 use crate::base::limits::SNAPSHOT_IDLE_MS;
 use crate::base::record::Record;
 use crate::base::reject::Reject;
 use crate::base::shared::{RingIndex, RingPoint};
-use crate::base::{Revision, ShardId, Tick};
+use crate::base::{ChangeId, Revision, ShardId, Tick};
 use crate::shard::memtable::size_of_version;
 use crate::shard::store::LargeValue;
 use crate::wire::call::{Answer, SnapshotTicket};
@@ -94,8 +94,8 @@ struct Gathering {
 enum SnapshotStep {
     /// Keys after this one that are live at the compact revision.
     Live(Option<Bytes>),
-    /// Changes after this revision.
-    History(Revision),
+    /// Changes after this place.
+    History(ChangeId),
 }
 
 impl Gathering {
@@ -104,7 +104,7 @@ impl Gathering {
         if compact > Revision(0) {
             SnapshotStep::Live(None)
         } else {
-            SnapshotStep::History(Revision(0))
+            SnapshotStep::History(end_of(Revision(0)))
         }
     }
 
@@ -114,7 +114,7 @@ impl Gathering {
             (ReadShare::Live(portion), Some(shard)) => {
                 self.next = match portion.more_after {
                     Some(last) => SnapshotStep::Live(Some(last)),
-                    None => SnapshotStep::History(self.compact.before()),
+                    None => SnapshotStep::History(end_of(self.compact.before())),
                 };
                 for large in &portion.large {
                     self.unread.entry(*shard).or_default().insert(large.value.number, *large);
@@ -123,7 +123,7 @@ impl Gathering {
             }
             (ReadShare::History(window), Some(_)) => {
                 self.next = SnapshotStep::History(window.reached);
-                if window.reached >= self.at {
+                if window.reached >= end_of(self.at) {
                     self.shards.pop_front();
                     self.next = Gathering::first(self.compact);
                 }

@@ -172,7 +172,7 @@ impl WatchedStream {
             WatchBody::Progress => self.progressed(message, standing),
             WatchBody::Events { events, fragment } => {
                 let watcher = self.watchers.get_mut(&id).expect("a watcher that exists");
-                self.events += events.len();
+                self.events += message.events();
                 saw(watcher, message, events, *fragment, standing);
             }
         }
@@ -285,10 +285,10 @@ fn saw(
 ) {
     assert!(!watcher.compacted, "events of a watcher that has ended");
     assert!(!events.is_empty(), "a message of no events");
-    fits_fragments(watcher, message, events.len(), fragment, standing.fragment_bytes);
+    fits_fragments(watcher, message, message.events(), fragment, standing.fragment_bytes);
     let bytes: Vec<u8> = events.iter().flatten().copied().collect();
     let told = pb::WatchResponse::decode(&bytes[..]).expect("events that decode").events;
-    assert_eq!(told.len(), events.len(), "one event each");
+    assert_eq!(told.len(), message.events(), "events were miscounted");
     for event in &told {
         watcher.pass_dropped(event, standing);
         let due = watcher.next(standing.history);

@@ -5,15 +5,18 @@ use std::sync::Arc;
 
 use slab::Slab;
 
-use super::catch_up::CatchUpWindows;
+use super::bundle::Packer;
+use super::catch_up::CatchUp;
 use super::interests::HubInterests;
 use super::request::WaitingRequest;
-use super::watcher::{Handle, WatchStream, WatchStreams, Watcher, WatcherState};
+use super::watcher::{Arrival, Handle, WatchStream, WatchStreams, Watcher, WatcherState};
 use super::{HubOutput, HubSettings, More, WatchMetrics};
+use crate::base::change::{end_of, last_complete};
+use crate::base::limits::CATCH_UP_MESSAGE_BYTES;
 use crate::base::prng::Prng;
 use crate::base::shared::{HubCursor, Shared};
 use crate::base::watcher_index::WatcherIndex;
-use crate::base::{CoreId, Revision, Tick};
+use crate::base::{ChangeId, CoreId, Revision, Tick};
 use crate::wire::call::{CallId, WatchBody, WatchMessage};
 
 /// The watch streams of one core.
@@ -29,10 +32,10 @@ pub struct Hub {
     pub(super) prng: Prng,
     /// The last batch that was matched whole.
     pub(super) cursor: HubCursor,
-    /// How many effects of the batch after it were matched too: whole revisions.
+    /// How many effects of the batch after it were matched too.
     pub(super) offset: usize,
     /// Everything up to here was matched and nothing above.
-    pub(super) revision: Revision,
+    pub(super) seen: ChangeId,
     pub(super) streams: WatchStreams,
     pub(super) watchers: Slab<Watcher>,
     pub(super) interests: HubInterests,
@@ -41,11 +44,10 @@ pub struct Hub {
     /// Requests that wait until the hub is where K was, in the order of their positions.
     pub(super) waiting: VecDeque<WaitingRequest>,
     pub(super) ticks: BTreeSet<(Tick, CallId)>,
-    /// Watchers that are behind and may go on.
-    pub(super) ready: VecDeque<Handle>,
-    pub(super) windows: CatchUpWindows,
-    /// Watchers with events in their bundles.
-    pub(super) touched: Vec<usize>,
+    pub(super) behind: CatchUp,
+    pub(super) packer: Packer,
+    /// Live watchers with events in their bundles.
+    pub(super) touched: Vec<Handle>,
     /// Watchers that the record at hand concerns.
     pub(super) hits: Vec<usize>,
 }
@@ -62,7 +64,10 @@ impl Hub {
     ) -> Hub {
         assert!(settings.slice > 0 && settings.shards > 0, "a hub without work or shards");
         let seed = prng.next_u64();
+        // A message of several revisions is no larger, so that fragments are of one revision.
+        let unfragmented = settings.fragment_bytes.saturating_sub(WatchMessage::OVERHEAD_BYTES + 1);
         Hub {
+            packer: Packer::new(settings.pack_events, CATCH_UP_MESSAGE_BYTES.min(unfragmented)),
             index: WatcherIndex::new(Prng::new(seed)),
             streams: WatchStreams::new(settings.stream_bytes, settings.fragment_bytes),
             settings,
@@ -70,14 +75,13 @@ impl Hub {
             prng,
             cursor: HubCursor::new(core, seed),
             offset: 0,
-            revision,
+            seen: end_of(revision),
             watchers: Slab::new(),
             interests: HubInterests::default(),
             watchers_made: 0,
             waiting: VecDeque::new(),
             ticks: BTreeSet::new(),
-            ready: VecDeque::new(),
-            windows: CatchUpWindows::default(),
+            behind: CatchUp::default(),
             touched: Vec::new(),
             hits: Vec::new(),
         }
@@ -86,19 +90,19 @@ impl Hub {
     /// The revision up to which everything was matched.
     #[must_use]
     pub fn revision(&self) -> Revision {
-        self.revision
+        last_complete(self.seen)
     }
 
     /// When [`Hub::advance`] has to be called though nothing came in.
     #[must_use]
     pub fn wake_at(&self) -> Option<Tick> {
-        self.ticks.first().map(|(tick, _)| *tick)
+        self.ticks.first().map(|(tick, _)| *tick).into_iter().chain(self.behind.wake_at()).min()
     }
 
     /// Whether watchers may go on at once: [`Hub::advance`] lets them, though nothing came in.
     #[must_use]
     pub fn has_turns(&self) -> bool {
-        !self.ready.is_empty() || self.windows.unreleased > 0
+        self.behind.has_work()
     }
 
     /// The stream has ended; nothing more may be sent to it.
@@ -143,10 +147,14 @@ impl Hub {
     pub fn advance(&mut self, now: Tick, shared: &Shared, out: &mut HubOutput) -> More {
         let unmatched = self.match_visible(now, shared, out);
         self.send_progress(now, out);
-        let behind = self.take_turns(shared, out);
+        let behind = self.take_turns(now, shared, out);
         let after = self.cursor.release(&shared.ring);
         out.wakes_orderer |= after.wakes_orderer;
-        if unmatched || behind || after.reads_again { More::Yes } else { More::No }
+        if unmatched || behind || after.reads_again {
+            return More::Yes;
+        }
+        self.packer.forget();
+        More::No
     }
 
     /// Progress of the streams whose tick has come.
@@ -158,7 +166,7 @@ impl Hub {
             self.ticks.pop_first();
             let slot = self.streams.by_call[&call];
             let watchers: Vec<usize> = self.streams.all[slot].watchers.values().copied().collect();
-            let mut asked = false;
+            let (mut asked, revision) = (false, self.revision());
             for watcher in watchers {
                 let watcher = &mut self.watchers[watcher];
                 if !watcher.progress {
@@ -166,12 +174,11 @@ impl Hub {
                 }
                 asked = true;
                 let quiet = std::mem::replace(&mut watcher.quiet, true);
-                let is_synced =
-                    watcher.standing == WatcherState::Live && watcher.start <= self.revision;
+                let is_synced = watcher.standing == WatcherState::Live && watcher.start <= revision;
                 if quiet && is_synced && self.streams.has_credit(slot) {
                     let watch_id = watcher.id;
                     let message = self.message(watch_id, WatchBody::Progress);
-                    self.streams.send(slot, message, &self.metrics, out);
+                    self.streams.send(slot, message, out);
                 }
             }
             self.streams.all[slot].tick = None;
@@ -194,7 +201,11 @@ impl Hub {
 
     /// A message whose header is where the hub stands.
     pub(super) fn message(&self, watch_id: i64, body: WatchBody) -> WatchMessage {
-        WatchMessage { watch_id, revision: self.revision, body }
+        WatchMessage { watch_id, revision: self.revision(), body }
+    }
+
+    pub(super) fn handle(&self, slot: usize) -> Handle {
+        Handle { slot, serial: self.watchers[slot].serial }
     }
 
     /// The watcher that `handle` names, if it is still there.
@@ -215,7 +226,7 @@ impl Hub {
             WatcherState::Compacted => stream.unsynced -= 1,
         }
         stream.unpark(watcher.start);
-        self.windows.forget(slot);
+        self.behind.windows.forget(watcher.seen, slot);
         self.metrics.watchers.add(-1);
         self.interests.remove(&watcher);
         watcher
@@ -227,22 +238,17 @@ impl Hub {
         self.metrics.watchers.add(1);
     }
 
-    /// A live watcher lacks credit, or the ring does not have what follows: from here on it goes
-    /// its own pace, `next` first.
-    pub(super) fn fall_behind(&mut self, slot: usize, next: Revision) {
+    /// A live watcher cannot go on with the hub: from here on it goes at its own pace.
+    pub(super) fn fall_behind(&mut self, slot: usize) {
         let watcher = &mut self.watchers[slot];
         assert!(watcher.standing == WatcherState::Live, "only a live watcher falls behind");
         watcher.standing = WatcherState::Behind;
-        watcher.next = watcher.next.max(next);
-        watcher.bundle.clear();
         self.index.remove(&watcher.range, slot);
         self.streams.all[watcher.stream].unsynced += 1;
         self.metrics.slow.add(1);
-        let handle = Handle { slot, serial: watcher.serial };
-        if self.streams.has_credit(watcher.stream) {
-            self.ready.push_back(handle);
-        } else {
-            self.stall(handle);
+        let handle = self.handle(slot);
+        if !self.stall_without_credit(handle) {
+            self.behind.ready.push_back(handle);
         }
     }
 
@@ -250,10 +256,14 @@ impl Hub {
     pub(super) fn go_live(&mut self, slot: usize) {
         let watcher = &mut self.watchers[slot];
         assert!(
-            watcher.standing == WatcherState::Behind && watcher.next > self.revision,
+            watcher.standing == WatcherState::Behind && watcher.seen >= self.seen,
             "a watcher joins the hub where the hub stands"
         );
-        watcher.standing = WatcherState::Live;
+        (watcher.standing, watcher.arrival) = (WatcherState::Live, Arrival::Settled);
+        watcher.kept = None;
+        if !watcher.bundle.is_empty() {
+            self.touched.push(Handle { slot, serial: watcher.serial });
+        }
         self.index.insert(&watcher.range, slot);
         self.streams.all[watcher.stream].unsynced -= 1;
         self.metrics.slow.add(-1);
@@ -261,9 +271,8 @@ impl Hub {
 
     /// The watcher waits until its stream has credit again.
     pub(super) fn stall(&mut self, handle: Handle) {
-        let Some(watcher) = self.watcher(handle) else {
-            return;
-        };
+        let watcher = &mut self.watchers[handle.slot];
+        watcher.arrival = Arrival::Settled;
         let stream = watcher.stream;
         let mut stalled = std::mem::take(&mut self.streams.all[stream].stalled);
         // Watchers that were cancelled meanwhile must not pile up.
@@ -278,7 +287,7 @@ impl Hub {
     pub(super) fn wake_stalled(&mut self, stream: usize) {
         let WatchStream { queued_bytes, stalled, .. } = &mut self.streams.all[stream];
         if *queued_bytes <= self.settings.stream_bytes / 2 {
-            self.ready.extend(stalled.drain(..));
+            self.behind.ready.extend(stalled.drain(..));
         }
     }
 }

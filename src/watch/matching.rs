@@ -1,12 +1,14 @@
-//! Matching batches against the live watchers.
+//! Matching batches against the live watchers. A slice may end anywhere, also within a revision.
 
+use super::HubOutput;
+use super::event::Event;
 use super::hub::Hub;
-use super::{HubOutput, event};
-use crate::base::Revision;
-use crate::base::Tick;
+use super::watcher::{Handle, WatcherState};
 use crate::base::batch::Batch;
+use crate::base::change::{end_of, just_before};
 use crate::base::effect::Effect;
-use crate::base::shared::{HubStep, Shared};
+use crate::base::shared::{HubStep, RingIndex, Shared};
+use crate::base::{Revision, Tick};
 
 impl Hub {
     /// Matches batches up to V, a slice of work at most. True if some are left.
@@ -25,15 +27,14 @@ impl Hub {
             };
             match step {
                 Some(HubStep::Batch(_)) if budget == 0 => return true,
-                Some(HubStep::Batch(batch)) if batch.before <= self.revision => {
+                Some(HubStep::Batch(batch)) if batch.before <= self.revision() => {
                     self.match_batch(&batch, shared.ring.visible().compact, &mut budget, out);
-                    self.flush(out);
                 }
                 // The next revisions are not in the ring.
                 Some(HubStep::Batch(_) | HubStep::Gap) => self.demote_all(),
                 Some(HubStep::Skipped(revision)) => {
                     self.offset = 0;
-                    self.revision = self.revision.max(revision);
+                    self.seen = self.seen.max(end_of(revision));
                 }
                 None => {
                     let awaited = self.waiting.back().map_or(0, |request| request.target.position);
@@ -42,11 +43,17 @@ impl Hub {
                     }
                 }
             }
+            self.flush(out);
             self.serve_waiting(now, shared, out);
         }
     }
 
-    /// Matches whole revisions of the batch after the cursor until the budget is used up.
+    /// The last batch of which anything was matched.
+    pub(super) fn last_position(&self) -> RingIndex {
+        self.cursor.position() + RingIndex::from(self.offset > 0)
+    }
+
+    /// Matches the batch after the cursor until the budget is used up.
     fn match_batch(
         &mut self,
         batch: &Batch,
@@ -55,82 +62,59 @@ impl Hub {
         out: &mut HubOutput,
     ) {
         let mut hits = std::mem::take(&mut self.hits);
-        let mut matching = self.revision;
         for (at, placed) in (self.offset..).zip(batch.effects.iter_from(self.offset)) {
             let Effect::Record(record) = &placed.effect else {
                 continue;
             };
-            if record.revision > matching {
-                self.revision = matching;
-                if *budget == 0 {
-                    self.offset = at;
-                    self.hits = hits;
-                    return;
-                }
-                matching = record.revision;
+            if *budget == 0 {
+                self.seen = self.seen.max(just_before(record.at()));
+                (self.offset, self.hits) = (at, hits);
+                return;
             }
             hits.clear();
             self.index.stab(record.key(), &mut hits);
-            *budget = budget.saturating_sub(1 + hits.len());
+            if hits.is_empty() {
+                *budget -= 1;
+                continue;
+            }
+            let event = Event::of_batch(batch, placed, record, compact);
+            *budget = budget.saturating_sub(event.cost() + hits.len());
             for &slot in &hits {
-                let watcher = &mut self.watchers[slot];
-                if !watcher.wants(record) {
-                    continue;
-                }
-                if watcher.with_previous && !placed.knows_previous() {
-                    // The shards look it up.
-                    let next = watcher.bundle.first().unwrap_or(record.revision);
-                    self.fall_behind(slot, next);
-                    continue;
-                }
-                let event = event::shared(placed, record, watcher.with_previous, compact);
-                if watcher.bundle.is_empty() {
-                    self.touched.push(slot);
-                }
-                let cut = watcher.bundle.push(record.revision, event, self.streams.bundle_bytes);
-                if let Some(cut) = cut {
-                    let cut = (cut.last, cut);
-                    let sent = self.streams.deliver(watcher, cut, &self.metrics, out);
-                    if let Err(unsent) = sent {
-                        self.fall_behind(slot, unsent);
-                    }
+                match self.show(slot, &event, out) {
+                    Ok(false) => {}
+                    Ok(true) => self.touched.push(self.handle(slot)),
+                    Err(_) => self.fall_behind(slot),
                 }
             }
         }
-        self.hits = hits;
-        self.offset = 0;
+        (self.offset, self.hits) = (0, hits);
         self.cursor.pass_batch();
-        self.revision = self.revision.max(batch.last);
+        self.seen = self.seen.max(end_of(batch.last));
     }
 
-    /// Sends what gathered in bundles. From here on the hub's revision may be told.
+    /// Sends the complete revisions that gathered in bundles. From here on the hub's revision may
+    /// be told.
     fn flush(&mut self, out: &mut HubOutput) {
-        let mut touched = std::mem::take(&mut self.touched);
-        for slot in touched.drain(..) {
-            let watcher = &mut self.watchers[slot];
-            // A watcher that fell behind meanwhile has nothing left here.
-            if let Some(cut) = watcher.bundle.take() {
-                let cut = (cut.last, cut);
-                let sent = self.streams.deliver(watcher, cut, &self.metrics, out);
-                if let Err(unsent) = sent {
-                    self.fall_behind(slot, unsent);
-                }
+        let (mut touched, revision) = (std::mem::take(&mut self.touched), self.revision());
+        touched.retain(|handle: &Handle| {
+            if self.watcher(*handle).is_none_or(|it| it.standing != WatcherState::Live) {
+                return false;
             }
-        }
+            if self.send_upto(handle.slot, revision, out).is_err() {
+                self.fall_behind(handle.slot);
+            }
+            !self.watchers[handle.slot].bundle.is_empty()
+        });
         self.touched = touched;
     }
 
     /// Sends every live watcher its own way: the hub is about to jump.
     pub(super) fn demote_all(&mut self) {
-        let next = self.revision.next();
-        let live: Vec<usize> = self
-            .watchers
-            .iter()
-            .filter(|(_, watcher)| watcher.standing == super::watcher::WatcherState::Live)
-            .map(|(slot, _)| slot)
-            .collect();
-        for slot in live {
-            self.fall_behind(slot, next);
+        let live = self.watchers.iter().filter(|(_, it)| it.standing == WatcherState::Live);
+        for slot in live.map(|(slot, _)| slot).collect::<Vec<_>>() {
+            let watcher = &mut self.watchers[slot];
+            watcher.seen = watcher.seen.max(self.seen);
+            self.fall_behind(slot);
         }
     }
 }

@@ -11,6 +11,10 @@ use crate::base::shared::Shared;
 use crate::base::{Revision, Tick};
 use crate::wire::call::{CallId, WatchMessage};
 
+/// Slices that a hub matches at once to reach the old hub. If that is not enough, it jumps there,
+/// and its own watchers catch up afterwards.
+const ATTACH_SLICES_MAX: usize = 4;
+
 /// The watch streams of one connection, between two hubs.
 #[derive(Debug)]
 pub struct DetachedWatches {
@@ -44,7 +48,7 @@ impl Hub {
         let slots: Vec<usize> = self.streams.by_call.range(calls).map(|(_, slot)| *slot).collect();
         let unsent = out.messages.extract_if(.., |(call, _)| call.connection == connection);
         DetachedWatches {
-            revision: self.revision,
+            revision: self.revision(),
             unsent: unsent.collect(),
             streams: slots.into_iter().map(|slot| self.detach_stream(slot)).collect(),
         }
@@ -54,7 +58,7 @@ impl Hub {
         let requests = self.take_waiting(slot);
         let (stream, mut watchers) = self.close_stream(slot);
         for watcher in watchers.iter_mut().filter(|one| one.standing == WatcherState::Live) {
-            watcher.next = watcher.next.max(self.revision.next());
+            watcher.seen = watcher.seen.max(self.seen);
             watcher.standing = WatcherState::Behind;
         }
         DetachedStream { stream, watchers, requests }
@@ -69,11 +73,18 @@ impl Hub {
         out: &mut HubOutput,
     ) {
         // No header and no progress notification may go back.
+        let mut slices = 0;
         while !detached.streams.is_empty()
             && self.match_visible(now, shared, out)
-            && self.revision < detached.revision
-        {}
+            && self.revision() < detached.revision
+        {
+            slices += 1;
+            if slices == ATTACH_SLICES_MAX {
+                self.demote_all();
+            }
+        }
         out.messages.extend(detached.unsent);
+        let mut waiting = Vec::new();
         for DetachedStream { stream: old, watchers, requests } in detached.streams {
             let slot = self.streams.open(old.call);
             let stream = &mut self.streams.all[slot];
@@ -83,18 +94,20 @@ impl Hub {
             self.metrics.streams.add(1);
             self.metrics.pending_events.add(old.queued_events as i64);
             watchers.into_iter().for_each(|watcher| self.attach_watcher(slot, watcher));
-            // A progress request gets no answer while a watcher catches up.
-            self.take_turns(shared, out);
-            for request in requests {
-                self.take(now, old.call, request, shared, out);
-            }
+            waiting.extend(requests.into_iter().map(|request| (old.call, request)));
+        }
+        // A progress request gets no answer while a watcher catches up.
+        self.take_turns(now, shared, out);
+        for (call, request) in waiting {
+            self.take(now, call, request, shared, out);
         }
     }
 
     fn attach_watcher(&mut self, stream: usize, watcher: Watcher) {
         self.watchers_made += 1;
         let serial = self.watchers_made;
-        let Watcher { id, start, next, standing, .. } = watcher;
+        let Watcher { id, start, seen, standing, .. } = watcher;
+        let is_complete = watcher.held.is_none() && seen >= self.seen;
         let slot = self.watchers.insert(Watcher { serial, stream, ..watcher });
         let stream = &mut self.streams.all[stream];
         stream.watchers.insert(id, slot);
@@ -105,10 +118,10 @@ impl Hub {
             return;
         }
         self.metrics.slow.add(1);
-        if next > self.revision {
+        if is_complete {
             self.go_live(slot);
         } else {
-            self.ready.push_back(Handle { slot, serial });
+            self.behind.ready.push_back(Handle { slot, serial });
         }
     }
 }

@@ -5,27 +5,35 @@
 //! - The revision in a header is never ahead of the events that were matched.
 //! - A progress notification never overtakes events.
 //! - A slow client delays only itself.
+//! - Watchers that are behind share their passes through history.
+//! - The work of one step does not grow with the size of a revision.
 //!
 //! Must not: read a clock, wait, copy an event for each watcher, or keep a queue for each watcher.
 //!
 //! Tests: in each file, tests/rules.rs (the contract), tests/model.rs (a replay of history).
 
+mod bundle;
 mod catch_up;
+mod delivery;
 mod event;
 mod hub;
 mod interests;
 mod matching;
 mod migration;
+mod replay;
 mod request;
 mod watcher;
+mod windows;
 
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
+
+use crate::base::change::HistoryFilter;
 use crate::base::limits;
 use crate::base::metrics::{Counter, Gauge};
-use crate::base::range::KeyRange;
-use crate::base::{CoreId, Revision};
+use crate::base::{ChangeId, CoreId, Revision};
 use crate::wire::call::{CallId, WatchMessage};
 
 pub use hub::Hub;
@@ -33,6 +41,8 @@ pub use migration::DetachedWatches;
 
 /// Events times watchers that a hub matches, and as many that it replays, before it yields.
 const WATCH_SLICE: usize = 4_096;
+/// Events of one revision that are packed at a time.
+const PACK_EVENTS: usize = 256;
 
 /// What a hub is told when it is made.
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +58,14 @@ pub struct HubSettings {
     /// Events times watchers that are matched, and as many that are replayed, per
     /// [`Hub::advance`].
     pub slice: usize,
+    /// A watcher's events of one revision are packed whenever so many have gathered.
+    pub pack_events: usize,
+    /// Bytes of records in one catch-up window, about.
+    pub window_bytes: usize,
+    /// Bytes of the windows that all hubs keep for streams without credit.
+    pub kept_bytes: usize,
+    /// How many hubs the member has.
+    pub cores: usize,
 }
 
 impl HubSettings {
@@ -60,6 +78,10 @@ impl HubSettings {
             fragment_bytes,
             stream_bytes: limits::WATCH_STREAM_BYTES_MAX,
             slice: WATCH_SLICE,
+            pack_events: PACK_EVENTS,
+            window_bytes: 16 << 20,
+            kept_bytes: 128 << 20,
+            cores: 1,
         }
     }
 }
@@ -81,21 +103,21 @@ pub struct HubOutput {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AskId(pub u64);
 
-/// A question for every shard: what changed in `range` in the window `(after, upto]`? The shard
-/// answers with a [`HistoryWindow`](crate::base::change::HistoryWindow), or with [`Compacted`] if
-/// it has forgotten changes of `after + 1` or later. Every shard has applied `upto`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A question for every shard: which changes in the window `(after, upto]` does the filter want?
+/// The shard answers with a [`HistoryWindow`](crate::base::change::HistoryWindow), or with
+/// [`Compacted`] if it has forgotten some of them. Every shard has applied `upto`.
+#[derive(Clone, Debug)]
 pub struct CatchUpAsk {
     /// To be named in the answer.
     pub id: AskId,
-    /// The keys asked for.
-    pub range: KeyRange,
-    /// The last revision that the watcher has seen.
-    pub after: Revision,
+    /// What the watchers want.
+    pub filter: Arc<HistoryFilter>,
+    /// The last place that all of them have seen.
+    pub after: ChangeId,
     /// The last revision wanted.
     pub upto: Revision,
-    /// Once the changes of a shard take this many bytes it ends its window after the revision
-    /// it is at. A window reaches beyond `after` in any case.
+    /// Once the changes of a shard take this many bytes it ends its window early. A window reaches
+    /// beyond `after` in any case.
     pub bytes_max: usize,
 }
 

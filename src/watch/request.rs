@@ -3,8 +3,10 @@
 use bytes::Bytes;
 
 use super::HubOutput;
+use super::bundle::Bundle;
 use super::hub::Hub;
-use super::watcher::{Bundle, Handle, Watcher, WatcherState};
+use super::watcher::{Arrival, Watcher, WatcherState};
+use crate::base::change::{end_of, last_complete};
 use crate::base::range::KeyRange;
 use crate::base::reject::AuthReject;
 use crate::base::shared::{RingPoint, Shared};
@@ -128,7 +130,7 @@ impl Hub {
     ) {
         let Some(request) = request else {
             let message = self.message(NO_WATCHER, WatchBody::Served);
-            return self.streams.send(stream, message, &self.metrics, out);
+            return self.streams.send(stream, message, out);
         };
         match request {
             RequestUnion::CreateRequest(create) => {
@@ -145,7 +147,7 @@ impl Hub {
 
     fn refuse(&mut self, stream: usize, refusal: WatchRefusal, out: &mut HubOutput) {
         let message = self.message(NO_WATCHER, WatchBody::Refused(refusal));
-        self.streams.send(stream, message, &self.metrics, out);
+        self.streams.send(stream, message, out);
     }
 
     fn create(
@@ -182,10 +184,13 @@ impl Hub {
             progress: create.progress_notify,
             fragment: create.fragment,
             start,
-            next: start.max(self.revision.next()),
+            seen: end_of(if start.0 == 0 { self.revision() } else { start.before() }),
+            arrival: Arrival::New,
             standing: WatcherState::Behind,
             quiet: true,
             bundle: Bundle::default(),
+            held: None,
+            kept: None,
         });
         self.count_watcher(slot);
         self.metrics.slow.add(1);
@@ -193,26 +198,22 @@ impl Hub {
         entry.watchers.insert(id, slot);
         entry.unsynced += 1;
         let message = self.message(id, WatchBody::Created);
-        self.streams.send(stream, message, &self.metrics, out);
+        self.streams.send(stream, message, out);
         self.place(slot, shared, out);
         Ok(())
     }
 
     /// Puts a new watcher where it starts.
     fn place(&mut self, slot: usize, shared: &Shared, out: &mut HubOutput) {
-        let watcher = &mut self.watchers[slot];
-        let (start, stream) = (watcher.start, watcher.stream);
-        if start.0 == 0 || start > self.revision {
-            self.streams.all[stream].park(start);
-            self.go_live(slot);
-            return;
-        }
-        watcher.next = start;
+        let Watcher { start, stream, seen, .. } = self.watchers[slot];
+        self.streams.all[stream].park(start);
         let compact = shared.ring.visible().compact;
-        if start < compact {
+        if seen >= self.seen {
+            self.go_live(slot);
+        } else if last_complete(seen).next() < compact {
             self.compact_away(slot, compact, out);
         } else {
-            self.ready.push_back(Handle { slot, serial: watcher.serial });
+            self.behind.ready.push_back(self.handle(slot));
         }
     }
 
@@ -221,17 +222,18 @@ impl Hub {
         let watcher = &mut self.watchers[slot];
         assert!(watcher.standing == WatcherState::Behind, "only who is behind can be overtaken");
         watcher.standing = WatcherState::Compacted;
+        watcher.bundle.clear();
         self.metrics.slow.add(-1);
         let body = WatchBody::Compacted(compact);
         let message = WatchMessage { watch_id: watcher.id, revision: Revision(0), body };
-        self.streams.send(watcher.stream, message, &self.metrics, out);
+        self.streams.send(watcher.stream, message, out);
     }
 
     fn cancel(&mut self, stream: usize, id: i64, out: &mut HubOutput) {
         if let Some(slot) = self.streams.all[stream].watchers.remove(&id) {
             self.remove(slot);
             let message = self.message(id, WatchBody::Canceled);
-            self.streams.send(stream, message, &self.metrics, out);
+            self.streams.send(stream, message, out);
         }
     }
 
@@ -239,10 +241,10 @@ impl Hub {
     /// nothing is sent, and the client asks again.
     fn tell_progress(&mut self, slot: usize, out: &mut HubOutput) {
         let stream = &self.streams.all[slot];
-        let is_synced = stream.is_synced_at(self.revision);
+        let is_synced = stream.is_synced_at(self.revision());
         if is_synced && !stream.watchers.is_empty() && self.streams.has_credit(slot) {
             let message = self.message(NO_WATCHER, WatchBody::Progress);
-            self.streams.send(slot, message, &self.metrics, out);
+            self.streams.send(slot, message, out);
         }
     }
 }

@@ -1,19 +1,20 @@
-//! A watcher, the stream it is on, and the bundle in which its next events gather.
+//! A watcher, and the stream it is on.
 
 use std::collections::BTreeMap;
 use std::mem;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use slab::Slab;
 
+use super::bundle::{Bundle, Cut};
+use super::windows::Window;
 use super::{HubOutput, WatchMetrics};
-use crate::base::batch::{Batch, Placed};
-use crate::base::effect::Effect;
-use crate::base::limits::CATCH_UP_MESSAGE_BYTES;
+use crate::base::change::last_complete;
 use crate::base::previous::KeyGroup;
 use crate::base::range::KeyRange;
 use crate::base::record::Record;
-use crate::base::{Revision, Tick};
+use crate::base::{ChangeId, Revision, Tick};
 use crate::wire::call::{CallId, WatchBody, WatchMessage};
 
 /// Names a watcher for as long as it lives; its place may be taken by another afterwards.
@@ -28,7 +29,7 @@ pub(super) struct Handle {
 pub(super) enum WatcherState {
     /// In the index: it has seen what the hub has matched.
     Live,
-    /// It has yet to see `next`, which the hub has matched already.
+    /// It has yet to see changes that the hub has matched already.
     Behind,
     /// Its next revision was compacted away. It stays until the client cancels it.
     Compacted,
@@ -48,25 +49,45 @@ pub(super) struct Watcher {
     pub(super) fragment: bool,
     /// The start that was asked for; 0 for "from now on".
     pub(super) start: Revision,
-    /// Nothing below this revision may be sent (any more).
-    pub(super) next: Revision,
+    /// Its events up to here were sent, or wait in `bundle` or `held`. While it is live or part of
+    /// a replay, it may have seen more.
+    pub(super) seen: ChangeId,
     pub(super) standing: WatcherState,
+    pub(super) arrival: Arrival,
     /// Whether no event went out since the last progress tick.
     pub(super) quiet: bool,
-    /// Events of the batch that is being matched.
+    /// Between two slices, it holds only events of an incomplete revision.
     pub(super) bundle: Bundle,
+    /// A large revision that was complete when the stream had no credit.
+    pub(super) held: Option<Box<Cut>>,
+    /// The window within which it ran out of credit.
+    pub(super) kept: Option<Arc<Window>>,
+}
+
+/// How far a watcher has come that starts in the past.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Arrival {
+    /// It may have to wait for other new watchers, to share their pass through history.
+    New,
+    /// It is on that pass.
+    Admitted,
+    /// It has caught up once, or its client sets the pace.
+    Settled,
+}
+
+/// Why a watcher cannot take an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    /// Its stream is full.
+    NoCredit,
+    /// It wants the previous version, which only the shards know.
+    NoPrevious,
 }
 
 impl Watcher {
-    /// Whether a batch holds every previous version that this watcher needs of it.
-    pub(super) fn can_replay(&self, batch: &Batch) -> bool {
-        let is_lacking = |placed: &Placed| match &placed.effect {
-            Effect::Record(record) if !placed.knows_previous() => {
-                self.wants(record) && self.range.contains(record.key())
-            }
-            _ => false,
-        };
-        !self.with_previous || !batch.effects.iter().any(is_lacking)
+    /// The first revision of which it still needs changes.
+    pub(super) fn next_revision(&self) -> Revision {
+        last_complete(self.seen).next()
     }
 
     /// The keys of which it wants previous versions.
@@ -77,87 +98,7 @@ impl Watcher {
     /// Whether a change of a key in its range is for it.
     pub(super) fn wants(&self, record: &Record) -> bool {
         let kind = if record.is_tombstone() { self.deletes } else { self.puts };
-        kind && record.revision >= self.next
-    }
-}
-
-/// Events in order, cut at revision boundaries.
-#[derive(Debug, Default)]
-pub(super) struct Bundle {
-    events: Vec<Bytes>,
-    bytes: usize,
-    first: Revision,
-    last: Revision,
-    /// Where the events of `last` begin, and the bytes and the revision before them.
-    boundary: usize,
-    boundary_bytes: usize,
-    boundary_revision: Revision,
-}
-
-/// Events that make one message, but for fragments.
-#[derive(Debug)]
-pub(super) struct Cut {
-    pub(super) events: Vec<Bytes>,
-    pub(super) bytes: usize,
-    /// First and last revision contained.
-    pub(super) first: Revision,
-    pub(super) last: Revision,
-}
-
-impl Bundle {
-    pub(super) fn is_empty(&self) -> bool {
-        self.events.is_empty()
-    }
-
-    /// The first revision in it.
-    pub(super) fn first(&self) -> Option<Revision> {
-        (!self.events.is_empty()).then_some(self.first)
-    }
-
-    /// Adds an event. When that makes the bundle too large, the revisions before the event's
-    /// come back as a message.
-    pub(super) fn push(&mut self, revision: Revision, event: Bytes, max: usize) -> Option<Cut> {
-        if self.events.is_empty() {
-            *self = Bundle { events: mem::take(&mut self.events), ..Bundle::default() };
-            self.first = revision;
-            self.last = revision;
-        } else if revision != self.last {
-            assert!(revision > self.last, "events come in the order of their revisions");
-            self.boundary = self.events.len();
-            self.boundary_bytes = self.bytes;
-            self.boundary_revision = self.last;
-            self.last = revision;
-        }
-        self.bytes += event.len();
-        self.events.push(event);
-        if self.bytes <= max || self.boundary == 0 {
-            return None;
-        }
-        let rest = self.events.split_off(self.boundary);
-        let cut = Cut {
-            events: mem::replace(&mut self.events, rest),
-            bytes: self.boundary_bytes,
-            first: self.first,
-            last: self.boundary_revision,
-        };
-        self.bytes -= self.boundary_bytes;
-        self.boundary = 0;
-        self.first = self.last;
-        Some(cut)
-    }
-
-    /// Everything in it, as a message.
-    pub(super) fn take(&mut self) -> Option<Cut> {
-        if self.events.is_empty() {
-            return None;
-        }
-        let taken = mem::take(self);
-        let Bundle { events, bytes, first, last, .. } = taken;
-        Some(Cut { events, bytes, first, last })
-    }
-
-    pub(super) fn clear(&mut self) {
-        *self = Bundle::default();
+        kind && record.at() > self.seen
     }
 }
 
@@ -172,8 +113,6 @@ pub(super) struct WatchStream {
     /// Bytes and events sent and not yet reported as drained.
     pub(super) queued_bytes: usize,
     pub(super) queued_events: usize,
-    /// Bytes that open catch-up windows may bring.
-    pub(super) reserved_bytes: usize,
     /// Its watchers that are not live.
     pub(super) unsynced: usize,
     /// Starts that lay ahead of the hub when they were asked for, with their number.
@@ -194,7 +133,6 @@ impl WatchStream {
             waiting: 0,
             queued_bytes: 0,
             queued_events: 0,
-            reserved_bytes: 0,
             unsynced: 0,
             starts: BTreeMap::new(),
             stalled: Vec::new(),
@@ -241,20 +179,16 @@ pub(super) struct WatchStreams {
     pub(super) by_call: BTreeMap<CallId, usize>,
     pub(super) stream_bytes: usize,
     fragment_bytes: usize,
-    /// A message of several revisions is no larger, so that fragments are of one revision.
-    pub(super) bundle_bytes: usize,
     opened: u64,
 }
 
 impl WatchStreams {
     pub(super) fn new(stream_bytes: usize, fragment_bytes: usize) -> WatchStreams {
-        let unfragmented = fragment_bytes.saturating_sub(WatchMessage::OVERHEAD_BYTES + 1);
         WatchStreams {
             all: Slab::new(),
             by_call: BTreeMap::new(),
             stream_bytes,
             fragment_bytes,
-            bundle_bytes: CATCH_UP_MESSAGE_BYTES.min(unfragmented),
             opened: 0,
         }
     }
@@ -271,97 +205,55 @@ impl WatchStreams {
         self.all[stream].queued_bytes < self.stream_bytes
     }
 
-    pub(super) fn send(
-        &mut self,
-        stream: usize,
-        message: WatchMessage,
-        metrics: &WatchMetrics,
-        out: &mut HubOutput,
-    ) {
+    pub(super) fn send(&mut self, stream: usize, message: WatchMessage, out: &mut HubOutput) {
         let stream = &mut self.all[stream];
-        let events = message.events();
         stream.queued_bytes += message.bytes();
-        stream.queued_events += events;
-        metrics.events.add(events as u64);
-        metrics.pending_events.add(events as i64);
         out.messages.push((stream.call, message));
     }
 
-    /// Sends a cut to its watcher, if its stream has credit. The header says where the store
-    /// stands: at the cut's last revision for a watcher that is live, else further on.
-    pub(super) fn deliver(
+    /// Sends a cut to its watcher, with this revision in the header.
+    pub(super) fn send_events(
         &mut self,
         watcher: &mut Watcher,
         (revision, cut): (Revision, Cut),
         metrics: &WatchMetrics,
         out: &mut HubOutput,
-    ) -> Result<(), Revision> {
-        if !self.has_credit(watcher.stream) {
-            return Err(cut.first);
-        }
+    ) {
         watcher.quiet = false;
-        let Cut { mut events, bytes, .. } = cut;
+        self.all[watcher.stream].queued_events += cut.events;
+        metrics.events.add(cut.events as u64);
+        metrics.pending_events.add(cut.events as i64);
         let max = self.fragment_bytes;
         let mut send = |events, fragment| {
             let body = WatchBody::Events { events, fragment };
-            let message = WatchMessage { watch_id: watcher.id, revision, body };
-            self.send(watcher.stream, message, metrics, out);
+            self.send(watcher.stream, WatchMessage { watch_id: watcher.id, revision, body }, out);
         };
-        if watcher.fragment && WatchMessage::OVERHEAD_BYTES + bytes >= max {
-            while let Some(rest) = fragment(&mut events, max) {
-                send(mem::replace(&mut events, rest), true);
-            }
-        }
-        send(events, false);
-        Ok(())
+        let last = match watcher.fragment && WatchMessage::OVERHEAD_BYTES + cut.bytes >= max {
+            true => fragment(cut.pieces, max, |pieces| send(pieces, true)),
+            false => cut.pieces,
+        };
+        send(last, false);
     }
 }
 
-/// Splits off what a message of less than `max` bytes has no room for; none if all of it fits
-/// or is one event.
-fn fragment(events: &mut Vec<Bytes>, max: usize) -> Option<Vec<Bytes>> {
-    let mut bytes = WatchMessage::OVERHEAD_BYTES;
-    let too_many = events.iter().position(|event| {
-        bytes += event.len();
-        bytes >= max
-    });
-    // One event goes out whole, whatever its size.
-    let at = too_many?.max(1);
-    (at < events.len()).then(|| events.split_off(at))
+/// Splits pieces into messages of less than `max` bytes. Passes each to `send`, but returns the
+/// last. One piece goes out whole, whatever its size.
+fn fragment(pieces: Vec<Bytes>, max: usize, mut send: impl FnMut(Vec<Bytes>)) -> Vec<Bytes> {
+    let (mut message, mut bytes) = (Vec::new(), WatchMessage::OVERHEAD_BYTES);
+    for piece in pieces {
+        if !message.is_empty() && bytes + piece.len() >= max {
+            send(mem::take(&mut message));
+            bytes = WatchMessage::OVERHEAD_BYTES;
+        }
+        bytes += piece.len();
+        message.push(piece);
+    }
+    message
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn event(len: usize) -> Bytes {
-        Bytes::from(vec![1; len])
-    }
-
-    #[test]
-    fn a_bundle_is_cut_between_revisions() {
-        // (revision, bytes) pushed, and the message that comes out: (first, last, events, bytes).
-        type Expect = Option<(i64, i64, usize, usize)>;
-        let pushes: [(i64, usize, Expect); 8] = [
-            (2, 40, None),
-            (2, 70, None),
-            (3, 10, Some((2, 2, 2, 110))),
-            (4, 50, None),
-            (5, 30, None),
-            (5, 20, Some((3, 4, 2, 60))),
-            (5, 60, None),
-            (9, 1, Some((5, 5, 3, 110))),
-        ];
-        let mut bundle = Bundle::default();
-        for (revision, len, expect) in pushes {
-            let cut = bundle.push(Revision(revision), event(len), 100);
-            let cut = cut.map(|cut| (cut.first.0, cut.last.0, cut.events.len(), cut.bytes));
-            assert_eq!(cut, expect, "revision {revision}");
-        }
-        let rest = bundle.take().expect("the last event");
-        assert_eq!((rest.first, rest.last, rest.bytes), (Revision(9), Revision(9), 1));
-        assert!(bundle.take().is_none());
-    }
 
     #[test]
     fn fragments_stay_below_the_limit_but_for_single_events() {
@@ -372,14 +264,11 @@ mod tests {
             (vec![10, 10, 10], over + 20, vec![1, 1, 1]),
             (vec![500, 10, 500, 10, 10], over + 30, vec![1, 1, 1, 2]),
         ] {
-            let mut events: Vec<Bytes> = lens.iter().map(|len| event(*len)).collect();
-            let mut pieces = Vec::new();
-            while let Some(rest) = fragment(&mut events, max) {
-                pieces.push(events.len());
-                events = rest;
-            }
-            pieces.push(events.len());
-            assert_eq!(pieces, expect, "{lens:?} in {max}");
+            let events = lens.iter().map(|len| Bytes::from(vec![1; *len])).collect();
+            let mut sizes = Vec::new();
+            let last = fragment(events, max, |message| sizes.push(message.len()));
+            sizes.push(last.len());
+            assert_eq!(sizes, expect, "{lens:?} in {max}");
         }
     }
 

@@ -491,13 +491,20 @@ impl WatchMessage {
         WatchMessage::OVERHEAD_BYTES + events
     }
 
-    /// How many events it carries.
+    /// How many events it carries. This goes through all of them.
     #[must_use]
     pub fn events(&self) -> usize {
-        match &self.body {
-            WatchBody::Events { events, .. } => events.len(),
-            _ => 0,
+        let WatchBody::Events { events, .. } = &self.body else { return 0 };
+        let mut count = 0;
+        for mut rest in events.iter().map(|piece| &piece[..]) {
+            // A tag of one byte, the length, and the event.
+            while let Some(mut field) = rest.get(1..)
+                && let Ok(len) = prost::encoding::decode_varint(&mut field)
+            {
+                (rest, count) = (field.get(len as usize..).unwrap_or_default(), count + 1);
+            }
         }
+        count
     }
 }
 
@@ -514,7 +521,7 @@ pub enum WatchBody {
     Compacted(Revision),
     /// Events in order. Each is the encoded `events` field, tag and length included.
     Events {
-        /// The fields, ready to stand one after the other.
+        /// The fields, ready to stand one after the other. A piece holds one or more of them.
         events: Vec<Bytes>,
         /// Whether more pieces of the same revision follow.
         fragment: bool,

@@ -105,7 +105,7 @@ impl Shared {
             store: StoreGauges::new(cores, shards),
             page_writes: CoreSemaphore::new(PAGE_WRITE_BYTES_IN_FLIGHT_MAX),
             answers: Arc::default(),
-            catch_up_windows: CoreSemaphore::new(2 * CATCH_UP_WINDOWS_MAX as u64),
+            catch_up_windows: CoreSemaphore::new(CATCH_UP_WINDOWS_MAX as u64),
             catch_up_memory: Arc::default(),
             previous_watchers: PreviousWatchers::default(),
             kv_hashes: KvHashes::default(),

@@ -15,6 +15,8 @@ use crate::base::{CoreId, Revision};
 /// If thousands of ranges overlap, the batch goes to all cores that have watchers instead.
 const BATCH_MATCHES_MAX: usize = 32_768;
 const KEY_MATCHES_MAX: usize = 32;
+/// So does a batch with more effects than this. The hubs match it in slices; the orderer cannot.
+const BATCH_EFFECTS_MAX: usize = 65_536;
 
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
@@ -59,6 +61,9 @@ impl Subscriptions {
     /// Collects the cores that watch a key of the batch. Returns false if that takes too long.
     fn match_keys(&mut self, batch: &Batch) -> bool {
         let Some(index) = &self.index else { return true };
+        if batch.effects.len() > BATCH_EFFECTS_MAX {
+            return false;
+        }
         let mut excess = 0;
         for placed in batch.effects.iter() {
             if self.cores.len() == self.ranges.len() {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::Applier;
 use super::read_queue::QueuedRead;
 use crate::base::answers::Reservation;
+use crate::base::change::HistoryFilter;
 use crate::base::kube_key::{Class, KeyFlow};
 use crate::base::limits::STRETCH_CHANGES_MAX;
 use crate::base::range::KeyRange;
@@ -237,7 +238,7 @@ impl Applier {
                 ReadJob::LargeValues(ask.id, Box::new(ValueCursor::new(values)))
             }
             ReadWhat::History { after, upto } => {
-                let all = KeyRange::all();
+                let all = HistoryFilter::of(&KeyRange::all(), false);
                 let cursor = HistoryCursor::new(all, after, upto, SNAPSHOT_GATHER_BYTES);
                 ReadJob::History(ask.id, Box::new(cursor.within(SNAPSHOT_SLICE_CHANGES)))
             }
@@ -245,11 +246,11 @@ impl Applier {
         self.begin_read(ctx, QueuedRead { job, flow, is_gone: ask.is_gone }, out);
     }
 
-    /// A watcher that is behind asks for a window of history.
+    /// Watchers that are behind ask for a window of history.
     pub(super) fn catch_up(&mut self, ctx: &mut StepContext, ask: CatchUp, out: &mut Outbox) {
-        let CatchUp { core, number, range, after, upto, bytes_max, .. } = ask;
-        let flow = Some(KeyFlow::of(&ctx.config.kubernetes_prefix, &range.start, 0));
-        let cursor = HistoryCursor::new(range, after, upto, bytes_max);
+        let CatchUp { core, number, filter, after, upto, bytes_max } = ask;
+        let flow = Some(KeyFlow::of(&ctx.config.kubernetes_prefix, &filter.first_range().start, 0));
+        let cursor = HistoryCursor::new(filter, after, upto, bytes_max);
         let job = ReadJob::HistoryWindow(core, number, Box::new(cursor));
         self.begin_read(ctx, QueuedRead { job, flow, is_gone: None }, out);
     }
@@ -300,7 +301,7 @@ impl Applier {
             }
             ReadJob::HistoryWindow(core, number, cursor) => {
                 let compact = self.shard.store.compact_revision();
-                let window = if cursor.after().next() < compact {
+                let window = if cursor.first_revision() < compact {
                     Err(compact)
                 } else {
                     let Some(window) = cursor.step(&self.shard.store)? else { return Ok(None) };

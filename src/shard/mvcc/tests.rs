@@ -19,7 +19,7 @@ use super::run::{Content, ShardAsk, ShardRange, ShardRun, SliceProgress};
 use super::source::{
     AsOf, CountState, PartialCount, ReadStop, VersionSource, VersionVisitor, Walk,
 };
-use crate::base::change::Change;
+use crate::base::change::{Change, HistoryFilter, end_of};
 use crate::base::prng::Prng;
 use crate::base::range::{Direction, KeyRange};
 use crate::base::record::{PutFields, Record};
@@ -382,13 +382,19 @@ impl Store {
         let range = KeyRange::from_request(key, end);
         let events = self.model.events(&range, after.next()).expect("not compacted");
         let expected = events.into_iter().filter(|event| event.record.revision <= upto);
-        let mut found = Vec::new();
+        let (mut found, with_previous) = (Vec::new(), self.prng.percent(60));
+        // Other ranges make the filter take its general way.
+        let unused = KeyRange::single("no such key".into());
+        let ranges = [&range, &unused].into_iter().filter(|range| !range.is_empty());
+        let ranges = ranges.take(1 + self.prng.below(2) as usize);
+        let watchers = ranges.map(|range| (range, end_of(after), with_previous));
+        let filter = HistoryFilter::for_watchers(watchers, 1);
         for shard in &mut self.shards {
-            let mut at = after;
-            while at < upto {
+            let mut at = end_of(after);
+            while at < end_of(upto) {
                 let bytes_max = 1 + self.prng.below(300) as usize;
                 let changes_max = 1 + self.prng.below(60) as usize;
-                let mut cursor = HistoryCursor::new(range.clone(), at, upto, bytes_max);
+                let mut cursor = HistoryCursor::new(Arc::clone(&filter), at, upto, bytes_max);
                 cursor = cursor.within(changes_max);
                 let window = loop {
                     match cursor.step(&shard.store) {
@@ -401,7 +407,7 @@ impl Store {
                 };
                 assert!(window.reached > at, "a window did not move");
                 let within = |change: &Change| {
-                    at < change.record.revision && change.record.revision <= window.reached
+                    at < change.record.at() && change.record.at() <= window.reached
                 };
                 assert!(window.changes.iter().all(within));
                 found.extend(window.changes);
@@ -412,7 +418,8 @@ impl Store {
         let all_text =
             |change: &Change| (text(Some(&change.record)), text(change.previous.as_ref()));
         let found: Vec<_> = found.iter().map(all_text).collect();
-        let expected: Vec<_> = expected.map(|change| all_text(&change)).collect();
+        let shown = |it: Change| Change { previous: it.previous.filter(|_| with_previous), ..it };
+        let expected: Vec<_> = expected.map(|change| all_text(&shown(change))).collect();
         assert_eq!(found, expected, "{range:?} after {after} up to {upto} over {compact}");
     }
 

@@ -12,21 +12,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Store;
-use super::history_window::Ask;
+use super::history_window::{Ask, early_end};
 use super::values::ReadAhead;
-use crate::base::change::{Change, HistoryWindow};
+use crate::base::change::{Change, HistoryWindow, Wanted, end_of};
 use crate::base::limits::PAGES_AHEAD;
 use crate::base::record::{KeyTransition, Malformed, Record};
-use crate::base::{ChangeId, Revision, Sub};
+use crate::base::{ChangeId, Revision};
 use crate::shard::mvcc::source::{ReadStop, Walk};
 use crate::shard::pages::PageRef;
 use crate::shard::tree::{Delta, Replaced, StoredVersion, TreeKind, UndoRecord};
 
 /// Slices of changes that a window takes from the trees; then it ends early.
 const STRETCH_SLICES_MAX: usize = 4;
-/// Bytes of deltas after a window that wait for the whole version they start from. With more the
-/// keys left are looked up one by one.
-const LOOK_THROUGH_BYTES_MAX: usize = 32 << 20;
+/// What a change takes of memory beside its keys and values.
+const CHANGE_OVERHEAD_BYTES: usize = 256;
 
 /// Changes after a window that are looked through for one key rather than to read the pages of
 /// its own: a few milliseconds' worth of either.
@@ -44,12 +43,13 @@ const LEADS_NOWHERE: Malformed = Malformed("a delta after which no version stand
 pub(super) struct HistoryScan {
     stage: ScanStage,
     reached: ChangeId,
-    /// The last revision whole; set when all changes are here.
-    end: Revision,
+    /// Where the window ends; set when all changes are here.
+    end: ChangeId,
     seen: usize,
     bytes: usize,
-    changes: Vec<(ChangeId, UndoRecord)>,
-    /// Keys whose version as of the end is not known yet.
+    /// Those that are not rebuilt yet.
+    changes: Vec<Gathered>,
+    /// Keys that are live at the end, and whose version there is not known yet.
     open: BTreeSet<Bytes>,
     /// The version of each key as of the end, as far as it was looked up; then, as of the change
     /// that is reached backwards.
@@ -59,6 +59,14 @@ pub(super) struct HistoryScan {
     beyond: HistoryTail,
     /// From the end.
     rebuilt: Vec<Change>,
+}
+
+#[derive(Debug)]
+struct Gathered {
+    place: ChangeId,
+    /// Without the version that it replaced, if nothing needs that.
+    undone: UndoRecord,
+    with_previous: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,23 +82,27 @@ enum ScanStage {
 #[derive(Debug, Default)]
 struct HistoryTail {
     reached: ChangeId,
-    /// So many more have to be looked at, and so many bytes kept.
+    /// So many more have to be looked at, and so many bytes of deltas kept. After that, the keys
+    /// that are left are looked up one by one.
     changes_left: usize,
     bytes_left: usize,
     /// All that the trees hold were looked at, up to this revision.
     complete: Option<Revision>,
     /// The deltas of each key whose next whole version was not met yet, oldest first.
     deltas: BTreeMap<Bytes, Vec<Delta>>,
-    /// The next whole version of open keys, where its value has to be looked up.
-    separated: BTreeMap<Bytes, StoredVersion>,
+    /// How many of these belong to the revision within which the window ends.
+    deltas_within: BTreeMap<Bytes, usize>,
+    /// The next whole version of open keys, where its value has to be looked up, and the revision
+    /// that replaced it.
+    separated: BTreeMap<Bytes, (StoredVersion, Revision)>,
 }
 
 impl HistoryScan {
-    /// Of the changes after a revision.
-    pub(super) fn new(after: Revision) -> HistoryScan {
+    /// Of the changes after a place.
+    pub(super) fn new(after: ChangeId) -> HistoryScan {
         HistoryScan {
             stage: ScanStage::Passing,
-            reached: (after, Sub(u32::MAX)),
+            reached: after,
             end: after,
             seen: 0,
             bytes: 0,
@@ -134,32 +146,26 @@ impl HistoryScan {
 
     /// Gathers changes. True when all are here.
     fn pass(&mut self, store: &Store, ask: &Ask, left: &mut usize) -> Result<bool, ReadStop> {
-        let mut end = None;
-        let mut is_paused = false;
+        let (mut end, mut is_paused, mut hits) = (None, false, Vec::new());
         let after = self.reached;
         let usual = store.usual_bytes();
         let walked = store.walk_undo(after, &mut |place, undone| {
             if place.0 > ask.upto {
                 return ControlFlow::Break(());
             }
-            let is_full =
-                self.bytes >= ask.bytes_max || self.seen >= ask.changes_max * STRETCH_SLICES_MAX;
-            let is_begun = self.reached.0 > ask.after;
-            if is_full && is_begun && self.reached.0 < place.0 {
-                end = Some(self.reached.0);
+            let by_changes = self.seen / (ask.changes_max * STRETCH_SLICES_MAX);
+            let fill = by_changes.max(self.bytes / ask.bytes_max.max(1));
+            end = early_end(fill, self.reached, place);
+            is_paused = end.is_none() && *left == 0;
+            if end.is_some() || is_paused {
                 return ControlFlow::Break(());
             }
-            if *left == 0 {
-                is_paused = true;
-                return ControlFlow::Break(());
-            }
-            *left -= 1;
+            let wanted = ask.filter.wants(&undone.key, place, &mut hits);
+            *left = left.saturating_sub(hits.len().max(1));
             self.reached = place;
             self.seen += 1;
-            if ask.range.contains(&undone.key) {
-                let made = if undone.turn == KeyTransition::Created { usual } else { 0 };
-                self.bytes += made.max(2 * undone.replaced_bytes().max(undone.key.len()));
-                self.changes.push((place, undone.copied()));
+            if wanted != Wanted::No {
+                self.gather(place, undone, wanted == Wanted::WithPrevious, usual);
             }
             ControlFlow::Continue(())
         })?;
@@ -168,21 +174,40 @@ impl HistoryScan {
         }
         self.end = match (end, walked) {
             (Some(end), _) => end,
-            (None, Walk::Broken) => ask.upto,
-            (None, Walk::Ended) => ask.upto.min(store.tree_revision),
+            (None, Walk::Broken) => end_of(ask.upto),
+            (None, Walk::Ended) => end_of(ask.upto.min(store.tree_revision)),
         };
         self.open_keys(store, ask);
         Ok(true)
     }
 
-    /// What has to be found out once the end is known.
+    /// Takes a change into the window. A new key's version is expected to have `usual` bytes.
+    fn gather(&mut self, place: ChangeId, undone: UndoRecord, with_previous: bool, usual: usize) {
+        let made = match undone.turn {
+            KeyTransition::Created => usual,
+            KeyTransition::Updated => undone.replaced_bytes(),
+            KeyTransition::Deleted => 0,
+        };
+        // What it replaced is also what the key's change before it in the window has made.
+        let undone = match with_previous || self.open.contains(&undone.key) {
+            true => undone.copied(),
+            false => UndoRecord { replaced: Replaced::Nothing, ..undone }.copied(),
+        };
+        self.bytes += made.max(undone.key.len()) + undone.replaced_bytes() + CHANGE_OVERHEAD_BYTES;
+        match undone.turn {
+            KeyTransition::Deleted => self.open.remove(&undone.key),
+            _ => self.open.insert(undone.key.clone()),
+        };
+        self.changes.push(Gathered { place, undone, with_previous });
+    }
+
+    /// Begins to find the versions of the open keys, once the end is known.
     fn open_keys(&mut self, store: &Store, ask: &Ask) {
         (self.versions, self.versions_left) = (BTreeMap::new(), 2 * ask.bytes_max.max(1));
-        self.open = self.changes.iter().map(|(_, undone)| undone.key.clone()).collect();
         self.beyond = HistoryTail {
-            reached: (self.end, Sub(u32::MAX)),
+            reached: self.end,
             changes_left: store.changes_to_look_through(self.open.len(), ask.changes_max),
-            bytes_left: LOOK_THROUGH_BYTES_MAX,
+            bytes_left: 2 * ask.bytes_max,
             ..HistoryTail::default()
         };
     }
@@ -193,8 +218,8 @@ impl HistoryScan {
     fn shorten(&mut self, store: &Store, ask: &Ask) {
         let keys = self.versions.len() + self.open.len();
         let fitting = self.changes.len() * self.versions.len() / (2 * keys).max(1);
-        let revisions = |upto: Revision| self.changes.partition_point(|(at, _)| at.0 < upto);
-        let last = self.changes[fitting].0.0;
+        let revisions = |upto: Revision| self.changes.partition_point(|it| it.place.0 < upto);
+        let last = self.changes[fitting].place.0;
         let left = Some(revisions(last)).filter(|left| *left > 0);
         let left = left.unwrap_or_else(|| revisions(last.next()));
         if left == self.changes.len() {
@@ -202,7 +227,14 @@ impl HistoryScan {
             return;
         }
         self.changes.truncate(left);
-        self.end = self.changes[left - 1].0.0;
+        self.end = end_of(self.changes[left - 1].place.0);
+        self.open.clear();
+        for Gathered { undone, .. } in &self.changes {
+            match undone.turn {
+                KeyTransition::Deleted => self.open.remove(&undone.key),
+                _ => self.open.insert(undone.key.clone()),
+            };
+        }
         self.stage = ScanStage::LookingThrough;
         self.open_keys(store, ask);
     }
@@ -210,13 +242,15 @@ impl HistoryScan {
     /// Looks through the changes after the end, up to the next whole version of each key. True
     /// when no more of them must be read.
     fn look_through(&mut self, store: &Store, left: &mut usize) -> Result<bool, ReadStop> {
-        let HistoryScan { open, versions, versions_left, beyond, .. } = self;
+        let HistoryScan { open, versions, versions_left, beyond, end, .. } = self;
         let mut wrong = None;
         let mut is_paused = false;
         let after = beyond.reached;
         let walked = store.walk_undo(after, &mut |place, undone| {
             let is_all_met = open.len() == beyond.separated.len();
-            if beyond.changes_left == 0 || beyond.bytes_left == 0 || is_all_met {
+            // Keys can be looked up only as of whole revisions.
+            let is_within = place.0 == end.0;
+            if is_all_met || !is_within && (beyond.changes_left == 0 || beyond.bytes_left == 0) {
                 return ControlFlow::Break(());
             }
             if *left == 0 || *versions_left == 0 {
@@ -224,7 +258,7 @@ impl HistoryScan {
                 return ControlFlow::Break(());
             }
             *left -= 1;
-            beyond.changes_left -= 1;
+            beyond.changes_left = beyond.changes_left.saturating_sub(1);
             beyond.reached = place;
             if !open.contains(&undone.key) || beyond.separated.contains_key(&undone.key) {
                 return ControlFlow::Continue(());
@@ -234,11 +268,14 @@ impl HistoryScan {
                 Replaced::Delta(delta) => {
                     let bytes = key.len() + delta.frame.len() + DELTA_OVERHEAD_BYTES;
                     beyond.bytes_left = beyond.bytes_left.saturating_sub(bytes);
+                    if is_within {
+                        *beyond.deltas_within.entry(key.clone()).or_default() += 1;
+                    }
                     beyond.deltas.entry(key).or_default().push(delta);
                     return ControlFlow::Continue(());
                 }
                 Replaced::Whole { version, .. } if version.separated.is_some() => {
-                    beyond.separated.insert(key, version);
+                    beyond.separated.insert(key, (version, place.0));
                     return ControlFlow::Continue(());
                 }
                 Replaced::Whole { version, .. } => Some(version.record),
@@ -280,9 +317,13 @@ impl HistoryScan {
             let deltas = beyond.deltas.get(key).map_or(&[][..], |deltas| deltas);
             *left = left.saturating_sub((1 + deltas.len()) * VERSION_COST);
             let version = match beyond.separated.get(key) {
-                Some(whole) => store.load(whole).and_then(|it| store.unroll(Some(it), deltas)),
+                Some((_, replaced_at)) if *replaced_at <= store.cut => Ok(None),
+                Some((whole, _)) => store.load(whole).and_then(|it| store.unroll(Some(it), deltas)),
                 None if is_complete => store.below(key).and_then(|it| store.unroll(it, deltas)),
-                None => store.at(key, *end),
+                None => store.at(key, end.0).and_then(|it| match beyond.deltas_within.get(key) {
+                    Some(within) => store.unroll(it.as_deref().cloned(), &deltas[..*within]),
+                    None => Ok(it),
+                }),
             };
             match version {
                 Ok(version) => {
@@ -312,7 +353,7 @@ impl HistoryScan {
     /// Goes through the changes from the end: what a change made is what is there after it. True
     /// when the first one is reached.
     fn unroll(&mut self, store: &Store, left: &mut usize) -> Result<bool, ReadStop> {
-        while let Some((place, undone)) = self.changes.iter().rev().nth(self.rebuilt.len()) {
+        while let Some(Gathered { place, undone, with_previous }) = self.changes.last() {
             if *left == 0 {
                 return Ok(false);
             }
@@ -326,27 +367,38 @@ impl HistoryScan {
                 }
                 _ => None,
             };
-            let there = self.versions.remove(&undone.key).flatten();
+            let there = self.versions.get(&undone.key).cloned().flatten();
             let record = match undone.turn {
                 KeyTransition::Deleted => {
                     Arc::new(Record::tombstone(&undone.key, place.0, place.1))
                 }
                 // Its own revision deleted the key again, and the compaction has dropped the put.
                 _ if there.is_none() && place.0 <= store.cut => {
-                    self.changes.remove(self.changes.len() - 1 - self.rebuilt.len());
+                    self.changes.pop();
                     continue;
                 }
                 _ => there.filter(|there| there.at() == *place).ok_or_else(|| {
                     store.damaged(TreeKind::Undo, Malformed("a change that no version belongs to"))
                 })?,
             };
-            let previous = match &undone.replaced {
+            let replaced = match &undone.replaced {
                 Replaced::Nothing | Replaced::Whole { .. } => whole,
                 Replaced::Delta(delta) => Some(store.expand(delta, &record)?),
             };
-            let previous = previous.filter(|one| !one.is_tombstone()).map(Arc::new);
-            self.versions.insert(undone.key.clone(), previous.clone());
+            let is_repeated = replaced.as_ref().is_some_and(|one| one.revision == place.0);
+            let replaced = replaced.filter(|one| !one.is_tombstone()).map(Arc::new);
+            let previous = match *with_previous && place.0.before() >= store.floor {
+                // Two changes of a key in one revision have the same previous version.
+                true if is_repeated => store.at(&undone.key, place.0.before())?,
+                true => replaced.clone(),
+                false => None,
+            };
+            match replaced {
+                Some(_) => self.versions.insert(undone.key.clone(), replaced),
+                None => self.versions.remove(&undone.key),
+            };
             self.rebuilt.push(Change { record, previous });
+            self.changes.pop();
         }
         Ok(true)
     }
@@ -355,8 +407,7 @@ impl HistoryScan {
     fn read_ahead(&self, store: &Store, stop: ReadStop) -> ReadStop {
         let ReadStop::Wanted(pages) = stop else { return stop };
         let mut ahead = ReadAhead::new(store);
-        let mut next = self.changes.iter().rev().skip(self.rebuilt.len());
-        next.all(|(_, undone)| match &undone.replaced {
+        self.changes.iter().rev().all(|next| match &next.undone.replaced {
             Replaced::Whole { version, .. } => ahead.add(version.separated),
             Replaced::Nothing | Replaced::Delta(_) => ahead.add(None),
         });
@@ -366,14 +417,7 @@ impl HistoryScan {
     fn finish(&mut self, store: &Store) -> HistoryWindow {
         let mut changes = std::mem::take(&mut self.rebuilt);
         changes.reverse();
-        // Two changes of a key in one revision have the same previous version.
-        let mut before: BTreeMap<&Bytes, (Revision, Option<Arc<Record>>)> = BTreeMap::new();
-        for ((place, undone), change) in self.changes.iter().zip(&mut changes) {
-            if let Some((_, first)) = before.get(&undone.key).filter(|(at, _)| *at == place.0) {
-                change.previous = first.clone();
-            }
-            before.insert(&undone.key, (place.0, change.previous.clone()));
-        }
+        // A compaction may have come meanwhile.
         for change in changes.iter_mut().filter(|one| one.record.revision.before() < store.floor) {
             change.previous = None;
         }

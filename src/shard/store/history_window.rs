@@ -8,9 +8,8 @@ use std::sync::Arc;
 
 use super::Store;
 use super::history_scan::HistoryScan;
-use crate::base::change::{Change, HistoryWindow};
+use crate::base::change::{Change, HistoryFilter, HistoryWindow, Wanted, end_of, last_complete};
 use crate::base::limits::{PAGES_AHEAD, STRETCH_CHANGES_MAX};
-use crate::base::range::KeyRange;
 use crate::base::record::{KeyTransition, Record};
 use crate::base::{ChangeId, Revision};
 use crate::shard::memtable::Versions;
@@ -19,12 +18,13 @@ use crate::shard::mvcc::source::ReadStop;
 /// Changes that are as much work as to look up a version below the layers.
 const LOOK_UP_COST: usize = 4;
 
-/// What is asked for: the changes of a range above a revision and not above another, in order,
-/// each with the key's version below its revision. The shard has applied the latter.
+/// What is asked for: the changes that a filter wants after a place and up to a revision, in order.
+/// The shard has applied that revision.
 ///
-/// A window ends early, at the end of a revision, when it holds `bytes_max` of records or many
-/// changes were looked at; `reached` says where. Below the compact revision nothing is readable
-/// any more, so a change at the compact revision has no previous version.
+/// A window ends early when it holds `bytes_max` of records or many changes were looked at;
+/// `reached` says where. That is the end of a revision, unless the window would get twice as large.
+/// Below the compact revision nothing is readable any more, so a change at the compact revision has
+/// no previous version.
 #[derive(Debug)]
 pub struct HistoryCursor {
     ask: Ask,
@@ -36,24 +36,33 @@ pub struct HistoryCursor {
 
 #[derive(Debug)]
 pub(super) struct Ask {
-    pub(super) range: KeyRange,
-    pub(super) after: Revision,
+    pub(super) filter: Arc<HistoryFilter>,
+    pub(super) after: ChangeId,
     pub(super) upto: Revision,
     pub(super) bytes_max: usize,
     /// Changes looked at in one slice.
     pub(super) changes_max: usize,
 }
 
+/// Where a window ends that has passed the change at `last`, if it does not take the one at `next`.
+/// `fill` says how many times over it is full.
+pub(super) fn early_end(fill: usize, last: ChangeId, next: ChangeId) -> Option<ChangeId> {
+    match last.0 < next.0 {
+        true => (fill >= 1).then_some(end_of(last.0)),
+        false => (fill >= 2).then_some(last),
+    }
+}
+
 impl HistoryCursor {
     /// Begins a window.
     #[must_use]
     pub fn new(
-        range: KeyRange,
-        after: Revision,
+        filter: Arc<HistoryFilter>,
+        after: ChangeId,
         upto: Revision,
         bytes_max: usize,
     ) -> HistoryCursor {
-        let ask = Ask { range, after, upto, bytes_max, changes_max: STRETCH_CHANGES_MAX };
+        let ask = Ask { filter, after, upto, bytes_max, changes_max: STRETCH_CHANGES_MAX };
         HistoryCursor { ask, previous: BTreeMap::new(), gathered: None }
     }
 
@@ -64,10 +73,10 @@ impl HistoryCursor {
         self
     }
 
-    /// The revision that it begins after.
+    /// The first revision of which it reads changes.
     #[must_use]
-    pub fn after(&self) -> Revision {
-        self.ask.after
+    pub fn first_revision(&self) -> Revision {
+        last_complete(self.ask.after).next()
     }
 
     /// Goes on for a slice. The window, once all that it needs is there.
@@ -75,13 +84,12 @@ impl HistoryCursor {
     /// # Errors
     /// [`ReadStop`] when a page is missing or damaged; what was found until then is kept.
     pub fn step(&mut self, store: &Store) -> Result<Option<HistoryWindow>, ReadStop> {
-        let Ask { range, after, upto, .. } = &self.ask;
-        if upto <= after || range.is_empty() {
-            let reached = *upto.max(after);
-            return Ok(Some(HistoryWindow { reached, changes: Vec::new() }));
+        let after = self.ask.after;
+        if end_of(self.ask.upto) <= after {
+            return Ok(Some(HistoryWindow { reached: after, changes: Vec::new() }));
         }
-        if self.gathered.is_some() || *after < store.tree_revision {
-            let gathered = self.gathered.get_or_insert_with(|| Box::new(HistoryScan::new(*after)));
+        if self.gathered.is_some() || after < end_of(store.tree_revision) {
+            let gathered = self.gathered.get_or_insert_with(|| Box::new(HistoryScan::new(after)));
             return gathered.step(store, &self.ask);
         }
         self.of_layers(store).map(Some)
@@ -92,15 +100,15 @@ impl HistoryCursor {
     fn of_layers(&mut self, store: &Store) -> Result<HistoryWindow, ReadStop> {
         let layers = [store.frozen.as_ref().map(|frozen| &*frozen.table), Some(&store.active)];
         let layers = layers.into_iter().flatten();
-        if let Some(key) = self.ask.range.as_single().cloned() {
-            let versions = layers.filter_map(|layer| layer.versions_of(&key));
-            let after = self.ask.after;
-            let changes =
-                versions.flat_map(|found| found.above(after).map(move |record| (record, found)));
-            return self.collect(store, changes);
-        }
         let after = self.ask.after;
-        self.collect(store, layers.flat_map(|layer| layer.history(after)))
+        if let Some(key) = self.ask.filter.as_single().cloned() {
+            let versions = layers.filter_map(|layer| layer.versions_of(&key));
+            let above = last_complete(after);
+            let changes =
+                versions.flat_map(|found| found.above(above).map(move |record| (record, found)));
+            return self.collect(store, changes.filter(|(record, _)| record.at() > after));
+        }
+        self.collect(store, layers.flat_map(|layer| layer.history_after(after)))
     }
 
     fn collect<'a>(
@@ -108,31 +116,31 @@ impl HistoryCursor {
         store: &Store,
         changes: impl Iterator<Item = (&'a Arc<Record>, &'a Versions)>,
     ) -> Result<HistoryWindow, ReadStop> {
-        let mut window = HistoryWindow { reached: self.ask.upto, changes: Vec::new() };
-        let (mut bytes, mut work, mut last) = (0, 0, None);
-        let mut wanted = Vec::new();
+        let mut window = HistoryWindow { reached: end_of(self.ask.upto), changes: Vec::new() };
+        let (mut bytes, mut work, mut last) = (0, 0, self.ask.after);
+        let (mut pages, mut hits) = (Vec::new(), Vec::new());
         for (record, versions) in changes {
             if record.revision > self.ask.upto {
                 break;
             }
-            let is_full = bytes >= self.ask.bytes_max || work >= self.ask.changes_max;
-            match last {
-                // The first change of a revision is where a window may end.
-                Some(last) if is_full && last < record.revision => {
-                    window.reached = last;
-                    break;
-                }
-                _ => last = Some(record.revision),
+            let fill = (bytes / self.ask.bytes_max.max(1)).max(work / self.ask.changes_max);
+            if let Some(end) = early_end(fill, last, record.at()) {
+                window.reached = end;
+                break;
             }
-            work += 1;
-            if !self.ask.range.contains(record.key()) {
-                continue;
-            }
-            let previous = match self.previous_of(store, record, versions, &mut work) {
+            last = record.at();
+            let wanted = self.ask.filter.wants(record.key(), record.at(), &mut hits);
+            work += hits.len().max(1);
+            let previous = match wanted {
+                Wanted::No => continue,
+                Wanted::Record => Ok(None),
+                Wanted::WithPrevious => self.previous_of(store, record, versions, &mut work),
+            };
+            let previous = match previous {
                 Ok(previous) => previous,
-                Err(ReadStop::Wanted(pages)) => {
-                    wanted.extend(pages);
-                    if wanted.len() >= PAGES_AHEAD {
+                Err(ReadStop::Wanted(missing)) => {
+                    pages.extend(missing);
+                    if pages.len() >= PAGES_AHEAD {
                         break;
                     }
                     None
@@ -142,7 +150,7 @@ impl HistoryCursor {
             bytes += record.kv().len() + previous.as_ref().map_or(0, |one| one.kv().len());
             window.changes.push(Change { record: Arc::clone(record), previous });
         }
-        if wanted.is_empty() { Ok(window) } else { Err(ReadStop::Wanted(wanted)) }
+        if pages.is_empty() { Ok(window) } else { Err(ReadStop::Wanted(pages)) }
     }
 
     /// The key's version below a change's revision. A look-up adds to `work`.

@@ -2,6 +2,7 @@
 
 mod model;
 mod rules;
+mod sharing;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use prost::Message;
 
 use super::{AskId, CatchUpAsk, Compacted, Hub, HubOutput, HubSettings, More, WatchMetrics};
 use crate::base::batch::{Batch, Placed, ShardSet};
-use crate::base::change::{Change, HistoryWindow};
+use crate::base::change::{Change, HistoryWindow, Wanted, end_of, just_before, last_complete};
 use crate::base::effect::Effect;
 use crate::base::prng::Prng;
 use crate::base::record::{PutFields, Record};
@@ -32,6 +33,8 @@ pub(super) struct Store {
     published: u64,
     /// How often the ring has woken the hub.
     pub(super) wake_ups: usize,
+    /// Batches come without the versions that their changes have replaced.
+    pub(super) forgets_previous: bool,
     /// Batches published and not yet applied.
     unapplied: Vec<Arc<Batch>>,
 }
@@ -49,6 +52,7 @@ impl Store {
             revision: Revision::EMPTY,
             published: 0,
             wake_ups: 0,
+            forgets_previous: false,
             unapplied: Vec::new(),
         }
     }
@@ -73,7 +77,10 @@ impl Store {
                 let shard = self.shard_of(key.as_bytes());
                 self.newest.insert(key.as_bytes().to_vec(), Arc::clone(&record));
                 let change = Change { record, previous };
-                effects.push(Placed::change(shard, change.clone()));
+                effects.push(match self.forgets_previous {
+                    true => Placed::new(Some(shard), Effect::Record(Arc::clone(&change.record))),
+                    false => Placed::change(shard, change.clone()),
+                });
                 self.history.push(change);
             }
             if !txn.is_empty() {
@@ -127,40 +134,34 @@ impl Store {
         self.revision
     }
 
-    /// A shard's answer to an ask, cut after `revisions` revisions of its own.
+    /// A shard's answer to an ask, cut after it has looked at so many changes.
     pub(super) fn answer(
         &self,
         ask: &CatchUpAsk,
         shard: ShardId,
-        revisions: usize,
+        changes_max: usize,
     ) -> Result<HistoryWindow, Compacted> {
         assert!(ask.upto <= self.shared.ring.visible().revision, "an ask beyond V");
         let compact = self.shared.ring.visible().compact;
-        if ask.after.next() < compact {
+        if last_complete(ask.after).next() < compact {
             return Err(Compacted(compact));
         }
-        let mut stretch = HistoryWindow { reached: ask.upto, changes: Vec::new() };
-        let mut taken = 0;
-        for change in &self.history {
-            let record = &change.record;
-            if record.revision <= ask.after
-                || record.revision > ask.upto
-                || self.shard_of(record.key()) != shard
-                || !ask.range.contains(record.key())
-            {
-                continue;
+        let mut window = HistoryWindow { reached: end_of(ask.upto), changes: Vec::new() };
+        let from = self.history.partition_point(|change| change.record.at() <= ask.after);
+        let own = self.history[from..].iter().filter(|it| self.shard_of(it.record.key()) == shard);
+        for (seen, change) in own.take_while(|it| it.record.revision <= ask.upto).enumerate() {
+            let record = Arc::clone(&change.record);
+            if seen == changes_max {
+                window.reached = just_before(record.at());
+                break;
             }
-            let last = stretch.changes.last().map(|change: &Change| change.record.revision);
-            if last != Some(record.revision) {
-                if taken == revisions {
-                    stretch.reached = record.revision.before();
-                    break;
-                }
-                taken += 1;
+            match ask.filter.wants(record.key(), record.at(), &mut Vec::new()) {
+                Wanted::No => {}
+                Wanted::Record => window.changes.push(Change { record, previous: None }),
+                Wanted::WithPrevious => window.changes.push(change.clone()),
             }
-            stretch.changes.push(change.clone());
         }
-        Ok(stretch)
+        Ok(window)
     }
 }
 
@@ -201,7 +202,7 @@ impl Rig {
         shard: u16,
         answer: Result<HistoryWindow, Compacted>,
     ) {
-        self.hub.on_window(ask, ShardId(shard), answer, &mut self.out);
+        self.hub.on_window(ask, ShardId(shard), answer);
     }
 
     pub(super) fn asks(&mut self) -> Vec<CatchUpAsk> {

@@ -76,6 +76,8 @@ impl World {
             settings.fragment_bytes = 300;
             settings.progress_interval_ms = 100;
             settings.slice = [4_096, 30, 5][(seed / 3 % 3) as usize];
+            settings.pack_events = [256, 2, 3, 5][(seed % 4) as usize];
+            settings.kept_bytes = [128 << 20, 20_000][(seed / 2 % 2) as usize];
         });
         let mut world = World {
             rig,
@@ -166,7 +168,7 @@ impl World {
         }
         let detached: Vec<_> =
             (0..STREAMS).map(|one| hub.detach(*now, one, &store.shared, out)).collect();
-        assert!(out.messages.is_empty() && hub.wake_at().is_none());
+        assert!(out.messages.is_empty() && hub.ticks.is_empty());
         assert_eq!((metrics.watchers.value(), metrics.streams.value()), (0, 0));
         hub.advance(*now, &store.shared, out);
         out.asks.clear();
@@ -184,7 +186,8 @@ impl World {
         let mut txns = Vec::new();
         for _ in 0..self.prng.below(4) {
             let mut txn: Vec<Op<'_>> = Vec::new();
-            for _ in 0..=self.prng.below(3) {
+            let changes = if self.prng.percent(3) { 40 } else { 3 };
+            for _ in 0..=self.prng.below(changes) {
                 let key = KEYS[self.prng.below(KEYS.len() as u64) as usize];
                 if self.live.contains(key) && self.prng.percent(40) {
                     self.live.remove(key);
@@ -198,6 +201,7 @@ impl World {
             }
             txns.push(txn);
         }
+        self.rig.store.forgets_previous = self.prng.percent(2);
         self.rig.store.commit(&txns, None);
     }
 
@@ -242,8 +246,9 @@ impl World {
         let at = self.prng.below(self.asks.len() as u64) as usize;
         let (ask, missing) = &mut self.asks[at];
         let shard = missing.swap_remove(self.prng.below(missing.len() as u64) as usize);
-        let revisions = 1 + self.prng.below(400) as usize;
-        let answer = self.rig.store.answer(ask, ShardId(shard), revisions);
+        let longest = if self.prng.percent(30) { 10 } else { 1_500 };
+        let changes = 1 + self.prng.below(longest) as usize;
+        let answer = self.rig.store.answer(ask, ShardId(shard), changes);
         let id = ask.id;
         if missing.is_empty() {
             self.asks.swap_remove(at);
@@ -346,13 +351,17 @@ impl World {
     /// Lets everything come to rest and checks that no watcher lacks anything.
     fn finish(&mut self) {
         self.rig.store.apply();
+        self.rig.hub.ticks.clear();
+        self.rig.hub.settings.progress_interval_ms = 1 << 30;
         loop {
+            self.rig.now = self.rig.now.plus_ms(50);
             let more = self.rig.advance();
             while !self.asks.is_empty() {
                 self.answer();
             }
             self.read();
-            let mut idle = self.asks.is_empty() && more == More::No;
+            let has_work = self.rig.hub.behind.wake_at().is_some() || self.rig.hub.has_turns();
+            let mut idle = self.asks.is_empty() && more == More::No && !has_work;
             for (call, client) in &mut self.clients {
                 for (bytes, _) in client.queued.drain(..) {
                     idle = false;
@@ -422,7 +431,9 @@ fn check_events(
 fn every_watcher_sees_its_part_of_history() {
     let seeds: Vec<u64> = match std::env::var("SEED") {
         Ok(seed) => vec![seed.parse().expect("SEED is a number")],
-        Err(_) => (0..9).collect(),
+        Err(_) => {
+            (0..std::env::var("SEEDS").map_or(9, |it| it.parse().expect("a count"))).collect()
+        }
     };
     let (mut asked, mut compacted, mut progressed, mut fragments) = (0, 0, 0, 0);
     let many = seeds.len() > 1;

@@ -1,12 +1,12 @@
 //! The contract of the watch API, rule by rule.
 
 use super::*;
-use crate::base::limits::{CATCH_UP_WINDOWS_MAX, RING_BATCHES};
+use crate::base::limits::RING_BATCHES;
 
 const OTHER: CallId = CallId { connection: 1, call: 2 };
 
 /// Watches `key` (with `range_end`) from `start`, with options by name.
-fn watch(key: &str, end: &str, start: i64, options: &[&str]) -> RequestUnion {
+pub(super) fn watch(key: &str, end: &str, start: i64, options: &[&str]) -> RequestUnion {
     let has = |name: &str| options.contains(&name);
     let id = options.iter().find_map(|option| option.strip_prefix("id="));
     let mut filters = Vec::new();
@@ -40,7 +40,7 @@ fn rig() -> Rig {
     Rig::new(1, |_| {})
 }
 
-fn put<'a>(key: &'a str, value: &'a str) -> Vec<Op<'a>> {
+pub(super) fn put<'a>(key: &'a str, value: &'a str) -> Vec<Op<'a>> {
     vec![(key, Some(value.as_bytes()))]
 }
 
@@ -384,7 +384,7 @@ fn a_watcher_that_falls_out_of_the_ring_asks_the_shards_or_is_compacted() {
         let asks = rig.asks();
         assert_eq!(asks.len(), 1);
         let next = 2 + i64::try_from(count).expect("few");
-        assert_eq!(asks[0].after, Revision(next - 1));
+        assert_eq!(asks[0].after, end_of(Revision(next - 1)));
         assert_eq!(asks[0].upto, rig.hub.revision());
         for shard in 0..2 {
             let answer = rig.store.answer(&asks[0], ShardId(shard), 50);
@@ -431,32 +431,29 @@ fn a_window_outlives_the_credit_of_its_stream() {
 }
 
 #[test]
-fn windows_are_few_and_a_compaction_on_the_way_ends_the_watcher() {
+fn a_compaction_on_the_way_ends_only_the_watchers_that_it_overtakes() {
     let mut rig = Rig::new(1, |_| {});
-    for _ in 0..RING_BATCHES + 10 {
+    for _ in 0..RING_BATCHES + 100 {
         rig.store.write(&[put("a", "1")]);
         rig.advance();
     }
-    for connection in 0..6 {
-        rig.send(CallId { connection, call: 1 }, watch("a", "", 2, &[]));
+    for (connection, start) in [(0, 2), (1, 2), (2, 50), (3, 60)] {
+        rig.send(CallId { connection, call: 1 }, watch("b", "", start, &[]));
     }
     rig.advance();
     let asks = rig.asks();
-    assert_eq!(asks.len(), CATCH_UP_WINDOWS_MAX);
+    assert_eq!(asks.iter().map(|ask| ask.after.0.0).collect::<Vec<_>>(), [59, 1]);
     rig.messages();
     rig.hub.on_gone(CallId { connection: 1, call: 1 });
-    rig.answer(asks[0].id, 0, Err(Compacted(Revision(50))));
-    let told: Vec<String> = rig.messages().iter().map(|(_, message)| words(message)).collect();
-    assert_eq!(told, ["0@0 compacted 50"]);
-    let rest = rig.store.answer(&asks[1], ShardId(0), 5);
-    rig.answer(asks[1].id, 0, rest);
-    assert!(rig.messages().is_empty(), "its stream has gone");
+    rig.answer(asks[1].id, 0, Err(Compacted(Revision(50))));
     rig.advance();
-    assert_eq!(rig.asks().len(), 2, "two windows are free again");
+    let told: Vec<_> = rig.messages().iter().map(|(to, it)| (to.connection, words(it))).collect();
+    assert_eq!(told, [(0, "0@0 compacted 50".to_owned())]);
+    assert_eq!(rig.asks()[0].after, end_of(Revision(49)));
 }
 
 #[test]
-fn a_large_batch_is_matched_in_slices_of_whole_revisions() {
+fn a_large_batch_is_matched_in_slices() {
     let mut rig = rig();
     for _ in 0..100 {
         rig.send(CALL, watch("a", "", 0, &[]));
@@ -491,7 +488,7 @@ fn a_gap_before_a_batch_is_asked_for() {
     rig.advance();
     assert!(rig.messages().is_empty(), "what lies before must come first");
     let asks = rig.asks();
-    assert_eq!((asks[0].after, asks[0].upto), (Revision(1), Revision(10)));
+    assert_eq!((asks[0].after, asks[0].upto), (end_of(Revision(1)), Revision(10)));
 }
 
 #[test]
@@ -503,27 +500,6 @@ fn an_empty_request_is_confirmed_after_the_requests_before_it() {
     assert!(rig.messages().is_empty(), "both wait for the committed write");
     rig.store.apply();
     assert_eq!(rig.told(), ["5@2 created", "-1@2 served"]);
-}
-
-#[test]
-fn a_free_window_passes_those_who_are_gone() {
-    let mut rig = Rig::new(1, |_| {});
-    for _ in 0..RING_BATCHES + 10 {
-        rig.store.write(&[put("a", "1")]);
-        rig.advance();
-    }
-    let call = |connection| CallId { connection, call: 1 };
-    for connection in 0..10 {
-        rig.send(call(connection), watch("a", "", 2, &[]));
-    }
-    rig.advance();
-    let asks = rig.asks();
-    (0..8).for_each(|connection| rig.hub.on_gone(call(connection)));
-    for ask in asks {
-        rig.answer(ask.id, 0, Err(Compacted(Revision(2))));
-    }
-    while rig.advance() == More::Yes {}
-    assert_eq!(rig.asks().len(), 2);
 }
 
 #[test]

@@ -70,7 +70,7 @@ fn hubs_take_turns_at_reading_history_and_none_waits_for_one_whose_client_has_le
             rig.machine.give(CoreId(12), Input::Gone(call));
         }
     }
-    assert_eq!(rig.post.waiting().len(), 2 * limits::CATCH_UP_WINDOWS_MAX, "hubs that ask");
+    assert_eq!(rig.post.waiting().len(), limits::CATCH_UP_WINDOWS_MAX, "hubs that ask");
     // Only a core with input runs, so each one in line has to be woken.
     while let Some((from, to)) = rig.post.waiting().first().copied() {
         rig.deliver(from.0, to.0, |_| false);

@@ -165,3 +165,44 @@ fn a_watch_of_history_needs_no_other_event_to_go_on() {
     let [(_, _), (_, event)] = &rig.told[..] else { panic!("{:?}", rig.told) };
     assert_eq!((event.revision, events(event).len()), (Revision(2), 1));
 }
+
+#[test]
+fn a_delete_that_is_larger_than_slices_and_windows_reaches_each_watcher_whole() {
+    const KEYS: usize = 60;
+    let mut plan = MachinePlan::new(2, 2, 1);
+    (plan.node.read_slice_records, plan.node.watch_stream_bytes) = (1, 100);
+    let mut rig = Rig::new(plan.clone());
+    for number in 0..KEYS {
+        rig.ask(0, put(&Bytes::from(format!("k{number:02}")), "value")).expect("a put");
+    }
+    let (key, range_end) = (Bytes::from("k"), Bytes::from("l"));
+    let watch = |rig: &mut Rig| {
+        for (core, prev_kv) in [(0, false), (0, true), (1, false), (1, true)] {
+            let (key, range_end, start_revision) = (key.clone(), range_end.clone(), 62);
+            let all = pb::WatchCreateRequest { key, range_end, ..Default::default() };
+            let all = pb::WatchCreateRequest { start_revision, prev_kv, ..all };
+            let _ = rig.call(core, create(all));
+        }
+        rig.run();
+    };
+    let check = |rig: &mut Rig, way: &str| {
+        let told = rig.told.drain(..).filter(|(_, message)| message.events() > 0);
+        let shape = |events: Vec<mvccpb::Event>| {
+            (events.len(), events.iter().filter(|event| event.prev_kv.is_some()).count())
+        };
+        let mut shapes: Vec<_> = told.map(|(_, message)| shape(events(&message))).collect();
+        shapes.sort_unstable();
+        assert_eq!(shapes, [(KEYS, 0), (KEYS, 0), (KEYS, KEYS), (KEYS, KEYS)], "{way}");
+    };
+    watch(&mut rig);
+    let delete = pb::DeleteRangeRequest { key: key.clone(), ..Default::default() };
+    let delete = pb::DeleteRangeRequest { range_end: range_end.clone(), ..delete };
+    assert_eq!(revision(Some(rig.ask(0, Request::DeleteRange(delete)))), 62);
+    rig.run();
+    check(&mut rig, "live");
+    watch(&mut rig);
+    check(&mut rig, "from the ring");
+    let mut rig = Rig::open(plan, rig.disk, rig.pages, true);
+    watch(&mut rig);
+    check(&mut rig, "after a restart");
+}

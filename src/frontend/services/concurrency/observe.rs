@@ -78,8 +78,8 @@ impl Observe {
 
     fn events(&mut self, message: &WatchMessage, events: &[Bytes], out: &mut MachineActions<'_>) {
         let bytes = message.bytes();
-        for (index, field) in events.iter().enumerate() {
-            let event = event_of(field.clone());
+        let mut events = events.iter().flat_map(events_of).peekable();
+        while let Some(event) = events.next() {
             let Some(kv) = event.kv else { continue };
             match (self.stage, event.r#type == i32::from(EventType::Delete)) {
                 (ObserveStage::Vacant, false) => {
@@ -95,7 +95,7 @@ impl Observe {
                     self.read(out);
                     return;
                 }
-                (ObserveStage::Following, false) if index + 1 == events.len() => {
+                (ObserveStage::Following, false) if events.peek().is_none() => {
                     // A client that does not read holds the watch back with this one.
                     let response = leader(kv, message.revision, out);
                     out.respond_draining(response, WATCH, bytes);
@@ -109,10 +109,10 @@ impl Observe {
     }
 }
 
-/// An event from its encoded field.
-fn event_of(field: Bytes) -> Event {
-    match pb::WatchResponse::decode(field) {
-        Ok(mut response) => response.events.pop().unwrap_or_default(),
+/// Events from their encoded fields.
+fn events_of(fields: &Bytes) -> Vec<Event> {
+    match pb::WatchResponse::decode(fields.clone()) {
+        Ok(response) => response.events,
         Err(why) => unreachable!("an event's own encoding reads back: {why}"),
     }
 }

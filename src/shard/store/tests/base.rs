@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Paged;
+use crate::base::change::{HistoryFilter, end_of};
 use crate::base::range::KeyRange;
 use crate::base::record::{PutFields, Record};
 use crate::base::{LeaseId, Revision, Sub};
@@ -116,7 +117,8 @@ fn base_versions_merge_whatever_their_number() {
 fn a_watch_may_begin_at_the_compact_revision() {
     for layer in 1..=12 {
         let mut shard = store(layer);
-        let mut cursor = HistoryCursor::new(KeyRange::all(), FLOOR.before(), Revision(57), 1 << 20);
+        let all = HistoryFilter::of(&KeyRange::all(), true);
+        let mut cursor = HistoryCursor::new(all, end_of(FLOOR.before()), Revision(57), 1 << 20);
         let window = loop {
             if let Some(window) = shard.read(|store| cursor.step(store)) {
                 break window;

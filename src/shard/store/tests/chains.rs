@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Paged;
+use crate::base::change::{HistoryFilter, end_of};
 use crate::base::limits::STRETCH_CHANGES_MAX;
 use crate::base::prng::Prng;
 use crate::base::range::KeyRange;
@@ -90,11 +91,12 @@ impl History {
         let key = self.prng.below(4) as usize;
         let range =
             KEYS.get(key).map_or(KeyRange::all(), |key| KeyRange::single(key.to_vec().into()));
-        let mut after = from;
+        let mut after = end_of(from);
         let mut found = Vec::new();
-        while after < upto {
+        while after < end_of(upto) {
             let bytes = [1, 2_000, 40_000][self.prng.below(3) as usize];
-            let mut cursor = HistoryCursor::new(range.clone(), after, upto, bytes);
+            let mut cursor =
+                HistoryCursor::new(HistoryFilter::of(&range, true), after, upto, bytes);
             let slice = [STRETCH_CHANGES_MAX, 20, 1][self.prng.below(3) as usize];
             cursor = cursor.within(slice);
             let window = loop {
@@ -183,16 +185,17 @@ fn a_stretch_of_new_keys_is_bounded_by_its_bytes() {
     made.iter().for_each(|record| shard.store.apply(Arc::clone(record)));
     let upto = made[made.len() - 1].revision;
     shard.checkpoint(upto);
-    let (mut after, mut found) = (Revision(1), Vec::new());
-    while after < upto {
-        let mut cursor = HistoryCursor::new(KeyRange::all(), after, upto, BYTES_MAX);
+    let (mut after, mut found) = (end_of(Revision(1)), Vec::new());
+    while after < end_of(upto) {
+        let mut cursor =
+            HistoryCursor::new(HistoryFilter::of(&KeyRange::all(), true), after, upto, BYTES_MAX);
         let window = loop {
             if let Some(window) = shard.read(|store| cursor.step(store)) {
                 break window;
             }
         };
         let bytes: usize = window.changes.iter().map(|change| change.record.kv().len()).sum();
-        assert!(bytes <= 2 * BYTES_MAX, "{bytes} bytes after {after}");
+        assert!(bytes <= 2 * BYTES_MAX, "{bytes} bytes after {after:?}");
         after = window.reached;
         found.extend(window.changes.into_iter().map(|change| change.record));
     }

@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use super::Paged;
+use crate::base::change::{HistoryFilter, HistoryWindow, end_of};
 use crate::base::format::StorageFormat;
 use crate::base::prng::Prng;
 use crate::base::range::{Direction, KeyRange};
@@ -201,7 +202,8 @@ fn history_from_the_compact_revision_passes_a_put_that_this_revision_deleted() {
         pods.shard.store.apply(Arc::new(Record::tombstone(put.key(), at, Sub(1))));
         pods.compact(at);
         pods.checkpoint();
-        let mut cursor = HistoryCursor::new(KeyRange::all(), at.before(), at, 1 << 20);
+        let all = HistoryFilter::of(&KeyRange::all(), true);
+        let mut cursor = HistoryCursor::new(all, end_of(at.before()), at, 1 << 20);
         let window = pods.shard.read(|store| cursor.step(store)).expect("one slice is enough");
         let changes = window.changes.iter().map(|it| (it.record.at(), it.record.is_tombstone()));
         assert_eq!(changes.collect::<Vec<_>>(), [((at, Sub(1)), true)]);
@@ -213,12 +215,13 @@ fn a_window_of_the_layers_looks_up_few_previous_versions() {
     let mut pods = Pods::new(StorageFormat::Separated);
     let filled = pods.revision;
     (0..KEYS).for_each(|number| pods.put(number));
-    let cursor = HistoryCursor::new(KeyRange::all(), filled, pods.revision, usize::MAX);
+    let all = HistoryFilter::of(&KeyRange::all(), true);
+    let cursor = HistoryCursor::new(all, end_of(filled), pods.revision, usize::MAX);
     let mut cursor = cursor.within(500);
     let window = pods.shard.read(|store| cursor.step(store)).expect("one slice is enough");
     assert_eq!(window.changes.len(), 100);
     assert!(window.changes.iter().all(|change| change.previous.is_some()));
-    assert_eq!(window.changes.last().map(|change| change.record.revision), Some(window.reached));
+    assert_eq!(window.changes.last().map(|change| change.record.revision), Some(window.reached.0));
 }
 
 #[test]
@@ -255,4 +258,47 @@ fn large_values_are_found_unread_and_then_read_once_although_they_are_replaced()
     assert!(found.iter().map(|it| it.log()).eq(expected.iter().map(|it| it.log())));
     let read = pods.shard.read_bytes - before;
     assert!(read < 2 * KEYS * VALUE_BYTES, "{read} B");
+}
+
+/// All windows of the newest revision, and the bytes that were read for them.
+fn windows_of_last_revision(pods: &mut Pods, with_previous: bool) -> (Vec<HistoryWindow>, u64) {
+    let (mut windows, before) = (Vec::<HistoryWindow>::new(), pods.shard.read_bytes);
+    let mut after = end_of(pods.revision.before());
+    while after < end_of(pods.revision) {
+        let all = HistoryFilter::of(&KeyRange::all(), with_previous);
+        let mut cursor = HistoryCursor::new(all, after, pods.revision, 50_000).within(10);
+        let window = loop {
+            if let Some(window) = pods.shard.read(|store| cursor.step(store)) {
+                break window;
+            }
+        };
+        after = window.reached;
+        windows.push(window);
+    }
+    (windows, pods.shard.read_bytes - before)
+}
+
+#[test]
+fn a_large_delete_is_read_in_small_windows_and_without_values_unless_they_are_wanted() {
+    let mut pods = Pods::new(StorageFormat::Separated);
+    let deleted: Vec<_> = pods.newest.iter().flatten().cloned().collect();
+    // The delete also takes a key that its own revision has put.
+    pods.put(299);
+    for (sub, before) in (1..).zip(&deleted) {
+        pods.shard.store.apply(Arc::new(Record::tombstone(before.key(), pods.revision, Sub(sub))));
+    }
+    for is_in_trees in [false, true] {
+        if is_in_trees {
+            pods.checkpoint();
+        }
+        for with_previous in [false, true] {
+            let (windows, read) = windows_of_last_revision(&mut pods, with_previous);
+            assert!(windows.iter().all(|window| window.changes.len() <= 80));
+            assert!(with_previous || read < KEYS * VALUE_BYTES / 10, "{read} B");
+            let changes: Vec<_> = windows.iter().flat_map(|window| &window.changes).collect();
+            assert_eq!(changes[0].record.log(), pods.newest[299].as_ref().expect("the put").log());
+            let previous = changes[1..].iter().map(|it| it.previous.as_ref().map(|it| it.log()));
+            assert!(previous.eq(deleted.iter().map(|it| with_previous.then(|| it.log()))));
+        }
+    }
 }

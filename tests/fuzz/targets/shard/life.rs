@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringbolt::base::block::BLOCK_BYTES;
+use ringbolt::base::change::{HistoryFilter, end_of};
 use ringbolt::base::range::{Direction, KeyRange, RangeEnd};
 use ringbolt::base::record::{PutFields, Record};
 use ringbolt::base::{LeaseId, RaftIndex, Revision, Sub, Term, Tick};
@@ -284,9 +285,10 @@ impl Shard {
     }
 
     fn catch_up(&mut self, range: &KeyRange, after: Revision, upto: Revision) {
-        let mut after = after;
-        for _ in 0..5 {
-            let mut cursor = HistoryCursor::new(range.clone(), after, upto, 2_000);
+        let (mut after, end) = (end_of(after), end_of(upto));
+        for round in 0..5 {
+            let filter = HistoryFilter::of(range, round % 2 == 0);
+            let mut cursor = HistoryCursor::new(filter, after, upto, 2_000);
             let stretch = loop {
                 match self.call(|store| cursor.step(store)) {
                     None => return,
@@ -294,8 +296,8 @@ impl Shard {
                     Some(Some(stretch)) => break stretch,
                 }
             };
-            assert!(stretch.reached >= after && stretch.reached <= upto.max(after));
-            if stretch.reached >= upto || stretch.reached == after {
+            assert!(stretch.reached >= after && stretch.reached <= end.max(after));
+            if stretch.reached >= end || stretch.reached == after {
                 return;
             }
             after = stretch.reached;
