@@ -140,8 +140,6 @@ pub const SLICE_PAUSE_NS: u64 = 50_000;
 pub const DEDICATED_ORDERER_CORES: u16 = 16;
 /// Shards of a member.
 pub const SHARDS_MAX: u16 = 16;
-/// Bytes of watch events queued at the frontend per stream; above it the watcher lags.
-pub const WATCH_STREAM_BYTES_MAX: usize = 4 << 20;
 /// Bytes of one catch-up answer, events of one revision never split.
 pub const CATCH_UP_MESSAGE_BYTES: usize = 1 << 20;
 /// Changes that a history window looks at in one slice. From what layers hold a window is one
@@ -174,9 +172,6 @@ pub const MERGE_AHEAD_CHANGES: usize = 1_024;
 /// Bytes that one slice of a checkpoint moves, before other work gets its turn; a page that it
 /// writes may be more.
 pub const CHECKPOINT_SLICE_BYTES: usize = 32 << 10;
-/// Bytes of log after which a checkpoint is due at the latest. A start has these to read, and what
-/// was written while the last checkpoint lasted.
-pub const CHECKPOINT_LOG_BYTES: u64 = 128 << 20;
 /// When a client has waited this long for a compaction to be physical, checkpoints rest less.
 pub const COMPACTION_PATIENCE_NS: u64 = 8_000_000_000;
 /// Keys of a list without values that are gathered as records. Then they are encoded, which takes a

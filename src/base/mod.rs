@@ -25,6 +25,7 @@ pub mod limits;
 pub mod load;
 pub mod log;
 pub mod members;
+pub mod memory;
 pub(crate) mod metrics;
 pub(crate) mod number_hasher;
 pub mod previous;

@@ -351,30 +351,18 @@ pub struct ClientLimits {
     pub snapshots: usize,
     /// Passwords that wait for their hash; `None`: by rule.
     pub waiting_logins: Option<usize>,
-    /// Memory of answers that no client has taken.
-    pub answers_bytes: usize,
+    /// Memory of answers that no client has taken; `None`: by rule.
+    pub answers_bytes: Option<usize>,
     /// Time for which a client may leave an answer unread; 0: no limit.
     pub unread_ms: u64,
 }
 
-/// Bytes of pages in memory where the process may use `memory`.
-#[must_use]
-pub fn page_cache_by_rule(memory: u64) -> u64 {
-    (memory / 8).clamp(64 << 20, 16 << 30)
-}
-
-/// Bytes of changes in memory where the process may use `memory`. A start reads as much of the log,
-/// so it does not grow with the machine.
-#[must_use]
-pub fn memtable_by_rule(memory: u64) -> u64 {
-    (memory / 16).clamp(64 << 20, 256 << 20)
-}
-
-/// The same for work on the files of a server that is stopped. Every full layer writes much of a
-/// large store again, and no start waits for the log of one.
+/// Bytes of changes in memory for work on the files of a server that is stopped, where the process
+/// may use `memory`. Every full layer writes much of a large store again, and no start waits for
+/// the log of one.
 #[must_use]
 pub fn offline_memtable_by_rule(memory: u64) -> u64 {
-    (memory / 16).clamp(64 << 20, 1 << 30)
+    (memory / 16).clamp(crate::base::memory::MemoryBudget::new(memory).memtable_bytes(), 1 << 30)
 }
 
 /// Shards of a new data directory on a machine of `cores` cores: a quarter of them, one on up to

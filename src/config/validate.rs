@@ -18,10 +18,7 @@ use super::{
 };
 use crate::base::format::StorageFormat;
 use crate::base::limits::{self, BCRYPT_COST_MAX};
-
-/// The least that --page-cache-bytes and --memtable-bytes may be set to: changes of some large
-/// requests come together.
-const MEMORY_SHARE_BYTES_MIN: u64 = 16 << 20;
+use crate::base::memory::CACHE_BYTES_MIN;
 
 /// A hash of this cost takes about 5 s of one core.
 const BCRYPT_COST_USABLE_MAX: u32 = 16;
@@ -547,8 +544,7 @@ fn client_limits(settings: &GivenSettings) -> Result<ClientLimits, String> {
         streams,
         snapshots: unless_zero("max-concurrent-snapshots").unwrap_or(usize::MAX),
         waiting_logins: unless_zero("max-waiting-logins"),
-        answers_bytes: answers_bytes
-            .map_or(limits::ANSWERS_BYTES_MAX, |bytes| bytes.try_into().unwrap_or(usize::MAX)),
+        answers_bytes: answers_bytes.map(|bytes| bytes.try_into().unwrap_or(usize::MAX)),
         unread_ms: ms_of(settings, "unread-timeout"),
     })
 }
@@ -590,8 +586,8 @@ fn own(settings: &GivenSettings) -> Result<(Option<u16>, usize, u64), String> {
 fn memory_of(settings: &GivenSettings, name: &str) -> Result<Option<u64>, String> {
     match uint_of(settings, name) {
         0 => Ok(None),
-        bytes if bytes < MEMORY_SHARE_BYTES_MIN => {
-            Err(format!("--{name} must be 0 or at least {} (16 MiB)", MEMORY_SHARE_BYTES_MIN))
+        bytes if bytes < CACHE_BYTES_MIN => {
+            Err(format!("--{name} must be 0 or at least {} (16 MiB)", CACHE_BYTES_MIN))
         }
         bytes => Ok(Some(bytes)),
     }

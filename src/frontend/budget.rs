@@ -3,15 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
+use crate::base::memory::MemoryBudget;
+
 /// All cores together gather so many times the parts of requests that one may. Above it a call that
 /// needs more is refused.
 const PROCESS_REQUEST_SHARES: usize = 2;
-/// Answers handed to h2 and not written. Each core gets an equal share, and at most half. Above its
-/// share, each of its connections may have one slice under way.
-const PROCESS_UNSENT_BYTES_MAX: usize = 128 << 20;
-/// What the receive windows of all connections may grow by. Above it a client that leaves many
-/// streams unread also slows its other calls.
-const PROCESS_LOAN_BYTES_MAX: u32 = 64 << 20;
 /// Renewals under way on all streams, besides the first of each. Above it streams are not read. It
 /// is far below what a follower may forward, so that a burst of renewals crowds out no write.
 pub(super) const PIPELINED_RENEWALS_MAX: usize = 2_048;
@@ -24,19 +20,23 @@ pub struct BufferBudget {
     pipelined_renewals: AtomicUsize,
     /// The streams that have such renewals.
     pipelines: AtomicUsize,
+    /// Answers handed to h2 and not written. Each core gets an equal share, and at most half. Above
+    /// its share, each of its connections may have one slice under way.
     pub(super) unsent_bytes_per_core: usize,
+    pub(super) memory: MemoryBudget,
 }
 
 impl BufferBudget {
     /// An unused budget for this many cores.
     #[must_use]
-    pub fn new(cores: u16) -> BufferBudget {
+    pub fn new(cores: u16, memory: MemoryBudget) -> BufferBudget {
         BufferBudget {
             request_bytes: AtomicUsize::new(0),
             loan_bytes: AtomicU32::new(0),
             pipelined_renewals: AtomicUsize::new(0),
             pipelines: AtomicUsize::new(0),
-            unsent_bytes_per_core: PROCESS_UNSENT_BYTES_MAX / usize::from(cores.max(2)),
+            memory,
+            unsent_bytes_per_core: memory.unsent_bytes() / usize::from(cores.max(2)),
         }
     }
 
@@ -80,7 +80,7 @@ impl WindowLoan {
         }
         let borrow = |total: u32| {
             let others = total - before;
-            self.bytes = wanted.min(PROCESS_LOAN_BYTES_MAX - others);
+            self.bytes = wanted.min(self.budget.memory.window_loan_bytes() - others);
             Some(others + self.bytes)
         };
         // It cannot fail, because `borrow` always returns a value.
@@ -134,18 +134,18 @@ mod tests {
 
     #[test]
     fn windows_grow_until_the_budget_is_used_and_give_it_back() {
-        let budget = Arc::new(BufferBudget::new(1));
+        let budget = Arc::new(BufferBudget::new(1, MemoryBudget::AMPLE));
         let (mut first, mut second) = (WindowLoan::new(&budget), WindowLoan::new(&budget));
         assert_eq!([first.resize(100), first.resize(100)], [Some(100), None]);
-        assert_eq!(second.resize(usize::MAX), Some(PROCESS_LOAN_BYTES_MAX - 100));
+        assert_eq!(second.resize(usize::MAX), Some(MemoryBudget::AMPLE.window_loan_bytes() - 100));
         assert_eq!([first.resize(200), first.resize(40)], [None, Some(40)]);
         drop(second);
-        assert_eq!(first.resize(usize::MAX), Some(PROCESS_LOAN_BYTES_MAX));
+        assert_eq!(first.resize(usize::MAX), Some(MemoryBudget::AMPLE.window_loan_bytes()));
     }
 
     #[test]
     fn streams_share_the_pipelined_renewals_equally() {
-        let budget = Arc::new(BufferBudget::new(1));
+        let budget = Arc::new(BufferBudget::new(1, MemoryBudget::AMPLE));
         let [mut early, mut late] = [(); 2].map(|()| RenewalPipeline::new(&budget));
         early.set(PIPELINED_RENEWALS_MAX - 1);
         assert!(early.has_room());

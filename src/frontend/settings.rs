@@ -7,6 +7,7 @@ use super::spans::Tracer;
 use crate::base::MemberId;
 use crate::base::kube_key::KUBERNETES_PREFIX;
 use crate::base::limits;
+use crate::base::memory::MemoryBudget;
 
 /// Interval below which a client's ping is a strike.
 const PING_INTERVAL_MIN_MS: u64 = 5_000;
@@ -18,8 +19,6 @@ const KEEPALIVE_TIMEOUT_MS: u64 = 20_000;
 const REQUEST_TIMEOUT_MS: u64 = limits::request_timeout_ms(1_000);
 /// What a request in JSON may be longer than its message in base64: names and blanks.
 const JSON_OVERHEAD_BYTES: usize = 64 << 10;
-/// A core can receive so many of the largest messages at a time.
-const LARGEST_MESSAGES_PER_CORE: usize = 128;
 /// An answer in JSON may take this part of the memory for answers, or hold so many of the largest
 /// messages.
 const JSON_ANSWER_SHARE: usize = 16;
@@ -86,7 +85,7 @@ impl Default for FrontendSettings {
             warn_unary_ns: 300_000_000,
             kubernetes_prefix: KUBERNETES_PREFIX.to_owned(),
             tracer: None,
-            budget: Arc::new(BufferBudget::new(1)),
+            budget: Arc::new(BufferBudget::new(1, MemoryBudget::AMPLE)),
         }
     }
 }
@@ -101,8 +100,7 @@ impl FrontendSettings {
     /// Parts of requests, and answers in JSON, that one core holds. All cores hold twice as much.
     #[must_use]
     pub fn core_request_bytes_max(&self) -> usize {
-        let for_largest = LARGEST_MESSAGES_PER_CORE * self.message_bytes_max();
-        limits::CORE_REQUEST_BYTES_MAX.max(for_largest).max(self.answers_bytes_max)
+        self.budget.memory.core_request_bytes(self.message_bytes_max()).max(self.answers_bytes_max)
     }
 
     /// The largest answer that is converted to JSON as a whole, which holds up its core.

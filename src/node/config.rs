@@ -3,6 +3,7 @@
 use crate::base::MemberId;
 use crate::base::format::StorageFormat;
 use crate::base::members::Members;
+use crate::base::memory::MemoryBudget;
 use crate::config::Membership;
 use crate::shard::store;
 
@@ -33,6 +34,8 @@ pub struct NodeConfig {
     pub watch_fragment_bytes: usize,
     /// Records that one slice of a long read visits.
     pub read_slice_records: usize,
+    /// The sizes of buffers and queues.
+    pub memory: MemoryBudget,
     /// Bytes of pages in memory, of all shards.
     pub page_cache_bytes: usize,
     /// Pages in memory of each shard however large they are.

@@ -152,6 +152,7 @@ impl Core {
         let cores = topology.all_cores().count();
         let settings = HubSettings {
             stream_bytes: config.watch_stream_bytes,
+            kept_bytes: config.memory.kept_windows_bytes(),
             slice: 4 * config.read_slice_records,
             pack_events: (config.read_slice_records / 4).max(2),
             cores,

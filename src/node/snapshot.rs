@@ -35,8 +35,6 @@ use crate::wire::call::{Answer, SnapshotTicket};
 
 /// Time between two checks whether a client still wants a snapshot.
 const SNAPSHOT_LOOK_MS: u64 = 1_000;
-/// Records that may wait for the keeper, in bytes. So the shards read on while it writes a run.
-const SNAPSHOT_READY_BYTES: u64 = 24 << 20;
 /// Large values that a shard is asked for at a time, in bytes. The last one may pass it.
 const SNAPSHOT_VALUES_BYTES: u64 = 4 << 20;
 
@@ -347,7 +345,8 @@ impl Saving {
             self.is_worked_on = true;
             out.saves.push(SaveOp { number: self.number, action });
         }
-        if self.reading.is_none() && self.ready_bytes < SNAPSHOT_READY_BYTES {
+        let has_room = self.ready_bytes < ctx.config.memory.snapshot_queue_bytes() as u64;
+        if self.reading.is_none() && has_room {
             self.read_on(ctx, reader, out);
         }
     }

@@ -11,8 +11,6 @@ use crate::base::reject::Reject;
 use crate::shard::eval::{self, Write};
 use crate::wire::call::Request;
 
-/// Bytes of the writes that wait, of all shards. Above it the longest flow loses its newest write.
-const WAITING_BYTES_MAX: u64 = 256 << 20;
 /// So many writes may wait in each queue whatever their size. One may exceed a queue's share.
 const WAITING_WRITES_MIN: usize = 8;
 /// The least that a write takes of the window, so that a window of 512 KiB holds 512 writes.
@@ -83,7 +81,7 @@ impl WaitingWrites {
         self.waiting.insert(KeyFlow { class, id }, usize::MAX, cost, write);
         let (writes_max, bytes_max) = (
             ctx.config.writes_waiting_max.div_ceil(self.queues.into()),
-            WAITING_BYTES_MAX / u64::from(self.queues),
+            ctx.config.memory.waiting_writes_bytes() as u64 / u64::from(self.queues),
         );
         while (self.waiting.len() > writes_max
             || self.waiting.cost() > bytes_max && self.waiting.len() > WAITING_WRITES_MIN)

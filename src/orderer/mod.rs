@@ -52,8 +52,6 @@ use tail::{EntryAnswers, EntryBody, Tail, TailEntry};
 
 /// Messages that wait for the disk. Further ones are dropped, and raft sends them again.
 const INCOMING_MAX: usize = 256;
-/// Bytes of entries beyond the tail's size that wait for a slow disk. Then appends are dropped.
-const EXCESS_BYTES_MAX: usize = 64 << 20;
 /// Committed batches that wait for slow shards. Then appends are dropped.
 const UNPUBLISHED_MAX: usize = 1_024;
 
@@ -146,6 +144,8 @@ pub struct GroupConfig {
     pub shards: ShardSet,
     /// Bytes of applied entries that are kept for other members.
     pub tail_bytes: usize,
+    /// Bytes of entries beyond these that wait for a slow disk. Then appends are dropped.
+    pub excess_bytes: usize,
     /// Seed of the times between elections.
     pub seed: u64,
 }
@@ -193,6 +193,7 @@ pub struct Orderer {
     fetched: Fetched,
     /// Bytes of entries that are kept for other members, once there are any.
     tail_bytes: usize,
+    excess_bytes: usize,
 }
 
 impl std::fmt::Debug for Orderer {
@@ -236,6 +237,7 @@ impl Orderer {
             committed: base.index,
             fetched: Fetched::default(),
             tail_bytes: config.tail_bytes,
+            excess_bytes: config.excess_bytes,
         })
     }
 
@@ -348,7 +350,7 @@ impl Orderer {
     /// Takes a message of another member.
     pub fn receive(&mut self, message: Message, out: &mut OrdererOutput) {
         let is_behind = out.committed.len() > UNPUBLISHED_MAX
-            || !self.driver.is_settled() && self.driver.tail().excess_bytes() > EXCESS_BYTES_MAX;
+            || !self.driver.is_settled() && self.driver.tail().excess_bytes() > self.excess_bytes;
         if self.incoming.len() >= INCOMING_MAX || is_behind && message.kind == MessageKind::Append {
             return;
         }

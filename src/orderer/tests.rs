@@ -18,6 +18,7 @@ fn config() -> GroupConfig {
         heartbeat_ticks: 1,
         shards: ShardSet::all(2),
         tail_bytes: 0,
+        excess_bytes: 0,
         seed: 1,
     }
 }

@@ -85,6 +85,7 @@ impl MachinePlan {
                 watch_stream_bytes: 4 << 20,
                 watch_fragment_bytes: 1 << 20,
                 read_slice_records: limits::READ_SLICE_RECORDS,
+                memory: crate::base::memory::MemoryBudget::AMPLE,
                 page_cache_bytes: 4 << 20,
                 page_cache_pages: 0,
                 memtable_bytes: 16 << 20,

@@ -31,7 +31,7 @@ mod tests;
 use std::sync::Arc;
 
 use crate::base::change::HistoryFilter;
-use crate::base::limits;
+use crate::base::memory::MemoryBudget;
 use crate::base::metrics::{Counter, Gauge};
 use crate::base::{ChangeId, CoreId, Revision};
 use crate::wire::call::{CallId, WatchMessage};
@@ -60,8 +60,6 @@ pub struct HubSettings {
     pub slice: usize,
     /// A watcher's events of one revision are packed whenever so many have gathered.
     pub pack_events: usize,
-    /// Bytes of records in one catch-up window, about.
-    pub window_bytes: usize,
     /// Bytes of the windows that all hubs keep for streams without credit.
     pub kept_bytes: usize,
     /// How many hubs the member has.
@@ -76,11 +74,10 @@ impl HubSettings {
             shards,
             progress_interval_ms,
             fragment_bytes,
-            stream_bytes: limits::WATCH_STREAM_BYTES_MAX,
+            stream_bytes: MemoryBudget::AMPLE.watch_stream_bytes(),
             slice: WATCH_SLICE,
             pack_events: PACK_EVENTS,
-            window_bytes: 16 << 20,
-            kept_bytes: 128 << 20,
+            kept_bytes: MemoryBudget::AMPLE.kept_windows_bytes(),
             cores: 1,
         }
     }

@@ -28,6 +28,8 @@ pub(super) enum Lane {
     Sweep,
 }
 
+/// A window holds about so many times what a stream may have queued.
+const WINDOW_STREAMS: usize = 4;
 const LANES: [Lane; 2] = [Lane::Newest, Lane::Sweep];
 
 /// The windows of one hub, and who waits for one.
@@ -167,7 +169,8 @@ impl Hub {
             (missing, after) = (ShardSet::all(self.settings.shards), first.seen);
             let interests = watchers.map(|it| (&it.range, it.seen, it.with_previous));
             let filter = HistoryFilter::for_watchers(interests, self.prng.next_u64());
-            let bytes_max = self.settings.window_bytes.div_ceil(self.settings.shards.into());
+            let bytes = self.settings.stream_bytes.saturating_mul(WINDOW_STREAMS);
+            let bytes_max = bytes.div_ceil(self.settings.shards.into());
             out.asks.push(CatchUpAsk { id, filter, after, upto, bytes_max });
         }
         let (reached, changes, compacted) = (end_of(upto), Vec::new(), None);

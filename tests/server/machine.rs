@@ -9,18 +9,22 @@ use std::os::unix::fs::{MetadataExt, chown};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use ringbolt::base::prng::Prng;
 use ringbolt::sim::not_checked;
+use ringbolt::wire::etcdserverpb as pb;
 
 use crate::member;
-use crate::member::{Folder, Member, Ports, STOP_LIMIT, get, put, run};
+use crate::member::{Folder, Member, Ports, STOP_LIMIT, bytes, get, list, put, run};
 use rlimit::Resource;
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 /// A line of the log about a member that has less than it could use.
 const SHORT: &str = "too little locked memory";
+const TOO_SMALL: &str = "the memory limit is too small";
 
 /// What the kernel allows a member.
 #[derive(Clone, Copy, Debug)]
@@ -303,7 +307,9 @@ struct Group(PathBuf);
 impl Group {
     /// None where there is no such controller, or it is not ours to use.
     fn new(controller: &str, limits: &[(&str, &str)]) -> Option<Group> {
-        let name = format!("ringbolt-test-{}", std::process::id());
+        static GROUPS: AtomicU32 = AtomicU32::new(0);
+        let number = GROUPS.fetch_add(1, Ordering::Relaxed);
+        let name = format!("ringbolt-test-{}-{number}", std::process::id());
         let places = [format!("/sys/fs/cgroup/{controller}"), "/sys/fs/cgroup".to_owned()];
         places.iter().find_map(|place| {
             let group = Group(Path::new(place).join(&name));
@@ -317,10 +323,15 @@ impl Group {
         })
     }
 
+    fn with_memory(bytes: u64) -> Option<Group> {
+        let bytes = bytes.to_string();
+        Group::new("memory", &[("memory.limit_in_bytes", &bytes), ("memory.max", &bytes)])
+    }
+
     /// Starts a member in the group.
-    fn start(&self, folder: &Folder) -> Member {
+    fn start(&self, folder: &Folder, flags: &[&str]) -> Member {
         let ports = Ports::free();
-        let (command, log) = member::command(&folder.path, &ports, &[]);
+        let (command, log) = member::command(&folder.path, &ports, flags);
         let mut shell = Command::new("sh");
         let script = "echo $$ > \"$0\"/cgroup.procs && exec \"$@\" 2>> \"$LOG\"";
         shell.args(["-c", script]).arg(&self.0);
@@ -344,16 +355,82 @@ impl Drop for Group {
 
 #[test]
 fn a_groups_memory_bounds_the_caches() {
-    let bytes = (512 * MIB).to_string();
-    let limits = [("memory.limit_in_bytes", &*bytes), ("memory.max", &bytes)];
-    let Some(group) = Group::new("memory", &limits) else {
+    let bytes = 512 * MIB;
+    let Some(group) = Group::with_memory(bytes) else {
         return not_checked("no control group can be made");
     };
     let folder = Folder::new("memory");
-    let member = group.start(&folder);
+    let member = group.start(&folder, &[]);
     let expect = format!("\"memory-bytes\":{bytes}");
     assert!(member.has_logged(&expect), "no {expect} in {}", member.log_text());
     drop(member);
+}
+
+#[test]
+fn a_member_warns_of_a_memory_limit_that_is_too_small() {
+    for (mib, flags, remedy) in [
+        (200, &[][..], "raise the limit to 256 MiB"),
+        (512, &["--page-cache-bytes=400MiB"], "lower --page-cache-bytes"),
+    ] {
+        let Some(group) = Group::with_memory(mib * MIB) else {
+            return not_checked("no control group can be made");
+        };
+        let folder = Folder::new("too-small");
+        let member = group.start(&folder, flags);
+        assert!(member.has_logged(TOO_SMALL) && member.has_logged(remedy), "{}", member.log_text());
+    }
+}
+
+#[test]
+fn a_member_works_within_256_mib() {
+    const KEYS: u64 = 600;
+    let Some(group) = Group::with_memory(256 * MIB) else {
+        return not_checked("no control group can be made");
+    };
+    let folder = Folder::new("small");
+    let mut member = group.start(&folder, &[]);
+    assert!(!member.has_logged(TOO_SMALL), "{}", member.log_text());
+    let all = pb::WatchCreateRequest {
+        key: bytes("k"),
+        range_end: bytes("l"),
+        prev_kv: true,
+        start_revision: 2,
+        ..Default::default()
+    };
+    run(async {
+        let (client, idle) = (member.client().await, member.client().await);
+        let mut watch = client.watch(all.clone()).await.expect("a watch");
+        let _unread = idle.watch(all.clone()).await.expect("a watch");
+        assert!(watch.next().await.created);
+        let mut prng = Prng::new(1);
+        for number in 0..2 * KEYS {
+            let value: Vec<u8> = (0..16_384).flat_map(|_| prng.next_u64().to_le_bytes()).collect();
+            let key = bytes(&format!("k{}", number % KEYS));
+            let put = pb::PutRequest { key, value: value.into(), ..Default::default() };
+            client.put(put).await.expect("a put");
+            assert_eq!(watch.next().await.events.len(), 1);
+        }
+    });
+    let most = member.peak_memory_bytes();
+    member.kill();
+    let member = group.start(&folder, &[]);
+    run(async {
+        let client = member.client().await;
+        let mut watch = client.watch(all).await.expect("a watch");
+        let path = "/etcdserverpb.Maintenance/Snapshot";
+        let snapshot = client.download::<_, pb::SnapshotResponse>(path, pb::SnapshotRequest {});
+        let mut snapshot = snapshot.await.expect("a snapshot");
+        let listed = client.range(list("k", "l")).await.expect("a list");
+        assert_eq!(listed.kvs.len() as u64, KEYS);
+        while snapshot.message().await.expect("a part").is_some() {}
+        let mut events = 0;
+        while events < 2 * KEYS {
+            events += watch.next().await.events.len() as u64;
+        }
+    });
+    // Swap space could hide that it takes more.
+    let most = most.max(member.peak_memory_bytes());
+    assert!(most < 240 * MIB, "{} MiB", most / MIB);
 }
 
 #[test]
@@ -367,7 +444,7 @@ fn a_groups_quota_bounds_the_cores() {
         return not_checked("no control group can be made");
     };
     let folder = Folder::new("quota");
-    let member = group.start(&folder);
+    let member = group.start(&folder, &[]);
     assert!(member.has_logged("\"cores\":1,"), "{}", member.log_text());
     check_every_connection(&member, 4);
     drop(member);

@@ -37,6 +37,7 @@ use super::batch::Batch;
 use super::kv_hashes::KvHashes;
 use super::limits::{CATCH_UP_WINDOWS_MAX, PAGE_WRITE_BYTES_IN_FLIGHT_MAX, RING_BATCHES};
 use super::load::MemberLoad;
+use super::memory::MemoryBudget;
 use super::previous::PreviousWatchers;
 use super::{CoreId, RaftIndex, Revision};
 
@@ -95,8 +96,14 @@ impl Shared {
     /// As `new`, with a ring of another size, which is a power of two.
     #[must_use]
     pub fn with_ring(cores: u16, shards: u16, slots: usize) -> Shared {
+        Shared::within(cores, shards, slots, MemoryBudget::AMPLE)
+    }
+
+    /// As `with_ring`, for a member that may have little memory.
+    #[must_use]
+    pub fn within(cores: u16, shards: u16, slots: usize, memory: MemoryBudget) -> Shared {
         Shared {
-            ring: BatchRing::new(slots),
+            ring: BatchRing::new(slots, memory.ring_bytes() as u64),
             commit_waiters: CachePadded::default(),
             read_flags: ReadFlags::new(cores),
             writes: CachePadded::default(),

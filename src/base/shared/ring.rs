@@ -24,10 +24,6 @@ use crate::base::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use crate::base::sync::{Mutex, lock};
 use crate::base::{CoreId, RaftIndex, Revision};
 
-/// Bytes of the batches in the ring; the newest batch may exceed it. Above it the oldest batches
-/// are evicted, and the orderer waits if they are still needed.
-const RING_BYTES_MAX: u64 = 64 << 20;
-
 /// A batch's place in the ring: 1 for the first published since the process began.
 pub type RingIndex = u64;
 
@@ -84,13 +80,16 @@ pub struct BatchRing {
     pub(super) subscriptions: Mutex<Subscriptions>,
     pub(super) claims: CachePadded<Mutex<HubClaims>>,
     slots: Vec<RingSlot>,
+    /// Bytes of the batches; the newest batch may exceed it. Above it the oldest batches are
+    /// evicted, and the orderer waits if they are still needed.
+    bytes_max: u64,
     committed: CachePadded<AtomicU64>,
     /// Changes only while `claims` is locked.
     visible: CachePadded<AtomicU64>,
 }
 
 impl BatchRing {
-    pub(super) fn new(slots: usize) -> BatchRing {
+    pub(super) fn new(slots: usize, bytes_max: u64) -> BatchRing {
         assert!(slots >= 2 && slots.is_power_of_two(), "a ring of {slots} slots");
         let slot = |_| RingSlot {
             batch: Mutex::default(),
@@ -103,6 +102,7 @@ impl BatchRing {
             subscriptions: Mutex::default(),
             claims: CachePadded::default(),
             slots: (0..slots).map(slot).collect(),
+            bytes_max,
             committed: CachePadded::default(),
             visible: CachePadded::default(),
         }
@@ -167,7 +167,7 @@ impl BatchRing {
     pub fn make_room_with(&self, mut dispose: impl FnMut(Arc<Batch>)) -> bool {
         let mut usage = lock(&self.usage);
         let mut unneeded = usage.evicted;
-        while usage.sizes.len() >= self.capacity() || usage.bytes > RING_BYTES_MAX {
+        while usage.sizes.len() >= self.capacity() || usage.bytes > self.bytes_max {
             if unneeded == usage.evicted {
                 let mut claims = lock(&self.claims);
                 unneeded = claims.unclaimed_upto(self.visible.load(Ordering::Relaxed));

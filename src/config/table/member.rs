@@ -104,10 +104,11 @@ pub(super) const OWN: [Flag; 24] = [
         "Size of a log segment."),
     Flag::new("page-cache-bytes", Size, "0", Own,
         "Memory for the page cache, at least 16 MiB.\n\
-         0: an eighth of the memory that the process may use, 64 MiB to 16 GiB."),
+         0: an eighth of the memory that the process may use, up to 16 GiB."),
     Flag::new("memtable-bytes", Size, "0", Own,
         "Memory for changes that no checkpoint has written yet, at least 16 MiB.\n\
-         0: a sixteenth of the memory that the process may use, 64 to 256 MiB.\n\
+         0: a sixteenth of the memory that the process may use, 64 to 256 MiB,\n\
+         but at most an eighth.\n\
          More memory means fewer page writes, and a longer start after a crash."),
     Flag::new("write-window-bytes", Size, "524288", Own,
         "Bytes of the writes that are in flight at a time. Others wait in fair queues.\n\
@@ -120,7 +121,8 @@ pub(super) const OWN: [Flag; 24] = [
     Flag::new("max-waiting-logins", Uint32, "0", Own,
         "Most passwords that wait to be checked. 0: 64 for each core, up to 1,024."),
     Flag::new("answer-buffer-bytes", Size, "0", Own,
-        "Memory for answers that clients have not read yet, at least 16 MiB. 0: 256 MiB.\n\
+        "Memory for answers that clients have not read yet, at least 16 MiB.\n\
+         0: 256 MiB, or less if the process may use less than 2 GiB.\n\
          It bounds sorted or filtered lists, lists in transactions, and answers in JSON."),
     Flag::new("unread-timeout", Duration, "2m", Own,
         "A stream ends if its client reads nothing of a waiting answer for so long. 0: never."),

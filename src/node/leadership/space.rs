@@ -24,9 +24,6 @@ use crate::node::{Notice, QuotaAlarmEvent, StepContext};
 use crate::shard::eval;
 use crate::wire::call::Request;
 
-/// Bytes of the writes that wait. Beyond that a further one is refused: too many requests.
-const WAITING_BYTES_MAX: u64 = 64 << 20;
-
 #[derive(Debug)]
 struct WriteAtQuota {
     submission: Submission,
@@ -98,7 +95,8 @@ impl Leadership {
         submission: Submission,
         out: &mut Outbox,
     ) {
-        if self.space.waiting() >= OPERATIONS_MAX || self.space.waiting_bytes >= WAITING_BYTES_MAX {
+        let bytes_max = ctx.config.memory.writes_at_quota_bytes() as u64;
+        if self.space.waiting() >= OPERATIONS_MAX || self.space.waiting_bytes >= bytes_max {
             return ctx.answer(submission.origin(), Err(Reject::TooManyRequests), out);
         }
         let (cost, compact) = (cost(&submission), self.compact);

@@ -74,7 +74,8 @@ impl MemberLog {
             election_ticks: config.election_ticks,
             heartbeat_ticks: 1,
             shards: router.all(),
-            tail_bytes: usize::try_from(config.memtable_bytes).unwrap_or(usize::MAX),
+            tail_bytes: config.memory.log_tail_bytes(config.memtable_bytes),
+            excess_bytes: config.memory.unwritten_entries_bytes(),
             seed: config.seed,
         };
         let ChainPoint { index, term, .. } = oldest.applied;

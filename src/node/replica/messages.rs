@@ -5,7 +5,6 @@ use bytes::Bytes;
 use super::Replica;
 use super::role::TermRole;
 use crate::base::canary::{Canary, is_planted};
-use crate::base::limits::CHECKPOINT_LOG_BYTES;
 use crate::base::members::histories_differ;
 use crate::base::{MemberId, RaftIndex};
 use crate::node::copy::CopyOrder;
@@ -177,11 +176,11 @@ impl Replica {
     /// Whether the log may grow. Without a store no checkpoint shortens it, and the next start
     /// reads all of it into memory.
     fn takes_entries(&self, ctx: &StepContext) -> bool {
-        let memtable_bytes = ctx.config.memtable_bytes;
         match self.store {
             StoreState::Whole => !ctx.shared.store.has_full_layer(),
             StoreState::Damaged => {
-                self.log.checkpoints.log_bytes() < 2 * memtable_bytes.max(CHECKPOINT_LOG_BYTES)
+                let usual = ctx.config.memtable_bytes.max(ctx.config.memory.checkpoint_log_bytes());
+                self.log.checkpoints.log_bytes() < 2 * usual
             }
             StoreState::Missing => false,
         }

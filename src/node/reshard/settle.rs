@@ -208,6 +208,7 @@ pub fn log_end(
         heartbeat_ticks: 1,
         shards: router.all(),
         tail_bytes: 0,
+        excess_bytes: 0,
         seed: 0,
     };
     let hard_state = HardState { commit, ..boot.recovered.hard_state };

@@ -31,6 +31,7 @@ impl Group {
                 voters: voters.iter().copied().map(MemberId).collect(),
                 learners: Vec::new(),
                 tail_bytes: 1 << 20,
+                excess_bytes: 64 << 20,
                 seed: id,
                 ..super::config()
             };

@@ -15,8 +15,9 @@ use super::reporter::{DISK_RESERVE_BYTES, Reporter};
 use super::supervisor::SWITCH_FAILED;
 use super::{Assignment, Connect, MoveFolder, TRANSLATOR, TranslatorMessage};
 use crate::base::members::Members;
+use crate::base::memory::MemoryBudget;
 use crate::base::{LeaseId, MemberId, RaftIndex, Tick};
-use crate::config::{Config, TakeOver, memtable_by_rule};
+use crate::config::{Config, TakeOver};
 use crate::log;
 use crate::node::Input;
 use crate::node::import::{EtcdFile, EtcdTail, LogFileState, Translator, note_of};
@@ -169,7 +170,8 @@ impl<'a> Attempt<'a> {
         let mut takeover =
             Takeover::new(self.config, &self.fence, self.ids, (&members, shards), pace)?;
         // etcd needs its memory still.
-        let memtable_bytes = memtable_by_rule(memory::allowed_bytes()) / u64::from(shards);
+        let memtable_bytes =
+            MemoryBudget::new(memory::allowed_bytes()).memtable_bytes() / u64::from(shards);
         let memory = Memory { memtable_bytes, ..memory_of_shard(shards) };
         let mut translator = takeover.import(file, tail, (&members, memory))?;
         let_go(snapshot);

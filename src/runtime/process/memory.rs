@@ -3,6 +3,7 @@
 use std::time::Duration;
 use std::{fs, io, thread};
 
+use crate::base::memory::MemoryBudget;
 use crate::runtime::process::cgroup;
 use crate::runtime::process::signals::lower_priority;
 
@@ -58,16 +59,20 @@ fn set_huge_pages(are_allowed: bool) {
 /// Starts the thread that gives free memory back to the kernel. Without it the allocator does that
 /// within an allocation: 300 MB of a merged layer took a core's
 /// thread 60 ms, for which every call on that core waited.
-pub(in crate::runtime) fn give_back() -> io::Result<()> {
-    mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, ALLOCATOR_DELAY_MS);
-    let work = || {
+///
+/// With little memory, the allocator gives it back at once: that thread may come too late.
+pub(in crate::runtime) fn give_back(budget: MemoryBudget) -> io::Result<()> {
+    let (delay_ms, busy_turns_max) =
+        if budget.keeps_free_memory() { (ALLOCATOR_DELAY_MS, BUSY_TURNS_MAX) } else { (0, 0) };
+    mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, delay_ms);
+    let work = move || {
         lower_priority();
         let (mut used, mut left_out) = (cpu_time(), 0);
         loop {
             thread::sleep(GIVE_BACK_EVERY);
             let before = std::mem::replace(&mut used, cpu_time());
             left_out += 1;
-            if used.saturating_sub(before) < GIVE_BACK_EVERY / 2 || left_out > BUSY_TURNS_MAX {
+            if used.saturating_sub(before) < GIVE_BACK_EVERY / 2 || left_out > busy_turns_max {
                 left_out = 0;
                 mimalloc::collect(true);
             }

@@ -113,14 +113,14 @@ pub fn serve(
     let ClientPorts(clients) = clients.map_or_else(|| ClientPorts::bind(&config), Ok)?;
     let [metrics, peers] = listeners(&config)?;
     signals::block().map_err(|error| format!("cannot wait for signals: {error}"))?;
-    memory::give_back()
-        .map_err(|error| format!("cannot start the thread that gives memory back: {error}"))?;
     let clock = Clock::new();
     let logins = Logins::new(clock, config.bcrypt_cost, tokens);
     let passwords = PasswordHasher::open(logins, cores, config.limits.waiting_logins)
         .map_err(|error| format!("cannot start the threads that hash passwords: {error}"))?;
     let made = (clock, passwords, grant);
     let start = Arc::new(start(&config, data_dir, topology, &processors, &boot, connections, made));
+    memory::give_back(start.node.memory)
+        .map_err(|error| format!("cannot start the thread that gives memory back: {error}"))?;
     let (snapshot_writer, mark_writer) = writers(&start, data_dir)?;
     if let (Some(tracing), Some(tracer)) = (&config.tracing, &start.settings.tracer) {
         traces::export(tracing, Arc::clone(tracer), clock)?;
@@ -163,9 +163,8 @@ fn writers(
     data_dir: &DataDir,
 ) -> Result<(SnapshotWriter, MarkWriter), String> {
     let mailboxes = || Arc::clone(&start.mailboxes);
-    let snapshots =
-        SnapshotWriter::start(data_dir.scratch(), start.node.memtable_bytes, mailboxes())
-            .map_err(|error| format!("cannot start the thread that saves snapshots: {error}"))?;
+    let snapshots = SnapshotWriter::start(data_dir.scratch(), &start.node, mailboxes())
+        .map_err(|error| format!("cannot start the thread that saves snapshots: {error}"))?;
     let marks = MarkWriter::start(data_dir.root.clone(), start.node.member, mailboxes())
         .map_err(|error| format!("cannot start the thread that writes marks: {error}"))?;
     Ok((snapshots, marks))

@@ -5,13 +5,14 @@ use std::sync::{Arc, OnceLock};
 use super::ServerContext;
 use crate::base::answers::AnswerBudget;
 use crate::base::limits::{
-    CACHE_PAGES_MIN, CHECKPOINT_LOG_BYTES, READ_SLICE_RECORDS, REQUEST_OVERHEAD_BYTES,
-    WATCH_STREAM_BYTES_MAX, WRITES_WAITING_MAX, request_timeout_ms,
+    CACHE_PAGES_MIN, READ_SLICE_RECORDS, REQUEST_OVERHEAD_BYTES, RING_BATCHES, WRITES_WAITING_MAX,
+    request_timeout_ms,
 };
 use crate::base::members::{Member, Members};
+use crate::base::memory::{MEMORY_BYTES_MIN, MemoryBudget};
 use crate::base::shared::Shared;
 use crate::compactor::Mode;
-use crate::config::{AutoCompaction, Config, TokenConfig, memtable_by_rule, page_cache_by_rule};
+use crate::config::{AutoCompaction, Config, TokenConfig};
 use crate::frontend::budget::BufferBudget;
 use crate::frontend::http::GatewayAccess;
 use crate::frontend::settings::FrontendSettings;
@@ -50,18 +51,22 @@ pub(super) fn start(
     let tracer = config.tracing.as_ref();
     let tracer = tracer.map(|it| Arc::new(Tracer::new(it.rate, signals::random_seed())));
     let is_damaged = boot.log_damage.is_some() || boot.store_damage.is_some();
-    let mut shared = Shared::new(cores, topology.router().shards());
-    shared.answers = Arc::new(AnswerBudget::new(config.limits.answers_bytes));
+    let node = node_config(config, data_dir, cores);
+    let memory = node.memory;
+    let answers_bytes_max = config.limits.answers_bytes.unwrap_or(memory.answers_bytes());
+    let mut shared = Shared::within(cores, topology.router().shards(), RING_BATCHES, memory);
+    shared.answers = Arc::new(AnswerBudget::new(answers_bytes_max));
     ServerContext {
         shared: Arc::new(shared),
         mailboxes: Arc::new(Mailboxes::new(&topology, &processors.beside_orderer())),
-        node: Arc::new(node_config(config, data_dir)),
+        node: Arc::new(node),
         starts: boot.starts.clone(),
         shards_dir: (boot.store == StoreState::Whole).then(|| data_dir.shards()),
         data_dir: data_dir.root.clone(),
         settings: FrontendSettings {
             tracer: tracer.clone(),
-            budget: Arc::new(BufferBudget::new(cores)),
+            answers_bytes_max,
+            budget: Arc::new(BufferBudget::new(cores, memory)),
             ..settings(config, data_dir)
         },
         clock,
@@ -93,7 +98,27 @@ pub(super) fn start(
     }
 }
 
-fn node_config(config: &Config, data_dir: &DataDir) -> NodeConfig {
+/// The budget of the buffers, and the bytes of the page cache and of the memtable.
+fn share_memory(config: &Config, cores: u16) -> (MemoryBudget, u64, u64) {
+    let allowed = memory::allowed_bytes();
+    let budget = MemoryBudget::new(allowed);
+    let page_cache = config.page_cache_bytes.unwrap_or(budget.page_cache_bytes());
+    let memtable = config.memtable_bytes.unwrap_or(budget.memtable_bytes());
+    log!(Info, "sized the caches", "memory-bytes" => allowed, "page-cache-bytes" => page_cache,
+         "memtable-bytes" => memtable);
+    let needed = MemoryBudget::needed_bytes(page_cache, memtable, cores);
+    if allowed < needed {
+        let remedy = match needed > MEMORY_BYTES_MIN {
+            true => "raise the limit, or lower --page-cache-bytes, --memtable-bytes or --cores",
+            false => "raise the limit to 256 MiB or more",
+        };
+        log!(Warn, "the memory limit is too small: the kernel may kill this member under load",
+             "memory-bytes" => allowed, "needed-bytes" => needed, "remedy" => remedy);
+    }
+    (budget.beside_caches(page_cache, memtable), page_cache, memtable)
+}
+
+fn node_config(config: &Config, data_dir: &DataDir, cores: u16) -> NodeConfig {
     let member = &data_dir.identity.member;
     let own = Member {
         name: config.name.clone(),
@@ -108,11 +133,7 @@ fn node_config(config: &Config, data_dir: &DataDir) -> NodeConfig {
         (founder.id, Member { name, peer_urls, ..Member::default() })
     });
     let founders = Members::founding(others.chain([(member.member_id, own)]));
-    let memory = memory::allowed_bytes();
-    let page_cache = config.page_cache_bytes.unwrap_or(page_cache_by_rule(memory));
-    let memtable = config.memtable_bytes.unwrap_or(memtable_by_rule(memory));
-    log!(Info, "sized the caches", "memory-bytes" => memory, "page-cache-bytes" => page_cache,
-         "memtable-bytes" => memtable);
+    let (memory, page_cache, memtable) = share_memory(config, cores);
     let ticks = (config.election_ms / config.heartbeat_ms.max(1)).max(2);
     NodeConfig {
         member: member.member_id,
@@ -136,13 +157,14 @@ fn node_config(config: &Config, data_dir: &DataDir) -> NodeConfig {
             AutoCompaction::Revisions(kept) => Mode::Revisions(kept),
         },
         progress_interval_ms: config.watch_progress_interval_ms,
-        watch_stream_bytes: WATCH_STREAM_BYTES_MAX,
+        memory,
+        watch_stream_bytes: memory.watch_stream_bytes(),
         watch_fragment_bytes: config.max_request_bytes + REQUEST_OVERHEAD_BYTES,
         read_slice_records: READ_SLICE_RECORDS,
         page_cache_bytes: usize::try_from(page_cache).unwrap_or(usize::MAX),
         page_cache_pages: CACHE_PAGES_MIN,
         memtable_bytes: memtable,
-        checkpoint_behind: (config.checkpoint_records, CHECKPOINT_LOG_BYTES),
+        checkpoint_behind: (config.checkpoint_records, memory.checkpoint_log_bytes()),
         checkpoint_pause_ns: CHECKPOINT_PAUSE_NS * u64::from(member.shards),
         scrub: ScrubSettings {
             rest_ms: Some(config.page_scrub_interval_ms).filter(|ms| *ms > 0),
@@ -168,7 +190,6 @@ fn settings(config: &Config, data_dir: &DataDir) -> FrontendSettings {
         request_bytes_max: config.max_request_bytes,
         txn_ops_max: config.max_txn_ops,
         streams_max: config.limits.streams,
-        answers_bytes_max: config.limits.answers_bytes,
         unread_timeout_ms: or_never(config.limits.unread_ms),
         request_timeout_ms: request_timeout_ms(config.election_ms),
         ping_interval_min_ms: config.keepalive_min_time_ms,

@@ -58,6 +58,7 @@ pub fn run(data: &[u8]) -> bool {
         heartbeat_ticks: 1,
         shards: ShardSet::all(3),
         tail_bytes: 0,
+        excess_bytes: 0,
         seed: 1,
     };
     let last = RaftIndex(log.len() as u64);

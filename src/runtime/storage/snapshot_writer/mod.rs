@@ -25,21 +25,17 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
-use crate::base::limits::CHECKPOINT_LOG_BYTES;
+use crate::base::memory::MemoryBudget;
 use crate::base::reject::Reject;
 use crate::log;
-use crate::node::{SaveAction, SaveOp, SaveReport, ToOrderer};
+use crate::node::{NodeConfig, SaveAction, SaveOp, SaveReport, ToOrderer};
 use crate::runtime::core::mailbox::Mailboxes;
+use crate::runtime::process::memory::allowed_bytes;
 use crate::runtime::process::signals::lower_priority;
 use crate::runtime::storage::file;
 
 pub(in crate::runtime) use external_sort::ExternalSort;
 use external_sort::SortMemory;
-
-/// Records of a snapshot that are sorted in memory, in bytes.
-const SNAPSHOT_RUN_BYTES: usize = 32 << 20;
-/// The window for large values holds those of one checkpoint, which this bounds too.
-const SNAPSHOT_WINDOW_BYTES_MAX: usize = CHECKPOINT_LOG_BYTES as usize;
 
 /// Space on the disk that a scratch file leaves to the log and the checkpoints. It is looked at
 /// after each run, so what is sorted in memory can always be saved.
@@ -52,13 +48,12 @@ impl SnapshotWriter {
     /// Starts the thread. It ends when the keeper is dropped.
     pub(in crate::runtime) fn start(
         folder: PathBuf,
-        memtable_bytes: u64,
+        config: &NodeConfig,
         mailboxes: Arc<Mailboxes>,
     ) -> io::Result<SnapshotWriter> {
         let (sender, receiver) = channel();
-        let window_bytes = usize::try_from(memtable_bytes / 2).unwrap_or(usize::MAX);
-        let window_bytes = window_bytes.min(SNAPSHOT_WINDOW_BYTES_MAX);
-        let memory = SortMemory { run_bytes: SNAPSHOT_RUN_BYTES, window_bytes };
+        let window_bytes = config.memory.snapshot_window_bytes(config.memtable_bytes);
+        let memory = SortMemory { run_bytes: config.memory.snapshot_run_bytes(), window_bytes };
         let work = move || keep(&folder, memory, &receiver, &mailboxes);
         thread::Builder::new().name("ringbolt-save".to_owned()).spawn(work)?;
         Ok(SnapshotWriter(sender))
@@ -135,7 +130,8 @@ fn check_space(file: &File) -> io::Result<()> {
 /// Sorts the records of a snapshot in a scratch file beside the file that it is to become.
 pub(in crate::runtime) fn sort_beside(path: &Path) -> io::Result<ExternalSort> {
     let scratch = path.with_added_extension(format!("{}.scratch", std::process::id()));
-    let memory = SortMemory { run_bytes: SNAPSHOT_RUN_BYTES, window_bytes: 0 };
+    let run_bytes = MemoryBudget::new(allowed_bytes()).snapshot_run_bytes();
+    let memory = SortMemory { run_bytes, window_bytes: 0 };
     Ok(ExternalSort::new(nameless(&scratch)?, memory))
 }
 

@@ -1,0 +1,228 @@
+//! How much memory each cache, buffer and queue of a member may take.
+//!
+//! With 2 GiB or more, each buffer has its full size. With less, all shrink in step with what is
+//! left after a fixed part for the program itself. So a member fits into 256 MiB even if all are in
+//! use.
+
+use super::limits::{ANSWERS_BYTES_MAX, CORE_REQUEST_BYTES_MAX};
+
+const MIB: u64 = 1 << 20;
+/// With this much memory, every buffer has its full size.
+const AMPLE_BYTES: u64 = 2_048 * MIB;
+/// The part that is not shared out: the program, its threads, and the least sizes of the caches.
+const FIXED_BYTES: u64 = 128 * MIB;
+/// The least memory with which a member is expected to work.
+pub const MEMORY_BYTES_MIN: u64 = 256 * MIB;
+/// What a member on two cores needs beside the page cache, the memtable and the newest entries.
+const BESIDE_CACHES_BYTES: u64 = 176 * MIB;
+/// What each further core needs.
+const CORE_BYTES: u64 = 3 * MIB;
+/// The least that the page cache and the memtable get: changes of large requests come together.
+pub const CACHE_BYTES_MIN: u64 = 16 * MIB;
+
+/// The sizes that follow from the memory that a process may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryBudget {
+    bytes: u64,
+}
+
+impl MemoryBudget {
+    /// Every buffer has its full size.
+    pub const AMPLE: MemoryBudget = MemoryBudget { bytes: AMPLE_BYTES };
+
+    /// For a process that may use so many bytes.
+    #[must_use]
+    pub fn new(bytes: u64) -> MemoryBudget {
+        MemoryBudget { bytes }
+    }
+
+    /// The default of --page-cache-bytes.
+    #[must_use]
+    pub fn page_cache_bytes(self) -> u64 {
+        (self.bytes / 8).clamp(CACHE_BYTES_MIN, 16 << 30)
+    }
+
+    /// The default of --memtable-bytes. A start reads as much of the log, so it does not grow with
+    /// the machine.
+    #[must_use]
+    pub fn memtable_bytes(self) -> u64 {
+        let usual = (self.bytes / 16).clamp(64 * MIB, 256 * MIB);
+        usual.min(self.bytes / 8).max(CACHE_BYTES_MIN)
+    }
+
+    /// What is left for the buffers if flags give the two caches these sizes.
+    #[must_use]
+    pub fn beside_caches(self, page_cache_bytes: u64, memtable_bytes: u64) -> MemoryBudget {
+        let by_default = self.page_cache_bytes() + self.memtable_bytes();
+        let excess = page_cache_bytes.saturating_add(memtable_bytes).saturating_sub(by_default);
+        MemoryBudget { bytes: self.bytes.saturating_sub(excess) }
+    }
+
+    /// The least memory for a member with these caches and cores.
+    #[must_use]
+    pub fn needed_bytes(page_cache_bytes: u64, memtable_bytes: u64, cores: u16) -> u64 {
+        let caches = page_cache_bytes.saturating_add(memtable_bytes.saturating_mul(3) / 2);
+        let beside = BESIDE_CACHES_BYTES + CORE_BYTES * u64::from(cores.saturating_sub(2));
+        caches.saturating_add(beside).max(MEMORY_BYTES_MIN)
+    }
+
+    /// The batches in the ring. The events that hubs encode of them take up to twice as much again.
+    #[must_use]
+    pub fn ring_bytes(self) -> usize {
+        self.scaled(64 << 20, 4 << 20)
+    }
+
+    /// The newest entries that a member of a cluster keeps for the others.
+    #[must_use]
+    pub fn log_tail_bytes(self, memtable_bytes: u64) -> usize {
+        let full = usize::try_from(memtable_bytes).unwrap_or(usize::MAX);
+        self.scaled(full, full / 2)
+    }
+
+    /// Entries beyond those that wait for a slow disk. With more, a follower drops appends.
+    #[must_use]
+    pub fn unwritten_entries_bytes(self) -> usize {
+        self.scaled(64 << 20, 8 << 20)
+    }
+
+    /// The log after which a checkpoint is due at the latest. A start reads it into memory.
+    #[must_use]
+    pub fn checkpoint_log_bytes(self) -> u64 {
+        self.scaled(128 << 20, 32 << 20) as u64
+    }
+
+    /// Answers that no client has taken.
+    #[must_use]
+    pub fn answers_bytes(self) -> usize {
+        self.scaled(ANSWERS_BYTES_MAX, 16 << 20)
+    }
+
+    /// Answers that were handed to h2 and are not written, on all cores.
+    #[must_use]
+    pub fn unsent_bytes(self) -> usize {
+        self.scaled(128 << 20, 4 << 20)
+    }
+
+    /// Partly received requests on one core, where the largest has `message_bytes`. Some of these
+    /// always fit. All cores together hold twice as much.
+    #[must_use]
+    pub fn core_request_bytes(self, message_bytes: usize) -> usize {
+        self.scaled(CORE_REQUEST_BYTES_MAX.max(128 * message_bytes), 4 * message_bytes)
+    }
+
+    /// Writes that wait in the fair queues of all shards. With more, the longest flow loses its
+    /// newest write.
+    #[must_use]
+    pub fn waiting_writes_bytes(self) -> usize {
+        self.scaled(256 << 20, 16 << 20)
+    }
+
+    /// Writes that wait at the quota until space is freed. With more, a further one is refused.
+    #[must_use]
+    pub fn writes_at_quota_bytes(self) -> usize {
+        self.scaled(64 << 20, 4 << 20)
+    }
+
+    /// What the receive windows of all connections may grow by. With more, a client that leaves
+    /// many streams unread also slows its other calls.
+    #[must_use]
+    pub fn window_loan_bytes(self) -> u32 {
+        self.scaled(64 << 20, 4 << 20) as u32
+    }
+
+    /// Unsent events of one watch stream; with more, its watchers fall behind. A window of history
+    /// holds four times as much.
+    #[must_use]
+    pub fn watch_stream_bytes(self) -> usize {
+        self.scaled(4 << 20, 256 << 10)
+    }
+
+    /// Windows of history that all hubs keep for streams without credit.
+    #[must_use]
+    pub fn kept_windows_bytes(self) -> usize {
+        self.scaled(128 << 20, 4 << 20)
+    }
+
+    /// Records of a snapshot that wait to be sorted. The shards read on while a run is written.
+    #[must_use]
+    pub fn snapshot_queue_bytes(self) -> usize {
+        self.scaled(24 << 20, 2 << 20)
+    }
+
+    /// Records of a snapshot that are sorted at a time.
+    #[must_use]
+    pub fn snapshot_run_bytes(self) -> usize {
+        self.scaled(32 << 20, 8 << 20)
+    }
+
+    /// Large values of a snapshot that wait for their turn: those of one checkpoint, if they fit.
+    #[must_use]
+    pub fn snapshot_window_bytes(self, memtable_bytes: u64) -> usize {
+        let full = (memtable_bytes / 2).min(128 * MIB) as usize;
+        self.scaled(full, full / 2)
+    }
+
+    /// Whether the allocator may keep free memory for a while. That saves the kernel work.
+    #[must_use]
+    pub fn keeps_free_memory(self) -> bool {
+        self.bytes >= AMPLE_BYTES / 2
+    }
+
+    fn scaled(self, full: usize, least: usize) -> usize {
+        let spare = self.bytes.clamp(FIXED_BYTES, AMPLE_BYTES) - FIXED_BYTES;
+        let share = full as u128 * u128::from(spare) / u128::from(AMPLE_BYTES - FIXED_BYTES);
+        (share as usize).max(least)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What the caches and all buffers of a member on two cores hold if each is full.
+    fn sum(budget: MemoryBudget) -> u64 {
+        let memtable = budget.memtable_bytes();
+        let buffers = [
+            2 * budget.ring_bytes(),
+            budget.log_tail_bytes(memtable),
+            budget.unwritten_entries_bytes(),
+            budget.answers_bytes(),
+            budget.unsent_bytes(),
+            2 * budget.core_request_bytes(2 << 20),
+            budget.waiting_writes_bytes(),
+            budget.writes_at_quota_bytes(),
+            budget.window_loan_bytes() as usize,
+            4 * 4 * budget.watch_stream_bytes(),
+            budget.kept_windows_bytes(),
+            budget.snapshot_queue_bytes(),
+            budget.snapshot_run_bytes(),
+            budget.snapshot_window_bytes(memtable),
+        ];
+        budget.page_cache_bytes() + memtable + buffers.iter().sum::<usize>() as u64
+    }
+
+    #[test]
+    fn all_buffers_together_fit_the_least_memory() {
+        let budget = MemoryBudget::new(MEMORY_BYTES_MIN);
+        assert!(sum(budget) + 32 * MIB <= MEMORY_BYTES_MIN, "{} MiB", sum(budget) / MIB);
+    }
+
+    #[test]
+    fn the_defaults_need_no_more_memory_than_there_is() {
+        for mib in [255, 256, 257, 300, 512, 1_000, 2_048, 1 << 20] {
+            let budget = MemoryBudget::new(mib * MIB);
+            let (cache, memtable) = (budget.page_cache_bytes(), budget.memtable_bytes());
+            assert_eq!(MemoryBudget::needed_bytes(cache, memtable, 2) <= mib * MIB, mib >= 256);
+            assert_eq!(budget.beside_caches(cache, memtable), budget);
+        }
+    }
+
+    #[test]
+    fn buffers_have_their_full_size_unless_flags_give_the_memory_to_the_caches() {
+        let budget = MemoryBudget::new(8 << 30);
+        assert_eq!((budget.ring_bytes(), budget.answers_bytes()), (64 << 20, 256 << 20));
+        assert_eq!(budget.beside_caches(4 << 30, 1 << 30).ring_bytes(), 64 << 20);
+        assert!(budget.beside_caches(7 << 30, 768 << 20).ring_bytes() < 64 << 20);
+        assert_eq!(budget.beside_caches(u64::MAX, u64::MAX).ring_bytes(), 4 << 20);
+    }
+}
