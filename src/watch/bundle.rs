@@ -49,7 +49,7 @@ pub(super) struct Bundle {
 /// Joins the small events of a large revision. So a message of a million events has few pieces,
 /// takes no more memory than on the wire, and is not copied again when it is sent.
 #[derive(Debug)]
-pub(super) struct Packer {
+pub(super) struct EventPacker {
     /// So many events of one revision are packed at a time.
     events: usize,
     /// The limit of a pack, and of a message of several revisions.
@@ -57,9 +57,9 @@ pub(super) struct Packer {
     recent: VecDeque<Bytes>,
 }
 
-impl Packer {
-    pub(super) fn new(events: usize, bytes_max: usize) -> Packer {
-        Packer { events, bytes_max, recent: VecDeque::new() }
+impl EventPacker {
+    pub(super) fn new(events: usize, bytes_max: usize) -> EventPacker {
+        EventPacker { events, bytes_max, recent: VecDeque::new() }
     }
 
     /// Frees the packs that only it still holds.
@@ -107,7 +107,7 @@ impl Bundle {
         &mut self,
         revision: Revision,
         event: Bytes,
-        packer: &mut Packer,
+        packer: &mut EventPacker,
     ) -> Option<Cut> {
         let all = &mut self.all;
         if all.pieces.is_empty() {
@@ -178,7 +178,7 @@ mod tests {
             (9, 1, Some((5, 5, 3, 110))),
         ];
         for pack_events in [2, 100] {
-            let (mut bundle, mut packer) = (Bundle::default(), Packer::new(pack_events, 100));
+            let (mut bundle, mut packer) = (Bundle::default(), EventPacker::new(pack_events, 100));
             for (revision, len, expect) in pushes {
                 let cut = bundle.push(Revision(revision), event(len), &mut packer);
                 let cut = cut.map(|cut| (cut.first.0, cut.last.0, cut.events, cut.bytes));
@@ -193,7 +193,7 @@ mod tests {
 
     #[test]
     fn watchers_share_the_packs_of_a_large_revision() {
-        let mut packer = Packer::new(4, 1 << 20);
+        let mut packer = EventPacker::new(4, 1 << 20);
         let mut bundles = [Bundle::default(), Bundle::default()];
         for len in [10, 11, 12, 13, 14, 2_000, 15, 16, 17] {
             for bundle in &mut bundles {

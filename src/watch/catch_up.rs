@@ -16,8 +16,8 @@ use std::sync::Arc;
 use super::HubOutput;
 use super::hub::Hub;
 use super::replay::{Replay, ring_position};
-use super::watcher::{Arrival, Handle, WatcherState};
-use super::windows::{Window, Windows};
+use super::watcher::{ArrivalStage, Handle, WatcherState};
+use super::windows::{MergedWindow, Windows};
 use crate::base::Tick;
 use crate::base::shared::{RingIndex, Shared};
 
@@ -33,7 +33,7 @@ const RECENT_BATCHES: RingIndex = 32;
 
 /// The watchers that are behind and have credit. The lists may name some that are gone.
 #[derive(Debug, Default)]
-pub(super) struct CatchUp {
+pub(super) struct BehindWatchers {
     /// Their source has to be chosen.
     pub(super) ready: VecDeque<Handle>,
     /// New watchers that gather, and when they are let in.
@@ -45,7 +45,7 @@ pub(super) struct CatchUp {
     pub(super) windows: Windows,
 }
 
-impl CatchUp {
+impl BehindWatchers {
     pub(super) fn wake_at(&self) -> Option<Tick> {
         self.arrivals.as_ref().map(|(due, _)| *due)
     }
@@ -98,7 +98,7 @@ impl Hub {
         shared: &Shared,
         out: &mut HubOutput,
     ) {
-        let mut groups: Vec<(Arc<Window>, Vec<Handle>)> = Vec::new();
+        let mut groups: Vec<(Arc<MergedWindow>, Vec<Handle>)> = Vec::new();
         while *turns > 0
             && let Some(handle) = self.behind.ready.pop_front()
         {
@@ -153,8 +153,8 @@ impl Hub {
         let last = self.last_position();
         let watcher = &mut self.watchers[handle.slot];
         let position = ring_position(shared, last, watcher.seen);
-        if watcher.arrival == Arrival::New {
-            watcher.arrival = Arrival::Admitted;
+        if watcher.arrival == ArrivalStage::New {
+            watcher.arrival = ArrivalStage::Admitted;
             let is_recent = position.is_some_and(|position| position + RECENT_BATCHES > last);
             let until = self.behind.gather_until;
             if now < until && !is_recent {

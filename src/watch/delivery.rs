@@ -5,7 +5,7 @@ use super::HubOutput;
 use super::bundle::Cut;
 use super::event::Event;
 use super::hub::Hub;
-use super::watcher::{Obstacle, WatcherState};
+use super::watcher::{WatchObstacle, WatcherState};
 use crate::base::Revision;
 use crate::base::change::{end_of, just_before};
 
@@ -18,7 +18,7 @@ impl Hub {
         slot: usize,
         event: &Event<'_>,
         out: &mut HubOutput,
-    ) -> Result<bool, Obstacle> {
+    ) -> Result<bool, WatchObstacle> {
         let (watcher, record) = (&mut self.watchers[slot], event.record);
         if !watcher.wants(record) {
             return Ok(false);
@@ -26,11 +26,11 @@ impl Hub {
         watcher.seen = just_before(record.at());
         let is_first = watcher.bundle.is_empty();
         if is_first && !self.streams.has_credit(watcher.stream) {
-            return Err(Obstacle::NoCredit);
+            return Err(WatchObstacle::NoCredit);
         }
         let Some(bytes) = event.bytes(watcher.with_previous) else {
             self.send_upto(slot, record.revision.before(), out)?;
-            return Err(Obstacle::NoPrevious);
+            return Err(WatchObstacle::NoPrevious);
         };
         watcher.seen = record.at();
         if let Some(cut) = watcher.bundle.push(record.revision, bytes, &mut self.packer) {
@@ -45,7 +45,7 @@ impl Hub {
         slot: usize,
         revision: Revision,
         out: &mut HubOutput,
-    ) -> Result<(), Obstacle> {
+    ) -> Result<(), WatchObstacle> {
         let cut = self.watchers[slot].bundle.take_upto(revision);
         cut.map_or(Ok(()), |cut| self.deliver(slot, cut, out))
     }
@@ -57,7 +57,7 @@ impl Hub {
         slot: usize,
         cut: Cut,
         out: &mut HubOutput,
-    ) -> Result<(), Obstacle> {
+    ) -> Result<(), WatchObstacle> {
         let revision = self.revision();
         let watcher = &mut self.watchers[slot];
         if self.streams.has_credit(watcher.stream) {
@@ -75,6 +75,6 @@ impl Hub {
         } else {
             watcher.seen = end_of(cut.first.before());
         }
-        Err(Obstacle::NoCredit)
+        Err(WatchObstacle::NoCredit)
     }
 }

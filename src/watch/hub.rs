@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use slab::Slab;
 
-use super::bundle::Packer;
-use super::catch_up::CatchUp;
+use super::bundle::EventPacker;
+use super::catch_up::BehindWatchers;
 use super::interests::HubInterests;
 use super::request::WaitingRequest;
-use super::watcher::{Arrival, Handle, WatchStream, WatchStreams, Watcher, WatcherState};
+use super::watcher::{ArrivalStage, Handle, WatchStream, WatchStreams, Watcher, WatcherState};
 use super::{HubOutput, HubSettings, More, WatchMetrics};
 use crate::base::change::{end_of, last_complete};
 use crate::base::limits::CATCH_UP_MESSAGE_BYTES;
@@ -44,8 +44,8 @@ pub struct Hub {
     /// Requests that wait until the hub is where K was, in the order of their positions.
     pub(super) waiting: VecDeque<WaitingRequest>,
     pub(super) ticks: BTreeSet<(Tick, CallId)>,
-    pub(super) behind: CatchUp,
-    pub(super) packer: Packer,
+    pub(super) behind: BehindWatchers,
+    pub(super) packer: EventPacker,
     /// Live watchers with events in their bundles.
     pub(super) touched: Vec<Handle>,
     /// Watchers that the record at hand concerns.
@@ -67,7 +67,10 @@ impl Hub {
         // A message of several revisions is no larger, so that fragments are of one revision.
         let unfragmented = settings.fragment_bytes.saturating_sub(WatchMessage::OVERHEAD_BYTES + 1);
         Hub {
-            packer: Packer::new(settings.pack_events, CATCH_UP_MESSAGE_BYTES.min(unfragmented)),
+            packer: EventPacker::new(
+                settings.pack_events,
+                CATCH_UP_MESSAGE_BYTES.min(unfragmented),
+            ),
             index: WatcherIndex::new(Prng::new(seed)),
             streams: WatchStreams::new(settings.stream_bytes, settings.fragment_bytes),
             settings,
@@ -81,7 +84,7 @@ impl Hub {
             watchers_made: 0,
             waiting: VecDeque::new(),
             ticks: BTreeSet::new(),
-            behind: CatchUp::default(),
+            behind: BehindWatchers::default(),
             touched: Vec::new(),
             hits: Vec::new(),
         }
@@ -259,7 +262,7 @@ impl Hub {
             watcher.standing == WatcherState::Behind && watcher.seen >= self.seen,
             "a watcher joins the hub where the hub stands"
         );
-        (watcher.standing, watcher.arrival) = (WatcherState::Live, Arrival::Settled);
+        (watcher.standing, watcher.arrival) = (WatcherState::Live, ArrivalStage::Settled);
         watcher.kept = None;
         if !watcher.bundle.is_empty() {
             self.touched.push(Handle { slot, serial: watcher.serial });
@@ -272,7 +275,7 @@ impl Hub {
     /// The watcher waits until its stream has credit again.
     pub(super) fn stall(&mut self, handle: Handle) {
         let watcher = &mut self.watchers[handle.slot];
-        watcher.arrival = Arrival::Settled;
+        watcher.arrival = ArrivalStage::Settled;
         let stream = watcher.stream;
         let mut stalled = std::mem::take(&mut self.streams.all[stream].stalled);
         // Watchers that were cancelled meanwhile must not pile up.

@@ -10,8 +10,8 @@ use slab::Slab;
 use super::HubOutput;
 use super::event::Event;
 use super::hub::Hub;
-use super::watcher::{Arrival, Handle, Obstacle};
-use super::windows::{Lane, Window};
+use super::watcher::{ArrivalStage, Handle, WatchObstacle};
+use super::windows::{MergedWindow, WindowLane};
 use crate::base::batch::{Effects, Placed};
 use crate::base::change::{end_of, just_before, last_complete};
 use crate::base::effect::Effect;
@@ -33,7 +33,7 @@ pub(super) struct Replay {
     offset: usize,
     /// It has passed everything up to here.
     seen: ChangeId,
-    members: Slab<Member>,
+    members: Slab<ReplayMember>,
     /// The members by their keys.
     index: WatcherIndex,
     /// Members with events in their bundles.
@@ -50,11 +50,11 @@ enum Source {
         slices_left: usize,
     },
     /// The lane is that which has read the window, unless the window was kept.
-    Window(Arc<Window>, Option<Lane>),
+    Window(Arc<MergedWindow>, Option<WindowLane>),
 }
 
 #[derive(Debug)]
-struct Member {
+struct ReplayMember {
     handle: Handle,
     range: KeyRange,
     /// Where it stood when it joined. A window lacks its earlier changes.
@@ -70,7 +70,7 @@ impl Replay {
         self.members.len()
     }
 
-    fn leave(&mut self, number: usize) -> Member {
+    fn leave(&mut self, number: usize) -> ReplayMember {
         let member = self.members.remove(number);
         self.index.remove(&member.range, number);
         member
@@ -134,9 +134,9 @@ impl Hub {
     pub(super) fn replay_of_window(
         &mut self,
         began: Tick,
-        window: Arc<Window>,
+        window: Arc<MergedWindow>,
         group: &[Handle],
-        lane: Option<Lane>,
+        lane: Option<WindowLane>,
     ) -> Replay {
         let mut replay = self.new_replay(began, Source::Window(Arc::clone(&window), lane), group);
         replay.offset = window.changes.partition_point(|it| it.record.at() <= replay.seen);
@@ -155,12 +155,13 @@ impl Hub {
         };
         for &handle in group {
             let Some(watcher) = self.watcher(handle) else { continue };
-            let member = Member { handle, range: watcher.range.clone(), joined: watcher.seen };
+            let member =
+                ReplayMember { handle, range: watcher.range.clone(), joined: watcher.seen };
             let number = replay.members.insert(member);
             replay.index.insert(&watcher.range, number);
             replay.seen = replay.seen.min(watcher.seen);
             replay.touched.extend(Some(number).filter(|_| !watcher.bundle.is_empty()));
-            if watcher.arrival == Arrival::Admitted {
+            if watcher.arrival == ArrivalStage::Admitted {
                 replay.began = Some(began);
             }
         }
@@ -238,7 +239,7 @@ impl Hub {
     fn pass_window(
         &mut self,
         replay: &mut Replay,
-        window: &Window,
+        window: &MergedWindow,
         budget: &mut usize,
         shared: &Shared,
         out: &mut HubOutput,
@@ -286,12 +287,12 @@ impl Hub {
         event.cost() + self.hits.len()
     }
 
-    fn drop_member(&mut self, replay: &mut Replay, number: usize, obstacle: Obstacle) {
-        let Member { handle, joined, .. } = replay.leave(number);
+    fn drop_member(&mut self, replay: &mut Replay, number: usize, obstacle: WatchObstacle) {
+        let ReplayMember { handle, joined, .. } = replay.leave(number);
         let watcher = &mut self.watchers[handle.slot];
         match obstacle {
-            Obstacle::NoPrevious => self.behind.windows.enqueue(watcher.seen, handle.slot),
-            Obstacle::NoCredit => {
+            WatchObstacle::NoPrevious => self.behind.windows.enqueue(watcher.seen, handle.slot),
+            WatchObstacle::NoCredit => {
                 if let Source::Window(window, _) = &replay.source
                     && window.may_be_kept()
                     && (joined..window.reached).contains(&watcher.seen)
@@ -311,7 +312,7 @@ impl Hub {
         shared: &Shared,
         out: &mut HubOutput,
     ) {
-        for (_, Member { handle, .. }) in replay.members {
+        for (_, ReplayMember { handle, .. }) in replay.members {
             if self.watcher(handle).is_some() {
                 let watcher = &mut self.watchers[handle.slot];
                 watcher.seen = watcher.seen.max(replay.seen);

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::HubOutput;
 use super::bundle::Bundle;
 use super::hub::Hub;
-use super::watcher::{Arrival, Watcher, WatcherState};
+use super::watcher::{ArrivalStage, Watcher, WatcherState};
 use crate::base::change::{end_of, last_complete};
 use crate::base::range::KeyRange;
 use crate::base::reject::AuthReject;
@@ -185,7 +185,7 @@ impl Hub {
             fragment: create.fragment,
             start,
             seen: end_of(if start.0 == 0 { self.revision() } else { start.before() }),
-            arrival: Arrival::New,
+            arrival: ArrivalStage::New,
             standing: WatcherState::Behind,
             quiet: true,
             bundle: Bundle::default(),

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use slab::Slab;
 
 use super::bundle::{Bundle, Cut};
-use super::windows::Window;
+use super::windows::MergedWindow;
 use super::{HubOutput, WatchMetrics};
 use crate::base::change::last_complete;
 use crate::base::previous::KeyGroup;
@@ -53,7 +53,7 @@ pub(super) struct Watcher {
     /// a replay, it may have seen more.
     pub(super) seen: ChangeId,
     pub(super) standing: WatcherState,
-    pub(super) arrival: Arrival,
+    pub(super) arrival: ArrivalStage,
     /// Whether no event went out since the last progress tick.
     pub(super) quiet: bool,
     /// Between two slices, it holds only events of an incomplete revision.
@@ -61,12 +61,12 @@ pub(super) struct Watcher {
     /// A large revision that was complete when the stream had no credit.
     pub(super) held: Option<Box<Cut>>,
     /// The window within which it ran out of credit.
-    pub(super) kept: Option<Arc<Window>>,
+    pub(super) kept: Option<Arc<MergedWindow>>,
 }
 
 /// How far a watcher has come that starts in the past.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Arrival {
+pub(super) enum ArrivalStage {
     /// It may have to wait for other new watchers, to share their pass through history.
     New,
     /// It is on that pass.
@@ -77,7 +77,7 @@ pub(super) enum Arrival {
 
 /// Why a watcher cannot take an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Obstacle {
+pub(super) enum WatchObstacle {
     /// Its stream is full.
     NoCredit,
     /// It wants the previous version, which only the shards know.

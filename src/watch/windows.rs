@@ -3,8 +3,8 @@
 //! A window begins where one watcher stands, and is read for all watchers that wait there or
 //! further on. A hub reads two at a time, each in its own lane:
 //!
-//! - The **sweep** goes once through history and takes along whoever it passes. Then it starts
-//!   again with the oldest watcher. So many watchers cost one pass, and none waits for ever.
+//! - The **sweep** goes once through history and takes along each watcher that it passes. Then
+//!   it starts again with the oldest. So many watchers cost one pass, and none waits for ever.
 //! - The other lane serves the watcher that is least behind, so that it does not wait for a sweep.
 
 use std::collections::BTreeSet;
@@ -23,14 +23,14 @@ use crate::base::shared::Shared;
 use crate::base::{ChangeId, Revision, ShardId, Tick};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Lane {
+pub(super) enum WindowLane {
     Newest,
     Sweep,
 }
 
 /// A window holds about so many times what a stream may have queued.
 const WINDOW_STREAMS: usize = 4;
-const LANES: [Lane; 2] = [Lane::Newest, Lane::Sweep];
+const LANES: [WindowLane; 2] = [WindowLane::Newest, WindowLane::Sweep];
 
 /// The windows of one hub, and who waits for one.
 #[derive(Debug, Default)]
@@ -69,7 +69,7 @@ struct OpenWindow {
 
 /// A window that all shards have answered.
 #[derive(Debug)]
-pub(super) struct Window {
+pub(super) struct MergedWindow {
     pub(super) reached: ChangeId,
     /// In order.
     pub(super) changes: Vec<Change>,
@@ -77,7 +77,7 @@ pub(super) struct Window {
     memory: Option<Reservation>,
 }
 
-impl Window {
+impl MergedWindow {
     /// Whether watchers without credit may hold on to it. If not, it is read again for them.
     pub(super) fn may_be_kept(&self) -> bool {
         self.memory.is_some()
@@ -99,12 +99,12 @@ impl Windows {
     }
 
     /// Where the next window of a lane begins, if the lane is free and a watcher waits below `end`.
-    fn next_start(&mut self, lane: Lane, end: ChangeId) -> Option<ChangeId> {
+    fn next_start(&mut self, lane: WindowLane, end: ChangeId) -> Option<ChangeId> {
         if !matches!(self.lanes[lane as usize], LaneState::Free) {
             return None;
         }
         let mut below = self.waiting.range(..(end, 0)).map(|(seen, _)| *seen);
-        if lane == Lane::Newest {
+        if lane == WindowLane::Newest {
             return below.next_back();
         }
         let ahead = self.waiting.range((self.sweep.0, 0)..).next().map(|(seen, _)| *seen);
@@ -160,7 +160,7 @@ impl Hub {
     }
 
     /// Opens a window. One for no watcher needs no answer, and closes with the next step.
-    fn ask(&mut self, now: Tick, lane: Lane, group: Vec<Handle>, out: &mut HubOutput) {
+    fn ask(&mut self, now: Tick, lane: WindowLane, group: Vec<Handle>, out: &mut HubOutput) {
         self.behind.windows.asked += 1;
         let (id, upto) = (AskId(self.behind.windows.asked), self.revision());
         let mut watchers = group.iter().map(|handle| &self.watchers[handle.slot]).peekable();
@@ -215,7 +215,13 @@ impl Hub {
         }
     }
 
-    fn close_window(&mut self, lane: Lane, open: OpenWindow, shared: &Shared, out: &mut HubOutput) {
+    fn close_window(
+        &mut self,
+        lane: WindowLane,
+        open: OpenWindow,
+        shared: &Shared,
+        out: &mut HubOutput,
+    ) {
         let OpenWindow { began, mut group, reached, mut changes, compacted, .. } = open;
         group.retain(|handle| self.watcher(*handle).is_some());
         if compacted.is_some() || group.is_empty() {
@@ -227,7 +233,7 @@ impl Hub {
             }
             return self.free_lane(lane, shared, out);
         }
-        if lane == Lane::Sweep {
+        if lane == WindowLane::Sweep {
             self.behind.windows.sweep.0 = reached;
         }
         let ahead = group.extract_if(.., |handle| self.watchers[handle.slot].seen >= reached);
@@ -237,12 +243,12 @@ impl Hub {
         changes.sort_by_key(|change| change.record.at());
         let mut memory = Reservation::new(&shared.catch_up_memory);
         let fits = memory.try_set(changes.iter().map(change_bytes).sum(), self.settings.kept_bytes);
-        let window = Arc::new(Window { reached, changes, memory: fits.then_some(memory) });
+        let window = Arc::new(MergedWindow { reached, changes, memory: fits.then_some(memory) });
         let replay = self.replay_of_window(began, window, &group, Some(lane));
         self.behind.replays.push_back(replay);
     }
 
-    pub(super) fn free_lane(&mut self, lane: Lane, shared: &Shared, out: &mut HubOutput) {
+    pub(super) fn free_lane(&mut self, lane: WindowLane, shared: &Shared, out: &mut HubOutput) {
         self.behind.windows.lanes[lane as usize] = LaneState::Free;
         shared.catch_up_windows.release(1, |core| out.wakes.push(core));
     }
