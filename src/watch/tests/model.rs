@@ -431,9 +431,7 @@ fn check_events(
 fn every_watcher_sees_its_part_of_history() {
     let seeds: Vec<u64> = match std::env::var("SEED") {
         Ok(seed) => vec![seed.parse().expect("SEED is a number")],
-        Err(_) => {
-            (0..std::env::var("SEEDS").map_or(9, |it| it.parse().expect("a count"))).collect()
-        }
+        Err(_) => (0..9).collect(),
     };
     let (mut asked, mut compacted, mut progressed, mut fragments) = (0, 0, 0, 0);
     let many = seeds.len() > 1;
