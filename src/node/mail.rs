@@ -170,6 +170,10 @@ pub struct LatchedShare {
     pub given: Vec<(ReadKey, ReadValue)>,
     /// The keys that it has gathered, with its first answer.
     pub gathered: Option<GatheredKeys>,
+    /// What the account of answers holds for the ranges, if they are large.
+    pub held: Option<Reservation>,
+    /// That account is full, so the shard has not read all that was asked.
+    pub lacks_room: bool,
     /// The writes in flight that all this depends on.
     pub rests: DependsOn,
 }

@@ -111,6 +111,8 @@ pub(super) struct EvalView<'a> {
     may_omit_values: bool,
     /// What may still be read in this slice.
     budget: Cell<Budget>,
+    /// The keys of ranges that it has visited, and the bytes that it has taken of them.
+    taken: Cell<(usize, usize)>,
     /// The last key that was read, and its version. A compare, a plan and its result each ask for
     /// the same one.
     last_read: RefCell<Option<(Bytes, NewestHead)>>,
@@ -135,6 +137,7 @@ impl<'a> EvalView<'a> {
             keys_read: Cell::new(0),
             may_omit_values: false,
             budget: Cell::new(Budget::UNBOUNDED),
+            taken: Cell::default(),
             last_read: RefCell::new(None),
         }
     }
@@ -154,6 +157,11 @@ impl<'a> EvalView<'a> {
     pub(super) fn has_budget(&self) -> bool {
         let Budget { keys, bytes } = self.budget.get();
         keys > 0 && bytes > 0
+    }
+
+    /// How many keys of ranges it has visited, and the bytes that it has taken of them.
+    pub(super) fn taken(&self) -> (usize, usize) {
+        self.taken.get()
     }
 
     fn spend(&self, keys: usize, bytes: usize) {
@@ -276,7 +284,10 @@ impl<'a> EvalView<'a> {
                 PartialRange::UnderWay(range) => {
                     let (keys, bytes) = (range.visited(), range.taken().1);
                     let step = range.step(source, self.budget.get());
-                    self.spend(range.visited() - keys, range.taken().1.saturating_sub(bytes));
+                    let (keys, bytes) =
+                        (range.visited() - keys, range.taken().1.saturating_sub(bytes));
+                    self.spend(keys, bytes);
+                    self.taken.update(|before| (before.0 + keys, before.1 + bytes));
                     let SliceProgress::Done(run) = self.noted(step)? else {
                         self.spend(usize::MAX, 0);
                         return Err(Missing);

@@ -191,7 +191,7 @@ impl Asks {
 
 /// Has the account of answers hold the records that a long read has taken. False if there is no
 /// room for them. What can be read page by page leaves half of the room to the rest.
-fn hold(
+pub(super) fn hold(
     ctx: &StepContext,
     held: &mut Option<Reservation>,
     (records, bytes): (usize, usize),

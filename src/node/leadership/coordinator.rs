@@ -141,6 +141,8 @@ pub(super) struct Operation {
     /// Shards that have yet to answer.
     awaited: u32,
     pub(super) rests: DependsOn,
+    /// A shard has found no room for the ranges of its answer.
+    pub(super) lacks_room: bool,
 }
 
 /// Operations by number.
@@ -185,7 +187,8 @@ impl Coordinator {
     fn add(&mut self, kind: OperationKind, shards: ShardSet) -> OperationId {
         self.next += 1;
         let (read, rests) = (ReadSet::new(), DependsOn::default());
-        self.operations.insert(self.next, Operation { kind, shards, read, awaited: 0, rests });
+        let operation = Operation { kind, shards, read, awaited: 0, rests, lacks_room: false };
+        self.operations.insert(self.next, operation);
         self.next
     }
 
@@ -225,6 +228,8 @@ impl Coordinator {
             operation.read.give(ask, given);
         }
         operation.read.gathered.extend(share.gathered);
+        share.held.into_iter().for_each(|held| operation.read.hold(Arc::new(held)));
+        operation.lacks_room |= share.lacks_room;
         operation.rests = operation.rests.and(share.rests);
         operation.awaited -= 1;
         if operation.awaited > 0 {

@@ -64,6 +64,10 @@ impl Leadership {
                     DependsOn::default(),
                 ));
             }
+            if operation.lacks_room {
+                let reply = Err(Reject::NoRoom);
+                return Ruling::Decided(Decided::unchanged(origin, reply, DependsOn::default()));
+            }
             if operation.read.gathered.iter().any(|shard| shard.forbidden > 0) {
                 let reply = Err(AuthReject::PermissionDenied.into());
                 return Ruling::Decided(Decided::unchanged(origin, reply, operation.rests));

@@ -10,7 +10,6 @@ use smallvec::SmallVec;
 use super::own_changes::OwnChanges;
 use super::{
     Missing, View, Write, WritePlan, branch_of, deleted_by, newest_of, range_ask, replaced_by,
-    sees_own,
 };
 use crate::base::batch::Placed;
 use crate::base::effect::Effect;
@@ -144,7 +143,7 @@ impl Materialiser {
     /// The live version of a key whose version before the transaction was `below`.
     fn live(&self, key: &Bytes, below: &NewestHead) -> Option<Arc<Record>> {
         match &self.own {
-            Some(own) if own.hides(key) => own.puts.get(key).cloned(),
+            Some(own) if own.hides(key) => own.keys.get(key).and_then(|own| own.put.clone()),
             _ => below.record.clone(),
         }
     }
@@ -194,22 +193,28 @@ impl<V: View> WriteSlice<'_, V> {
 
     fn range(&mut self, request: &RangeRequest) -> RangeAnswer {
         let ask = range_ask(request);
-        let run = match &self.state.own {
-            Some(own) if sees_own(Some(own), &ask) => self.with_own(own, &ask.unbounded()),
-            _ => found(self.view.range(&ask)).into_owned(),
+        let widened = self.state.own.as_ref().and_then(|own| Some((own, own.widened(&ask)?)));
+        let run = match widened {
+            Some((own, ask)) => self.with_own(own, &ask),
+            None => found(self.view.range(&ask)).into_owned(),
         };
         self.spend(run.records.len());
         range::assemble(request, self.state.header(), vec![run])
     }
 
-    /// All live versions of a range, the transaction's own changes included.
+    /// The versions that a widened ask finds, corrected by the transaction's own changes.
     fn with_own(&self, own: &OwnChanges<Arc<Record>>, ask: &ShardAsk) -> ShardRun {
         let below = found(self.view.range(ask));
-        let below = below.records.iter().filter(|record| !own.hides(record.key()));
-        let puts = own.puts_in(&ask.range).map(|(_, record)| record);
+        let kept = below.records.iter().filter(|record| !own.hides(record.key()));
         // `assemble` puts them in order.
-        let records: Vec<_> = below.chain(puts).cloned().collect();
-        ShardRun { count: records.len() as u64, records, more: false }
+        let records: Vec<_> = kept.chain(own.puts_in(&ask.range)).cloned().collect();
+        let count = match own.deleted.overlaps(&ask.range) {
+            true => records.len() as u64,
+            false => own.keys_in(&ask.range).fold(below.count, |count, (_, own)| {
+                count + u64::from(own.put.is_some()) - u64::from(own.was_live)
+            }),
+        };
+        ShardRun { count, records, more: false }
     }
 
     fn put(&mut self, request: &PutRequest) -> PutAnswer {
@@ -232,7 +237,7 @@ impl<V: View> WriteSlice<'_, V> {
         let record = Arc::new(Record::put(fields));
         self.spend(value.len() / BYTES_PER_KEY);
         if let Some(own) = &mut self.state.own {
-            own.puts.insert(key.clone(), Arc::clone(&record));
+            own.set(key, Some(Arc::clone(&record)), below.record.is_some());
         }
         self.push(record, previous_of(below));
         PutAnswer { revision, previous: live.filter(|_| request.prev_kv) }
@@ -242,7 +247,7 @@ impl<V: View> WriteSlice<'_, V> {
         let range = deleted_by(request);
         let mut delete = self.state.delete.take().unwrap_or_else(|| {
             let own = self.state.own.iter().flat_map(|own| own.puts_in(&range));
-            let own = own.map(|(_, record)| Arc::clone(record)).collect();
+            let own = own.cloned().collect();
             let (revision, previous) = (self.state.revision, Vec::new());
             OpenDelete {
                 after: None,
@@ -252,15 +257,18 @@ impl<V: View> WriteSlice<'_, V> {
         });
         if let Some(key) = range.as_single() {
             let below = found(newest_of(self.view, key, request.prev_kv));
-            if let Some(record) = below.record.clone() {
-                self.delete_key(request, &mut delete, (key, Some(&record)), previous_of(below));
+            let version = below.record.clone();
+            if let Some(record) = &version {
+                self.delete_key(request, &mut delete, (key, Some(record)), previous_of(below));
             }
-        } else if !self.delete_slice(request, &mut delete) {
+            self.state.own.iter_mut().for_each(|own| own.set(key, None, version.is_some()));
+        } else if self.delete_slice(request, &mut delete) {
+            self.state.own.iter_mut().for_each(|own| own.delete_range(&range));
+        } else {
             self.state.delete = Some(delete);
             return None;
         }
         self.delete_own(request, &mut delete, None);
-        self.state.own.iter_mut().for_each(|own| own.delete(&range));
         Some(DeleteRangeAnswer { revision: self.state.header(), ..delete.answer })
     }
 
@@ -292,7 +300,7 @@ impl<V: View> WriteSlice<'_, V> {
         if delete.own.front().is_some_and(|own| own.key() == key) {
             let own = delete.own.pop_front();
             self.tombstone(request, &mut delete.answer, (key, own.as_ref()), previous);
-        } else if !self.state.own.as_ref().is_some_and(|own| own.deleted.contains(key)) {
+        } else if !self.state.own.as_ref().is_some_and(|own| own.has_deleted(key)) {
             self.tombstone(request, &mut delete.answer, (key, below), previous);
         }
     }

@@ -272,7 +272,11 @@ impl<V: View> WriteCheck<'_, V> {
         };
         self.noted(read);
         self.writes |= has_keys;
-        self.own.iter_mut().for_each(|own| own.delete(&range));
+        match (&mut self.own, range.as_single()) {
+            (Some(own), Some(key)) => own.set(key, None, has_keys),
+            (Some(own), None) => own.delete_range(&range),
+            (None, _) => {}
+        }
         Ok(())
     }
 
@@ -286,7 +290,7 @@ impl<V: View> WriteCheck<'_, V> {
             return Err(EvalStop::Refused(Reject::Compacted));
         }
         let ask = range_ask(request);
-        let ask = if sees_own(self.own.as_ref(), &ask) { ask.unbounded() } else { ask };
+        let ask = self.own.as_ref().and_then(|own| own.widened(&ask)).unwrap_or(ask);
         self.missing |= self.view.range(&ask).is_err();
         Ok(())
     }
@@ -299,10 +303,10 @@ impl<V: View> WriteCheck<'_, V> {
         let newest = self.noted(replaced_by(self.view, put)).map(|newest| newest.record);
         let keeps = put.ignore_value || put.ignore_lease;
         // What the transaction itself has deleted is not there to be kept.
-        let deleted = || self.own.as_ref().is_some_and(|own| own.deleted.contains(&put.key));
+        let deleted = || self.own.as_ref().is_some_and(|own| own.has_deleted(&put.key));
         let no_key = keeps && (matches!(newest, Some(None)) || deleted());
         if let Some(own) = &mut self.own {
-            own.puts.insert(put.key.clone(), ());
+            own.set(&put.key, Some(()), matches!(newest, Some(Some(_))));
         }
         if self.conditions.room == Allowance::Updates && matches!(newest, Some(None)) {
             return Err(EvalStop::Refused(Reject::NoSpace));
@@ -333,12 +337,6 @@ fn newest_of(view: &impl View, key: &Bytes, needs_value: bool) -> Result<NewestH
 /// The version that a put replaces, with its value if the put needs that.
 fn replaced_by(view: &impl View, put: &PutRequest) -> Result<NewestHead, Missing> {
     newest_of(view, &put.key, put.prev_kv || put.ignore_value)
-}
-
-/// Whether the transaction's own changes come between the versions that a read finds. Then its
-/// limit and order can only be applied to the whole range.
-fn sees_own<T>(own: Option<&OwnChanges<T>>, ask: &ShardAsk) -> bool {
-    ask.as_of == AsOf::Newest && own.is_some_and(|own| own.overlaps(&ask.range))
 }
 
 /// The range that a Range request names.

@@ -6,41 +6,75 @@ use bytes::Bytes;
 
 use crate::base::range::KeyRange;
 use crate::base::range_set::RangeSet;
+use crate::shard::mvcc::run::ShardAsk;
+use crate::shard::mvcc::source::AsOf;
 
-/// The keys that a transaction has put, and the ranges that it has deleted. A put counts before a
-/// deleted range, because a later delete takes the put away.
+/// The single keys that a transaction has put or deleted, and the ranges that it has deleted. A key
+/// counts before a range, because a later delete of a range takes its keys away.
 #[derive(Debug)]
 pub(super) struct OwnChanges<T> {
-    pub(super) puts: BTreeMap<Bytes, T>,
+    pub(super) keys: BTreeMap<Bytes, OwnKey<T>>,
     pub(super) deleted: RangeSet,
+}
+
+/// A key that a transaction has put or deleted.
+#[derive(Debug)]
+pub(super) struct OwnKey<T> {
+    /// What it has put; `None` after a delete.
+    pub(super) put: Option<T>,
+    /// Whether the key was live before the transaction.
+    pub(super) was_live: bool,
 }
 
 impl<T> Default for OwnChanges<T> {
     fn default() -> OwnChanges<T> {
-        OwnChanges { puts: BTreeMap::new(), deleted: RangeSet::default() }
+        OwnChanges { keys: BTreeMap::new(), deleted: RangeSet::default() }
     }
 }
 
 impl<T> OwnChanges<T> {
-    /// The puts within a range, in key order.
-    pub(super) fn puts_in(&self, range: &KeyRange) -> impl Iterator<Item = (&Bytes, &T)> {
-        self.puts.range(range.start.clone()..).take_while(|(key, _)| !range.ends_before(key))
+    /// The single keys within a range, in key order.
+    pub(super) fn keys_in(&self, range: &KeyRange) -> impl Iterator<Item = (&Bytes, &OwnKey<T>)> {
+        self.keys.range(range.start.clone()..).take_while(|(key, _)| !range.ends_before(key))
     }
 
-    /// Whether a read of this range has to take the transaction's own changes into account.
-    pub(super) fn overlaps(&self, range: &KeyRange) -> bool {
-        self.puts_in(range).next().is_some() || self.deleted.overlaps(range)
+    /// What was put into a range, in key order.
+    pub(super) fn puts_in(&self, range: &KeyRange) -> impl Iterator<Item = &T> {
+        self.keys_in(range).filter_map(|(_, own)| own.put.as_ref())
     }
 
     /// Whether the version of a key from before the transaction is replaced or deleted.
     pub(super) fn hides(&self, key: &[u8]) -> bool {
-        self.puts.contains_key(key) || self.deleted.contains(key)
+        self.keys.contains_key(key) || self.deleted.contains(key)
     }
 
-    /// Notes a delete that has been carried out.
-    pub(super) fn delete(&mut self, range: &KeyRange) {
-        let gone: Vec<Bytes> = self.puts_in(range).map(|(key, _)| key.clone()).collect();
-        gone.iter().for_each(|key| drop(self.puts.remove(key)));
+    /// Whether the transaction has deleted a key, and has not put it since.
+    pub(super) fn has_deleted(&self, key: &[u8]) -> bool {
+        self.keys.get(key).map_or_else(|| self.deleted.contains(key), |own| own.put.is_none())
+    }
+
+    /// What to ask instead, if the transaction's own changes come between the versions that a read
+    /// finds. Each single key may hide one of them. A deleted range may hide any number.
+    pub(super) fn widened(&self, ask: &ShardAsk) -> Option<ShardAsk> {
+        if ask.as_of != AsOf::Newest {
+            return None;
+        }
+        if self.deleted.overlaps(&ask.range) {
+            return Some(ask.unbounded());
+        }
+        let keys = self.keys_in(&ask.range).count();
+        (keys > 0).then(|| ask.with_more(keys))
+    }
+
+    /// Notes a put, or the delete of a single key.
+    pub(super) fn set(&mut self, key: &Bytes, put: Option<T>, was_live: bool) {
+        self.keys.insert(key.clone(), OwnKey { put, was_live });
+    }
+
+    /// Notes the delete of a range.
+    pub(super) fn delete_range(&mut self, range: &KeyRange) {
+        let gone: Vec<Bytes> = self.keys_in(range).map(|(key, _)| key.clone()).collect();
+        gone.iter().for_each(|key| drop(self.keys.remove(key)));
         self.deleted.insert(range);
     }
 }

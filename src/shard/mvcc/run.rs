@@ -129,6 +129,12 @@ impl ShardAsk {
         ShardAsk { as_of, ..self.clone() }
     }
 
+    /// The same with a limit that is higher by so many versions.
+    #[must_use]
+    pub fn with_more(&self, versions: usize) -> ShardAsk {
+        ShardAsk { limit: self.limit.map(|limit| limit.saturating_add(versions)), ..self.clone() }
+    }
+
     /// The same without a limit, a filter and an order: for a transaction that has to put its own
     /// changes in between.
     #[must_use]

@@ -1,5 +1,6 @@
 //! Operations on many keys: they take many steps, and other calls come in between.
 
+use ringbolt::base::answers::Reservation;
 use ringbolt::base::format::StorageFormat;
 use ringbolt::base::prng::Prng;
 use ringbolt::sim::disk::CrashKind;
@@ -238,4 +239,48 @@ fn a_delete_or_a_revocation_reads_no_large_value() {
         assert_eq!(revision(Some(rig.ask(0, request))), 3);
         assert_eq!(rig.machine.shared.store.keys(), 0);
     }
+}
+
+/// A member with 40 values of 60 KB, and little room for answers.
+fn filled_with_large_values() -> (Rig, Reservation) {
+    let mut plan = plan();
+    plan.reshard(1);
+    plan.layout.segment_bytes = 8 << 20;
+    let mut rig = Rig::new(plan);
+    fill(&mut rig, 0..40, &"v".repeat(60_000), 0);
+    let mut unread = Reservation::new(&rig.machine.shared.answers);
+    unread.set(limits::ANSWERS_BYTES_MAX - 1);
+    (rig, unread)
+}
+
+#[test]
+fn a_transaction_that_reads_its_own_changes_keeps_to_its_limit() {
+    let (mut rig, _unread) = filled_with_large_values();
+    let gone = pb::DeleteRangeRequest { key: name(0), ..Default::default() };
+    let reply = rig.ask(
+        0,
+        txn(vec![
+            Op::RequestDeleteRange(gone),
+            Op::RequestPut(put_of(&name(1), "changed", 0)),
+            Op::RequestPut(put_of(&name(50), "new", 0)),
+            Op::RequestPut(put_of(&name(51), "new", 0)),
+            Op::RequestRange(pb::RangeRequest { limit: 2, ..range() }),
+        ]),
+    );
+    let Ok(Answer::Txn(answer)) = reply else { panic!("{reply:?}") };
+    let Some(OpAnswer::Range(found)) = answer.ops.last() else { panic!("a range") };
+    let shown: Vec<_> = found.records.iter().map(|it| (it.key_bytes(), it.value().len())).collect();
+    assert_eq!(shown, [(name(1), 7), (name(2), 60_000)]);
+    assert_eq!((found.count, found.more), (41, true));
+}
+
+#[test]
+fn a_write_whose_list_finds_no_room_is_refused_and_changes_nothing() {
+    let (mut rig, unread) = filled_with_large_values();
+    let request =
+        txn(vec![Op::RequestPut(put_of(&"other".into(), "v", 0)), Op::RequestRange(range())]);
+    assert_eq!(refused(Some(rig.ask(0, request.clone()))), Reject::NoRoom);
+    drop(unread);
+    assert_eq!(revision(Some(rig.ask(0, request))), 3);
+    assert_eq!((rig.machine.held(), rig.machine.shared.answers.held()), (Vec::new(), 0));
 }

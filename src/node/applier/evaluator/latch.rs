@@ -7,7 +7,7 @@ use crate::base::LeaseId;
 use crate::base::effect::Effect;
 use crate::base::limits::PAGES_AHEAD;
 use crate::node::applier::ShardState;
-use crate::node::applier::reads::READ_SLICE_BYTES;
+use crate::node::applier::reads::{READ_SLICE_BYTES, hold};
 use crate::node::mail::{LatchedShare, OperationId, Release, ToOrderer};
 use crate::node::view::{Blocked, EvalView};
 use crate::node::{Outbox, StepContext};
@@ -21,6 +21,8 @@ pub(super) struct Latch {
     /// What the shard has yet to read for it, and what it has read.
     asks: VecDeque<ReadKey>,
     share: LatchedShare,
+    /// The keys of ranges that it has visited, and the bytes that it has taken of them.
+    taken: (usize, usize),
     /// Leases whose end was applied before the release came: the log may be faster than the mail.
     pub(super) ended: BTreeSet<LeaseId>,
 }
@@ -46,8 +48,10 @@ impl Evaluator {
     /// It is an operation's turn: the shard stands still from here on.
     pub(super) fn close_latch(&mut self, operation: OperationId, asks: Vec<ReadKey>) {
         let (gathered, rests) = self.gatherings.finish(operation, &self.overlay).unzip();
-        let share = LatchedShare { given: Vec::new(), gathered, rests: rests.unwrap_or_default() };
-        self.latch = Some(Latch { operation, asks: asks.into(), share, ended: BTreeSet::new() });
+        let share =
+            LatchedShare { gathered, rests: rests.unwrap_or_default(), ..Default::default() };
+        let (asks, taken, ended) = (asks.into(), (0, 0), BTreeSet::new());
+        self.latch = Some(Latch { operation, asks, share, taken, ended });
     }
 
     /// Reads a slice for the operation that holds the latch, and answers when it has read all.
@@ -57,7 +61,8 @@ impl Evaluator {
         ctx: &mut StepContext,
         out: &mut Outbox,
     ) {
-        let Latch { operation, asks, share, .. } = self.latch.as_mut().expect("a latched shard");
+        let Latch { operation, asks, share, taken, .. } =
+            self.latch.as_mut().expect("a latched shard");
         let budget = Budget { keys: ctx.config.read_slice_records, bytes: READ_SLICE_BYTES };
         let view = EvalView::new(&shard.store, &self.overlay, shard.applied, &self.read_cache);
         let (mut view, mut missed) = (view.within(budget), Vec::new());
@@ -75,7 +80,10 @@ impl Evaluator {
         }
         missed.into_iter().rev().for_each(|ask| asks.push_front(ask));
         share.rests = share.rests.and(view.rests());
-        if asks.is_empty() {
+        *taken = (taken.0 + view.taken().0, taken.1 + view.taken().1);
+        share.lacks_room = !hold(ctx, &mut share.held, *taken, false);
+        if asks.is_empty() || share.lacks_room {
+            *taken = (0, 0);
             let share = Box::new(std::mem::take(share));
             return ctx.send_orderer(ToOrderer::Latched(*operation, share), out);
         }
