@@ -322,7 +322,7 @@ fn an_append_that_cannot_be_stored_is_dropped() {
     let valid = peers.append(MemberId(1), &[new_key(Revision(2), 10)]);
     let mut beyond_log = Message { log_term: Term(0), index: last.next(), ..valid.clone() };
     beyond_log.entries[0].index = last.next().next();
-    for append in [beyond_log, peers.append(MemberId(1), &[new_key(Revision(2), 5 << 20)])] {
+    for append in [beyond_log, peers.append(MemberId(1), &[new_key(Revision(2), 66 << 20)])] {
         assert_eq!((peers.send_raft(append), peers.group.last_index(1)), (Ok(()), last));
     }
     assert_eq!((peers.send_raft(valid), peers.group.revision(1)), (Ok(()), Revision(2)));
@@ -353,13 +353,16 @@ fn an_invalid_committed_entry_stops_the_member_before_it_is_applied() {
 
 #[test]
 fn the_leader_validates_a_forwarded_request() {
-    let large =
-        pb::PutRequest { key: "k".into(), value: vec![7; 5 << 20].into(), ..Default::default() };
+    let large = |mib: usize| {
+        let value = vec![7; mib << 20].into();
+        Request::Put(pb::PutRequest { key: "k".into(), value, ..Default::default() })
+    };
     let add = MemberRequest::Add { peer_urls: vec!["a".to_owned(); 70_000], is_learner: true };
     let mut peers = MockPeers::new(Script::new(3), 0, 0);
     for (request, expected) in [
         (Request::ChangeMembers(add), Reject::MemberBadUrls),
-        (Request::Put(large), Reject::RequestTooLarge),
+        (large(5), Reject::UpgradeNeeded),
+        (large(66), Reject::RequestTooLarge),
         (put(""), Reject::EmptyKey),
     ] {
         let call = ForwardedCall { number: 1, access: 0, warrant: Warrant::None, request };
