@@ -4,7 +4,7 @@
 //! left after a fixed part for the program itself. So a member fits into 256 MiB even if all are in
 //! use.
 
-use super::limits::{ANSWERS_BYTES_MAX, CORE_REQUEST_BYTES_MAX};
+use super::limits::{ANSWERS_BYTES_MAX, CORE_REQUEST_BYTES_MAX, REQUEST_BYTES_MAX};
 
 const MIB: u64 = 1 << 20;
 /// With this much memory, every buffer has its full size.
@@ -17,6 +17,9 @@ pub const MEMORY_BYTES_MIN: u64 = 256 * MIB;
 const BESIDE_CACHES_BYTES: u64 = 176 * MIB;
 /// What each further core needs.
 const CORE_BYTES: u64 = 3 * MIB;
+/// Each stage of a snapshot or a checkpoint may pass its budget by one value. So a member holds
+/// about so many of the largest values at a time.
+const LARGEST_VALUES_HELD: u64 = 16;
 /// The least that the page cache and the memtable get: changes of large requests come together.
 pub const CACHE_BYTES_MIN: u64 = 16 * MIB;
 
@@ -64,6 +67,12 @@ impl MemoryBudget {
         let caches = page_cache_bytes.saturating_add(memtable_bytes.saturating_mul(3) / 2);
         let beside = BESIDE_CACHES_BYTES + CORE_BYTES * u64::from(cores.saturating_sub(2));
         caches.saturating_add(beside).max(MEMORY_BYTES_MIN)
+    }
+
+    /// What a member needs beyond that if requests may have so many bytes.
+    #[must_use]
+    pub fn large_requests_bytes(request_bytes: usize) -> u64 {
+        LARGEST_VALUES_HELD * request_bytes.saturating_sub(REQUEST_BYTES_MAX) as u64
     }
 
     /// The batches in the ring. The events that hubs encode of them take up to twice as much again.
@@ -215,6 +224,12 @@ mod tests {
             assert_eq!(MemoryBudget::needed_bytes(cache, memtable, 2) <= mib * MIB, mib >= 256);
             assert_eq!(budget.beside_caches(cache, memtable), budget);
         }
+    }
+
+    #[test]
+    fn only_requests_above_the_default_size_need_more_memory() {
+        let more = [1 << 10, REQUEST_BYTES_MAX, 10 << 20].map(MemoryBudget::large_requests_bytes);
+        assert_eq!(more, [0, 0, 136 * MIB]);
     }
 
     #[test]

@@ -106,10 +106,14 @@ fn share_memory(config: &Config, cores: u16) -> (MemoryBudget, u64, u64) {
     let memtable = config.memtable_bytes.unwrap_or(budget.memtable_bytes());
     log!(Info, "sized the caches", "memory-bytes" => allowed, "page-cache-bytes" => page_cache,
          "memtable-bytes" => memtable);
-    let needed = MemoryBudget::needed_bytes(page_cache, memtable, cores);
+    let needed = MemoryBudget::needed_bytes(page_cache, memtable, cores)
+        .saturating_add(MemoryBudget::large_requests_bytes(config.max_request_bytes));
     if allowed < needed {
         let remedy = match needed > MEMORY_BYTES_MIN {
-            true => "raise the limit, or lower --page-cache-bytes, --memtable-bytes or --cores",
+            true => {
+                "raise the limit, or lower --page-cache-bytes, --memtable-bytes, --cores or \
+                 --max-request-bytes"
+            }
             false => "raise the limit to 256 MiB or more",
         };
         log!(Warn, "the memory limit is too small: the kernel may kill this member under load",
