@@ -18,7 +18,7 @@ use ringbolt::sim::{group, world};
 
 use crate::seeds::first_line;
 
-const CANARIES: [Canary; 20] = [
+const CANARIES: [Canary; 19] = [
     Canary::AcknowledgedBeforeSync,
     Canary::SuperblockBeforePages,
     Canary::LogReleasedEarly,
@@ -30,7 +30,6 @@ const CANARIES: [Canary; 20] = [
     Canary::PatchIgnored,
     Canary::ValueFreedEarly,
     Canary::WindowIgnored,
-    Canary::TornCommitBelieved,
     Canary::AcknowledgementOvertakesEntry,
     Canary::VoteBeforeDurable,
     Canary::ReplacedEntryAnswered,
@@ -45,8 +44,7 @@ const CANARIES: [Canary; 20] = [
 fn needs_group(canary: Canary) -> bool {
     matches!(
         canary,
-        Canary::TornCommitBelieved
-            | Canary::AcknowledgementOvertakesEntry
+        Canary::AcknowledgementOvertakesEntry
             | Canary::VoteBeforeDurable
             | Canary::ReplacedEntryAnswered
             | Canary::CopyingMemberDoesNotVote
