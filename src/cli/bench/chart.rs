@@ -12,6 +12,8 @@ const LEFT: f64 = 84.0;
 const RIGHT: f64 = 32.0;
 const TOP: f64 = 14.0;
 const BOTTOM: f64 = 50.0;
+/// Of a label, roughly.
+const LETTER_WIDTH: f64 = 7.0;
 /// Colours that `page.css` names.
 pub(super) const COLOURS: usize = 8;
 
@@ -51,8 +53,19 @@ pub(super) struct Chart {
     pub(super) x: Axis,
     pub(super) y: Axis,
     pub(super) lines: Vec<ChartLine>,
+    pub(super) marks: Vec<ChartMark>,
     pub(super) width: f64,
     pub(super) height: f64,
+}
+
+/// A stretch of the horizontal axis with a name.
+#[derive(Debug)]
+pub(super) struct ChartMark {
+    pub(super) name: String,
+    /// The position of its run.
+    pub(super) run: usize,
+    pub(super) from: f64,
+    pub(super) to: f64,
 }
 
 /// What the pointer shows of one line: its points with their texts.
@@ -224,6 +237,7 @@ impl Chart {
             escape(&self.hover()),
         );
         self.grid(&mut out);
+        self.draw_marks(&mut out);
         for line in &self.lines {
             self.line(&mut out, line);
         }
@@ -260,6 +274,31 @@ impl Chart {
             out,
             "<text transform=\"translate(14 {middle}) rotate(-90)\" class=\"middle\">{title}</text>"
         );
+    }
+
+    /// Each name has a row of its own, and is left out where it would cover the one before.
+    fn draw_marks(&self, out: &mut String) {
+        let mut rows: Vec<(&str, f64)> = Vec::new();
+        for mark in &self.marks {
+            let [x, end] = [mark.from, mark.to].map(|at| self.place((at, self.y.low)).0);
+            let (width, height) = ((end - x).max(1.0), self.height - TOP - BOTTOM);
+            let (colour, name) = (mark.run % COLOURS, escape(&mark.name));
+            let _ = write!(
+                out,
+                "<rect class=\"mark c{colour}\" x=\"{x}\" y=\"{TOP}\" width=\"{width:.1}\" \
+                 height=\"{height}\"><title>{name}</title></rect>"
+            );
+            let row = rows.iter().position(|(name, _)| *name == mark.name).unwrap_or_else(|| {
+                rows.push((&mark.name, f64::MIN));
+                rows.len() - 1
+            });
+            let room = LETTER_WIDTH * mark.name.len() as f64;
+            let (x, y) = ((x + 4.0).min(self.width - room), TOP + 14.0 * (row + 1) as f64);
+            if (x - rows[row].1).abs() >= room {
+                rows[row].1 = x;
+                let _ = write!(out, "<text x=\"{x}\" y=\"{y}\">{name}</text>");
+            }
+        }
     }
 
     fn line(&self, out: &mut String, line: &ChartLine) {
@@ -362,6 +401,7 @@ mod tests {
                 line(vec![(0.0, 1.0), (5.0, 10.0), (6.0, 0.0), (10.0, 100.0)]),
                 line(vec![(5.0, 10.0)]),
             ],
+            marks: Vec::new(),
             width: 100.0 + LEFT + RIGHT,
             height: 100.0 + TOP + BOTTOM,
         };

@@ -21,7 +21,7 @@ const SEARCH: &str = "max";
 const SAVED: &str = "show";
 
 /// Runs what the words after `bench` ask for and gives the exit code: 0 for a result, 1 when there
-/// is none, 2 when the words make no sense.
+/// is none, 2 when the words make no sense, 3 for a result that misses its objective.
 pub fn main(
     words: impl Iterator<Item = OsString>,
     (out, err): (&mut dyn Write, &mut dyn Write),
@@ -151,8 +151,10 @@ fn one(
     }
     let is_quiet = args.is_on("quiet").unwrap_or(false);
     let run = run::run(&plan, &common, &mut ProgressLine { out: err, is_terminal, is_quiet });
+    let outcome = run.as_ref().ok().and_then(|run| run.objective.as_ref());
+    let code = if outcome.is_some_and(|outcome| !outcome.held) { 3 } else { 0 };
     let shown = run.and_then(|run| show(&[described(run, scenario, args)], args, out));
-    shown.map_or_else(|why| fail(err, &why), |()| 0)
+    shown.map_or_else(|why| fail(err, &why), |()| code)
 }
 
 /// One run of a scenario for another command, which shows by itself what came of it.

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use super::chart::{Axis, COLOURS, Chart, ChartLine, Stroke, escape, nines};
+use super::chart::{Axis, COLOURS, Chart, ChartLine, ChartMark, Stroke, escape, nines};
 use super::latencies::Latencies;
 use super::result::{BenchRun, CostPoint, Point, Series};
 use super::table::{self, Grid};
-use super::units;
+use super::{objective, units};
 
 /// Steps of a line over percentiles.
 const PERCENTILE_STEPS: u32 = 240;
@@ -17,6 +17,7 @@ const RATE_MS_MIN: u64 = 250;
 /// Sizes of charts, in pixels of a wide window.
 const WIDE: (f64, f64) = (1080.0, 380.0);
 const NARROW: (f64, f64) = (528.0, 280.0);
+const QUANTILE_STROKES: &str = "solid: p50, dashed: p99, dotted: max";
 
 /// The page.
 #[must_use]
@@ -40,6 +41,7 @@ pub fn page(runs: &[BenchRun]) -> String {
     for grid in grids.iter().filter(|grid| grid.title == table::NOTES) {
         notes(&mut out, grid, &names);
     }
+    objectives(&mut out, runs, &names);
     let is_server = |grid: &&Grid| [table::SERVERS, table::GENERATOR].contains(&grid.title);
     let is_first = |grid: &&Grid| grid.title != table::NOTES && !is_server(grid);
     for grid in grids.iter().filter(is_first) {
@@ -134,22 +136,52 @@ fn series_names(runs: &[BenchRun]) -> Vec<&str> {
     names
 }
 
-/// Everything about one kind of operation.
-fn operation(out: &mut String, runs: &[BenchRun], names: &[String], name: &str) {
-    let found: Vec<(usize, &Series)> = runs
-        .iter()
+/// The series of this name, each with the position of its run.
+fn series_called<'r>(runs: &'r [BenchRun], name: &str) -> Vec<(usize, &'r Series)> {
+    runs.iter()
         .enumerate()
         .flat_map(|(at, run)| run.series.iter().map(move |series| (at, series)))
         .filter(|(_, series)| series.name == name)
-        .collect();
+        .collect()
+}
+
+/// Whether the objective held, and its series over time with what happened meanwhile.
+fn objectives(out: &mut String, runs: &[BenchRun], names: &[String]) {
+    let Some(first) = runs.iter().find_map(|run| run.objective.as_ref()) else { return };
+    for (at, run) in runs.iter().enumerate() {
+        if let Some(sentence) = objective::sentence(run) {
+            let text = escape(&format!("{}: {sentence}", names[at]));
+            let _ = writeln!(out, "<h3>{}{text}</h3>", swatch(at));
+        }
+    }
+    for name in &first.series {
+        let mut chart = latency_over_time(&series_called(runs, name), names);
+        (chart.width, chart.height) = WIDE;
+        for (at, run) in runs.iter().enumerate() {
+            chart.marks.extend(run.marks.iter().map(|mark| ChartMark {
+                name: mark.name.clone(),
+                run: at,
+                from: end_seconds(mark.at_ms, 0),
+                to: end_seconds(mark.at_ms, mark.length_ms),
+            }));
+        }
+        figure(out, &format!("Over time: {name}"), QUANTILE_STROKES, &chart);
+    }
+    for grid in objective::grids(runs) {
+        table(out, &grid, names);
+    }
+}
+
+/// Everything about one kind of operation.
+fn operation(out: &mut String, runs: &[BenchRun], names: &[String], name: &str) {
+    let found = series_called(runs, name);
     let _ = writeln!(out, "<h2>{}</h2>", escape(name));
     key(out, names);
     let has_service = found.iter().any(|(_, series)| series.service != series.latency);
     let strokes = if has_service { "solid: from when due, dashed: from sending" } else { "" };
     figure(out, "Latency by percentile", strokes, &percentiles(&found, names));
     out.push_str("<div class=\"pair\">\n");
-    let strokes = "solid: p50, dashed: p99, dotted: max";
-    figure(out, "Latency over time", strokes, &latency_over_time(&found, names));
+    figure(out, "Latency over time", QUANTILE_STROKES, &latency_over_time(&found, names));
     let rates = over_time(runs, &found, names, "answers per second", |point| point.done);
     figure(out, "Rate over time", "", &rates);
     out.push_str("</div>\n");
@@ -187,7 +219,15 @@ fn percentiles(found: &[(usize, &Series)], names: &[String]) -> Chart {
     let y = Axis::log("latency (logarithmic)", values, units::time);
     let x = Axis::nines("percentile", most);
     let (width, height) = WIDE;
-    Chart { title: "Latency by percentile".to_owned(), x, y, lines, width, height }
+    Chart {
+        title: "Latency by percentile".to_owned(),
+        x,
+        y,
+        lines,
+        marks: Vec::new(),
+        width,
+        height,
+    }
 }
 
 /// The latency at even steps between no nines and as many as there are samples for; the last is
@@ -240,7 +280,7 @@ fn latency_over_time(found: &[(usize, &Series)], names: &[String]) -> Chart {
     let y = Axis::log("latency (logarithmic)", values, units::time);
     let x = Axis::seconds(highest(&lines, |(x, _)| *x));
     let (width, height) = NARROW;
-    Chart { title: "Latency over time".to_owned(), x, y, lines, width, height }
+    Chart { title: "Latency over time".to_owned(), x, y, lines, marks: Vec::new(), width, height }
 }
 
 /// The chart of a rate. It ends with the window, since no load is sent during the drain.
@@ -273,7 +313,7 @@ fn timed(title: &str, lines: Vec<ChartLine>, axis: impl Fn(f64) -> Axis) -> Char
     let y = axis(highest(&lines, |(_, y)| *y));
     let x = Axis::seconds(highest(&lines, |(x, _)| *x));
     let (width, height) = NARROW;
-    Chart { title: format!("{title} over time"), x, y, lines, width, height }
+    Chart { title: format!("{title} over time"), x, y, lines, marks: Vec::new(), width, height }
 }
 
 /// What the servers cost over time.

@@ -19,6 +19,7 @@ pub(crate) mod hdrlog;
 pub(crate) mod html;
 pub(crate) mod json;
 pub(crate) mod latencies;
+mod objective;
 pub(crate) mod recorder;
 pub(crate) mod result;
 mod run;

@@ -22,6 +22,11 @@ const OTHER_ERRORS: &str = "other errors";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SeriesId(pub usize);
 
+impl SeriesId {
+    /// For calls that are counted nowhere.
+    pub const NONE: SeriesId = SeriesId(usize::MAX);
+}
+
 /// An operation that was answered well.
 #[derive(Clone, Copy, Debug)]
 pub struct RecordedOp {
@@ -137,8 +142,15 @@ impl Recorder {
         }
     }
 
+    /// Nanoseconds from the opening of the window to `at`, if that lies within it.
+    pub fn measured_ns(&self, at: Tick) -> Option<u64> {
+        self.window.holds(at).then(|| at.0 - self.window.from.load(Relaxed))
+    }
+
     fn cell(&self, series: SeriesId, write: impl FnOnce(&mut Cell)) {
-        write(&mut lock(&self.cells).series[series.0]);
+        if series != SeriesId::NONE {
+            write(&mut lock(&self.cells).series[series.0]);
+        }
     }
 }
 

@@ -38,6 +38,68 @@ pub struct BenchRun {
     pub generator: GeneratorCost,
     /// What a reader must know, in sentences.
     pub notes: Vec<String>,
+    /// Whether the run held the objective of its scenario, if that has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub objective: Option<ObjectiveResult>,
+    /// What happened during the run, earliest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub marks: Vec<RunMark>,
+}
+
+/// How a run compares with its objective.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ObjectiveResult {
+    /// All conditions held.
+    pub held: bool,
+    /// What had to hold.
+    pub conditions: Vec<ObjectiveCondition>,
+    /// The longest waits that do not overlap, longest first.
+    pub stalls: Vec<RunStall>,
+    /// The series that the objective is about.
+    pub series: Vec<String>,
+}
+
+/// One part of an objective.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ObjectiveCondition {
+    /// What was measured.
+    pub name: String,
+    /// Whether it held.
+    pub held: bool,
+    /// What was found.
+    pub value: u64,
+    /// A time in nanoseconds has to stay below this. Without it the value counts faults.
+    pub limit_ns: Option<u64>,
+}
+
+/// A long wait.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RunStall {
+    /// When the operation was due, since the window opened.
+    pub at_ms: u64,
+    /// The same in milliseconds since 1970, for finding it in the servers' logs.
+    pub unix_ms: u64,
+    /// How long it took.
+    pub length_ns: u64,
+    /// What waited.
+    pub name: String,
+    /// The longest that a write of this second waited in the generator.
+    pub unsent_ns: u64,
+}
+
+/// Something that happened during a run, such as a compaction.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RunMark {
+    /// When it began, since the window opened.
+    pub at_ms: u64,
+    /// How long it lasted.
+    pub length_ms: u64,
+    /// What it was.
+    pub name: String,
 }
 
 /// A setting of a scenario.

@@ -7,8 +7,9 @@ use std::time::Duration;
 use super::args::Common;
 use super::cost::CostMeter;
 use super::engine::Phase;
+use super::engine::link::{BenchLink, LinkRoute};
 use super::engine::shared::{PhaseBoard, WorkerReport};
-use super::engine::worker::{RunLimits, Worker, links};
+use super::engine::worker::{RunLimits, Worker};
 use super::recorder::{Collector, Recorder};
 use super::result::{BenchRun, GeneratorCost};
 use super::scenarios::BenchPlan;
@@ -52,7 +53,8 @@ pub fn run(
             let recorder: Recorder = collector.recorder();
             let (tell, stage) = (tell.clone(), &stage);
             let load = (plan.load)(share);
-            let links = links(&common.endpoints, &addresses, common.connections, share);
+            let link = |route: &LinkRoute| BenchLink::along(route, &common.endpoints, &addresses);
+            let links = (plan.routes)(common, share).iter().map(link).collect();
             let limits = RunLimits {
                 slots: common.clients(share),
                 timeout_ms: common.timeout_ms,
@@ -234,7 +236,15 @@ impl<'c> RunCoordinator<'c> {
 
     /// Does what the time asks for.
     fn pass(&mut self, now: Tick, progress: &mut ProgressLine<'_>) {
-        let Some(opens) = self.opens else { return };
+        let Some(opens) = self.opens else {
+            if let Some(own) = &self.plan.progress
+                && now >= self.ticks.plus_ms(1_000)
+            {
+                self.ticks = now;
+                progress.line(&format!("{}  | {}", self.phase, own()));
+            }
+            return;
+        };
         if now < opens {
             return;
         }
@@ -296,6 +306,9 @@ impl<'c> RunCoordinator<'c> {
     fn progress_line(&self, now: Tick, opens: Tick) -> String {
         let second = now.since(opens) / 1_000_000_000;
         let mut line = format!("{second:>5} s  {}", self.phase);
+        if let Some(own) = &self.plan.progress {
+            return format!("{line}  | {}", own());
+        }
         for (name, point) in self.collector.latest() {
             let seconds = point.length_ms.max(1) as f64 / 1_000.0;
             let rate = point.done as f64 / seconds;
@@ -339,6 +352,7 @@ impl<'c> RunCoordinator<'c> {
             ..BenchRun::default()
         };
         run.figures = (self.plan.figures)(&run);
+        (self.plan.judge)(&mut run);
         run.notes.extend(verdict::notes(&run));
         run
     }

@@ -51,7 +51,7 @@ pub(super) fn run(label: &str, factor: u64) -> BenchRun {
         }],
         servers: vec![server(factor)],
         generator: GeneratorCost { cpu_us: 40_000, threads: 2, lag },
-        notes: Vec::new(),
+        ..BenchRun::default()
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use super::result::{BenchRun, Series, ServerCost};
-use super::units;
+use super::{objective, units};
 
 /// The percentiles that tables show, with their names.
 const QUANTILES: [(&str, f64); 5] =
@@ -28,7 +28,7 @@ pub(super) struct Grid {
 }
 
 impl Grid {
-    fn new(title: &'static str, head: &[&str], figures_from: usize) -> Grid {
+    pub(super) fn new(title: &'static str, head: &[&str], figures_from: usize) -> Grid {
         let head = head.iter().map(|name| (*name).to_owned()).collect();
         Grid { title, head, rows: Vec::new(), figures_from }
     }
@@ -45,8 +45,13 @@ pub fn text(runs: &[BenchRun]) -> String {
             let _ = writeln!(out, "  {}", plain(&parameters(run)));
         }
     }
-    for grid in grids(runs) {
+    for grid in grids(runs).into_iter().chain(objective::grids(runs)) {
         let _ = write!(out, "\n{}\n{}", grid.title, aligned(&grid, &names));
+    }
+    for (run, name) in runs.iter().zip(&names) {
+        if let Some(sentence) = objective::sentence(run) {
+            let _ = writeln!(out, "\n{}: {}", plain(name), plain(&sentence));
+        }
     }
     out
 }

@@ -240,7 +240,10 @@ impl ClientPoller {
                 Err(error) => return self.lose(handler, link, error.to_string()),
             }
         }
-        self.unread.push(link);
+        // Listed twice, a link with a long answer would take more of each turn than of the last.
+        if !self.unread.contains(&link) {
+            self.unread.push(link);
+        }
     }
 
     fn write(&mut self, handler: &mut impl Handler, link: usize) {

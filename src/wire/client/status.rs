@@ -42,10 +42,14 @@ impl CallStatus {
     pub const UNKNOWN: u32 = 2;
     /// No answer in time.
     pub const DEADLINE_EXCEEDED: u32 = 4;
+    /// No such lease.
+    pub const NOT_FOUND: u32 = 5;
     /// No access.
     pub const PERMISSION_DENIED: u32 = 7;
     /// A limit.
     pub const RESOURCE_EXHAUSTED: u32 = 8;
+    /// The revision is compacted, or not reached yet.
+    pub const OUT_OF_RANGE: u32 = 11;
     /// No such method.
     pub const UNIMPLEMENTED: u32 = 12;
     /// A peer broke the protocol.

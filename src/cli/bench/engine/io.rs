@@ -6,6 +6,7 @@ use std::collections::{BinaryHeap, VecDeque};
 use slab::Slab;
 
 use super::link::BenchLink;
+use super::retry::KeptRequest;
 use crate::base::Tick;
 use crate::base::prng::Prng;
 use crate::cli::bench::recorder::{self, Recorder, SeriesId};
@@ -52,6 +53,10 @@ pub(super) struct Active {
     pub(super) started: Tick,
     pub(super) bytes: u64,
     pub(super) error: Option<&'static str>,
+    /// Its own time for an answer, in place of the run's.
+    pub(super) timeout_ms: Option<u64>,
+    /// Its request, if that may be sent again.
+    pub(super) kept: Option<KeptRequest>,
 }
 
 #[derive(Debug)]
@@ -83,6 +88,12 @@ pub struct Io {
     pub(super) until: Tick,
     /// Operations under way, streams aside.
     pub(super) in_flight: usize,
+    /// Calls to send again, each with its time, earliest first.
+    pub(super) retries: VecDeque<(Tick, usize)>,
+    /// Connections that the load wants closed and opened again.
+    pub(super) reconnects: Vec<usize>,
+    /// Why the load cannot go on.
+    pub(super) fatal: Option<String>,
     waiting: VecDeque<WaitingCall>,
     next_link: usize,
     notes: Vec<String>,
@@ -105,6 +116,9 @@ impl Io {
             dirty: Vec::new(),
             until: Tick(u64::MAX),
             in_flight: 0,
+            retries: VecDeque::new(),
+            reconnects: Vec::new(),
+            fatal: None,
             waiting: VecDeque::new(),
             next_link: 0,
             notes: Vec::new(),
@@ -135,6 +149,34 @@ impl Io {
     #[must_use]
     pub fn is_link_ready(&self, link: usize) -> bool {
         self.links.get(link).is_some_and(BenchLink::is_ready)
+    }
+
+    /// When the server of a connection last sent something on it.
+    #[must_use]
+    pub fn last_heard(&self, link: usize) -> Tick {
+        self.links[link].heard
+    }
+
+    /// Closes a connection, and opens it again at the same server.
+    pub fn reconnect(&mut self, link: usize) {
+        self.reconnects.push(link);
+    }
+
+    /// Nanoseconds from the end of the warm-up to `at`, if what is due then is measured.
+    #[must_use]
+    pub fn measured_ns(&self, at: Tick) -> Option<u64> {
+        self.recorder.measured_ns(at)
+    }
+
+    /// When the phase ends.
+    #[must_use]
+    pub fn until(&self) -> Tick {
+        self.until
+    }
+
+    /// Ends the run without a result.
+    pub fn give_up(&mut self, why: String) {
+        self.fatal.get_or_insert(why);
     }
 
     /// Chance, from the seed.
@@ -218,7 +260,12 @@ impl Io {
         }
     }
 
-    fn begin(&mut self, op: BenchOp, carrier: Carrier) -> BenchCallId {
+    /// Gives an operation its own time for an answer; `None` stands for the run's.
+    pub fn set_timeout(&mut self, call: BenchCallId, timeout_ms: Option<u64>) {
+        self.active[call.0].timeout_ms = timeout_ms;
+    }
+
+    pub(super) fn begin(&mut self, op: BenchOp, carrier: Carrier) -> BenchCallId {
         let op = self.in_lane(op);
         let active = Active {
             op,
@@ -228,6 +275,8 @@ impl Io {
             started: self.now,
             bytes: 0,
             error: None,
+            timeout_ms: None,
+            kept: None,
         };
         self.in_flight += 1;
         self.recorder.intend(op.series, op.intended, 1);
@@ -296,6 +345,7 @@ impl Io {
     /// A call that waited is over before any connection took it.
     pub(super) fn forget_waiting(&mut self, call: usize) {
         self.waiting.retain(|waiting| waiting.call != call);
+        self.retries.retain(|(_, waiting)| *waiting != call);
     }
 
     pub(super) fn is_waiting(&self) -> bool {
@@ -327,7 +377,17 @@ impl Io {
         self.dirty.push(link);
         let carrier = Carrier::Stream { link, stream };
         let (started, home, op) = (self.now, Some(link), self.in_lane(op));
-        let active = Active { op, carrier, source: None, home, started, bytes: 0, error: None };
+        let active = Active {
+            op,
+            carrier,
+            source: None,
+            home,
+            started,
+            bytes: 0,
+            error: None,
+            timeout_ms: None,
+            kept: None,
+        };
         Some(BenchCallId(self.active.insert(active)))
     }
 

@@ -1,5 +1,8 @@
 //! One connection as the engine keeps it: where it leads, and when to try again.
 
+use std::collections::VecDeque;
+use std::mem;
+
 use crate::base::Tick;
 use crate::base::secret::Secret;
 use crate::runtime::client::client_poller::ServerAddress;
@@ -10,6 +13,11 @@ const BACKOFF_MS_MIN: u64 = 50;
 const BACKOFF_MS_MAX: u64 = 5_000;
 /// A connection that has not brought the server's settings by then is given up.
 const CONNECT_MS: u64 = 5_000;
+/// A silent server is left for another after this time, as by kube-apiserver's keepalive.
+const SILENT_MS: u64 = 40_000;
+
+/// The places in `--endpoints` of a connection's servers, in the order in which it tries them.
+pub type LinkRoute = Vec<usize>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkState {
@@ -30,6 +38,10 @@ pub struct BenchLink {
     pub(super) state: LinkState,
     /// It worked once: what fails later is reported, not fatal.
     pub(super) was_ready: bool,
+    /// When the server last sent something.
+    pub(super) heard: Tick,
+    /// The servers to try when this one is lost.
+    others: VecDeque<(Endpoint, ServerAddress)>,
     token: Option<Secret>,
     backoff_ms: u64,
 }
@@ -42,9 +54,36 @@ impl BenchLink {
             connection: ClientHttp2::new(endpoint.authority(), FlowWindows::default()),
             state: LinkState::Down(Tick(0)),
             was_ready: false,
+            heard: Tick(0),
+            others: VecDeque::new(),
             token: None,
             backoff_ms: BACKOFF_MS_MIN,
         }
+    }
+
+    /// A connection to the first server of a route.
+    pub fn along(
+        route: &[usize],
+        endpoints: &[Endpoint],
+        addresses: &[ServerAddress],
+    ) -> BenchLink {
+        let others = route[1..].iter().map(|at| (endpoints[*at].clone(), addresses[*at].clone()));
+        let first = BenchLink::new(&endpoints[route[0]], addresses[route[0]].clone());
+        BenchLink { others: others.collect(), ..first }
+    }
+
+    /// The next attempt goes to another server, if there is one.
+    pub(super) fn move_on(&mut self) {
+        if let Some((endpoint, address)) = self.others.pop_front() {
+            let endpoint = mem::replace(&mut self.endpoint, endpoint);
+            self.others.push_back((endpoint, mem::replace(&mut self.address, address)));
+        }
+    }
+
+    /// Whether calls have waited in silence for so long that another server is the better choice.
+    pub(super) fn is_silent(&self, now: Tick) -> bool {
+        let is_waiting = self.is_ready() && self.connection.open_streams() > 0;
+        is_waiting && !self.others.is_empty() && now >= self.heard.plus_ms(SILENT_MS)
     }
 
     /// All calls from now on carry this token, on later connections too.

@@ -70,6 +70,9 @@ pub trait Load: Send {
     /// A time asked for with [`Io::after`] has come.
     fn timer(&mut self, _token: u64, _io: &mut Io) {}
 
+    /// A connection broke. Its calls have not ended yet.
+    fn link_lost(&mut self, _link: usize, _io: &mut Io) {}
+
     /// A connection is there, or there again: streams have to be opened on it.
     fn link_ready(&mut self, _link: usize, _io: &mut Io) {}
 }

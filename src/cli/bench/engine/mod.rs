@@ -4,7 +4,7 @@
 //! - An open loop starts operations on schedule, whatever the server does. Latency counts from the
 //!   scheduled time.
 //! - Every operation ends exactly once: answered, failed, timed out, or counted as left over.
-//! - A lost connection is opened again.
+//! - A lost connection is opened again, at the next of its servers if it has several.
 //!
 //! Must not: know what the operations do.
 //!
@@ -13,6 +13,7 @@
 pub(crate) mod io;
 pub(crate) mod link;
 pub(crate) mod load;
+mod retry;
 pub(crate) mod shared;
 #[cfg(test)]
 mod tests;
@@ -20,3 +21,4 @@ pub(crate) mod worker;
 
 pub use io::{BenchCallId, BenchOp, Io};
 pub use load::{Load, LoadSource, Pace, Phase};
+pub use retry::RetriedCall;

@@ -9,8 +9,7 @@ use super::shared::{PhaseBoard, Tell, WorkerReport};
 use crate::base::Tick;
 use crate::cli::bench::recorder::{self, Recorder};
 use crate::cli::bench::schedule::{Schedule, Share};
-use crate::runtime::client::client_poller::{Handler, PollActions, ServerAddress};
-use crate::runtime::endpoint::Endpoint;
+use crate::runtime::client::client_poller::{Handler, PollActions};
 use crate::wire::client::{CallStatus, ClientEvent};
 
 /// Operations of one source that are due and not started. Above it what is due stays on the
@@ -125,6 +124,10 @@ impl<'r> Worker<'r> {
 
     /// True when the run is over.
     fn step_phase(&mut self) -> bool {
+        if let Some(why) = self.io.fatal.take() {
+            self.is_broken = true;
+            self.say(WorkerReport::Fatal(why));
+        }
         let (begun, start, end) = self.stage.now();
         if begun == usize::MAX || self.is_broken {
             return true;
@@ -166,6 +169,8 @@ impl<'r> Worker<'r> {
     fn begin(&mut self, number: usize, start: Tick, end: Tick) {
         self.stand = Stand::Within(number);
         self.io.until = end;
+        // A connection may have had nothing to do in the phase before.
+        self.io.links.iter_mut().for_each(|link| link.heard = start);
         let sources = self.load.sources(number, &mut self.io);
         let running = |source: LoadSource| RunningSource {
             pace: match source.pace {
@@ -329,8 +334,9 @@ impl<'r> Worker<'r> {
     }
 
     fn ended(&mut self, call: usize, status: CallStatus) {
+        let Some(status) = self.io.retry_or_end(call, status) else { return };
         let Some(active) = self.io.active.try_remove(call) else { return };
-        let Active { op, carrier, source, home, started, bytes, error } = active;
+        let Active { op, carrier, source, home, started, bytes, error, .. } = active;
         if carrier == Carrier::Waiting {
             self.io.forget_waiting(call);
         }
@@ -374,6 +380,7 @@ impl<'r> Worker<'r> {
         lost.down(self.io.now);
         self.tend_at = Tick(0);
         let endpoint = lost.endpoint.to_string();
+        lost.move_on();
         if !lost.was_ready {
             self.is_broken = true;
             self.say(WorkerReport::Fatal(format!("{endpoint}: {why}")));
@@ -384,7 +391,12 @@ impl<'r> Worker<'r> {
                 Some(lost) => lost.2 += 1,
                 None => self.lost.push((endpoint, why.to_owned(), 1)),
             }
+            self.load.link_lost(link, &mut self.io);
         }
+        self.end_calls_on(link);
+    }
+
+    fn end_calls_on(&mut self, link: usize) {
         let is_on = |carrier: &Carrier| match carrier {
             Carrier::Unary { link: on, .. } | Carrier::Stream { link: on, .. } => *on == link,
             Carrier::Parts | Carrier::Waiting => false,
@@ -405,24 +417,49 @@ impl<'r> Worker<'r> {
             self.say(WorkerReport::Note(format!("lost {what} to {endpoint}: {why}")));
         }
         let now = self.io.now;
-        let timeout_ns = self.limits.timeout_ms * 1_000_000;
+        let usual_ms = self.limits.timeout_ms;
+        let timeout_ms = |active: &Active| active.timeout_ms.unwrap_or(usual_ms);
         let is_late = |active: &Active| {
             !matches!(active.carrier, Carrier::Stream { .. })
-                && now.since(active.started) >= timeout_ns
+                && now.since(active.started) >= timeout_ms(active) * 1_000_000
         };
         let late = self.io.active.iter().filter(|(_, active)| is_late(active));
-        let late: Vec<(usize, Carrier)> =
-            late.map(|(call, active)| (call, active.carrier)).collect();
-        for (call, carrier) in late {
+        let late: Vec<(usize, Carrier, u64)> =
+            late.map(|(call, active)| (call, active.carrier, timeout_ms(active))).collect();
+        for (call, carrier, timeout_ms) in late {
             if let Carrier::Unary { link, stream } = carrier {
                 self.io.links[link].connection.cancel(stream);
                 self.io.dirty.push(link);
             }
-            let text = format!("no answer within {} ms", self.limits.timeout_ms);
+            let text = format!("no answer within {timeout_ms} ms");
             self.ended(call, CallStatus::new(CallStatus::DEADLINE_EXCEEDED, text));
         }
         self.settle();
+        self.leave_the_silent();
         self.give_up_the_gone();
+    }
+
+    /// A machine that has lost its power closes no connection.
+    fn leave_the_silent(&mut self) {
+        let is_timed = matches!(self.stand, Stand::Within(at) if self.phases[at].is_timed);
+        for link in 0..self.io.links.len() {
+            if is_timed && self.io.links[link].is_silent(self.io.now) {
+                self.lose(link, "the server is silent");
+            }
+        }
+    }
+
+    /// Does what the load has asked for beside its calls.
+    fn serve_load(&mut self, asks: &mut PollActions) {
+        while let Some(link) = self.io.reconnects.pop() {
+            asks.close.push(link);
+            self.io.links[link].down(self.io.now);
+            self.tend_at = Tick(0);
+            self.end_calls_on(link);
+        }
+        for note in self.io.take_notes() {
+            self.say(WorkerReport::Note(note));
+        }
     }
 
     /// Without a server a phase that ends with its work would never end.
@@ -481,6 +518,7 @@ impl Handler for Worker<'_> {
             // What a broken connection still brings, until it is closed.
             return;
         }
+        self.io.links[link].heard = now;
         let mut input = bytes;
         loop {
             match self.io.links[link].connection.receive(&mut input) {
@@ -540,9 +578,8 @@ impl Handler for Worker<'_> {
         if now.since(self.swept) >= SWEEP_MS * 1_000_000 {
             self.sweep();
         }
-        for note in self.io.take_notes() {
-            self.say(WorkerReport::Note(note));
-        }
+        self.serve_load(asks);
+        let retry = self.io.send_retries();
         self.io.dirty.sort_unstable();
         self.io.dirty.dedup();
         asks.flush.append(&mut self.io.dirty);
@@ -555,23 +592,8 @@ impl Handler for Worker<'_> {
         let end = Some(self.io.until).filter(|until| *until > now);
         let links = Some(self.tend_at);
         let start = Some(self.stage.now().1).filter(|start| *start > now);
-        let wakes = [Some(idle), next_due, timer, start, end, links];
+        let wakes = [Some(idle), next_due, retry, timer, start, end, links];
         asks.wake_at = wakes.into_iter().flatten().min();
         asks.is_over = is_over;
     }
-}
-
-/// A thread's connections: every `workers`th of all, each to the endpoint whose turn it is.
-pub fn links(
-    endpoints: &[Endpoint],
-    addresses: &[ServerAddress],
-    connections: usize,
-    share: Share,
-) -> Vec<BenchLink> {
-    let own = (share.worker..connections).step_by(share.workers);
-    let link = |number: usize| {
-        let at = number % endpoints.len();
-        BenchLink::new(&endpoints[at], addresses[at].clone())
-    };
-    own.map(link).collect()
 }

@@ -36,7 +36,9 @@ struct Under {
 /// One thread's lists under way.
 pub(super) struct Lists {
     prefix: Vec<u8>,
-    expected: u64,
+    /// How many keys a list has, unless they come and go.
+    expected: Option<u64>,
+    timeout_ms: Option<u64>,
     requests: SeriesId,
     serial: u64,
     under: Vec<Under>,
@@ -45,7 +47,28 @@ pub(super) struct Lists {
 impl Lists {
     pub(super) fn new(prefix: &str, expected: u64, requests: SeriesId) -> Lists {
         let prefix = prefix.as_bytes().to_vec();
-        Lists { prefix, expected, requests, serial: 0, under: Vec::new() }
+        Lists {
+            prefix,
+            expected: Some(expected),
+            timeout_ms: None,
+            requests,
+            serial: 0,
+            under: Vec::new(),
+        }
+    }
+
+    /// Lists of keys that come and go, with their own time limit.
+    pub(super) fn of_changing(prefix: &str, timeout_ms: u64) -> Lists {
+        Lists {
+            expected: None,
+            timeout_ms: Some(timeout_ms),
+            ..Lists::new(prefix, 0, SeriesId::NONE)
+        }
+    }
+
+    /// The connection and the revision of a list that has not ended yet.
+    pub(super) fn link_and_revision(&mut self, op: BenchOp) -> Option<(usize, i64)> {
+        self.find(op.key).map(|under| (under.link, under.revision))
     }
 
     /// Begins a list on one connection; the next one goes to the next.
@@ -54,6 +77,7 @@ impl Lists {
         let serial = self.serial;
         let link = link.unwrap_or(serial as usize % io.links());
         let call = io.parts(BenchOp { kind: LIST, key: serial, ..op });
+        io.set_timeout(call, self.timeout_ms);
         let (revision, keys, next) = (0, 0, None);
         self.under.push(Under { serial, call, way, link, revision, keys, next });
         self.ask(serial, io);
@@ -78,7 +102,8 @@ impl Lists {
         range.write(&mut request);
         let path = if under.way == Way::Stream { path::RANGE_STREAM } else { path::RANGE };
         let op = BenchOp { series: requests, intended: io.now(), kind: REQUEST, key: serial };
-        io.call_on(Some(under.link), op, path, &request);
+        let call = io.call_on(Some(under.link), op, path, &request);
+        io.set_timeout(call, self.timeout_ms);
     }
 
     /// A message of a request.
@@ -115,7 +140,7 @@ impl Lists {
         if status.is_ok() && under.next.is_some() {
             return self.ask(op.key, io);
         }
-        let is_whole = under.keys == expected;
+        let is_whole = expected.is_none_or(|expected| under.keys == expected);
         let call = under.call;
         let cut = || CallStatus::new(CallStatus::UNKNOWN, "the list is not whole");
         let status = if status.is_ok() && !is_whole { cut() } else { status.clone() };

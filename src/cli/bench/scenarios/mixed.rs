@@ -16,6 +16,11 @@ pub(super) trait LoadPart: Send {
         None
     }
 
+    /// The same for a part with several sources. It tells their operations by the series.
+    fn sources(&mut self, io: &mut Io) -> Vec<LoadSource> {
+        self.source(io).into_iter().collect()
+    }
+
     /// The next operation, of a preparation or not.
     fn start(&mut self, _is_preparing: bool, _op: BenchOp, _io: &mut Io) -> bool {
         false
@@ -37,6 +42,9 @@ pub(super) trait LoadPart: Send {
 
     /// One of its timers.
     fn timer(&mut self, _token: u32, _io: &mut Io) {}
+
+    /// A connection broke.
+    fn link_lost(&mut self, _link: usize, _io: &mut Io) {}
 
     /// A connection is there.
     fn link_ready(&mut self, _link: usize, _io: &mut Io) {}
@@ -78,8 +86,12 @@ impl Load for Mixed {
         let mut sources = Vec::new();
         for (number, part) in self.parts.iter_mut().enumerate() {
             io.set_lane(number as u32);
-            let source = if self.is_preparing { part.prepare(phase, io) } else { part.source(io) };
-            if let Some(source) = source {
+            let own = if self.is_preparing {
+                Vec::from_iter(part.prepare(phase, io))
+            } else {
+                part.sources(io)
+            };
+            for source in own {
                 self.sources.push(number);
                 sources.push(source);
             }
@@ -113,6 +125,13 @@ impl Load for Mixed {
         let part = (token >> 32) as u32;
         io.set_lane(part);
         self.parts[part as usize].timer(token as u32, io);
+    }
+
+    fn link_lost(&mut self, link: usize, io: &mut Io) {
+        for (number, part) in self.parts.iter_mut().enumerate() {
+            io.set_lane(number as u32);
+            part.link_lost(link, io);
+        }
     }
 
     fn link_ready(&mut self, link: usize, io: &mut Io) {

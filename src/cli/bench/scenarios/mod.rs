@@ -9,6 +9,7 @@
 //! Tests: here (makes every plan), tests/server/bench.rs (runs the real process).
 
 mod cache_init;
+mod cluster;
 mod compaction;
 mod fairness;
 mod flood;
@@ -24,6 +25,7 @@ mod pods;
 mod put;
 mod range;
 mod read_tail;
+mod resources;
 mod steady;
 mod txn;
 mod watch_latency;
@@ -32,6 +34,7 @@ mod watched_writes;
 mod watchers;
 
 use super::args::{BenchArgs, Common, Defaults, ToolFlag};
+use super::engine::link::LinkRoute;
 use super::engine::{Load, Phase};
 use super::result::{BenchRun, Figure};
 use super::schedule::Share;
@@ -72,12 +75,27 @@ pub struct BenchPlan {
     pub load: MakeLoad,
     /// Figures of its own.
     pub figures: Figures,
+    /// Where each connection of a thread leads.
+    pub routes: fn(&Common, Share) -> Vec<LinkRoute>,
+    /// Says how far the run is, in place of the figures of every series.
+    pub progress: Option<Box<dyn Fn() -> String>>,
+    /// Adds to the result whether the objective held.
+    pub judge: Box<dyn Fn(&mut BenchRun)>,
 }
 
 impl BenchPlan {
     /// A plan without figures of its own.
     fn new(phases: Vec<Phase>, series: Vec<&'static str>, load: MakeLoad) -> BenchPlan {
-        BenchPlan { phases, series, derived: &[], load, figures: Box::new(|_| Vec::new()) }
+        BenchPlan {
+            phases,
+            series,
+            derived: &[],
+            load,
+            figures: Box::new(|_| Vec::new()),
+            routes: in_turns,
+            progress: None,
+            judge: Box::new(|_| ()),
+        }
     }
 
     fn derived(mut self, names: &'static [&'static str]) -> BenchPlan {
@@ -91,8 +109,14 @@ impl BenchPlan {
     }
 }
 
+/// A thread's connections: every `workers`th of all, each to the endpoint whose turn it is.
+fn in_turns(common: &Common, share: Share) -> Vec<LinkRoute> {
+    let own = (share.worker..common.connections).step_by(share.workers);
+    own.map(|number| vec![number % common.endpoints.len()]).collect()
+}
+
 /// All of them.
-pub const ALL: [&Scenario; 16] = [
+pub const ALL: [&Scenario; 17] = [
     &put::SCENARIO,
     &range::SCENARIO,
     &txn::SCENARIO,
@@ -107,6 +131,7 @@ pub const ALL: [&Scenario; 16] = [
     &watch_scale::SCENARIO,
     &compaction::SCENARIO,
     &steady::SCENARIO,
+    &cluster::SCENARIO,
     &read_tail::SCENARIO,
     &idle::SCENARIO,
 ];

@@ -37,6 +37,11 @@ pub(super) fn pod() -> KeyOf {
     })
 }
 
+/// Events about the pods from this number on, seven about each.
+pub(super) fn event(first_pod: u64) -> KeyOf {
+    Box::new(move |number, out| write_event(first_pod + number / 7, number % 7, out))
+}
+
 /// The event of this number about the pod of that number.
 pub(super) fn write_event(pod: u64, event: u64, out: &mut Vec<u8>) {
     let hash = pod.wrapping_mul(16).wrapping_add(event) | 0x17b2_0000_0000_0000;

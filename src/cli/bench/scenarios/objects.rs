@@ -1,9 +1,12 @@
 //! A set of keys that are updated by compare and swap, as Kubernetes updates its objects.
 
+use std::ops::Range;
+
+use crate::base::Tick;
 use crate::cli::bench::engine::{BenchOp, Io};
 use crate::cli::bench::schedule::Share;
 use crate::cli::bench::values::Values;
-use crate::wire::client::message::{Put, TxnSummary, cas_put, path};
+use crate::wire::client::message::{Put, TxnSummary, cas_delete, cas_put, path, txn_of_puts};
 
 /// Writes the key of an object by its number.
 pub(super) type KeyOf = Box<dyn Fn(u64, &mut Vec<u8>) + Send>;
@@ -16,6 +19,11 @@ pub(super) struct Objects {
     /// Where each stands; 0 before it is there.
     revisions: Vec<i64>,
     is_busy: Vec<bool>,
+    /// What the key of each is made from. No name is used twice.
+    names: Vec<u64>,
+    next_name: u64,
+    /// Places of deleted objects.
+    vacant: Vec<usize>,
     cursor: usize,
     created: usize,
     key: Vec<u8>,
@@ -32,6 +40,9 @@ impl Objects {
             share,
             revisions: vec![0; own],
             is_busy: vec![false; own],
+            names: (0..own as u64).collect(),
+            next_name: own as u64,
+            vacant: Vec::new(),
             cursor: 0,
             created: 0,
             key: Vec::new(),
@@ -44,10 +55,12 @@ impl Objects {
         self.revisions.len()
     }
 
-    fn write_key(&mut self, own: usize) {
-        let number = own as u64 * self.share.workers as u64 + self.share.worker as u64;
+    /// The key of an object.
+    pub(super) fn key(&mut self, own: usize) -> &[u8] {
+        let number = self.names[own] * self.share.workers as u64 + self.share.worker as u64;
         self.key.clear();
         (self.key_of)(number, &mut self.key);
+        &self.key
     }
 
     /// Creates the next object, or finds where it stands.
@@ -63,31 +76,88 @@ impl Objects {
 
     /// Updates the next object that is not being updated. False if there is none.
     pub(super) fn update(&mut self, op: BenchOp, io: &mut Io) -> bool {
+        self.next_free().map(|own| self.swap(own, op, io)).is_some()
+    }
+
+    /// The next object that is not being written.
+    pub(super) fn next_free(&mut self) -> Option<usize> {
         for _ in 0..self.len() {
             let own = self.cursor;
             self.cursor = if own + 1 < self.len() { own + 1 } else { 0 };
             if !self.is_busy[own] {
-                self.swap(own, op, io);
-                return true;
+                return Some(own);
             }
         }
-        false
+        None
+    }
+
+    /// An object drawn at random, or one after it that is not being written.
+    pub(super) fn any_free(&mut self, io: &mut Io) -> Option<usize> {
+        self.cursor = io.prng().below(self.len() as u64) as usize;
+        self.next_free()
     }
 
     /// Updates an object drawn at random, or one after it that is free.
     pub(super) fn update_any(&mut self, op: BenchOp, io: &mut Io) -> bool {
-        self.cursor = io.prng().below(self.len() as u64) as usize;
-        self.update(op, io)
+        self.any_free(io).map(|own| self.swap(own, op, io)).is_some()
     }
 
     fn swap(&mut self, own: usize, op: BenchOp, io: &mut Io) {
+        io.call(BenchOp { key: own as u64, ..op }, path::TXN, self.put_request(own, op.intended));
+    }
+
+    /// The transaction that creates or updates an object, which is busy from now on.
+    pub(super) fn put_request(&mut self, own: usize, intended: Tick) -> &[u8] {
         self.is_busy[own] = true;
-        self.write_key(own);
-        let value = self.values.of(&self.key, op.intended);
+        self.key(own);
+        let value = self.values.of(&self.key, intended);
         self.scratch.clear();
         let put = Put { key: &self.key, value, lease: 0 };
         cas_put(&mut self.scratch, &put, self.revisions[own]);
-        io.call(BenchOp { key: own as u64, ..op }, path::TXN, &self.scratch);
+        &self.scratch
+    }
+
+    /// The transaction that deletes an object, which is busy from now on.
+    pub(super) fn delete_request(&mut self, own: usize) -> &[u8] {
+        self.is_busy[own] = true;
+        self.key(own);
+        self.scratch.clear();
+        cas_delete(&mut self.scratch, &self.key, self.revisions[own]);
+        &self.scratch
+    }
+
+    /// One transaction that writes several objects, whether or not they exist.
+    pub(super) fn batch_request(&mut self, batch: Range<usize>, intended: Tick) -> &[u8] {
+        self.scratch.clear();
+        for own in batch {
+            self.key(own);
+            let put = Put { key: &self.key, value: self.values.of(&self.key, intended), lease: 0 };
+            txn_of_puts(&mut self.scratch, [put].into_iter());
+        }
+        &self.scratch
+    }
+
+    /// These objects were last written at this revision.
+    pub(super) fn set_revision(&mut self, batch: Range<usize>, revision: i64) {
+        self.revisions[batch].fill(revision);
+    }
+
+    /// Makes a place for an object with a new name, which does not exist yet.
+    pub(super) fn add(&mut self) -> usize {
+        let own = self.vacant.pop().unwrap_or_else(|| {
+            self.names.push(0);
+            self.revisions.push(0);
+            self.is_busy.push(false);
+            self.len() - 1
+        });
+        (self.names[own], self.revisions[own]) = (self.next_name, 0);
+        self.next_name += 1;
+        own
+    }
+
+    /// An object is deleted. Its place stays busy until a new object takes it.
+    pub(super) fn remove(&mut self, own: usize) {
+        self.vacant.push(own);
     }
 
     /// The answer to a create or an update.

@@ -4,12 +4,13 @@ use super::leases::{Renewals, watching};
 use super::mixed::{LoadPart, Mixed};
 use super::objects::Objects;
 use super::parts::{Order, Reads, SharedLease, StampedPuts, Updates};
+use super::resources::{KubeResource, NODES, read_scale};
 use super::{BenchPlan, Scenario, names};
 use crate::cli::bench::args::{BenchArgs, Common, flag};
 use crate::cli::bench::engine::Load;
 use crate::cli::bench::recorder::SeriesId;
 use crate::cli::bench::schedule::Share;
-use crate::cli::bench::values::{SizeRange, ValueShape, Values};
+use crate::cli::bench::values::SizeRange;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "steady",
@@ -31,7 +32,6 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 /// Of the whole cluster.
-const NODES: f64 = 100_000.0;
 const PODS: f64 = 200_000.0;
 const OPERATIONS_PER_S: f64 = 10_250.0;
 /// Shares of the operations.
@@ -44,10 +44,7 @@ const READ: f64 = 0.005;
 const SERIES: [&str; 6] = ["renew", "pod status", "node status", "event", "read", "watch lag"];
 
 fn plan(args: &BenchArgs, common: &Common) -> Result<BenchPlan, String> {
-    let scale: f64 = args.number("scale")?;
-    if !(0.0001..=100.0).contains(&scale) {
-        return Err("--scale is from 0.0001 to 100".to_owned());
-    }
+    let scale = read_scale(args)?;
     if common.total.is_some() {
         return Err("steady runs by time: --total makes no sense for a mix".to_owned());
     }
@@ -58,8 +55,8 @@ fn plan(args: &BenchArgs, common: &Common) -> Result<BenchPlan, String> {
     let phases = Mixed::phases(&common, "steady");
     let load = move |share: Share| -> Box<dyn Load> {
         let seed = common.seed + share.worker as u64;
-        let values = |kind, min, max| {
-            Values::new(ValueShape::Object(kind), SizeRange { min, max }, seed, common.run)
+        let values = |resource: KubeResource, min, max| {
+            resource.values(SizeRange { min, max }, seed, common.run)
         };
         let lease_sizes = SizeRange { min: 450, max: 650 };
         let renewals = Renewals { nodes, sizes: lease_sizes, rate: rate * RENEW };
@@ -71,16 +68,14 @@ fn plan(args: &BenchArgs, common: &Common) -> Result<BenchPlan, String> {
             series: SeriesId(series),
             disturbance: None,
         };
-        let pod_set = Objects::new(pods, names::pod(), values("Pod", 3_000, 10_000), share);
-        let node_set = Objects::new(nodes, names::node(), values("Node", 5_000, 10_000), share);
-        let first_pod = common.run % 1_000_000 * 1_000_000;
-        let event_of = move |number: u64, out: &mut Vec<u8>| {
-            names::write_event(first_pod + number / 7, number % 7, out);
-        };
+        let pod_set =
+            Objects::new(pods, names::pod(), values(KubeResource::Pods, 3_000, 10_000), share);
+        let node_set =
+            Objects::new(nodes, names::node(), values(KubeResource::Nodes, 5_000, 10_000), share);
+        let event_of = names::event(common.run % 1_000_000 * 1_000_000);
         let pace = common.open(rate * EVENT, share);
-        let event_values = values("Event", 600, 800);
-        let mut events =
-            StampedPuts::new((Box::new(event_of), u64::MAX), event_values, pace, SeriesId(3));
+        let event_values = values(KubeResource::Events, 600, 800);
+        let mut events = StampedPuts::new((event_of, u64::MAX), event_values, pace, SeriesId(3));
         events.lease = Some(SharedLease::new(3_660));
         let reads = Reads::new((names::pod(), pods), common.open(rate * READ, share), SeriesId(4));
         let parts: Vec<Box<dyn LoadPart>> = vec![

@@ -26,6 +26,21 @@ pub(super) struct WatchOptions {
     pub(super) per_stream: usize,
 }
 
+impl WatchOptions {
+    /// The request that creates one of the watches.
+    pub(super) fn request(&self, start_revision: i64) -> Vec<u8> {
+        let create = WatchCreateRequest {
+            key: self.prefix.clone().into(),
+            range_end: prefix_end(&self.prefix).into(),
+            start_revision,
+            progress_notify: self.progress,
+            prev_kv: self.prev_kv,
+            ..WatchCreateRequest::default()
+        };
+        WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }.encode_to_vec()
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 struct BenchStream {
     call: Option<BenchCallId>,
@@ -92,16 +107,7 @@ impl Watchers {
     }
 
     fn open(&mut self, at: usize, link: usize, io: &mut Io) {
-        let create = WatchCreateRequest {
-            key: self.want.prefix.clone().into(),
-            range_end: prefix_end(&self.want.prefix).into(),
-            start_revision: self.streams[at].next_revision,
-            progress_notify: self.want.progress,
-            prev_kv: self.want.prev_kv,
-            ..WatchCreateRequest::default()
-        };
-        let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
-            .encode_to_vec();
+        let request = self.want.request(self.streams[at].next_revision);
         let op = BenchOp { series: self.lag, intended: io.now(), kind: WATCH, key: at as u64 };
         let metadata = [("hasleader", "true")];
         let call = io.open_stream(link, op, path::WATCH, &metadata, Some(&request));
