@@ -11,7 +11,7 @@ pub const BULK_SLICE_BYTES: usize = 64 << 10;
 /// Preface and SETTINGS have to arrive within this.
 pub const PREFACE_TIMEOUT_MS: u64 = 5_000;
 /// Encrypted bytes that a core reads of one connection at a time.
-pub const TLS_READ_BYTES: usize = 32 << 10;
+pub const TLS_READ_BYTES: usize = 64 << 10;
 /// The head of one frame between members, and its body: more than any answer can be, which is the
 /// largest thing that they send.
 pub const PEER_FRAME_BYTES_MAX: usize = 2 * ANSWERS_BYTES_MAX;

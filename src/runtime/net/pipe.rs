@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::runtime::net::socket::Socket;
@@ -33,7 +33,7 @@ impl SocketPipe {
 
     /// Puts bytes back that were read too early.
     pub(in crate::runtime) fn unread(&mut self, first: Bytes) {
-        self.first = first;
+        self.first = [first, std::mem::take(&mut self.first)].concat().into();
     }
 }
 
@@ -45,8 +45,7 @@ impl AsyncRead for SocketPipe {
     ) -> Poll<io::Result<()>> {
         if !self.first.is_empty() {
             let take = self.first.len().min(into.remaining());
-            into.put_slice(&self.first[..take]);
-            self.first.advance(take);
+            into.put_slice(&self.first.split_to(take));
             return Poll::Ready(Ok(()));
         }
         let SocketPipe { socket, tls, .. } = &mut *self;
@@ -59,13 +58,21 @@ impl AsyncRead for SocketPipe {
 
 impl AsyncWrite for SocketPipe {
     fn poll_write(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         from: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(from)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        from: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
         let SocketPipe { socket, tls, .. } = &mut *self;
         match tls {
-            None => socket.poll_write(cx, &[IoSlice::new(from)]),
+            None => socket.poll_write(cx, from),
             Some(tls) => tls.poll_write(cx, socket, from),
         }
     }

@@ -6,14 +6,15 @@ use std::io::{self, BufRead, IoSlice, Write};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use bytes::Bytes;
 use rustls::Connection;
 use tokio::io::ReadBuf;
 
 use crate::base::limits::TLS_READ_BYTES;
 use crate::runtime::net::socket::Socket;
 
-/// Decrypted bytes above which no more is decrypted ahead. The library refuses more above 16 KiB.
-const AHEAD_BYTES: usize = 8 << 10;
+/// Bytes that are encrypted at a time. What the socket does not take of them stays in memory.
+const WRITE_BYTES_MAX: usize = 128 << 10;
 
 /// A session whose handshake is done, on its way to the core that serves it.
 pub(in crate::runtime) struct Secure {
@@ -31,9 +32,7 @@ thread_local! {
 pub(in crate::runtime) struct Session {
     tls: Connection,
     /// Read and not decrypted yet.
-    rest: Vec<u8>,
-    /// The last read filled the scratch: there is more, and others have their turn first.
-    was_full: bool,
+    rest: Bytes,
 }
 
 impl std::fmt::Debug for Session {
@@ -43,8 +42,9 @@ impl std::fmt::Debug for Session {
 }
 
 impl Session {
-    pub(in crate::runtime) fn new(tls: Connection) -> Session {
-        Session { tls, rest: Vec::new(), was_full: false }
+    pub(in crate::runtime) fn new(mut tls: Connection) -> Session {
+        tls.set_buffer_limit(Some(WRITE_BYTES_MAX));
+        Session { tls, rest: Bytes::new() }
     }
 
     /// Reads what the client said. Nothing: it has closed.
@@ -54,61 +54,58 @@ impl Session {
         socket: &mut Socket,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        loop {
-            match copy_plaintext(self.tls.reader(), into) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                copied => return Poll::Ready(copied),
-            }
-            let decrypted = if self.rest.is_empty() {
-                // Records may bring nothing, without end.
-                if std::mem::take(&mut self.was_full) {
-                    cx.waker().wake_by_ref();
-                    return Poll::Pending;
-                }
-                let read =
-                    ready!(SCRATCH.with_borrow_mut(|scratch| socket.poll_read(cx, scratch)))?;
-                if read == 0 {
-                    return Poll::Ready(Ok(()));
-                }
-                self.was_full = read == TLS_READ_BYTES;
-                SCRATCH.with_borrow(|scratch| {
-                    let taken = self.decrypt(&scratch[..read])?;
-                    self.rest.extend_from_slice(&scratch[taken..read]);
-                    Ok(taken)
-                })
-            } else {
-                let mut rest = std::mem::take(&mut self.rest);
-                let taken = self.decrypt(&rest);
-                rest.drain(..*taken.as_ref().unwrap_or(&0));
-                self.rest = rest;
-                taken
-            };
-            // An alert, or the answer to new keys: what does not leave now goes with what is next.
-            let sent = self.poll_flush(cx, socket);
-            decrypted?;
-            if let Poll::Ready(Err(error)) = sent {
-                return Poll::Ready(Err(error));
-            }
+        let read = self.poll_decrypt(cx, socket, into);
+        // An alert, or the answer to new keys: what does not leave now goes with what is next.
+        match (read, self.poll_flush(cx, socket)) {
+            (Poll::Pending, Poll::Ready(Err(error))) => Poll::Ready(Err(error)),
+            (read, _) => read,
         }
     }
 
-    /// Decrypts from the front; how much was taken.
-    fn decrypt(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let mut left = bytes;
-        while !left.is_empty() {
-            // The client has closed: what comes after counts for nothing.
-            if self.tls.read_tls(&mut left)? == 0 {
-                return Ok(bytes.len());
-            }
-            let state = self
-                .tls
-                .process_new_packets()
-                .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-            if state.plaintext_bytes_to_read() > AHEAD_BYTES {
-                break;
-            }
+    fn poll_decrypt(
+        &mut self,
+        cx: &mut Context<'_>,
+        socket: &mut Socket,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let rest = std::mem::take(&mut self.rest);
+        let mut left = &rest[..];
+        if self.decrypt(&mut left, into)?.is_ready() {
+            self.rest = rest.slice_ref(left);
+            return Poll::Ready(Ok(()));
         }
-        Ok(bytes.len() - left.len())
+        SCRATCH.with_borrow_mut(|scratch| {
+            let read = ready!(socket.poll_read(cx, scratch))?;
+            let mut left = &scratch[..read];
+            if read == 0 || self.decrypt(&mut left, into)?.is_ready() {
+                self.rest = Bytes::copy_from_slice(left);
+                return Poll::Ready(Ok(()));
+            }
+            // Records may bring nothing, without end. So others have their turn first.
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        })
+    }
+
+    /// Decrypts from the front of `bytes` until `into` is full. Pending if all of them bring no
+    /// plaintext, and the other side has not closed.
+    fn decrypt(&mut self, bytes: &mut &[u8], into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let room = into.remaining();
+        loop {
+            let before = into.remaining();
+            match copy_plaintext(self.tls.reader(), into) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Ok(()) if (1..before).contains(&into.remaining()) => {}
+                // The buffer is full, or the other side has closed.
+                copied => return Poll::Ready(copied),
+            }
+            // What follows the other side's close counts for nothing.
+            if bytes.is_empty() || self.tls.read_tls(bytes)? == 0 {
+                return if into.remaining() < room { Poll::Ready(Ok(())) } else { Poll::Pending };
+            }
+            let processed = self.tls.process_new_packets();
+            processed.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        }
     }
 
     /// Encrypts and sends. What the socket does not take at once goes with the next flush.
@@ -116,10 +113,10 @@ impl Session {
         &mut self,
         cx: &mut Context<'_>,
         socket: &mut Socket,
-        from: &[u8],
+        from: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_flush(cx, socket))?;
-        let taken = self.tls.writer().write(from)?;
+        let taken = self.tls.writer().write_vectored(from)?;
         match self.poll_flush(cx, socket) {
             Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
             _ => Poll::Ready(Ok(taken)),
