@@ -226,7 +226,11 @@ impl ProtoText {
         self.write_str(name)?;
         self.write_str(":\"")?;
         // Each large write comes here, so this avoids the cost of `write!`.
-        for &byte in value {
+        let is_plain = |byte: &&u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\');
+        let room = CONTENT_BYTES_MAX.saturating_sub(self.text.len());
+        let (plain, rest) = value.split_at(value.iter().take(room).take_while(is_plain).count());
+        self.text.push_str(str::from_utf8(plain).map_err(|_| fmt::Error)?);
+        for &byte in rest {
             let digit = |shift: u8| b'0' + (byte >> shift & 7);
             let text: &[u8] = match byte {
                 b'"' | b'\\' => &[b'\\', byte],
