@@ -81,11 +81,12 @@ impl MemoryBudget {
         self.scaled(64 << 20, 4 << 20)
     }
 
-    /// The newest entries that a member of a cluster keeps for the others.
+    /// The newest entries that a member of a cluster keeps for the others. Older ones are read
+    /// from the log's files.
     #[must_use]
     pub fn log_tail_bytes(self, memtable_bytes: u64) -> usize {
         let full = usize::try_from(memtable_bytes).unwrap_or(usize::MAX);
-        self.scaled(full, full / 2)
+        self.scaled(full, full / 2).min(64 << 20)
     }
 
     /// Entries beyond those that wait for a slow disk. With more, a follower drops appends.

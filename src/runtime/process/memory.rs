@@ -11,6 +11,8 @@ const GIVE_BACK_EVERY: Duration = Duration::from_millis(500);
 /// A busy server leaves out so many turns. It would take the memory again at once, and the kernel's
 /// work for that was a tenth of an update's cost.
 const BUSY_TURNS_MAX: u32 = 60;
+/// A server is busy if it takes so much CPU time between two turns.
+const BUSY_CPU_TIME: Duration = Duration::from_millis(25);
 /// The allocator gives back by itself what is free for so long.
 const ALLOCATOR_DELAY_MS: libc::c_long = 60_000;
 
@@ -72,7 +74,7 @@ pub(in crate::runtime) fn give_back(budget: MemoryBudget) -> io::Result<()> {
             thread::sleep(GIVE_BACK_EVERY);
             let before = std::mem::replace(&mut used, cpu_time());
             left_out += 1;
-            if used.saturating_sub(before) < GIVE_BACK_EVERY / 2 || left_out > busy_turns_max {
+            if used.saturating_sub(before) < BUSY_CPU_TIME || left_out > busy_turns_max {
                 left_out = 0;
                 mimalloc::collect(true);
             }
