@@ -146,6 +146,8 @@ pub struct Meters {
     pub refused_writes: [Counter; 3],
     /// Times that the core has moved to another processor.
     pub core_moves: Counter,
+    /// Times that another core took over the TLS of a connection.
+    pub tls_offloads: Counter,
     /// Bytes of gRPC messages received: `etcd_network_client_grpc_received_bytes_total`.
     pub received_bytes: Counter,
     /// Bytes of gRPC messages sent: `etcd_network_client_grpc_sent_bytes_total`.
@@ -172,6 +174,7 @@ impl Default for Meters {
             dropped_lines: Counter::default(),
             refused_writes: Default::default(),
             core_moves: Counter::default(),
+            tls_offloads: Counter::default(),
             received_bytes: Counter::default(),
             sent_bytes: Counter::default(),
             connections_opened: Counter::default(),

@@ -25,6 +25,9 @@ const PEER_READ_BYTES_MAX: usize = 1 << 20;
 /// is not copied either, because that would hold up the heartbeats.
 pub const KEPT_BYTES_MAX: usize = 4 << 20;
 
+/// A chunk of this size is sent from where it is. A smaller one is cheaper to copy.
+const SHARED_BYTES_MIN: usize = 2 << 10;
+
 /// Bytes before a frame's head: both lengths and the checksum.
 const PREFIX_BYTES: usize = 12;
 
@@ -43,6 +46,15 @@ pub enum PeerFrame {
     Wanted(ShardId, Vec<Extent>),
     /// The next bytes of those.
     Pages(Bytes),
+}
+
+impl PeerFrame {
+    /// The bytes of the log entries in it.
+    #[must_use]
+    pub fn payload_bytes(&self) -> usize {
+        let PeerFrame::Message(PeerMessage::Raft(message)) = self else { return 0 };
+        message.entries.iter().flat_map(|entry| &entry.chunks).map(|(bytes, _)| bytes.len()).sum()
+    }
 }
 
 /// Appends a frame to `out`.
@@ -75,8 +87,10 @@ pub fn encode_sharing(
     let payload = entries.iter().flat_map(|entry| &entry.chunks).map(|(bytes, _)| bytes);
     let chunks = || payload.clone().chain(&pages);
     let body_len: usize = chunks().map(Bytes::len).sum();
+    let is_shared = |chunk: &Bytes| chunk.len() >= SHARED_BYTES_MIN;
+    let copied_len: usize = chunks().filter(|chunk| !is_shared(chunk)).map(Bytes::len).sum();
     let start = out.len();
-    out.reserve(PREFIX_BYTES + frame.encoded_len() + body_len.min(KEPT_BYTES_MAX));
+    out.reserve(PREFIX_BYTES + frame.encoded_len() + copied_len);
     out.put_bytes(0, PREFIX_BYTES);
     frame.encode(out).expect("the buffer grows");
     let head = &out[start + PREFIX_BYTES..];
@@ -86,7 +100,7 @@ pub fn encode_sharing(
     prefix.put_u32_le(length(body_len));
     prefix.put_u32_le(checksum);
     for chunk in chunks() {
-        if chunk.len() > KEPT_BYTES_MAX { put_large(out, chunk) } else { out.put_slice(chunk) }
+        if is_shared(chunk) { put_large(out, chunk) } else { out.put_slice(chunk) }
     }
 }
 

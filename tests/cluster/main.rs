@@ -5,6 +5,7 @@
 #[path = "../member/mod.rs"]
 mod member;
 
+mod busy_links;
 mod discovery;
 mod faults;
 mod membership;

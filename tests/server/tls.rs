@@ -495,6 +495,11 @@ fn files_of_no_use_are_refused_with_a_sentence() {
     }
 }
 
+fn metric(address: &str, name: &str) -> u64 {
+    let page = http(TcpStream::connect(address).expect("a port"), "/metrics").expect("a page");
+    page.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()).expect("the metric")
+}
+
 /// Work that keeps the server's cores busy, and costs a client little.
 async fn keep_busy(client: Client, stop: Arc<AtomicBool>) {
     let sorted = pb::RangeRequest {
@@ -515,12 +520,8 @@ fn connections_move_between_cores_with_their_sessions_calls_and_watches() {
     let metrics = Ports::free().client;
     let listen = format!("--listen-metrics-urls=http://{metrics}");
     let _member = site.start(&["--cores=3", "--shards=2", &listen]);
-    let metric = |name: &str| -> u64 {
-        let page = http(TcpStream::connect(&metrics).expect("a port"), "/metrics").expect("a page");
-        page.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()).expect("the metric")
-    };
-    let moves = || metric("ringbolt_client_connection_moves_total ");
-    let spread = || metric("ringbolt_client_connections_spread ");
+    let moves = || metric(&metrics, "ringbolt_client_connection_moves_total ");
+    let spread = || metric(&metrics, "ringbolt_client_connections_spread ");
     run(async {
         let (mut clients, mut watches) = (Vec::new(), Vec::new());
         for _ in 0..5 {
@@ -560,4 +561,53 @@ fn connections_move_between_cores_with_their_sessions_calls_and_watches() {
             futures_util::future::try_join_all(load).await.expect("every call is answered");
         }
     });
+}
+
+#[test]
+fn an_idle_core_takes_over_the_tls_of_a_very_busy_connection_and_gives_it_back() {
+    let site = Site::new("tls-offload");
+    let metrics = Ports::free().client;
+    let listen = format!("--listen-metrics-urls=http://{metrics}");
+    let mut member = site.start(&["--cores=8", "--shards=1", &listen]);
+    run(async {
+        let client = site.client(&site.authority, None).await.expect("a connection");
+        let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
+        let mut watch = client.watch(create).await.expect("a stream");
+        assert!(watch.next().await.created);
+        for number in 0..2_000 {
+            client.put(put(&format!("load/{number}"), "v")).await.expect("a put");
+        }
+        let (began, mut number) = (Instant::now(), 0);
+        let mut write = async |bytes: usize| {
+            assert!(began.elapsed() < 6 * member::STOP_LIMIT, "the connection stays where it is");
+            number += 1;
+            let value = format!("{number:08}").repeat(bytes / 8);
+            client.put(put("k", &value)).await.expect("a put");
+            let event = watch.next().await.events.remove(0);
+            assert!(event.kv.expect("a key").value == value, "event {number} differs");
+            let reads = [(); 8].map(|()| client.range(get("k")));
+            for read in futures_util::future::join_all(reads).await {
+                assert!(read.expect("a range").kvs[0].value == value, "value {number} differs");
+            }
+        };
+        let offloads = || metric(&metrics, "ringbolt_client_tls_offloads_total ");
+        for _ in 0..2 {
+            while metric(&metrics, "ringbolt_client_connections_spread ") > 0 {
+                write(8).await;
+                tokio::time::sleep(Duration::from_millis(200)).await;
+            }
+            let (stop, before) = (Arc::new(AtomicBool::new(false)), offloads());
+            let load = [(); 4].map(|()| tokio::spawn(keep_busy(client.clone(), Arc::clone(&stop))));
+            while offloads() == before {
+                write(1 << 20).await;
+            }
+            write(1 << 20).await;
+            stop.store(true, Ordering::Relaxed);
+            for task in load {
+                task.await.expect("no list fails");
+            }
+        }
+    });
+    member.signal("TERM");
+    member.wait(member::STOP_LIMIT);
 }

@@ -84,8 +84,8 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Pipe<P> {
     }
 
     /// Changes the pipe that it wraps.
-    pub fn with_inner(&self, change: impl FnOnce(&mut P)) {
-        change(&mut self.state().inner);
+    pub fn with_inner<T>(&self, change: impl FnOnce(&mut P) -> T) -> T {
+        change(&mut self.state().inner)
     }
 
     /// A turn begins.

@@ -73,7 +73,7 @@ pub async fn serve<P>(
 ) where
     P: AsyncRead + AsyncWrite + Unpin,
 {
-    Http2Connection::open(pipe, ctx, connection, client, http).run(|| None).await;
+    Http2Connection::open(pipe, ctx, connection, client, http).run(|_, _| None).await;
 }
 
 fn builder(settings: &FrontendSettings) -> Builder {
@@ -198,13 +198,18 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Http2Connection<P> {
     }
 
     /// Serves until the connection ends, or until it can move to the core that `elsewhere` names.
-    pub async fn run(&mut self, elsewhere: impl Fn() -> Option<CoreId>) -> Option<CoreId> {
+    /// That is asked after each turn, and may change the pipe.
+    pub async fn run(
+        &mut self,
+        mut elsewhere: impl FnMut(&mut P, &Context<'_>) -> Option<CoreId>,
+    ) -> Option<CoreId> {
         let mut stays_until = Tick(0);
         poll_fn(|cx| {
             if self.poll(cx).is_ready() {
                 return Poll::Ready(None);
             }
-            if let Some(core) = elsewhere().filter(|_| stays_until <= self.state.now) {
+            let core = self.transport.pipe.with_inner(|pipe| elsewhere(pipe, cx));
+            if let Some(core) = core.filter(|_| stays_until <= self.state.now) {
                 if self.state.may_move() {
                     return Poll::Ready(Some(core));
                 }

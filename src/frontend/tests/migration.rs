@@ -15,8 +15,8 @@ async fn connect(old: &Rig, new: &Rig) -> (Client, Rc<Cell<bool>>) {
     let moves = Rc::new(Cell::new(false));
     let (flag, ctx) = (Rc::clone(&moves), Rc::clone(&new.ctx));
     let server = tokio::task::spawn_local(async move {
-        if let Some(core) = connection.run(|| flag.get().then_some(CoreId(1))).await {
-            connection.detach(core, |_| {}).attach(ctx, None).run(|| None).await;
+        if let Some(core) = connection.run(|_, _| flag.get().then_some(CoreId(1))).await {
+            connection.detach(core, |_| {}).attach(ctx, None).run(|_, _| None).await;
         }
     });
     let (send, link) = client::handshake(near).await.expect("a handshake");

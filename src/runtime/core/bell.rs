@@ -9,7 +9,8 @@ use std::future::poll_fn;
 use std::io::{self, Write as _};
 use std::os::fd::{AsRawFd, FromRawFd, RawFd};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::task::{Poll, Waker};
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, ThreadId};
 
 use crossbeam::queue::SegQueue;
 use futures_util::task::AtomicWaker;
@@ -74,6 +75,51 @@ fn eventfd() -> io::Result<File> {
     }
 }
 
+/// A waker that any thread may use. It stands in for the waker of a core's task, which never leaves
+/// that core, and is not woken after this is dropped.
+#[derive(Debug)]
+pub(in crate::runtime) struct ThreadWaker {
+    target: Arc<WakeTarget>,
+    waker: Waker,
+}
+
+#[derive(Debug)]
+struct WakeTarget {
+    task: AtomicWaker,
+    core: ThreadId,
+    bell: Arc<Bell>,
+}
+
+impl ThreadWaker {
+    /// For a task of the calling core, whose bell this is.
+    pub(in crate::runtime) fn new(bell: &Arc<Bell>) -> ThreadWaker {
+        let (task, core) = (AtomicWaker::new(), thread::current().id());
+        let target = Arc::new(WakeTarget { task, core, bell: Arc::clone(bell) });
+        ThreadWaker { waker: Arc::clone(&target).into(), target }
+    }
+
+    /// The context in which to poll what other threads may wake.
+    pub(in crate::runtime) fn context(&self, task: &Context<'_>) -> Context<'_> {
+        self.target.task.register(task.waker());
+        Context::from_waker(&self.waker)
+    }
+}
+
+impl Drop for ThreadWaker {
+    fn drop(&mut self) {
+        self.target.task.take();
+    }
+}
+
+impl Wake for WakeTarget {
+    fn wake(self: Arc<Self>) {
+        match thread::current().id() == self.core {
+            true => self.task.wake(),
+            false => self.bell.call(Arc::clone(&self).into()),
+        }
+    }
+}
+
 /// What another thread has for one task of a core.
 #[derive(Debug)]
 pub(in crate::runtime) struct Promise<T> {
@@ -115,12 +161,12 @@ mod tests {
     #[test]
     fn a_task_leaves_its_waker_before_it_looks_for_the_answer() {
         let answer = Promise::<()>::new(&Arc::default());
-        std::thread::scope(|scope| {
+        thread::scope(|scope| {
             let _keeps_it_from_looking = answer.value.lock();
             // A waker that is taken while it is being left is not seen, so each try has a task.
             let has_waker = (0..12).any(|tries| {
                 scope.spawn(|| futures_util::FutureExt::now_or_never(answer.given()));
-                std::thread::sleep(std::time::Duration::from_millis(1 << tries));
+                thread::sleep(std::time::Duration::from_millis(1 << tries));
                 answer.task.take().is_some()
             });
             assert!(has_waker);

@@ -73,7 +73,7 @@ pub(in crate::runtime) struct EventLoop {
     out: RefCell<Outbox>,
     /// Mail for boxes that were full.
     unsent: RefCell<VecDeque<(CoreId, Mail)>>,
-    mailboxes: Arc<Mailboxes>,
+    pub(in crate::runtime) mailboxes: Arc<Mailboxes>,
     pub(in crate::runtime) shared: Arc<Shared>,
     clock: Clock,
     applies: Arc<ApplyMetrics>,
@@ -196,6 +196,7 @@ impl EventLoop {
                     sink.moved_in(*moving);
                 }
                 Transfer::Reply(call, reply) => self.answer(call, reply),
+                Transfer::Task(start) => start(),
             }
         }
     }

@@ -11,9 +11,11 @@ use crate::base::{CoreId, MemberId};
 use crate::frontend::grpc::task::DetachedConnection;
 use crate::node::{Input, Mail, Topology};
 use crate::peers::Channel;
+use crate::runtime::core::balancer::ConnectionLoad;
 use crate::runtime::core::bell::Bell;
 use crate::runtime::core::placement::Placement;
-use crate::runtime::net::pipe::SocketPipe;
+use crate::runtime::core::reactor;
+use crate::runtime::net::client_pipe::ClientPipe;
 use crate::runtime::net::tls::Secure;
 use crate::watch::DetachedWatches;
 use crate::wire::call::{CallId, Reply};
@@ -46,7 +48,8 @@ pub(in crate::runtime) struct ConnectionFacts {
 /// A connection on its way from one core to another.
 pub(in crate::runtime) struct MovingConnection {
     pub(in crate::runtime) facts: ConnectionFacts,
-    pub(in crate::runtime) connection: DetachedConnection<SocketPipe>,
+    pub(in crate::runtime) load: ConnectionLoad,
+    pub(in crate::runtime) connection: DetachedConnection<ClientPipe>,
 }
 
 /// What a core passes on when a connection moves. One queue carries all of it, so that no answer
@@ -56,6 +59,8 @@ pub(in crate::runtime) enum Transfer {
     Connection(Box<MovingConnection>, DetachedWatches, Vec<Input>),
     /// The answer to a call that was under way.
     Reply(CallId, Reply),
+    /// Starts the task that does a connection's I/O on this core.
+    Task(Box<dyn FnOnce() + Send>),
 }
 
 /// What a listener is for.
@@ -177,6 +182,16 @@ impl Mailboxes {
     pub(in crate::runtime) fn transfer(&self, to: CoreId, transfer: Transfer) {
         self.at(to).transfers.push(transfer);
         self.wake(to);
+    }
+
+    /// Starts a task on another core. It may wait for other threads.
+    pub(in crate::runtime) fn spawn_on<F: Future<Output = ()> + 'static>(
+        &self,
+        core: CoreId,
+        work: impl FnOnce() -> F + Send + 'static,
+    ) {
+        let start = move || reactor::spawn(reactor::across_threads(work())).detach();
+        self.transfer(core, Transfer::Task(Box::new(start)));
     }
 
     pub(in crate::runtime) fn take_transfer(&self, core: CoreId) -> Option<Transfer> {

@@ -2,8 +2,9 @@
 //!
 //! To wake a second core costs more than a request does. So all connections gather on the core of
 //! the log while that core could do all the work. When it gets busy, each connection goes back to
-//! its home: the core that had the fewest connections when it came. If large values fill the core
-//! of the log all the same, another core **relieves** it of its connections.
+//! its home. At first that is the core with the fewest connections, and later the [`Balancer`] may
+//! choose another. If large values fill the core of the log all the same, another core **relieves**
+//! it of its connections.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
@@ -11,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use crossbeam::queue::SegQueue;
 use crossbeam::utils::CachePadded;
 
+use super::balancer::Balancer;
 use crate::base::{CoreId, Tick};
 use crate::node::Topology;
 
@@ -22,6 +24,9 @@ const SPREAD_WINDOW_MS: u64 = 50;
 /// They gather when the cores together were awake for less than this part of so long a time.
 const GATHER_PERCENT: u64 = 60;
 const GATHER_WINDOW_MS: u64 = 500;
+/// Both parts are divided by this on a machine so large that the core of the log is no one's home.
+/// There, short queues are worth more than the CPU time of a few wake-ups.
+const LARGE_MACHINE_DIVISOR: u64 = 2;
 /// Relief begins when the core of the log was awake for more than the first part of that time, and
 /// its reliever for less than the second. It ends when the reliever is the busier one.
 const RELIEF_PERCENTS: (u64, u64) = (90, 50);
@@ -70,8 +75,10 @@ fn home_cores(topology: &Topology, beside_orderer: &[CoreId]) -> Vec<HomeCore> {
 pub(in crate::runtime) struct Placement {
     cores: Vec<CachePadded<CoreLoad>>,
     homes: Vec<HomeCore>,
+    pub(in crate::runtime) balancer: Balancer,
     /// The orderer's own core if there is no other.
     reliever: CoreId,
+    divisor: u64,
     is_gathered: AtomicBool,
     is_relieved: AtomicBool,
     free: SegQueue<FreeSlot>,
@@ -93,8 +100,10 @@ impl Placement {
         let reliever = homes.iter().map(|home| home.core).find(|core| *core != Topology::ORDERER);
         Placement {
             cores: topology.all_cores().map(|_| CachePadded::default()).collect(),
+            balancer: Balancer::new(topology, homes.iter().map(|home| home.core)),
             homes,
             reliever: reliever.unwrap_or(Topology::ORDERER),
+            divisor: if topology.serves(Topology::ORDERER) { 1 } else { LARGE_MACHINE_DIVISOR },
             is_gathered: AtomicBool::new(true),
             is_relieved: AtomicBool::new(false),
             free: SegQueue::new(),
@@ -138,6 +147,11 @@ impl Placement {
         }
     }
 
+    /// The same for a connection to another member.
+    pub(in crate::runtime) fn core_for_link(&self, home: CoreId) -> CoreId {
+        if self.is_gathered.load(Relaxed) { Topology::ORDERER } else { home }
+    }
+
     /// A core has been awake for so long since its start.
     pub(in crate::runtime) fn report(&self, core: CoreId, awake_ns: u64) {
         self.of(core).awake_ns.store(awake_ns, Relaxed);
@@ -145,9 +159,11 @@ impl Placement {
 
     /// Decides again if the window is over. For one core only.
     pub(in crate::runtime) fn decide(&self, now: Tick, window: &mut LoadWindow) {
-        let (window_ms, percent) = match self.is_gathered.load(Relaxed) {
-            true => (SPREAD_WINDOW_MS, SPREAD_PERCENT),
-            false => (GATHER_WINDOW_MS, GATHER_PERCENT),
+        let is_gathered = self.is_gathered.load(Relaxed);
+        self.balancer.tick(now, !is_gathered, |core| self.of(core).awake_ns.load(Relaxed));
+        let (window_ms, percent) = match is_gathered {
+            true => (SPREAD_WINDOW_MS, SPREAD_PERCENT / self.divisor),
+            false => (GATHER_WINDOW_MS, GATHER_PERCENT / self.divisor),
         };
         if now < window.since.plus_ms(window_ms) {
             return;

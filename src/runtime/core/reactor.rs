@@ -24,7 +24,7 @@ use futures_util::task::AtomicWaker;
 use slab::Slab;
 
 use super::backend::{Backend, FileOp, IoBackend, IoEnd, SocketSide, SocketWait};
-use super::bell::{Bell, Promise};
+use super::bell::{Bell, Promise, ThreadWaker};
 use super::tasks::{self, Task};
 use super::timers::TimerQueue;
 use super::turns::TurnQueue;
@@ -300,9 +300,19 @@ pub(in crate::runtime) fn spawn(work: impl Future<Output = ()> + 'static) -> Tas
 }
 
 /// Does the work of a client's connection, which takes turns with the others of this core.
-pub(in crate::runtime) async fn in_turns<T>(work: impl Future<Output = T>) -> T {
+/// `charge` hears how many nanoseconds each turn took.
+pub(in crate::runtime) async fn in_turns<T>(
+    work: impl Future<Output = T>,
+    charge: impl Fn(u64),
+) -> T {
     let reactor = Reactor::current();
-    reactor.turns.run(|| reactor.clock.now(), work).await
+    reactor.turns.run(|| reactor.clock.now(), work, charge).await
+}
+
+/// Does work that other threads may wake, for example through a channel.
+pub(in crate::runtime) async fn across_threads<T>(work: impl Future<Output = T>) -> T {
+    let (waker, mut work) = (ThreadWaker::new(&Reactor::current().bell), pin!(work));
+    poll_fn(|cx| work.as_mut().poll(&mut waker.context(cx))).await
 }
 
 fn run_once<T>(cx: &mut Context<'_>, run: impl FnOnce(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
@@ -311,7 +321,7 @@ fn run_once<T>(cx: &mut Context<'_>, run: impl FnOnce(&mut Context<'_>) -> Poll<
 }
 
 /// Lets every task run that can.
-async fn others_first() {
+pub(in crate::runtime) async fn others_first() {
     let mut had_turn = false;
     poll_fn(|cx| {
         if std::mem::replace(&mut had_turn, true) {

@@ -58,8 +58,13 @@ impl TurnQueue {
         has_work
     }
 
-    /// Does a connection's work. Each poll of it is a turn.
-    pub(super) async fn run<T>(&self, now: impl Fn() -> Tick, work: impl Future<Output = T>) -> T {
+    /// Does a connection's work. Each poll of it is a turn, whose time goes to `charge`.
+    pub(super) async fn run<T>(
+        &self,
+        now: impl Fn() -> Tick,
+        work: impl Future<Output = T>,
+        charge: impl Fn(u64),
+    ) -> T {
         let (mut work, place) = (pin!(work), Rc::<Place>::default());
         poll_fn(|cx| {
             match place.state.get() {
@@ -74,6 +79,7 @@ impl TurnQueue {
             let polled = work.as_mut().poll(cx);
             place.last_turn_ns.set(now().since(begun));
             self.spent_ns.set(self.spent_ns.get() + place.last_turn_ns.get());
+            charge(place.last_turn_ns.get());
             polled
         })
         .await
@@ -109,7 +115,7 @@ mod tests {
                 gap.set((clock.get(), waited.max(longest)));
                 Poll::<()>::Pending
             });
-            Box::pin(queue.run(|| clock.get(), work))
+            Box::pin(queue.run(|| clock.get(), work, drop))
         }));
         let mut rounds = Vec::new();
         while clock.get() < Tick(0).plus_ms(1_000) {

@@ -2,6 +2,8 @@
 //! when it moves to another core.
 
 use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Context;
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::AsyncReadExt;
@@ -15,10 +17,12 @@ use crate::frontend::http_call::HttpHandler;
 use crate::frontend::port::FrontendContext;
 use crate::frontend::sniff::{PREFACE, Protocol, sniff};
 use crate::runtime::auth::logins::Peers;
+use crate::runtime::core::balancer::{ConnectionLoad, Intensity, Traffic};
 use crate::runtime::core::event_loop::{ConnectionSink, EventLoop};
 use crate::runtime::core::mailbox::{Arrival, ConnectionFacts, MovingConnection, Serves};
 use crate::runtime::core::placement::FreeSlot;
 use crate::runtime::core::reactor;
+use crate::runtime::net::client_pipe::ClientPipe;
 use crate::runtime::net::pipe::SocketPipe;
 use crate::runtime::net::tls::Session;
 use crate::runtime::peers::Links;
@@ -80,10 +84,10 @@ impl ConnectionSink for Rc<ConnectionServer> {
         reactor::spawn(Rc::clone(self).serve(facts, pipe, client)).detach();
     }
 
-    fn moved_in(&self, MovingConnection { facts, connection }: MovingConnection) {
+    fn moved_in(&self, MovingConnection { facts, load, connection }: MovingConnection) {
         self.addresses.borrow_mut().insert(facts.slot, facts.address);
         let connection = connection.attach(Rc::clone(&self.frontend), self.sites.of(&facts));
-        reactor::spawn(Rc::clone(self).serve_http2(facts, connection)).detach();
+        reactor::spawn(Rc::clone(self).serve_http2(facts, load, connection)).detach();
     }
 }
 
@@ -105,8 +109,9 @@ impl ConnectionServer {
                 }
             }
             (Protocol::Http2, http) if facts.serves.speaks_http2() => {
+                let pipe = ClientPipe::new(pipe);
                 let connection = Http2Connection::open(pipe, frontend, slot, client, http);
-                return self.serve_http2(facts, connection).await;
+                return self.serve_http2(facts, ConnectionLoad::new(facts.home), connection).await;
             }
             // A port for probes and metrics speaks HTTP/1 only, one for gRPC none of it.
             (Protocol::Http2, _) | (Protocol::Http1, None) => {}
@@ -119,16 +124,46 @@ impl ConnectionServer {
     async fn serve_http2(
         self: Rc<Self>,
         facts: ConnectionFacts,
-        mut connection: Http2Connection<SocketPipe>,
+        load: ConnectionLoad,
+        mut connection: Http2Connection<ClientPipe>,
     ) {
         let placement = self.event_loop.placement();
-        let elsewhere = || Some(placement.core_for(facts.home)).filter(|core| *core != self.core);
-        if let Some(core) = reactor::in_turns(connection.run(elsewhere)).await {
-            let connection = connection.detach(core, SocketPipe::release);
-            self.event_loop.move_out(core, MovingConnection { facts, connection });
+        let mut traffic = Traffic::default();
+        let elsewhere = |pipe: &mut ClientPipe, cx: &Context<'_>| {
+            let core = Some(placement.core_for(load.home())).filter(|core| *core != self.core);
+            if core.is_some() {
+                pipe.recall();
+            } else if facts.is_secure {
+                self.adjust_offload(pipe, &mut traffic, cx);
+            }
+            core.filter(|_| !pipe.is_offloaded())
+        };
+        let charge = |turn_ns| placement.balancer.charge(&load, self.core, turn_ns);
+        if let Some(core) = reactor::in_turns(connection.run(elsewhere), charge).await {
+            let connection = connection.detach(core, ClientPipe::release);
+            self.event_loop.move_out(core, MovingConnection { facts, load, connection });
         } else {
             drop(connection);
             self.ended(&facts);
+        }
+    }
+
+    /// Begins or ends the offload of a connection's TLS.
+    fn adjust_offload(&self, pipe: &mut ClientPipe, traffic: &mut Traffic, cx: &Context<'_>) {
+        let balancer = &self.event_loop.placement().balancer;
+        match balancer.intensity(traffic, pipe.bytes()) {
+            Some(Intensity::Low) => pipe.recall(),
+            Some(Intensity::High) if !pipe.is_offloaded() => {
+                let Some(core) = balancer.claim_idle_core(self.core) else { return };
+                let (task, mailboxes) = (pipe.offload(), Arc::clone(&self.event_loop.mailboxes));
+                self.event_loop.mailboxes.spawn_on(core, move || {
+                    let charge = move |turn_ns| mailboxes.placement.balancer.count(core, turn_ns);
+                    reactor::in_turns(task.run(), charge)
+                });
+                self.frontend.meters.tls_offloads.one();
+                cx.waker().wake_by_ref();
+            }
+            _ => {}
         }
     }
 

@@ -1,20 +1,17 @@
 //! One connection to a member, whichever of the two has dialed it.
 
 use std::cell::{Cell, RefCell};
-use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Poll, Waker};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Waker};
 
-use bytes::{Bytes, BytesMut};
-use futures_util::future::select;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf, split};
-
+use super::link_io::{LinkEnd, LinkIo, ReceivedFrames};
 use crate::base::{MemberId, Tick};
 use crate::frontend::http::metrics::PeerMeters;
 use crate::log;
 use crate::node::Input;
-use crate::peers::{Channel, FrameDecoder, Hello, KEPT_BYTES_MAX, PeerFrame, encode_sharing};
+use crate::peers::{Channel, FrameDecoder, Hello, PeerFrame};
 use crate::runtime::clock::Clock;
 use crate::runtime::net::pipe::SocketPipe;
 
@@ -39,12 +36,12 @@ pub(super) struct Link {
     pub(super) round_trip_ns: Cell<Option<u64>>,
     /// A frame has begun to arrive. The other member's pings wait behind it.
     pub(super) is_receiving: Cell<bool>,
-    /// Large payloads, each after the bytes that precede it. They are sent before `waiting`.
-    shared: RefCell<Vec<Bytes>>,
-    waiting: RefCell<BytesMut>,
+    /// The frames of this turn of the core.
+    pub(super) queued: RefCell<Vec<PeerFrame>>,
+    waiting_bytes: Arc<AtomicUsize>,
     is_over: Cell<bool>,
     task: RefCell<Option<Waker>>,
-    meters: Arc<PeerMeters>,
+    pub(super) meters: Arc<PeerMeters>,
     clock: Clock,
 }
 
@@ -65,8 +62,8 @@ impl Link {
             heard: Cell::new(clock.now()),
             round_trip_ns: Cell::new(None),
             is_receiving: Cell::new(false),
-            shared: RefCell::default(),
-            waiting: RefCell::default(),
+            queued: RefCell::default(),
+            waiting_bytes: Arc::default(),
             is_over: Cell::new(false),
             task: RefCell::default(),
             meters: Arc::clone(meters),
@@ -86,14 +83,13 @@ impl Link {
 
     /// Bytes that wait to be sent.
     pub(super) fn waiting(&self) -> usize {
-        self.shared.borrow().iter().map(Bytes::len).sum::<usize>() + self.waiting.borrow().len()
+        self.waiting_bytes.load(Relaxed)
     }
 
     /// Adds a frame. Those of one turn leave together.
     pub(super) fn push(&self, said: PeerFrame) {
-        encode_sharing(said, &mut self.waiting.borrow_mut(), |before, large| {
-            self.shared.borrow_mut().extend([before.split().freeze(), large.clone()]);
-        });
+        self.waiting_bytes.fetch_add(said.payload_bytes(), Relaxed);
+        self.queued.borrow_mut().push(said);
         self.wake();
     }
 
@@ -103,58 +99,49 @@ impl Link {
         }
     }
 
-    /// Sends and receives until the connection ends.
-    pub(super) async fn run(&self, pipe: SocketPipe, take: impl Fn(Input)) {
-        let (reader, writer) = split(pipe);
-        // It is polled first each time, so it leaves the waker for all three.
-        let ended = poll_fn(|cx| {
-            self.task.borrow_mut().get_or_insert_with(|| cx.waker().clone());
-            if self.is_over() { Poll::Ready(()) } else { Poll::Pending }
-        });
-        select(pin!(ended), select(pin!(self.send(writer)), pin!(self.hear(reader, take)))).await;
-        self.is_over.set(true);
+    /// Has the task woken at the next frame, and at the end. Returns false if that has come.
+    pub(super) fn register(&self, cx: &Context<'_>) -> bool {
+        match &mut *self.task.borrow_mut() {
+            Some(task) => task.clone_from(cx.waker()),
+            none => *none = Some(cx.waker().clone()),
+        }
+        !self.is_over()
     }
 
-    async fn send(&self, mut writer: WriteHalf<SocketPipe>) {
-        loop {
-            let bytes: Bytes = poll_fn(|_| match self.waiting() {
-                0 => Poll::Pending,
-                1..=KEPT_BYTES_MAX => Poll::Ready(self.waiting.borrow_mut().split().freeze()),
-                _ => Poll::Ready(self.waiting.take().freeze()),
-            })
-            .await;
-            for part in self.shared.take().into_iter().chain([bytes]) {
-                if writer.write_all(&part).await.is_err() || writer.flush().await.is_err() {
-                    return self.meters.sent_failures.one();
-                }
-                self.meters.sent_bytes.add(part.len() as u64);
-            }
+    /// The I/O of this connection.
+    pub(super) fn io(&self, pipe: SocketPipe) -> LinkIo {
+        let decoder = FrameDecoder::new(self.members.0, self.members.1);
+        LinkIo::new(pipe, decoder, Arc::clone(&self.waiting_bytes), Arc::clone(&self.meters))
+    }
+
+    /// Passes on what has arrived.
+    pub(super) fn receive(&self, received: ReceivedFrames, take: &impl Fn(Input)) {
+        self.heard.set(self.clock.now());
+        if let Some(end) = self.take_frames(received.frames, take).err().or(received.end) {
+            return self.fail(&end);
+        }
+        self.is_receiving.set(received.is_within_frame);
+        if received.is_within_frame {
+            take(Input::Receiving(self.members.0));
         }
     }
 
-    async fn hear(&self, mut reader: ReadHalf<SocketPipe>, take: impl Fn(Input)) {
-        let mut frames = FrameDecoder::new(self.members.0, self.members.1);
-        loop {
-            match reader.read_buf(frames.buffer()).await {
-                Ok(0) => return,
-                Ok(read) => self.meters.received_bytes.add(read as u64),
-                Err(_) => return self.meters.received_failures.one(),
-            }
-            self.heard.set(self.clock.now());
-            if let Err(why) = self.take_frames(&mut frames, &take) {
+    fn fail(&self, end: &LinkEnd) {
+        match end {
+            LinkEnd::Closed => {}
+            LinkEnd::SendFailed => self.meters.sent_failures.one(),
+            LinkEnd::ReceiveFailed => self.meters.received_failures.one(),
+            LinkEnd::Malformed(why) => {
                 self.meters.received_failures.one();
-                return log!(Error, "a connection to a member ends: it sent something malformed",
-                    "remote-peer-id" => format!("{:x}", self.members.0), "error" => why);
+                log!(Error, "a connection to a member ends: it sent something malformed",
+                    "remote-peer-id" => format!("{:x}", self.members.0), "error" => *why);
             }
         }
+        self.end();
     }
 
-    fn take_frames(
-        &self,
-        frames: &mut FrameDecoder,
-        take: impl Fn(Input),
-    ) -> Result<(), &'static str> {
-        while let Some(said) = frames.take().map_err(|malformed| malformed.0)? {
+    fn take_frames(&self, frames: Vec<PeerFrame>, take: &impl Fn(Input)) -> Result<(), LinkEnd> {
+        for said in frames {
             match said {
                 PeerFrame::Message(message) => take(Input::Peer(self.members.0, message)),
                 PeerFrame::Ping(number) if self.waiting() <= WAITING_BYTES_MAX => {
@@ -167,13 +154,9 @@ impl Link {
                 }
                 PeerFrame::Ping(_) | PeerFrame::Pong(_) => {}
                 PeerFrame::Store(_) | PeerFrame::Wanted(..) | PeerFrame::Pages(_) => {
-                    return Err("a part of a store");
+                    return Err(LinkEnd::Malformed("a part of a store"));
                 }
             }
-        }
-        self.is_receiving.set(frames.is_within_frame());
-        if frames.is_within_frame() {
-            take(Input::Receiving(self.members.0));
         }
         Ok(())
     }

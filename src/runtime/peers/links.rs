@@ -11,6 +11,7 @@ use super::dialer::Dialer;
 use super::greeting::{Setup, read_hello, write_hello};
 use super::lender::Lender;
 use super::link::{Link, WAITING_BYTES_MAX};
+use super::link_driver::LinkDriver;
 use crate::base::limits::{PEER_FRAME_BYTES_MAX, PEER_GREETING_MS};
 use crate::base::members::{Members, histories_differ};
 use crate::base::shared::Shared;
@@ -376,7 +377,8 @@ impl Links {
         other.links.borrow_mut().push(Rc::clone(&link));
         self.tell(Input::Greeted(greeting(&hello)));
         self.note_reach(member, &other);
-        link.run(pipe, |input| self.tell(input)).await;
+        let driver = LinkDriver::new(link.io(pipe), Arc::clone(&self.mailboxes), self.clock);
+        driver.run(&link, |input| self.tell(input)).await;
         other.links.borrow_mut().retain(|one| !Rc::ptr_eq(one, &link));
         if link.channel == Channel::Load {
             // Calls or their answers may have been on their way.

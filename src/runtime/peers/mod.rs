@@ -16,6 +16,8 @@ mod greeting;
 mod join;
 mod lender;
 mod link;
+mod link_driver;
+mod link_io;
 mod links;
 mod port;
 mod rendezvous;

@@ -18,6 +18,8 @@ pub struct PeerMeters {
     pub sent_failures: Counter,
     /// Reads that failed, and malformed frames.
     pub received_failures: Counter,
+    /// Times that a busy connection moved to a core other than core 0.
+    pub link_moves: Counter,
     /// From a ping to its answer.
     pub round_trip: Histogram<16>,
     /// Copies of this member's store.
@@ -59,6 +61,7 @@ impl Default for PeerMeters {
             received_bytes: Counter::default(),
             sent_failures: Counter::default(),
             received_failures: Counter::default(),
+            link_moves: Counter::default(),
             round_trip: Histogram::new(100_000),
             copies_sent: CopyMeters::new(),
             copies_received: CopyMeters::new(),
@@ -140,6 +143,10 @@ pub(super) fn write(sample: &Sample, text: &mut Exposition) {
             }
         }
     }
+    let name = "ringbolt_peer_connection_moves_total";
+    let help = "Times that a busy connection to a member moved to a core other than core 0.";
+    text.head(name, MetricKind::Counter, help);
+    text.row(name, &[], group.peers.values().map(|it| it.link_moves.value()).sum::<u64>());
     let name = "etcd_server_learner_promote_failures";
     let mut refused = group.refused_promotions.iter().filter(|(_, count)| *count > 0).peekable();
     if refused.peek().is_some() {

@@ -63,7 +63,7 @@ const fn empty_ms<const N: usize, const FIRST_MS: u64>(
 use From::{Count, Empty, Real, Signed, Truth};
 
 #[rustfmt::skip]
-const FAMILIES: [Family; 108] = [
+const FAMILIES: [Family; 109] = [
     gauge("etcd_server_has_leader", Truth(|s| s.group.has_leader),
         "Whether a leader is known: 1 or 0."),
     gauge("etcd_server_is_leader", Truth(|s| s.group.is_leader),
@@ -212,6 +212,9 @@ const FAMILIES: [Family; 108] = [
     counter("ringbolt_slow_log_dropped_lines_total",
         |s| Some(s.meters.iter().map(|core| core.dropped_lines.value()).sum()),
         "Lines about slow calls that were not logged, because there were too many."),
+    counter("ringbolt_client_tls_offloads_total",
+        |s| Some(s.meters.iter().map(|core| core.tls_offloads.value()).sum()),
+        "Times that an idle core took over the TLS of a very busy connection."),
     counter("ringbolt_core_moves_total",
         |s| Some(s.meters.iter().map(|core| core.core_moves.value()).sum()),
         "Times that a core has moved away from a busy processor."),
