@@ -12,12 +12,12 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"syscall"
 	"time"
 )
 
 const (
-	name        = "judged"
 	readyLine   = "ready to serve client requests"
 	readyWithin = 30 * time.Second
 	stopWithin  = 10 * time.Second
@@ -56,33 +56,47 @@ type Server struct {
 
 // New picks free ports for a server that keeps its data and its log in dir. It starts nothing.
 func New(dir string, flags ...string) (*Server, error) {
+	members, err := NewCluster([]string{dir}, flags...)
+	if err != nil {
+		return nil, err
+	}
+	return members[0], nil
+}
+
+// NewCluster does the same for one member in each of dirs. None serves before a majority runs, so
+// the caller has to start them concurrently.
+func NewCluster(dirs []string, flags ...string) ([]*Server, error) {
 	binary, err := Binary()
 	if err != nil {
 		return nil, err
 	}
-	var urls [2]string
-	for i := range urls {
-		port, err := ReservePort()
-		if err != nil {
-			return nil, err
+	var members []*Server
+	var peers []string
+	for number, dir := range dirs {
+		var urls [2]string
+		for i := range urls {
+			port, err := ReservePort()
+			if err != nil {
+				return nil, err
+			}
+			urls[i] = fmt.Sprintf("http://127.0.0.1:%d", port)
 		}
-		urls[i] = fmt.Sprintf("http://127.0.0.1:%d", port)
-	}
-	client, peer := urls[0], urls[1]
-	return &Server{
-		binary:   binary,
-		dir:      dir,
-		endpoint: client,
-		flags: append([]string{
+		name, client, peer := fmt.Sprintf("judged-%d", number), urls[0], urls[1]
+		peers = append(peers, name+"="+peer)
+		members = append(members, &Server{binary: binary, dir: dir, endpoint: client, flags: []string{
 			"--name=" + name,
 			"--data-dir=" + filepath.Join(dir, "data"),
 			"--listen-client-urls=" + client,
 			"--advertise-client-urls=" + client,
 			"--listen-peer-urls=" + peer,
 			"--initial-advertise-peer-urls=" + peer,
-			"--initial-cluster=" + name + "=" + peer,
-		}, flags...),
-	}, nil
+		}})
+	}
+	for _, member := range members {
+		member.flags = append(member.flags, "--initial-cluster="+strings.Join(peers, ","))
+		member.flags = append(member.flags, flags...)
+	}
+	return members, nil
 }
 
 // Endpoint is the client URL.

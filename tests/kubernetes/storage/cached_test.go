@@ -2,6 +2,7 @@ package storage
 
 import (
 	"context"
+	"path"
 	"testing"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"k8s.io/apiserver/pkg/storage/cacher"
 	storagefeature "k8s.io/apiserver/pkg/storage/feature"
 	storagetesting "k8s.io/apiserver/pkg/storage/testing"
+	"k8s.io/apiserver/pkg/storage/testing/correctness"
 	utilfeature "k8s.io/apiserver/pkg/util/feature"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/utils/clock"
@@ -37,11 +39,15 @@ type cached struct {
 type cachedConfig struct {
 	config
 	clusterScoped bool // keys without namespaces
+	anyKeys       bool // with or without a namespace or a name
 	indexed       bool // by node and namespace
 }
 
 func setUpCached(t *testing.T, c cachedConfig) *cached {
 	t.Helper()
+	if c.clusterScoped {
+		c.reverseKey = withoutNamespace
+	}
 	below := setUp(t, c.config)
 	config := cacher.Config{
 		Storage:             below,
@@ -49,19 +55,23 @@ func setUpCached(t *testing.T, c cachedConfig) *cached {
 		GroupResource:       pods,
 		EventsHistoryWindow: cacher.DefaultEventFreshDuration,
 		ResourcePrefix:      resourcePrefix,
-		KeyFunc: func(obj runtime.Object) (string, error) {
-			return storage.NamespaceKeyFunc(resourcePrefix, obj)
-		},
-		GetAttrsFunc: podAttributes,
-		NewFunc:      newPod,
-		NewListFunc:  newPodList,
-		Indexers:     &cache.Indexers{},
-		Codec:        below.codec,
-		Clock:        hurriedClock{},
+		KeyFunc:             podKey,
+		GetAttrsFunc:        podAttributes,
+		NewFunc:             newPod,
+		NewListFunc:         newPodList,
+		Indexers:            &cache.Indexers{},
+		Codec:               below.codec,
+		Clock:               hurriedClock{},
 	}
 	if c.clusterScoped {
 		config.KeyFunc = func(obj runtime.Object) (string, error) {
 			return storage.NoNamespaceKeyFunc(resourcePrefix, obj)
+		}
+	}
+	if c.anyKeys {
+		config.KeyFunc = func(obj runtime.Object) (string, error) {
+			pod := obj.(*example.Pod)
+			return resourcePrefix + path.Join(pod.Namespace, pod.Name), nil
 		}
 	}
 	if c.indexed {
@@ -106,6 +116,14 @@ func (c *cached) compact(ctx context.Context, t *testing.T, resourceVersion stri
 		time.Sleep(10 * forgetEvery)
 	}
 }
+
+// UpdatePrefixTransformer alters the transformer of the storage below.
+func (c *cached) UpdatePrefixTransformer(modify storagetesting.PrefixTransformerModifier) func() {
+	return c.below.UpdatePrefixTransformer(modify)
+}
+
+// UnderlyingStorage is for suite tests that go past the cache.
+func (c *cached) UnderlyingStorage() storage.Interface { return c.below }
 
 func podAttributes(obj runtime.Object) (labels.Set, fields.Set, error) {
 	pod := obj.(*example.Pod)
@@ -170,9 +188,20 @@ func TestCached(t *testing.T) {
 	with := func(g gates) cachedConfig { return cachedConfig{config: config{gates: g}} }
 	withSnapshots := with(gates{features.ListFromCacheSnapshot: true})
 	noSnapshots := with(gates{features.ListFromCacheSnapshot: false})
+	getsFromCache := with(gates{features.ConsistentGetFromCache: true})
+	getsFromServer := with(gates{features.ConsistentGetFromCache: false})
 	indexed := cachedConfig{indexed: true}
 	clusterScoped := cachedConfig{indexed: true, clusterScoped: true}
 
+	get := func(ctx context.Context, t *testing.T, c *cached) {
+		storagetesting.RunTestGet(ctx, t, c, c.below.increaseRV)
+	}
+	model := func(ctx context.Context, t *testing.T, c *cached) {
+		correctness.RunTestCorrectness(ctx, t, c, c.below.root, podKey, c.compact)
+	}
+	optimistic := func(ctx context.Context, t *testing.T, c *cached) {
+		storagetesting.RunTestOptimisticConcurrency(ctx, t, c, true, c.below.lists)
+	}
 	consistentList := func(snapshots bool) func(context.Context, *testing.T, *cached) {
 		return func(ctx context.Context, t *testing.T, c *cached) {
 			storagetesting.RunTestConsistentList(
@@ -200,8 +229,22 @@ func TestCached(t *testing.T) {
 		}},
 		{"CreateWithTTL", cachedConfig{}, plain(storagetesting.RunTestCreateWithTTL)},
 		{"CreateWithKeyExist", cachedConfig{}, plain(storagetesting.RunTestCreateWithKeyExist)},
-		{"Get", cachedConfig{}, plain(storagetesting.RunTestGet)},
-		{"KeySchema", cachedConfig{}, plain(storagetesting.RunTestKeySchema)},
+		{"Get", getsFromServer, get},
+		{"GetFromCache", getsFromCache, get},
+		{"Correctness", getsFromServer, model},
+		{"CorrectnessWithGetsFromCache", getsFromCache, model},
+		{"CorrectnessWithStallResume", with(gates{features.WatchCacheStallResume: true}), model},
+		{"OptimisticConcurrency", getsFromServer, optimistic},
+		{"OptimisticConcurrencyWithGetsFromCache", getsFromCache, optimistic},
+		{"DeleteOnce", cachedConfig{},
+			func(ctx context.Context, t *testing.T, c *cached) {
+				storagetesting.RunTestDeleteOnce(ctx, t, c, c.below.root, c.below.codec)
+			}},
+		{"UpdateOnce", cachedConfig{},
+			func(ctx context.Context, t *testing.T, c *cached) {
+				storagetesting.RunTestUpdateOnce(ctx, t, c, c.below.root, c.below.codec)
+			}},
+		{"KeySchema", cachedConfig{anyKeys: true}, plain(storagetesting.RunTestKeySchema)},
 
 		{"UnconditionalDelete", cachedConfig{}, plain(storagetesting.RunTestUnconditionalDelete)},
 		{"ConditionalDelete", cachedConfig{}, plain(storagetesting.RunTestConditionalDelete)},
@@ -220,6 +263,13 @@ func TestCached(t *testing.T) {
 		{"PreconditionalDeleteWithOnlySuggestionPass", cachedConfig{},
 			plain(storagetesting.RunTestPreconditionalDeleteWithOnlySuggestionPass)},
 
+		{"GuaranteedUpdate", cachedConfig{}, func(ctx context.Context, t *testing.T, c *cached) {
+			storagetesting.RunTestGuaranteedUpdate(ctx, t, c, c.below.validateStored)
+		}},
+		{"GuaranteedUpdateChecksStoredData", cachedConfig{},
+			func(ctx context.Context, t *testing.T, c *cached) {
+				storagetesting.RunTestGuaranteedUpdateChecksStoredData(ctx, t, c)
+			}},
 		{"GuaranteedUpdateWithTTL", cachedConfig{},
 			plain(storagetesting.RunTestGuaranteedUpdateWithTTL)},
 		{"GuaranteedUpdateWithConflict", cachedConfig{},
@@ -227,8 +277,8 @@ func TestCached(t *testing.T) {
 		{"GuaranteedUpdateWithSuggestionAndConflict", cachedConfig{},
 			plain(storagetesting.RunTestGuaranteedUpdateWithSuggestionAndConflict)},
 
-		{"List", withSnapshots, listAll},
-		{"ListWithoutSnapshots", noSnapshots, listAll},
+		{"List", cachedConfig{config: withSnapshots.config, indexed: true}, listAll},
+		{"ListWithoutSnapshots", cachedConfig{config: noSnapshots.config, indexed: true}, listAll},
 		{"ConsistentList", withSnapshots, consistentList(true)},
 		{"ConsistentListWithoutSnapshots", noSnapshots, consistentList(false)},
 		{"GetListNonRecursive", withSnapshots, listOne},
@@ -261,7 +311,14 @@ func TestCached(t *testing.T) {
 		{"DelayedWatchDelivery", cachedConfig{}, plain(storagetesting.RunTestDelayedWatchDelivery)},
 		{"WatcherTimeout", cachedConfig{}, plain(storagetesting.RunTestWatcherTimeout)},
 		{"WatchDeleteEventObjectHaveLatestRV", cachedConfig{},
-			plain(storagetesting.RunTestWatchDeleteEventObjectHaveLatestRV)},
+			func(ctx context.Context, t *testing.T, c *cached) {
+				storagetesting.RunTestWatchDeleteEventObjectHaveLatestRV(ctx, t, c, true, false, nil)
+			}},
+		{"WatchMultiKeyTransaction", cachedConfig{},
+			func(ctx context.Context, t *testing.T, c *cached) {
+				storagetesting.RunTestWatchMultiKeyTransaction(ctx, t, c, c.below.client.Client)
+			}},
+		{"WatchContextCancel", cachedConfig{}, plain(storagetesting.RunTestWatchContextCancel)},
 		{"WatchInitializationSignal", cachedConfig{},
 			plain(storagetesting.RunTestWatchInitializationSignal)},
 		{"WatchDispatchBookmarkEvents", cachedConfig{},

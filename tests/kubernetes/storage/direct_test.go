@@ -8,6 +8,7 @@ import (
 	"k8s.io/apiserver/pkg/storage"
 	"k8s.io/apiserver/pkg/storage/etcd3"
 	storagetesting "k8s.io/apiserver/pkg/storage/testing"
+	"k8s.io/apiserver/pkg/storage/testing/correctness"
 )
 
 const (
@@ -27,6 +28,17 @@ func plain(
 	return func(ctx context.Context, t *testing.T, f *fixture) { run(ctx, t, f) }
 }
 
+// watchWithoutPrevKV checks a watch that takes the name of a deleted object from its key.
+func watchWithoutPrevKV(namespaced bool) func(context.Context, *testing.T, *fixture) {
+	return func(ctx context.Context, t *testing.T, f *fixture) {
+		watches := storagetesting.NewWatchRecorder(f.client.Watcher)
+		f.client.Watcher = watches
+		storagetesting.RunTestWatchDeleteEventObjectHaveLatestRV(ctx, t, f, namespaced, true, watches)
+	}
+}
+
+func irreversible(string) (name, namespace string, err error) { return "", "", errSynthetic }
+
 // TestDirect runs the suite on the etcd3 storage.
 func TestDirect(t *testing.T) {
 	for _, test := range []struct {
@@ -40,7 +52,26 @@ func TestDirect(t *testing.T) {
 		}},
 		{"CreateWithTTL", unlisted, config{}, plain(storagetesting.RunTestCreateWithTTL)},
 		{"CreateWithKeyExist", unlisted, config{}, plain(storagetesting.RunTestCreateWithKeyExist)},
-		{"Get", unlisted, config{}, plain(storagetesting.RunTestGet)},
+		{"Get", unlisted, config{noKeyPrefix: true},
+			func(ctx context.Context, t *testing.T, f *fixture) {
+				storagetesting.RunTestGet(ctx, t, f, f.increaseRV)
+			}},
+		{"Correctness", listed, config{},
+			func(ctx context.Context, t *testing.T, f *fixture) {
+				correctness.RunTestCorrectness(ctx, t, f, f.root, podKey, f.compact)
+			}},
+		{"OptimisticConcurrency", unlisted, config{},
+			func(ctx context.Context, t *testing.T, f *fixture) {
+				storagetesting.RunTestOptimisticConcurrency(ctx, t, f, false, f.lists)
+			}},
+		{"DeleteOnce", unlisted, config{},
+			func(ctx context.Context, t *testing.T, f *fixture) {
+				storagetesting.RunTestDeleteOnce(ctx, t, f, f.root, f.codec)
+			}},
+		{"UpdateOnce", unlisted, config{},
+			func(ctx context.Context, t *testing.T, f *fixture) {
+				storagetesting.RunTestUpdateOnce(ctx, t, f, f.root, f.codec)
+			}},
 		{"KeySchema", listed, config{}, plain(storagetesting.RunTestKeySchema)},
 
 		{"UnconditionalDelete", unlisted, config{}, plain(storagetesting.RunTestUnconditionalDelete)},
@@ -158,7 +189,24 @@ func TestDirect(t *testing.T) {
 		{"WatchContextCancel", unlisted, config{}, plain(storagetesting.RunTestWatchContextCancel)},
 		{"WatcherTimeout", unlisted, config{}, plain(storagetesting.RunTestWatcherTimeout)},
 		{"WatchDeleteEventObjectHaveLatestRV", unlisted, config{},
-			plain(storagetesting.RunTestWatchDeleteEventObjectHaveLatestRV)},
+			func(ctx context.Context, t *testing.T, f *fixture) {
+				storagetesting.RunTestWatchDeleteEventObjectHaveLatestRV(ctx, t, f, true, false, nil)
+			}},
+		{"WatchWithoutPrevKV", unlisted, config{}, watchWithoutPrevKV(true)},
+		{"WatchWithoutPrevKVClusterScoped", unlisted, config{reverseKey: withoutNamespace},
+			watchWithoutPrevKV(false)},
+		{"WatchWithoutPrevKVReverseError", unlisted, config{reverseKey: irreversible},
+			func(ctx context.Context, t *testing.T, f *fixture) {
+				storagetesting.RunTestWatchWithoutPrevKVReverseError(ctx, t, f, errSynthetic)
+			}},
+		{"WatchMultiKeyTransaction", unlisted, config{},
+			func(ctx context.Context, t *testing.T, f *fixture) {
+				storagetesting.RunTestWatchMultiKeyTransaction(ctx, t, f, f.client.Client)
+			}},
+		{"WatchResync", unlisted, config{},
+			func(ctx context.Context, t *testing.T, f *fixture) {
+				storagetesting.RunTestWatchResync(ctx, t, f, false, false, f.compact, nil, nil)
+			}},
 		{"WatchInitializationSignal", unlisted, config{},
 			plain(storagetesting.RunTestWatchInitializationSignal)},
 		{"ProgressNotify", unlisted, config{serverFlags: []string{progress}},

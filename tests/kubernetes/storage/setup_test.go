@@ -50,17 +50,18 @@ const (
 )
 
 var (
-	scheme         = runtime.NewScheme()
-	podsCodec      runtime.Codec
-	pods           = schema.GroupResource{Resource: "pods"}
-	versioner      = storage.APIObjectVersioner{}
-	errSynthetic   = errors.New("synthetic error")
-	newPod         = func() runtime.Object { return &example.Pod{} }
-	newPodList     = func() runtime.Object { return &example.PodList{} }
-	everyPod       = storage.ListOptions{Predicate: storage.Everything, Recursive: true}
-	unsafeDelete   = gates{features.AllowUnsafeMalformedObjectDeletion: true}
-	noUnsafeDelete = gates{features.AllowUnsafeMalformedObjectDeletion: false}
-	noCompactRead  = gates{features.ListFromCacheSnapshot: false}
+	scheme           = runtime.NewScheme()
+	podsCodec        runtime.Codec
+	pods             = schema.GroupResource{Resource: "pods"}
+	versioner        = storage.APIObjectVersioner{}
+	errSynthetic     = errors.New("synthetic error")
+	newPod           = func() runtime.Object { return &example.Pod{} }
+	newPodList       = func() runtime.Object { return &example.PodList{} }
+	everyPod         = storage.ListOptions{Predicate: storage.Everything, Recursive: true}
+	withoutNamespace = storagetesting.PodReverseKeyFunc("/pods", false)
+	unsafeDelete     = gates{features.AllowUnsafeMalformedObjectDeletion: true}
+	noUnsafeDelete   = gates{features.AllowUnsafeMalformedObjectDeletion: false}
+	noCompactRead    = gates{features.ListFromCacheSnapshot: false}
 )
 
 func TestMain(m *testing.M) {
@@ -81,7 +82,8 @@ type config struct {
 	serverFlags []string
 	transformer value.Transformer
 	codec       runtime.Codec
-	noKeyPrefix bool // for tests that compare keys with those the server knows
+	reverseKey  storage.ReverseKeyFunc // by default for keys with namespaces
+	noKeyPrefix bool                   // for tests that compare keys with those the server knows
 }
 
 // fixture is Kubernetes' etcd3 storage on a server of its own.
@@ -124,12 +126,15 @@ func setUp(t testing.TB, c config) *fixture {
 	if c.transformer != nil {
 		f.transformer = newSwapTransformer(c.transformer)
 	}
+	if c.reverseKey == nil {
+		c.reverseKey = storagetesting.PodReverseKeyFunc("/pods", true)
+	}
 
 	compactor := etcd3.NewCompactor(f.client.Client, 0, clock.RealClock{}, nil)
 	t.Cleanup(compactor.Stop)
 	leases := etcd3.NewDefaultLeaseManagerConfig()
 	leases.ReuseDurationSeconds = leaseReuseSeconds
-	store, err := etcd3.New(f.client, compactor, f.codec, newPod, newPodList, f.root,
+	store, err := etcd3.New(f.client, compactor, f.codec, newPod, newPodList, c.reverseKey, f.root,
 		resourcePrefix, pods, f.transformer, leases,
 		etcd3.NewDefaultDecoder(f.codec, versioner), versioner)
 	if err != nil {
@@ -140,29 +145,13 @@ func setUp(t testing.TB, c config) *fixture {
 	return f
 }
 
+func podKey(obj runtime.Object) (string, error) {
+	return storage.NamespaceKeyFunc(resourcePrefix, obj)
+}
+
 // gate sets a feature gate for the length of the test.
 func gate(t testing.TB, feature featuregate.Feature, enabled bool) {
 	featuregatetesting.SetFeatureGateDuringTest(t, utilfeature.DefaultFeatureGate, feature, enabled)
-}
-
-func startServer(t testing.TB, flags ...string) *judged.Server {
-	t.Helper()
-	server, err := judged.New(t.TempDir(), flags...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := server.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("end of the server's log:\n%s", server.LogTail())
-		}
-		if err := server.Stop(); err != nil {
-			t.Error(err)
-		}
-	})
-	return server
 }
 
 func connect(t testing.TB, server *judged.Server) *kubernetes.Client {
@@ -316,6 +305,9 @@ func (f *fixture) UpdatePrefixTransformer(
 		return modify(&altered)
 	})
 }
+
+// UnderlyingStorage is for suite tests that go past a cache. Here there is none.
+func (f *fixture) UnderlyingStorage() storage.Interface { return f.Interface }
 
 // UpdateTransformer is the same for any transformer.
 func (f *fixture) UpdateTransformer(modify storagetesting.TransformerModifier) func() {
