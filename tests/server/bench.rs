@@ -1,6 +1,7 @@
 //! `ringbolt bench` against the real process: what is counted adds up.
 
-use std::process::Command;
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
 
 use crate::member;
 use crate::member::{Folder, Member, Ports, binary};
@@ -133,6 +134,114 @@ fn mixed_scenarios_count_what_they_did() {
     let words = ["read-tail", "--nodes=200", "--rate=100", "--readers=2"];
     let run = bench(&member, &[&words[..], &times].concat());
     assert!(all_done(&run, "read") > 100 && all_done(&run, "renew") == 100);
+}
+
+/// Runs `bench cluster` with 100 nodes, and calls `meanwhile` once the measurement has begun.
+/// A busy machine may miss the objective, so the exit code only has to agree with the result.
+fn bench_cluster(endpoints: &str, words: &[&str], meanwhile: impl FnOnce()) -> Value {
+    let mut child = Command::new(binary())
+        .args(["bench", "cluster", "--scale=0.001", "--json=-", "--endpoints", endpoints])
+        .args(words)
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("the binary runs");
+    let mut progress = BufReader::new(child.stderr.take().expect("a pipe"));
+    let mut told = String::new();
+    while !told.contains(" s  cluster") {
+        assert!(progress.read_line(&mut told).expect("text") > 0, "{told}");
+    }
+    meanwhile();
+    let output = child.wait_with_output().expect("an end");
+    let run = serde_json::from_slice::<Value>(&output.stdout).expect("JSON")["runs"][0].take();
+    assert_eq!(output.status.code(), Some(if run["objective"]["held"] == true { 0 } else { 3 }));
+    run
+}
+
+const CLUSTER_WRITES: [&str; 6] =
+    ["renew", "node status", "pod create", "pod update", "pod delete", "event"];
+
+fn marks(run: &Value, name: &str) -> usize {
+    run["marks"].as_array().into_iter().flatten().filter(|mark| mark["name"] == name).count()
+}
+
+fn count_keys(member: &Member, resource: &str) -> i64 {
+    let mut list =
+        member::list(&format!("/registry/{resource}/"), &format!("/registry/{resource}0"));
+    list.count_only = true;
+    member::run(async { member.client().await.range(list).await }).expect("an answer").count
+}
+
+#[test]
+fn a_cluster_is_filled() {
+    let folder = Folder::new("bench");
+    let member = Member::start(&folder.path, &Ports::free(), &[]);
+    let run = bench(&member, &["cluster", "--scale=0.001", "--fill-only"]);
+    assert!(all_done(&run, "fill") > 0 && run["objective"].is_null());
+    let held = ["leases", "minions", "pods", "events"].map(|name| count_keys(&member, name));
+    assert_eq!(held, [100, 100, 1_500, 8_300]);
+}
+
+#[test]
+fn a_cluster_is_loaded_and_judged() {
+    let folder = Folder::new("bench");
+    let member = Member::start(&folder.path, &Ports::free(), &[]);
+    let page = folder.path.join("report.html");
+    let report = format!("--report={}", page.display());
+    let words = ["--duration=6s", "--warmup=0s", "--compact-every=4s", "--threads=3", &report];
+    let run = bench_cluster(&member.ports.client, &words, || {
+        // Another client's change makes a compare fail.
+        let put = member::put("/registry/leases/kube-node-lease/node-000059", "changed");
+        member::run(async { member.client().await.put(put).await }).expect("an answer");
+    });
+    assert_eq!(CLUSTER_WRITES.map(|name| all_done(&run, name)), [60, 3, 3, 18, 3, 27]);
+    assert_eq!(
+        ["get", "count events", "compact", "list"].map(|name| all_done(&run, name)),
+        [2, 1, 1, 3]
+    );
+    assert!((4 * 87..=5 * 87).contains(&all_done(&run, "watch lag")));
+    assert_eq!(count_keys(&member, "pods"), 1_500);
+    assert!((7_000..8_300).contains(&count_keys(&member, "events")), "one lease has ended");
+    let page = std::fs::read_to_string(page).expect("a report");
+    for name in ["compaction", "API server restarts"] {
+        assert!(marks(&run, name) == 1 && page.contains(&format!(">{name}</text>")), "{name}");
+    }
+}
+
+#[test]
+fn a_cluster_misses_its_objective_when_the_server_stalls() {
+    let folder = Folder::new("bench");
+    let member = Member::start(&folder.path, &Ports::free(), &[]);
+    let words = ["--duration=4s", "--warmup=0s", "--restart-at=never"];
+    let run = bench_cluster(&member.ports.client, &words, || {
+        member.signal("STOP");
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        member.signal("CONT");
+    });
+    assert_eq!(run["objective"]["held"], false);
+    assert!(run["objective"]["stalls"][0]["length_ns"].as_u64() > Some(800_000_000));
+    assert_eq!(marks(&run, "leader killed"), 0);
+}
+
+#[test]
+fn a_cluster_outlasts_its_leader() {
+    let folders = [(); 3].map(|()| Folder::new("bench"));
+    let ports = [(); 3].map(|()| Ports::free());
+    let peers = [0, 1, 2].map(|at| format!("m{at}=http://{}", ports[at].peer)).join(",");
+    let launch = |at: usize| {
+        let flags = ["--name", &format!("m{at}"), "--initial-cluster", &peers];
+        Member::launch(&folders[at].path, &ports[at], &flags)
+    };
+    let mut members = [0, 1, 2].map(launch).map(Member::serving);
+    let endpoints = ports.each_ref().map(|ports| ports.client.as_str()).join(",");
+    let words = ["--duration=10s", "--warmup=0s", "--restart-at=never", "--timeout=30s"];
+    let run = bench_cluster(&endpoints, &words, || {
+        let leads = |member: &&mut Member| member.metrics().contains("\netcd_server_is_leader 1");
+        members.iter_mut().find(leads).expect("a leader").kill();
+    });
+    assert_eq!(marks(&run, "leader killed"), 1);
+    assert_eq!(CLUSTER_WRITES.map(|name| all_done(&run, name)), [100, 5, 5, 30, 5, 45]);
+    assert_eq!(all_done(&run, "watch lag"), 5 * 145, "each watch sees each write once");
 }
 
 #[test]
