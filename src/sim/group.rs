@@ -177,6 +177,8 @@ pub fn run(seed: u64, sink: Option<fn(&str)>) -> GroupReport {
         vary(plan, &mut prng);
         plan.draw_load(seed);
         plan.draw_many_cores(seed);
+        // A leader of near members forms fewer entries.
+        plan.round_trip_ns = if seed.is_multiple_of(4) { 200_000 } else { 0 };
     }
     let voters_min = [None, None, Some(3), Some(1)][prng.below(4) as usize];
     let mut group = Group { sink, voters_min, has_faults: true, ..Group::new(plans, prng) };

@@ -47,7 +47,8 @@ pub struct MachinePlan {
     pub layout: Layout,
     /// Writes of pages, of a hundred, that find no space.
     pub page_no_space_percent: u64,
-
+    /// The round trip to the farthest member that its connections report; 0: not known.
+    pub round_trip_ns: u64,
     /// The rest.
     pub node: NodeConfig,
 }
@@ -60,6 +61,7 @@ impl MachinePlan {
             cores,
             shards,
             ring: 64,
+            round_trip_ns: 0,
             layout: Layout {
                 lanes: shards,
                 depth: 1,
@@ -329,6 +331,7 @@ impl Machine {
         let is_apart = boot.starts.iter().any(|start| applied(start) != base);
         let topology = Arc::new(Topology::new(plan.cores, Router::new(HASH_SEED, plan.shards)));
         let shared = Arc::new(Shared::with_ring(plan.cores, plan.shards, plan.ring));
+        shared.status.set_round_trip_ns(plan.round_trip_ns);
         let node = Arc::new(plan.node.clone());
         let mut first = Outbox::default();
         let leader = Replica::boot(boot, &node, &topology, now, &mut first);

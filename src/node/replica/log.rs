@@ -21,6 +21,11 @@ use crate::orderer::{Base, Committed, GroupConfig, Orderer, OrdererOutput, Prepa
 use crate::shard::wal::{ChainPoint, Wal};
 use crate::wire::call::ReplyTo;
 
+/// Up to this round trip to the farthest member, the next entry waits until the last one commits.
+const NEAR_ROUND_TRIP_NS: u64 = 1_000_000;
+/// It does not wait for an entry of this size: more writes would hardly make a batch cheaper.
+const LARGE_ENTRY_BYTES: usize = 512 << 10;
+
 /// A committed batch whose answers wait until it is visible.
 #[derive(Debug)]
 struct PublishedBatch {
@@ -55,6 +60,8 @@ pub(super) struct MemberLog {
     awaiting: VecDeque<PublishedBatch>,
     /// The last entry that the start found.
     found: RaftIndex,
+    /// The payload of the last entry that this member has proposed.
+    proposed_bytes: usize,
 }
 
 impl MemberLog {
@@ -92,6 +99,7 @@ impl MemberLog {
             hard_state,
             awaiting: VecDeque::new(),
             found,
+            proposed_bytes: 0,
         })
     }
 
@@ -142,7 +150,9 @@ impl MemberLog {
     ) -> bool {
         let mut moved = false;
         while self.make_room(out) && self.in_flight() < BATCHES_IN_FLIGHT_MAX {
-            moved |= proposals.as_mut().is_some_and(|waiting| self.form_entry(ctx, waiting, out));
+            if let Some(waiting) = proposals.as_mut().filter(|_| !self.waits_for_followers(ctx)) {
+                moved |= self.form_entry(ctx, waiting, out);
+            }
             if !self.orderer.has_unwritten() || !self.make_room(out) {
                 break;
             }
@@ -166,6 +176,15 @@ impl MemberLog {
             moved = true;
         }
         moved
+    }
+
+    /// Whether writes go on gathering because the followers are still busy with the last entry.
+    /// Another entry would mostly wait there, and each one costs every member the same wake-ups,
+    /// messages and sync. Distant followers get entries at once, since they would lose a round trip.
+    fn waits_for_followers(&self, ctx: &StepContext) -> bool {
+        self.committed() < self.wal.durable()
+            && self.proposed_bytes < LARGE_ENTRY_BYTES
+            && (1..=NEAR_ROUND_TRIP_NS).contains(&ctx.shared.status.round_trip_ns())
     }
 
     /// Whether a lane is free, and has room for the next entry if one waits.
@@ -199,6 +218,8 @@ impl MemberLog {
             proposals.put_back(draft);
             return moved;
         }
+        let chunks = self.orderer.unwritten().peek().into_iter().flat_map(|entry| &entry.chunks);
+        self.proposed_bytes = chunks.map(|(bytes, _)| bytes.len()).sum();
         true
     }
 

@@ -3,6 +3,7 @@
 use ringbolt::base::reject::Reject;
 use ringbolt::peers::Channel::Load;
 use ringbolt::sim::group::Script;
+use ringbolt::sim::machine::MachinePlan;
 use ringbolt::wire::auth::Caller;
 use ringbolt::wire::call::{Answer, CallId};
 
@@ -78,4 +79,27 @@ fn a_lease_passes_at_a_follower_while_the_leader_waits_for_its_checkpoint() {
     let lease = group.call(1, Caller::Anonymous, put("/registry/leases/nodes/a"));
     assert!(is_answered(group.reply(lease, 50)));
     assert!(group.reply(flood[149], 0).is_none(), "the leader holds nothing back");
+}
+
+/// Ten writes arrive one by one while the followers get no entries. Returns the entries they take.
+fn entries_of_ten_writes(mut group: Script) -> u64 {
+    let before = group.last_index(0);
+    [1, 2].into_iter().for_each(|follower| group.hold(0, follower, Load));
+    let calls = Vec::from_iter((0..10).map(|number| {
+        group.run(10);
+        group.call(0, Caller::Anonymous, put(&format!("key-{number}")))
+    }));
+    group.run(10);
+    group.release(0, 1, Load);
+    assert!(calls.into_iter().all(|call| is_answered(group.reply(call, 1_000))));
+    group.last_index(0).0 - before.0
+}
+
+#[test]
+fn writes_gather_while_near_followers_are_busy_but_not_for_distant_ones() {
+    fn apart(plan: &mut MachinePlan, round_trip_ns: u64) {
+        (plan.round_trip_ns, plan.node.entry_sizes) = (round_trip_ns, Default::default());
+    }
+    assert_eq!(entries_of_ten_writes(Script::planned(3, |plan| apart(plan, 200_000))), 2);
+    assert_eq!(entries_of_ten_writes(Script::planned(3, |plan| apart(plan, 30_000_000))), 10);
 }
