@@ -9,6 +9,9 @@ use crate::base::Revision;
 use crate::base::batch::Placed;
 use crate::base::canary::{Canary, is_planted};
 
+/// Writes for which a new entry takes memory at once.
+const RESERVED_MAX: usize = 128;
+
 /// An operation too large for one entry, on its way into the log.
 #[derive(Debug)]
 struct Oversize {
@@ -129,6 +132,10 @@ impl Proposals {
         );
         let before = self.sequencer.taken_to();
         let mut draft = EntryDraft::new(before);
+        // Most writes have one effect.
+        let expected = self.sequencer.peek().map_or(0, |_| self.sequencer.len().min(RESERVED_MAX));
+        draft.effects.reserve_exact(expected);
+        draft.answers.reserve_exact(expected);
         let mut bytes = 0;
         while let Some(head) = self.sequencer.peek() {
             let fits = bytes + head.bytes <= self.sizes.entry_bytes_max

@@ -65,8 +65,12 @@ pub fn lease_grant(request: &pb::LeaseGrantRequest) -> Result<(), Reject> {
 /// `KeyNotFound` for an operation that was left empty.
 pub fn txn(request: &mut pb::TxnRequest, ops_max: usize) -> Result<(), Reject> {
     txn_ops(request, ops_max, 1)?;
-    BranchWrites::of(&request.success)?;
-    BranchWrites::of(&request.failure)?;
+    for branch in [&request.success, &request.failure] {
+        // A single plain operation, which is what Kubernetes sends, conflicts with nothing.
+        if !matches!(&branch[..], [op] if !matches!(op.request, Some(Op::RequestTxn(_)))) {
+            BranchWrites::of(branch)?;
+        }
+    }
     Ok(())
 }
 

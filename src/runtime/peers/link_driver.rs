@@ -101,7 +101,7 @@ impl LinkDriver {
                 }
                 if !link.queued.borrow().is_empty() {
                     // If the other core has ended the connection, its last report says why.
-                    let _ = to_send.send(link.queued.take());
+                    let _ = to_send.send(link.queued.borrow_mut().drain(..).collect());
                 }
                 match ready!(reports.poll_recv(cx)) {
                     Some(LinkReport::Received(received)) => link.receive(received, take),
