@@ -6,6 +6,7 @@
 //!
 //! - A leaf takes entries until the next does not fit, and four at least, which bolt does not split
 //!   either: of large values only every fourth is followed by what is left of a page.
+//!   But a leaf is held in memory, so it is closed once it has 1 MiB.
 //! - A branch follows the last of its children. Two children at least, which bolt relies on when
 //!   it merges pages: of a full branch the last child goes over to the next one.
 //! - The buckets' pages follow each other, and the root bucket's are the last. Nothing is free.
@@ -18,8 +19,9 @@ use super::layout::{
 /// Pages in front of the first bucket: two meta pages, and a free list without entries.
 const FIRST_PAGE: u64 = 3;
 const FREELIST_PAGE: u64 = 2;
-/// Entries that a leaf has before it is closed, however long they are.
+/// Entries that a leaf has before it is closed, unless they have `LEAF_BYTES_MAX`.
 const LEAF_ENTRIES_MIN: usize = 4;
+const LEAF_BYTES_MAX: usize = 1 << 20;
 /// Children that a branch has before it is closed: one of them moves on.
 const BRANCH_ENTRIES_MIN: usize = 3;
 
@@ -218,13 +220,23 @@ struct BoltElement {
 }
 
 impl Tree {
-    fn entry(&mut self, key: BoltBytes<'_>, value: BoltBytes<'_>, next: &mut u64, out: Out<'_>) {
+    fn entry(
+        &mut self,
+        key: BoltBytes<'_>,
+        value: BoltBytes<'_>,
+        next: &mut u64,
+        mut out: Out<'_>,
+    ) {
         let element = BoltElement { key_len: key.len, value_len: value.len, child: 0 };
         if self.leaf.elements.len() >= LEAF_ENTRIES_MIN && !self.leaf.has_room(element) {
-            self.close_leaf(next, out);
+            self.close_leaf(next, out.as_deref_mut());
         }
         self.leaf.add(element, key.bytes);
         self.leaf.text.extend_from_slice(value.bytes);
+        if self.leaf.bytes >= LEAF_BYTES_MAX {
+            self.close_leaf(next, out);
+            self.leaf.text = Vec::new();
+        }
     }
 
     fn close_leaf(&mut self, next: &mut u64, out: Out<'_>) {
@@ -331,6 +343,8 @@ impl OpenNode {
         let pages = (PAGE_HEADER_BYTES + self.bytes).div_ceil(PAGE_BYTES);
         *next += pages as u64;
         let Some(out) = out else { return id };
+        // With room for a branch, so that a huge leaf is not moved again.
+        out.reserve((pages + 1) * PAGE_BYTES);
         let kind = if holds == Holds::Pages { PageKind::Branch } else { PageKind::Leaf };
         let narrow = |length: usize| u32::try_from(length).expect("a page is far below 4 GiB");
         let count = u16::try_from(self.elements.len()).expect("an element takes 16 bytes");

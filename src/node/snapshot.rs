@@ -62,6 +62,8 @@ struct Saving {
     /// Records and announcements that wait for the keeper.
     ready: (Vec<Arc<Record>>, Vec<LargeValue>),
     ready_bytes: u64,
+    /// Bytes of the records that the keeper is at work on.
+    handed_bytes: u64,
     /// What the keeper said last.
     demand: ValueDemand,
     /// The number of the read under way.
@@ -221,6 +223,7 @@ impl SnapshotBuilder {
             contents: Some(Box::new(contents)),
             ready: Default::default(),
             ready_bytes: 0,
+            handed_bytes: 0,
             demand: ValueDemand::Full,
             reading: None,
             is_worked_on: false,
@@ -277,7 +280,7 @@ impl SnapshotBuilder {
         let Some(saving) = self.savings.iter_mut().find(|saving| saving.number == number) else {
             return;
         };
-        saving.is_worked_on = false;
+        (saving.is_worked_on, saving.handed_bytes) = (false, 0);
         match saved {
             Ok(SaveReport { part, demand }) => {
                 saving.demand = demand;
@@ -345,7 +348,10 @@ impl Saving {
             self.is_worked_on = true;
             out.saves.push(SaveOp { number: self.number, action });
         }
-        let has_room = self.ready_bytes < ctx.config.memory.snapshot_queue_bytes() as u64;
+        // A value that is far larger than the queue is the only one on its way.
+        let queue_bytes = ctx.config.memory.snapshot_queue_bytes() as u64;
+        let has_room = self.ready_bytes < queue_bytes
+            && self.handed_bytes < queue_bytes + SNAPSHOT_VALUES_BYTES;
         if self.reading.is_none() && has_room {
             self.read_on(ctx, reader, out);
         }
@@ -357,7 +363,8 @@ impl Saving {
         if is_sealed && self.waiting.is_some() && self.demand != ValueDemand::Blocked {
             return Some(SaveAction::Part);
         }
-        if std::mem::take(&mut self.ready_bytes) > 0 {
+        if self.ready_bytes > 0 {
+            self.handed_bytes = std::mem::take(&mut self.ready_bytes);
             let (records, large) = std::mem::take(&mut self.ready);
             return Some(SaveAction::Add(records, large));
         }

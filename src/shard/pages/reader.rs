@@ -8,6 +8,11 @@ use crate::shard::disk::{Token, TokenCounter};
 use super::disk::{PageAction, PageOp};
 use super::extent::PageRef;
 
+/// Bytes of the pages in flight, expanded. With more, a further large page waits.
+const READ_BYTES_IN_FLIGHT_MAX: u64 = 8 << 20;
+/// A page up to this size passes the large ones that wait.
+const SMALL_PAGE_BYTES: u32 = 1 << 20;
+
 /// Why a page is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReadPurpose {
@@ -85,11 +90,20 @@ impl PageReader {
 
     pub(super) fn submit_pending(&mut self, tokens: &mut TokenCounter, out: &mut Vec<PageOp>) {
         while self.in_flight.len() < PAGE_READS_IN_FLIGHT_MAX {
-            let Some(reading) = self.waiting.pop_front() else { return };
+            let Some(reading) = self.take_next() else { return };
             let token = tokens.take();
             self.in_flight.insert(token, reading);
             out.push(PageOp { token, action: PageAction::Read { extent: reading.at.extent() } });
         }
+    }
+
+    fn take_next(&mut self) -> Option<PageRead> {
+        let is_small = |read: &PageRead| read.at.logical <= SMALL_PAGE_BYTES;
+        let bytes = self.in_flight.values().map(|read| u64::from(read.at.logical));
+        if is_small(self.waiting.front()?) || bytes.sum::<u64>() < READ_BYTES_IN_FLIGHT_MAX {
+            return self.waiting.pop_front();
+        }
+        self.waiting.remove(self.waiting.iter().position(is_small)?)
     }
 
     /// The page of a read under way, if it is read ahead.
@@ -129,6 +143,26 @@ impl PageReader {
         match reading.purpose {
             ReadPurpose::Wish | ReadPurpose::Ahead => drop(self.wished.remove(&reading.at)),
             ReadPurpose::Check => self.is_checking = false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn huge_pages_are_read_one_at_a_time_and_small_ones_pass_them() {
+        let (mut reader, mut tokens) = (PageReader::default(), TokenCounter::default());
+        for (unit, logical) in (4..).zip([10 << 20, 10 << 20, 10 << 20, 100]) {
+            let at = PageRef { unit, units: 1, stored: 100, logical, checksum: unit };
+            reader.request_page(at, ReadPurpose::Wish);
+        }
+        for expected in [&[4, 7][..], &[5], &[6]] {
+            let mut ops = Vec::new();
+            reader.submit_pending(&mut tokens, &mut ops);
+            let read = ops.iter().map(|op| reader.take(op.token).expect("a read").at.unit);
+            assert_eq!(Vec::from_iter(read), expected);
         }
     }
 }

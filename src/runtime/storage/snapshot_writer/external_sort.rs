@@ -23,7 +23,7 @@ use crate::wire::call::SnapshotPart;
 
 /// Bytes of a snapshot that are made at a time. The last leaf of a part may pass it.
 const SNAPSHOT_PART_BYTES: usize = 1 << 20;
-/// Room for that leaf, if its values are of the usual size.
+/// Room for that leaf, if its values are of the usual size. A longer one leaves in several parts.
 const LEAF_BYTES: usize = 64 << 10;
 
 /// Bytes of a snapshot that stay in memory.
@@ -73,8 +73,9 @@ struct BoltOutput {
     values: ReorderBuffer,
     /// The announced version without whose value the file cannot go on.
     awaited: Option<ChangeId>,
-    /// Pages that were made and not taken.
+    /// Pages that are being made, and earlier ones that were not taken.
     pages: Vec<u8>,
+    made: Bytes,
     taken: u64,
     hasher: Hasher,
 }
@@ -104,7 +105,9 @@ impl ExternalSort {
 
     /// Takes a record; after the seal, one that was announced. True if that wrote to the file.
     pub(in crate::runtime) fn add(&mut self, record: &Record) -> io::Result<bool> {
-        let record = if record.shares_memory() { record.copied() } else { record.clone() };
+        // A huge value has its page to itself.
+        let shares_page = record.shares_memory() && record.log().len() < SNAPSHOT_PART_BYTES;
+        let record = if shares_page { record.copied() } else { record.clone() };
         let Some(output) = &mut self.output else {
             self.open_bytes += record.log().len();
             return self.push(OpenRecord::Whole(record));
@@ -168,6 +171,7 @@ impl ExternalSort {
             values: ReorderBuffer::new(self.memory.window_bytes, self.memory.run_bytes),
             awaited: None,
             pages,
+            made: Bytes::new(),
             taken: 0,
             hasher: Hasher::start()?,
         });
@@ -198,19 +202,15 @@ impl ExternalSort {
 
     fn make_part(&mut self) -> io::Result<Option<SnapshotPart>> {
         let output = self.output.as_mut().ok_or(damaged("a part was asked for too early"))?;
-        output.pages.reserve((SNAPSHOT_PART_BYTES + LEAF_BYTES).saturating_sub(output.pages.len()));
-        while output.pages.len() < SNAPSHOT_PART_BYTES && output.writer.is_some() {
-            if output.awaited.is_some() {
-                return Ok(None);
-            }
-            output.go_on(&self.scratch.file, &self.runs)?;
+        if output.made.is_empty() && !output.make_pages(&self.scratch.file, &self.runs)? {
+            return Ok(None);
         }
-        let len = output.pages.len();
+        let len = output.made.len().min(SNAPSHOT_PART_BYTES + LEAF_BYTES);
         if len == 0 {
             let bytes = output.hasher.finish()?;
             return Ok(Some(SnapshotPart { bytes, remaining: 0, is_digest: true }));
         }
-        let bytes = Bytes::from(std::mem::take(&mut output.pages));
+        let bytes = output.made.split_to(len);
         output.hasher.add(bytes.clone())?;
         output.taken += len as u64;
         let remaining = output.shape.bytes().checked_sub(output.taken);
@@ -220,25 +220,38 @@ impl ExternalSort {
 }
 
 impl BoltOutput {
+    /// Makes the pages of one part or more. False if an announced value has to come first.
+    fn make_pages(&mut self, file: &File, runs: &[Run]) -> io::Result<bool> {
+        self.pages.reserve((SNAPSHOT_PART_BYTES + LEAF_BYTES).saturating_sub(self.pages.len()));
+        while self.pages.len() < SNAPSHOT_PART_BYTES && self.writer.is_some() {
+            if self.awaited.is_some() {
+                return Ok(false);
+            }
+            self.go_on(file, runs)?;
+        }
+        self.made = std::mem::take(&mut self.pages).into();
+        Ok(true)
+    }
+
     /// Writes one entry more, or what follows after the last.
     fn go_on(&mut self, file: &File, runs: &[Run]) -> io::Result<()> {
         let writer = self.writer.as_mut().ok_or(damaged("the file was ended already"))?;
         if let Some((key, value)) = self.entries.next() {
             writer.entry(&key, &value, &mut self.pages);
         } else if let Some(merge) = &mut self.records {
-            let Some((head, value)) = merge.first() else {
+            let Some((head, has_value)) = merge.first() else {
                 self.records = None;
                 return Ok(());
             };
             let (key, key_len) = bucket_key(head.at, head.is_tombstone);
             let mut write = |value: &[u8]| writer.entry(&key[..key_len], value, &mut self.pages);
-            if let Some(value) = value {
-                write(value);
-            } else if !self.values.take(head.at, file, write)? {
+            if has_value {
+                write(&merge.next(file)?);
+            } else if self.values.take(head.at, file, write)? {
+                merge.next(file)?;
+            } else {
                 self.awaited = Some(head.at);
-                return Ok(());
             }
-            merge.next(file)?;
         } else if let Some(bucket) = self.buckets.pop_front() {
             writer.bucket(bucket.name.as_bytes(), &mut self.pages);
             if bucket.is_of_records() {
@@ -362,6 +375,7 @@ mod tests {
             if part.is_digest {
                 break part.bytes;
             }
+            assert!(part.bytes.len() <= SNAPSHOT_PART_BYTES + LEAF_BYTES);
             file.extend_from_slice(&part.bytes);
             assert_eq!(part.remaining, (expected.len() - file.len()) as u64);
         };
@@ -426,5 +440,19 @@ mod tests {
             spool.add(&record(2, 0, b"value")).expect("room");
         }
         assert!(spool.seal(buckets()).is_err());
+    }
+
+    #[test]
+    fn huge_values_leave_one_at_a_time_and_in_short_parts() {
+        let records = Vec::from_iter((2..7).map(|at| record(at, 0, &vec![at as u8; 3 << 20])));
+        for announced_above in [usize::MAX, 0] {
+            let mut spool = spool(100_000);
+            let late = gather(&mut spool, &records, announced_above);
+            check(&mut spool, &late, &expected(&records), &mut Prng::new(5));
+        }
+        let mut spool = spool(100_000);
+        let late = gather(&mut spool, &records, 0);
+        spool.add(&late[0]).expect("room");
+        assert!(spool.part().expect("no error").is_some(), "the first value waits for no other");
     }
 }

@@ -60,10 +60,10 @@ impl ReorderBuffer {
             write(record.hashed_value());
             return Ok(true);
         }
-        let Some((_, Some(value))) = self.spilled.first().filter(|(head, _)| head.at == at) else {
+        if self.spilled.first().is_none_or(|(head, _)| head.at != at) {
             return Ok(false);
-        };
-        write(value);
-        self.spilled.next(file).map(|()| true)
+        }
+        write(&self.spilled.next(file)?);
+        Ok(true)
     }
 }

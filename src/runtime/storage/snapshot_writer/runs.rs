@@ -12,6 +12,9 @@
 //!     17     1  1: the value follows
 //!     18        the value in etcd's form
 //! ```
+//!
+//! A long value goes on in further blocks. So a merge holds one short block of each run, and only
+//! the value whose turn it is.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -89,7 +92,12 @@ impl RunFile {
             block.extend_from_slice(&sub.0.to_le_bytes());
             block.extend_from_slice(&len.to_le_bytes());
             block.extend([is_tombstone, value.is_some()].map(u8::from));
-            block.extend_from_slice(value.unwrap_or_default());
+            for piece in value.unwrap_or_default().chunks(BLOCK_BYTES) {
+                block.extend_from_slice(piece);
+                if block.len() >= BLOCK_BYTES {
+                    self.write_block(&mut block)?;
+                }
+            }
             if block.len() >= BLOCK_BYTES {
                 self.write_block(&mut block)?;
             }
@@ -148,22 +156,20 @@ impl RunMerge {
         self.read(file, self.runs.len() - 1)
     }
 
-    /// The first record that is left.
-    pub(super) fn first(&self) -> Option<RunEntry<'_>> {
+    /// The first record that is left, and whether its run has the value.
+    pub(super) fn first(&self) -> Option<(RunHead, bool)> {
         let Reverse((_, run)) = self.next.peek()?;
-        let RunReader { block, head, has_value, .. } = &self.runs[*run];
-        Some((*head, has_value.then(|| &block[..head.len])))
+        Some((self.runs[*run].head, self.runs[*run].has_value))
     }
 
-    /// Passes it.
-    pub(super) fn next(&mut self, file: &File) -> io::Result<()> {
-        let Some(Reverse((at, run))) = self.next.pop() else { return Ok(()) };
+    /// Passes it. Returns its value, which is empty if the run does not have it.
+    pub(super) fn next(&mut self, file: &File) -> io::Result<Bytes> {
+        let Some(Reverse((at, run))) = self.next.pop() else { return Ok(Bytes::new()) };
         if self.last.replace(at).is_some_and(|last| last >= at) {
             return Err(damaged("two records of a snapshot have the same revision"));
         }
-        let RunReader { block, head, has_value, .. } = &mut self.runs[run];
-        block.advance(if *has_value { head.len } else { 0 });
-        self.read(file, run)
+        let value = self.runs[run].take_value(file, &mut self.expander)?;
+        self.read(file, run).map(|()| value)
     }
 
     /// Finds the next record of a run.
@@ -184,15 +190,26 @@ impl RunMerge {
         run.head = RunHead { at, is_tombstone: head.get_u8() == 1, len };
         run.has_value = head.get_u8() == 1;
         run.block.advance(HEAD_BYTES);
-        if run.has_value && run.block.len() < len {
-            return Err(damaged("a record in the scratch file is cut short"));
-        }
         self.next.push(Reverse((at, number)));
         Ok(())
     }
 }
 
 impl RunReader {
+    fn take_value(&mut self, file: &File, expander: &mut DCtx<'static>) -> io::Result<Bytes> {
+        let len = if self.has_value { self.head.len } else { 0 };
+        if len <= self.block.len() {
+            return Ok(self.block.split_to(len));
+        }
+        let mut value = Vec::with_capacity(len);
+        while value.len() + self.block.len() < len {
+            value.extend_from_slice(&self.block);
+            self.read_block(file, expander)?;
+        }
+        value.extend_from_slice(&self.block.split_to(len - value.len()));
+        Ok(value.into())
+    }
+
     fn read_block(&mut self, file: &File, expander: &mut DCtx<'static>) -> io::Result<()> {
         let mut head = [0; BLOCK_HEAD_BYTES];
         file.read_exact_at(&mut head, self.unread.start)?;
@@ -213,5 +230,29 @@ impl RunReader {
         self.unread.start = begin + u64::from(stored);
         self.block = block.into();
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_merge_holds_no_long_value_before_its_turn() {
+        let mut scratch = RunFile::new(tempfile::tempfile().expect("a file"));
+        let lens = [1 << 20, BLOCK_BYTES - HEAD_BYTES, 3 * BLOCK_BYTES + 1, 7, 2 * BLOCK_BYTES, 0];
+        let values = lens.map(|len| Vec::from_iter((0..len).map(|at| (at % 251) as u8)));
+        let entry = |number: usize| {
+            let at = (Revision(number as i64), Sub(0));
+            (RunHead { at, is_tombstone: false, len: lens[number] }, Some(&values[number][..]))
+        };
+        let runs = [[0, 2, 3], [1, 4, 5]].map(|run| scratch.append(run.into_iter().map(entry)));
+        let runs = runs.map(|run| run.expect("room"));
+        let mut merge = RunMerge::of(&scratch.file, &runs).expect("two runs");
+        for value in &values {
+            assert!(merge.runs.iter().all(|run| run.block.len() <= 2 * BLOCK_BYTES));
+            assert!(merge.next(&scratch.file).expect("a value") == value);
+        }
+        assert!(merge.first().is_none());
     }
 }
