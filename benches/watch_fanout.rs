@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringbolt::base::batch::{Batch, Placed, ShardSet};
-use ringbolt::base::change::Change;
+use ringbolt::base::effect::Effect;
 use ringbolt::base::prng::Prng;
 use ringbolt::base::record::{PutFields, Record};
 use ringbolt::base::shared::Shared;
@@ -40,8 +40,8 @@ fn batch(index: u64, events: u64) -> Arc<Batch> {
         revision = revision.next();
         let key = format!("/registry/pods/default/pod-{event}");
         let (record, previous) = (record(&key, revision), record(&key, revision.before()));
-        let change = Change { record, previous: Some(previous) };
-        effects.push(Placed::change(ShardId(0), change));
+        let placed = Placed::new(Some(ShardId(0)), Effect::Record(record));
+        effects.push(Placed { previous: Some(previous).into(), ..placed });
     }
     let at = (RaftIndex(index + 1), Term(1));
     let batch = Batch::new(at, (before, revision), effects, ShardSet::all(1));

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use crate::base::access::Role;
 use crate::base::range::{KeyRange, RangeEnd};
+use crate::base::range_set::RangeSet;
 
 /// What is done with a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,20 +102,16 @@ fn reaches(end: &Bound<Bytes>, other: &Bound<Bytes>) -> bool {
 }
 
 impl Spans {
-    fn melted(mut spans: Vec<KeySpan>) -> Spans {
-        spans.sort_by(|a, b| a.0.cmp(&b.0));
-        let mut melted: Vec<KeySpan> = Vec::with_capacity(spans.len());
+    fn melted(spans: Vec<KeySpan>) -> Spans {
+        let mut set = RangeSet::default();
         for (start, end) in spans {
-            match melted.last_mut() {
-                Some((_, last)) if reaches(last, &Bound::Excluded(start.clone())) => {
-                    if !reaches(last, &end) {
-                        *last = end;
-                    }
-                }
-                _ => melted.push((start, end)),
-            }
+            let end = match end {
+                Bound::Excluded(end) | Bound::Included(end) => RangeEnd::Before(end),
+                Bound::Unbounded => RangeEnd::Open,
+            };
+            set.insert(&KeyRange { start, end });
         }
-        Spans(melted)
+        Spans(set.iter().map(|range| span_of(&range)).collect())
     }
 
     fn covers(&self, (start, end): &(Bytes, Bound<Bytes>)) -> bool {

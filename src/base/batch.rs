@@ -6,7 +6,6 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::canary::{Canary, is_planted};
-use super::change::Change;
 use super::effect::Effect;
 use super::range::KeyRange;
 use super::record::{KeyTransition, Record};
@@ -87,14 +86,6 @@ impl Placed {
     #[must_use]
     pub fn new(shard: Option<ShardId>, effect: Effect) -> Placed {
         Placed { shard, effect, previous: OnceLock::new(), event: Default::default() }
-    }
-
-    /// A change on the shard of its key.
-    #[must_use]
-    pub fn change(shard: ShardId, change: Change) -> Placed {
-        let Change { record, previous } = change;
-        let effect = Effect::Record(record);
-        Placed { shard: Some(shard), effect, previous: previous.into(), event: Default::default() }
     }
 
     /// Whether all is known that a watcher can be shown of it.

@@ -108,6 +108,7 @@ mod tests {
     use super::*;
     use crate::base::ShardId;
     use crate::base::batch::ShardSet;
+    use crate::base::effect::Effect;
     use crate::base::record::PutFields;
     use crate::base::{LeaseId, RaftIndex, Revision, Sub, Term};
     use crate::wire::etcdserverpb::WatchResponse;
@@ -148,7 +149,8 @@ mod tests {
     fn a_batch_holds_each_event_once() {
         let new = Arc::new(put(3, b"w"));
         let effects = [Some(Arc::new(put(2, b"v"))), None].map(|previous| {
-            Placed::change(ShardId(0), Change { record: Arc::clone(&new), previous })
+            let effect = Effect::Record(Arc::clone(&new));
+            Placed { previous: previous.into(), ..Placed::new(Some(ShardId(0)), effect) }
         });
         let (at, revisions) = ((RaftIndex(1), Term(1)), (Revision(2), Revision(3)));
         let batch = Batch::new(at, revisions, Vec::from(effects), ShardSet::all(1));

@@ -1,8 +1,10 @@
 //! What can be said about a request from the request alone, in the order in which etcd says it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::base::limits::{LEASE_TTL_MAX_S, TXN_DEPTH_MAX};
+use crate::base::range::{KeyRange, RangeEnd};
+use crate::base::range_set::RangeSet;
 use crate::base::reject::Reject;
 use crate::wire::call::Request;
 use crate::wire::etcdserverpb as pb;
@@ -103,8 +105,7 @@ fn txn_ops(request: &mut pb::TxnRequest, ops_max: usize, depth: usize) -> Result
 struct BranchWrites<'a> {
     puts: BTreeSet<&'a [u8]>,
     deleted_keys: BTreeSet<&'a [u8]>,
-    /// Disjoint ranges, start -> end.
-    deleted_ranges: BTreeMap<&'a [u8], &'a [u8]>,
+    deleted_ranges: RangeSet,
 }
 
 impl<'a> BranchWrites<'a> {
@@ -115,7 +116,7 @@ impl<'a> BranchWrites<'a> {
         let mut writes = BranchWrites::default();
         for op in ops {
             if let Some(Op::RequestDeleteRange(request)) = &op.request {
-                writes.delete(&request.key, &request.range_end);
+                writes.delete(request);
             }
         }
         for op in ops {
@@ -153,39 +154,24 @@ impl<'a> BranchWrites<'a> {
         }
         for branch in [success, failure] {
             self.deleted_keys.extend(branch.deleted_keys);
-            for (start, end) in branch.deleted_ranges {
-                self.delete(start, end);
-            }
+            branch.deleted_ranges.iter().for_each(|range| self.deleted_ranges.insert(&range));
         }
         Ok(())
     }
 
     /// An end of one zero byte, "everything from the key on", counts as the plain end that it
     /// is not, so such a delete conflicts with no put. etcd has it so.
-    fn delete(&mut self, start: &'a [u8], end: &'a [u8]) {
-        if end.is_empty() {
-            self.deleted_keys.insert(start);
-            return;
+    fn delete(&mut self, request: &'a pb::DeleteRangeRequest) {
+        if request.range_end.is_empty() {
+            self.deleted_keys.insert(&request.key);
+        } else {
+            let end = RangeEnd::Before(request.range_end.clone());
+            self.deleted_ranges.insert(&KeyRange { start: request.key.clone(), end });
         }
-        if end <= start {
-            return;
-        }
-        let (mut start, mut end) = (start, end);
-        // Everything that touches the new range melts into it.
-        while let Some((known, known_end)) =
-            self.deleted_ranges.range(..=end).next_back().map(|(start, end)| (*start, *end))
-            && known_end >= start
-        {
-            self.deleted_ranges.remove(known);
-            start = start.min(known);
-            end = end.max(known_end);
-        }
-        self.deleted_ranges.insert(start, end);
     }
 
     fn deletes(&self, key: &[u8]) -> bool {
-        let before = self.deleted_ranges.range(..=key).next_back();
-        self.deleted_keys.contains(key) || before.is_some_and(|(_, end)| key < *end)
+        self.deleted_keys.contains(key) || self.deleted_ranges.contains(key)
     }
 }
 

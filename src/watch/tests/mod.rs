@@ -77,9 +77,10 @@ impl Store {
                 let shard = self.shard_of(key.as_bytes());
                 self.newest.insert(key.as_bytes().to_vec(), Arc::clone(&record));
                 let change = Change { record, previous };
+                let placed = Placed::new(Some(shard), Effect::Record(Arc::clone(&change.record)));
                 effects.push(match self.forgets_previous {
-                    true => Placed::new(Some(shard), Effect::Record(Arc::clone(&change.record))),
-                    false => Placed::change(shard, change.clone()),
+                    true => placed,
+                    false => Placed { previous: change.previous.clone().into(), ..placed },
                 });
                 self.history.push(change);
             }
