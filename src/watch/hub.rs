@@ -9,7 +9,9 @@ use super::bundle::EventPacker;
 use super::catch_up::BehindWatchers;
 use super::interests::HubInterests;
 use super::request::WaitingRequest;
-use super::watcher::{ArrivalStage, Handle, WatchStream, WatchStreams, Watcher, WatcherState};
+use super::watcher::{
+    ArrivalStage, Handle, ProgressRound, WatchStream, WatchStreams, Watcher, WatcherState,
+};
 use super::{HubOutput, HubSettings, More, WatchMetrics};
 use crate::base::change::{end_of, last_complete};
 use crate::base::limits::CATCH_UP_MESSAGE_BYTES;
@@ -18,6 +20,11 @@ use crate::base::shared::{HubCursor, Shared};
 use crate::base::watcher_index::WatcherIndex;
 use crate::base::{ChangeId, CoreId, Revision, Tick};
 use crate::wire::call::{CallId, WatchBody, WatchMessage};
+
+/// Watchers that one step takes out of streams that have ended, or looks at for progress.
+const WATCHERS_PER_STEP: usize = 1_000;
+/// A stream with up to so many watchers is closed at once.
+const CLOSED_AT_ONCE_MAX: usize = 64;
 
 /// The watch streams of one core.
 ///
@@ -37,6 +44,8 @@ pub struct Hub {
     /// Everything up to here was matched and nothing above.
     pub(super) seen: ChangeId,
     pub(super) streams: WatchStreams,
+    /// Streams that have ended and still have watchers.
+    closing: Vec<usize>,
     pub(super) watchers: Slab<Watcher>,
     pub(super) interests: HubInterests,
     pub(super) watchers_made: u64,
@@ -80,6 +89,7 @@ impl Hub {
             offset: 0,
             seen: end_of(revision),
             watchers: Slab::new(),
+            closing: Vec::new(),
             interests: HubInterests::default(),
             watchers_made: 0,
             waiting: VecDeque::new(),
@@ -110,8 +120,37 @@ impl Hub {
 
     /// The stream has ended; nothing more may be sent to it.
     pub fn on_gone(&mut self, call: CallId) {
-        if let Some(&slot) = self.streams.by_call.get(&call) {
+        let Some(&slot) = self.streams.by_call.get(&call) else { return };
+        if self.streams.all[slot].watchers.len() <= CLOSED_AT_ONCE_MAX {
             self.close_stream(slot);
+        } else {
+            self.disconnect(slot);
+            self.closing.push(slot);
+        }
+    }
+
+    /// From here on a stream takes no request, has no tick and gets no message.
+    fn disconnect(&mut self, slot: usize) {
+        let stream = &mut self.streams.all[slot];
+        if std::mem::replace(&mut stream.is_gone, true) {
+            return;
+        }
+        self.streams.by_call.remove(&stream.call);
+        if let Some(tick) = stream.tick {
+            self.ticks.remove(&(tick, stream.call));
+        }
+    }
+
+    /// Takes a slice of watchers out of the streams that have ended.
+    fn close_slice(&mut self) {
+        for _ in 0..WATCHERS_PER_STEP {
+            let Some(&slot) = self.closing.last() else { return };
+            if let Some((_, watcher)) = self.streams.all[slot].watchers.pop_first() {
+                self.remove(watcher);
+            } else {
+                self.close_stream(slot);
+                self.closing.pop();
+            }
         }
     }
 
@@ -119,11 +158,8 @@ impl Hub {
     pub(super) fn close_stream(&mut self, slot: usize) -> (WatchStream, Vec<Watcher>) {
         let watchers = std::mem::take(&mut self.streams.all[slot].watchers);
         let watchers = watchers.into_values().map(|watcher| self.remove(watcher)).collect();
+        self.disconnect(slot);
         let stream = self.streams.all.remove(slot);
-        self.streams.by_call.remove(&stream.call);
-        if let Some(tick) = stream.tick {
-            self.ticks.remove(&(tick, stream.call));
-        }
         self.metrics.pending_events.add(-(stream.queued_events as i64));
         self.metrics.streams.add(-1);
         (stream, watchers)
@@ -148,46 +184,56 @@ impl Hub {
     /// Matches what became visible, answers requests whose turn has come, sends progress, lets
     /// watchers that are behind go on. Work per call is bounded.
     pub fn advance(&mut self, now: Tick, shared: &Shared, out: &mut HubOutput) -> More {
+        self.close_slice();
         let unmatched = self.match_visible(now, shared, out);
-        self.send_progress(now, out);
+        let has_ticks = self.send_progress(now, out);
         let behind = self.take_turns(now, shared, out);
         let after = self.cursor.release(&shared.ring);
         out.wakes_orderer |= after.wakes_orderer;
-        if unmatched || behind || after.reads_again {
+        if unmatched || behind || after.reads_again || has_ticks || !self.closing.is_empty() {
             return More::Yes;
         }
         self.packer.forget();
         More::No
     }
 
-    /// Progress of the streams whose tick has come.
-    fn send_progress(&mut self, now: Tick, out: &mut HubOutput) {
-        while let Some(&(tick, call)) = self.ticks.first() {
-            if tick > now {
-                return;
+    /// Sends a slice of progress to the streams whose tick has come. True if some is left.
+    fn send_progress(&mut self, now: Tick, out: &mut HubOutput) -> bool {
+        let mut budget = WATCHERS_PER_STEP;
+        while let Some(&(_, call)) = self.ticks.first().filter(|(tick, _)| *tick <= now) {
+            let slot = self.streams.by_call[&call];
+            let stream = &mut self.streams.all[slot];
+            let first = ProgressRound { next: i64::MIN, is_wanted: false };
+            let ProgressRound { next, mut is_wanted } = stream.round.take().unwrap_or(first);
+            let watchers = stream.watchers.range(next..).take(budget + 1);
+            for (next, watcher) in Vec::from_iter(watchers.map(|(id, watcher)| (*id, *watcher))) {
+                if budget == 0 {
+                    self.streams.all[slot].round = Some(ProgressRound { next, is_wanted });
+                    return true;
+                }
+                budget -= 1;
+                if self.watchers[watcher].progress {
+                    is_wanted = true;
+                    self.notify_if_quiet(watcher, out);
+                }
             }
             self.ticks.pop_first();
-            let slot = self.streams.by_call[&call];
-            let watchers: Vec<usize> = self.streams.all[slot].watchers.values().copied().collect();
-            let (mut asked, revision) = (false, self.revision());
-            for watcher in watchers {
-                let watcher = &mut self.watchers[watcher];
-                if !watcher.progress {
-                    continue;
-                }
-                asked = true;
-                let quiet = std::mem::replace(&mut watcher.quiet, true);
-                let is_synced = watcher.standing == WatcherState::Live && watcher.start <= revision;
-                if quiet && is_synced && self.streams.has_credit(slot) {
-                    let watch_id = watcher.id;
-                    let message = self.message(watch_id, WatchBody::Progress);
-                    self.streams.send(slot, message, out);
-                }
-            }
             self.streams.all[slot].tick = None;
-            if asked {
+            if is_wanted {
                 self.start_ticking(slot, now);
             }
+        }
+        false
+    }
+
+    /// Sends progress to a watcher that has seen everything, and got no event since the last tick.
+    fn notify_if_quiet(&mut self, slot: usize, out: &mut HubOutput) {
+        let is_quiet = std::mem::replace(&mut self.watchers[slot].quiet, true);
+        let Watcher { id, stream, standing, start, .. } = self.watchers[slot];
+        let is_synced = standing == WatcherState::Live && start <= self.revision();
+        if is_quiet && is_synced && self.streams.has_credit(stream) {
+            let message = self.message(id, WatchBody::Progress);
+            self.streams.send(stream, message, out);
         }
     }
 

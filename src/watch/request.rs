@@ -113,6 +113,7 @@ impl Hub {
             };
             if let Some(stream) = self.streams.all.get_mut(slot)
                 && stream.serial == serial
+                && !stream.is_gone
             {
                 stream.waiting -= 1;
                 self.serve(now, slot, asked, shared, out);

@@ -121,6 +121,19 @@ pub(super) struct WatchStream {
     pub(super) stalled: Vec<Handle>,
     /// Its next progress tick, once it has a watcher that asked for one.
     pub(super) tick: Option<Tick>,
+    /// How far the tick that is due has come.
+    pub(super) round: Option<ProgressRound>,
+    /// It has ended, and stays only until its watchers are taken out.
+    pub(super) is_gone: bool,
+}
+
+/// A progress tick that takes several slices.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ProgressRound {
+    /// The ID of the next watcher.
+    pub(super) next: i64,
+    /// Whether a watcher before that one wants progress.
+    pub(super) is_wanted: bool,
 }
 
 impl WatchStream {
@@ -137,6 +150,8 @@ impl WatchStream {
             starts: BTreeMap::new(),
             stalled: Vec::new(),
             tick: None,
+            round: None,
+            is_gone: false,
         }
     }
 
@@ -208,7 +223,9 @@ impl WatchStreams {
     pub(super) fn send(&mut self, stream: usize, message: WatchMessage, out: &mut HubOutput) {
         let stream = &mut self.all[stream];
         stream.queued_bytes += message.bytes();
-        out.messages.push((stream.call, message));
+        if !stream.is_gone {
+            out.messages.push((stream.call, message));
+        }
     }
 
     /// Sends a cut to its watcher, with this revision in the header.

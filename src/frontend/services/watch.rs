@@ -19,19 +19,22 @@ const STREAM: SubcallId = SubcallId(0);
 /// Not every request has an answer. So an empty request follows after each batch of this many, and
 /// the hub confirms it when it has served the batch.
 const BATCH_REQUESTS: usize = WATCH_REQUESTS_WAITING_MAX / 2;
+/// A stream with more watchers stays on its core, because they would all move in one step.
+const MOVED_WATCHERS_MAX: usize = 10_000;
 
 /// One watch stream.
 #[derive(Debug, Default)]
 pub struct Watch {
     /// Requests that the hub may not have served yet.
     unconfirmed: usize,
+    watchers: usize,
 }
 
 impl CallMachine for Watch {
     fn may_move(&self) -> bool {
         // After a move the watchers catch up for a moment, and progress requests get no answer
         // meanwhile. So a burst of requests is served first.
-        self.unconfirmed < BATCH_REQUESTS
+        self.unconfirmed < BATCH_REQUESTS && self.watchers <= MOVED_WATCHERS_MAX
     }
 
     fn on_message(&mut self, message: Bytes, out: &mut MachineActions<'_>) {
@@ -63,9 +66,14 @@ impl CallMachine for Watch {
 
     fn on_watch(&mut self, _sub: SubcallId, message: WatchMessage, out: &mut MachineActions<'_>) {
         let bytes = message.bytes();
-        if matches!(message.body, WatchBody::Served) {
-            self.unconfirmed -= BATCH_REQUESTS;
-            return out.drained(STREAM, bytes);
+        match message.body {
+            WatchBody::Served => {
+                self.unconfirmed -= BATCH_REQUESTS;
+                return out.drained(STREAM, bytes);
+            }
+            WatchBody::Created => self.watchers += 1,
+            WatchBody::Canceled => self.watchers = self.watchers.saturating_sub(1),
+            _ => {}
         }
         let response = watch_response(&out.header, message);
         out.respond_draining(response, STREAM, bytes);
@@ -246,5 +254,23 @@ mod tests {
         let refusal = WatchRefusal::Denied(AuthReject::PermissionDenied);
         let text = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
         assert_eq!(reason(refusal), text);
+    }
+
+    #[test]
+    fn a_stream_with_very_many_watchers_stays_on_its_core() {
+        let (settings, mut list) = (FrontendSettings::default(), Vec::new());
+        let header = Header::new(&settings, Term(1));
+        let (mut out, mut watch) =
+            (MachineActions::new(&settings, header, &mut list), Watch::default());
+        let mut may_move_after = |body| {
+            watch.on_watch(
+                STREAM,
+                WatchMessage { watch_id: 0, revision: Revision(1), body },
+                &mut out,
+            );
+            watch.may_move()
+        };
+        assert!((0..MOVED_WATCHERS_MAX).all(|_| may_move_after(WatchBody::Created)));
+        assert_eq!([WatchBody::Created, WatchBody::Canceled].map(may_move_after), [false, true]);
     }
 }

@@ -511,3 +511,35 @@ fn a_large_batch_of_other_keys_wakes_no_hub() {
     rig.store.write(&[keys.iter().map(|key| (key.as_str(), None)).collect()]);
     assert_eq!(rig.store.wake_ups, 0);
 }
+
+fn with_many_watchers() -> Rig {
+    let mut rig = rig();
+    (0..2_500).for_each(|_| rig.send(CALL, watch("a", "", 0, &["progress"])));
+    rig.settle();
+    rig
+}
+
+#[test]
+fn each_tick_reaches_many_watchers_once_and_in_slices() {
+    let mut rig = with_many_watchers();
+    for _ in 0..2 {
+        rig.now = rig.now.plus_ms(2_000);
+        assert_eq!(rig.advance(), More::Yes);
+        assert!(rig.messages().iter().map(|(_, message)| message.watch_id).eq(0..1_000));
+        assert!(rig.settle().iter().map(|(_, message)| message.watch_id).eq(1_000..2_500));
+    }
+}
+
+#[test]
+fn a_stream_with_many_watchers_is_silent_at_once_and_closed_in_slices() {
+    let mut rig = with_many_watchers();
+    rig.store.write(&[put("a", "1")]);
+    rig.send(CALL, watch("b", "", 0, &["progress"]));
+    rig.hub.on_gone(CALL);
+    rig.now = rig.now.plus_ms(2_000);
+    assert_eq!((rig.advance(), rig.metrics.watchers.value()), (More::Yes, 1_500));
+    assert!(rig.settle().is_empty());
+    let WatchMetrics { watchers, streams, pending_events, .. } = &*rig.metrics;
+    assert_eq!([watchers.value(), streams.value(), pending_events.value()], [0; 3]);
+    assert_eq!(rig.hub.wake_at(), None);
+}
