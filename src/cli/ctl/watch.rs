@@ -257,7 +257,7 @@ impl CtlWatcher {
             let format = ctl.format;
             ctl.show(answer, |out| format.events(out, &answer.events))?;
         }
-        for event in &answer.events {
+        for event in answer.events.iter().filter(|_| !self.program.is_empty()) {
             let kv = event.kv.clone().unwrap_or_default();
             let env = [
                 ("ETCD_WATCH_REVISION", revision.to_string()),
