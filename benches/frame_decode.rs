@@ -19,7 +19,7 @@ use ringbolt::base::{Revision, Term, Tick};
 use ringbolt::frontend::Pings;
 use ringbolt::frontend::grpc::task::ClientInfo;
 use ringbolt::frontend::meters::Meters;
-use ringbolt::frontend::port::{Delivery, FrontendContext, Port, Sleep};
+use ringbolt::frontend::port::{Delivery, FrontendContext, OffCoreJob, Port, Sleep};
 use ringbolt::frontend::settings::FrontendSettings;
 use ringbolt::frontend::slow::SlowCall;
 use ringbolt::wire::auth::Credentials;
@@ -38,6 +38,11 @@ struct Node {
 struct NodePort(Rc<Node>);
 
 impl Port for NodePort {
+    fn run_off_core(&self, job: OffCoreJob, done: Box<dyn FnOnce()>) {
+        job();
+        done();
+    }
+
     fn submit(&self, call: CallId, _credentials: &Credentials, request: Request) {
         std::hint::black_box(request);
         self.0.calls.borrow_mut().push(call);

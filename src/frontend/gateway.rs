@@ -17,6 +17,9 @@ use crate::base::limits::{BULK_SLICE_BYTES, JSON_REQUESTS_MAX};
 use crate::wire::etcdserverpb::RangeResponse;
 use crate::wire::json::Mapping;
 
+/// The largest request or single answer that a core converts itself.
+pub(super) const JSON_ON_CORE_BYTES_MAX: usize = 32 << 10;
+
 /// Paths below `/v3/`, and the service and method of each.
 const ROUTES: [(&str, &str, &str); 51] = [
     ("kv/range", "etcdserverpb.KV", "Range"),
@@ -118,7 +121,7 @@ pub(super) const ANSWER_TOO_LARGE: Status = Status::fixed(
 );
 
 /// How a call in JSON is answered.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct JsonAnswers {
     mapping: Mapping,
     /// Whether several answers may come, each on a line of its own.

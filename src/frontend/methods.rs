@@ -79,6 +79,9 @@ pub const METHODS_COUNT: usize = METHODS.len();
 /// Number of `Range`.
 pub const RANGE: usize = 0;
 
+/// Number of `Txn`.
+pub const TXN: usize = 1;
+
 /// Number of `RangeStream`.
 pub const RANGE_STREAM: usize = 3;
 
@@ -248,6 +251,7 @@ mod tests {
         }
         assert_eq!(find("/etcdserverpb.KV/range"), None);
         assert_eq!(METHODS[DEFRAGMENT].name, "Defragment");
+        assert_eq!(METHODS[TXN].name, "Txn");
         assert_eq!(METHODS[SNAPSHOT].name, "Snapshot");
         assert_eq!(METHODS[KEEP_ALIVE].name, "LeaseKeepAlive");
         assert_eq!([METHODS[RANGE_STREAM].name, METHODS[WATCH].name], ["RangeStream", "Watch"]);

@@ -25,6 +25,9 @@ use crate::wire::call::{CallId, Reply, Request, WatchMessage};
 /// A timer of the executor.
 pub type Sleep = Pin<Box<dyn Future<Output = ()>>>;
 
+/// Work that would hold up a core.
+pub type OffCoreJob = Box<dyn FnOnce() + Send>;
+
 /// The node of this core, as connections see it. Single-threaded.
 pub trait Port {
     /// Takes a request and what is known of its caller. Messages of one watch stream come under
@@ -44,6 +47,9 @@ pub trait Port {
 
     /// The name of a connection's client: its user or certificate if it has one, and its address.
     fn client(&self, connection: u32, credentials: &Credentials) -> Arc<str>;
+
+    /// Has another thread do a job, and then calls `done` on this core.
+    fn run_off_core(&self, job: OffCoreJob, done: Box<dyn FnOnce()>);
 
     /// Now.
     fn now(&self) -> Tick;
@@ -136,6 +142,8 @@ pub struct FrontendContext {
     /// Of slow calls, and of slow reads.
     samplers: RefCell<[LogSampler; 2]>,
     pub(super) flood: Majority,
+    /// Jobs of its connections that another thread has yet to finish.
+    pub(super) errands: Rc<Cell<usize>>,
 }
 
 impl std::fmt::Debug for FrontendContext {
@@ -165,6 +173,7 @@ impl FrontendContext {
             compressor: RefCell::default(),
             samplers: RefCell::default(),
             flood: Majority::default(),
+            errands: Rc::default(),
         }
     }
 

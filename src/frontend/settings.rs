@@ -103,7 +103,7 @@ impl FrontendSettings {
         self.budget.memory.core_request_bytes(self.message_bytes_max()).max(self.answers_bytes_max)
     }
 
-    /// The largest answer that is converted to JSON as a whole, which holds up its core.
+    /// The largest answer that is converted to JSON as a whole.
     #[must_use]
     pub fn json_answer_bytes_max(&self) -> usize {
         let for_largest = JSON_ANSWER_MESSAGES * self.message_bytes_max();

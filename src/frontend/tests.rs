@@ -3,6 +3,7 @@
 
 mod abuse;
 mod authority;
+mod errands;
 mod flow_control;
 mod gateway;
 mod http1;
@@ -24,7 +25,7 @@ use h2::{RecvStream, SendStream};
 use http::{HeaderMap, Request as HttpRequest};
 
 use super::meters::Meters;
-use super::port::{Delivery, FrontendContext, Port, Sleep};
+use super::port::{Delivery, FrontendContext, OffCoreJob, Port, Sleep};
 use super::settings::FrontendSettings;
 use super::slow::SlowCall;
 use super::{Pings, serve};
@@ -38,6 +39,8 @@ use crate::wire::call::{Answer, CallId, PutAnswer, RangeAnswer, Reply, Request};
 /// What a fake node does with a request: an answer, or none for now.
 type Policy = Box<dyn Fn(&Request) -> Option<Reply>>;
 
+type HeldJob = Box<dyn FnOnce()>;
+
 /// A node that writes down what it is asked.
 struct FakePort {
     ctx: RefCell<Weak<FrontendContext>>,
@@ -48,6 +51,8 @@ struct FakePort {
     gone: RefCell<Vec<CallId>>,
     drained: RefCell<Vec<(CallId, usize)>>,
     slow: RefCell<Vec<SlowCall>>,
+    /// Jobs for another thread wait here while this is `Some`.
+    held_jobs: RefCell<Option<Vec<HeldJob>>>,
     now: Cell<Tick>,
     sleepers: RefCell<Vec<(Tick, Waker)>>,
     shared: Shared,
@@ -76,6 +81,17 @@ impl Port for Rc<FakePort> {
 
     fn took_long(&self, _connection: u32, call: &SlowCall) {
         self.slow.borrow_mut().push(call.clone());
+    }
+
+    fn run_off_core(&self, job: OffCoreJob, done: Box<dyn FnOnce()>) {
+        let both = move || {
+            job();
+            done();
+        };
+        match &mut *self.held_jobs.borrow_mut() {
+            Some(held) => held.push(Box::new(both)),
+            None => both(),
+        }
     }
 
     fn now(&self) -> Tick {
@@ -141,6 +157,7 @@ impl Rig {
             gone: RefCell::default(),
             drained: RefCell::default(),
             slow: RefCell::default(),
+            held_jobs: RefCell::default(),
             now: Cell::new(Tick(1)),
             sleepers: RefCell::default(),
             shared,

@@ -11,8 +11,8 @@ use crate::frontend::machine::{CallMachine, MachineAction, MachineActions, Subca
 use crate::frontend::message::{GrpcMessage, MESSAGE_BYTES_MAX};
 use crate::frontend::methods::{KEEP_ALIVE, RANGE};
 use crate::frontend::port::{Delivery, FrontendContext, Inbox};
-use crate::frontend::services::answer;
 
+use super::errands::Errand;
 use super::streams::{
     CallRole, Calls, Ending, Listed, NodeCall, PlainRequest, QueuedMessage, Room, Slots, Stream,
     StreamKind,
@@ -71,6 +71,7 @@ pub(in crate::frontend) struct Connection {
     pub(in crate::frontend) expanded: usize,
     /// Streams that are read on in the next turn.
     pub(in crate::frontend) postponed: Vec<usize>,
+    pub(in crate::frontend) errands: Vec<Errand>,
     /// The core that has taken its streams over.
     pub(in crate::frontend) moved_to: Option<CoreId>,
 }
@@ -111,6 +112,7 @@ impl Connection {
             scratch: Vec::new(),
             expanded: 0,
             postponed: Vec::new(),
+            errands: Vec::new(),
             moved_to: None,
         }
     }
@@ -257,7 +259,6 @@ impl Connection {
         let Some(index) = call.slot else {
             return;
         };
-        let header = self.header();
         let Some(stream) = self.slots.stream(index) else {
             return;
         };
@@ -287,18 +288,14 @@ impl Connection {
                 let asked = std::mem::take(&mut stream.asked);
                 let settings = &self.ctx.settings;
                 let slow = self.ctx.slow_call(self.now, method, ns);
-                let mut slow = slow.map(|call| call.with_content(method, asked, &reply, settings));
-                let has_failed = reply.is_err();
+                let slow = slow.map(|call| call.with_content(method, asked, &reply, settings));
                 match reply {
-                    Ok(answer) => {
-                        let message = answer::encode(method, &header, answer);
-                        slow.iter_mut().for_each(|call| call.answered(message.remaining()));
-                        self.respond(index, message, None);
-                        self.end(index, Status::OK);
+                    Ok(answer) => self.answer_unary(index, method, answer, slow),
+                    Err(reject) => {
+                        self.end(index, reject.into());
+                        slow.into_iter().for_each(|call| self.report_slow(index, call, true));
                     }
-                    Err(reject) => self.end(index, reject.into()),
                 }
-                slow.into_iter().for_each(|call| self.report_slow(index, call, has_failed));
             }
             StreamKind::Grpc(..) => {
                 self.run(index, |machine, out| machine.on_reply(call.sub, reply, out));
@@ -312,7 +309,7 @@ impl Connection {
         }
     }
 
-    fn header(&self) -> Header {
+    pub(in crate::frontend) fn header(&self) -> Header {
         Header::new(&self.ctx.settings, self.ctx.port.shared().status.term())
     }
 
@@ -450,6 +447,7 @@ impl Connection {
     /// Ends a call once its queue is written. What it has at the node is given up.
     pub(in crate::frontend) fn end(&mut self, index: usize, status: Status) {
         self.report_if_slow(index, &status);
+        self.forget_errand(index);
         let Some(stream) = self.slots.stream(index) else {
             return;
         };
@@ -516,6 +514,7 @@ impl Connection {
     /// Forgets a stream, whose call ended so.
     pub(in crate::frontend) fn remove(&mut self, index: usize, status: &Status) {
         self.report_if_slow(index, status);
+        self.forget_errand(index);
         let Some(mut stream) = self.slots.remove(index) else {
             return;
         };
@@ -551,23 +550,31 @@ impl Connection {
         let Some(stream) = slot.stream.as_mut().filter(|stream| stream.ending.is_none()) else {
             return;
         };
-        let encoding = stream.decoder.encoding();
-        let message = match &mut stream.json {
-            None => self.ctx.compressor.borrow_mut().compress(encoding, message),
-            Some(json) => match json.message(message, &self.ctx.settings) {
-                // Text is no reference to shared records, so the core's account holds it: all of
-                // a single answer, the newest of a stream, whose machine bounds what waits.
-                Ok(text) => {
-                    let held = text.remaining();
-                    if !self.ctx.hold_request_bytes(&mut stream.request_bytes, held) {
-                        return self.end_early(index, Status::TOO_MANY_BYTES);
-                    }
-                    text
-                }
-                Err(status) => return self.end_early(index, status),
-            },
-        };
+        if let Some(json) = &mut stream.json {
+            let text = json.message(message, &self.ctx.settings);
+            return self.respond_in_json(index, text, drains);
+        }
+        let message = self.ctx.compressor.borrow_mut().compress(stream.decoder.encoding(), message);
         self.queue(index, QueuedMessage { message, drains, is_part: false });
+    }
+
+    /// Queues what a message has become in JSON.
+    pub(in crate::frontend) fn respond_in_json(
+        &mut self,
+        index: usize,
+        text: Result<GrpcMessage, Status>,
+        drains: Option<(SubcallId, usize)>,
+    ) {
+        let Some(Stream { request_bytes, .. }) = self.slots.stream(index) else { return };
+        // Text is no reference to shared records, so the core's account holds it: all of a single
+        // answer, the newest of a stream, whose machine bounds what waits.
+        match text {
+            Ok(message) if self.ctx.hold_request_bytes(request_bytes, message.remaining()) => {
+                self.queue(index, QueuedMessage { message, drains, is_part: false });
+            }
+            Ok(_) => self.end_early(index, Status::TOO_MANY_BYTES),
+            Err(status) => self.end_early(index, status),
+        }
     }
 
     fn queue(&mut self, index: usize, queued: QueuedMessage) {
@@ -656,7 +663,9 @@ impl Connection {
             let is_asking = !stream.subs.is_empty() && stream.subs.iter().all(is_timed);
             let is_unary = matches!(stream.kind, StreamKind::Grpc(_, CallRole::Unary))
                 && stream.subs.is_empty();
-            stream.ending.is_some() || is_unary || (is_asking && !stream.is_bidi())
+            // An errand reads its JSON.
+            let is_converted = matches!(stream.kind, StreamKind::Http(PlainRequest::Ended));
+            stream.ending.is_some() || is_converted || is_unary || (is_asking && !stream.is_bidi())
         };
         let endless =
             |(index, stream): (usize, &Stream)| (!ends_by_itself(stream)).then_some(index);

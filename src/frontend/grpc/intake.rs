@@ -19,7 +19,6 @@ use crate::base::reject::Reject;
 use crate::base::secret::Secret;
 use crate::frontend::http_call::plain;
 use crate::frontend::methods::{self, Flow, METHODS, Serve};
-use crate::frontend::slow::RequestSummary;
 use crate::frontend::spans::CallSpan;
 use crate::frontend::status::{Code, Status};
 use crate::wire::auth::Credentials;
@@ -371,16 +370,7 @@ impl Connection {
             }
         }
         if let CallRole::Unary = role {
-            let Serve::Unary(decode) = METHODS[method].serve else {
-                unreachable!("a unary role comes from a unary method");
-            };
-            match decode(message.clone(), &self.ctx.settings) {
-                Ok(request) => {
-                    stream.asked = RequestSummary::keep(message, &request);
-                    self.ask_unary(index, request);
-                }
-                Err(status) => self.end(index, status),
-            }
+            self.begin_unary(index, method, message);
         } else {
             self.run(index, |machine, out| machine.on_message(message, out));
         }

@@ -35,7 +35,7 @@ pub(in crate::frontend) struct DetachedState {
 impl Connection {
     /// Whether all calls can go on at another core.
     pub(in crate::frontend) fn may_move(&self) -> bool {
-        !self.ctx.is_stopping() && self.slots.may_move()
+        !self.ctx.is_stopping() && self.errands.is_empty() && self.slots.may_move()
     }
 
     /// Leaves this core for another one, between two turns.
@@ -67,6 +67,7 @@ impl Connection {
             scratch: _,
             expanded: _,
             postponed: _,
+            errands: _,
         } = self;
         ctx.hold_request_bytes(&mut slots.request_bytes(), 0);
         *moved_to = Some(to);

@@ -8,6 +8,7 @@
 pub(super) mod authority;
 pub(super) mod connection;
 pub(crate) mod encoding;
+mod errands;
 pub(super) mod flood_guard;
 pub mod frame;
 pub(super) mod intake;
@@ -21,4 +22,5 @@ pub(super) mod room;
 pub(super) mod streams;
 mod tally;
 pub mod task;
+mod unary;
 pub(super) mod wakes;

@@ -336,6 +336,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Http2Connection<P> {
             stream.listed = Listed::No;
             self.state.list(index);
         }
+        self.state.finish_errand(index);
         self.state.read(index);
         self.state.watch_reset(index);
     }

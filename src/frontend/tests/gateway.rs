@@ -22,7 +22,7 @@ fn site() -> Rc<dyn HttpHandler> {
     Rc::new(Site::new(scope, Rc::new(http1::Still), Arc::default()))
 }
 
-fn rig(policy: impl Fn(&Request) -> Option<Reply> + 'static) -> Rig {
+pub(super) fn rig(policy: impl Fn(&Request) -> Option<Reply> + 'static) -> Rig {
     let settings =
         FrontendSettings { cluster_id: 1, member_id: MemberId(2), ..FrontendSettings::default() };
     Rig::with_http(settings, policy, Some(site()))

@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Waker};
 use crate::base::limits::SLICE_PAUSE_NS;
 use crate::base::shared::Shared;
 use crate::base::{CoreId, Tick};
-use crate::frontend::port::{Delivery, FrontendContext, Port, Sleep};
+use crate::frontend::port::{Delivery, FrontendContext, OffCoreJob, Port, Sleep};
 use crate::frontend::slow::SlowCall;
 use crate::log;
 use crate::node::{Core, Input, Mail, Outbox, Topology};
@@ -425,6 +425,10 @@ impl Port for EventLoop {
 
     fn drained(&self, call: CallId, bytes: usize) {
         self.take(Input::Drained(call, bytes));
+    }
+
+    fn run_off_core(&self, job: OffCoreJob, done: Box<dyn FnOnce()>) {
+        reactor::convert(job, done);
     }
 
     fn took_long(&self, connection: u32, call: &SlowCall) {

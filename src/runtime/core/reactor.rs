@@ -8,7 +8,7 @@
 //!
 //! It follows that nothing may wait for the executor's own sockets, files, timers or channels.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::fs::File;
 use std::future::{Future, poll_fn};
 use std::io;
@@ -66,6 +66,8 @@ pub(in crate::runtime) struct Reactor {
     turns: TurnQueue,
     bell: Arc<Bell>,
     blocking: Workers,
+    /// Converts large messages. It is started for the first one; `None` if that has failed.
+    converter: OnceCell<Option<Workers>>,
     /// Hears that a disk has done something, that the bell has rung, or that it is time.
     driver: RefCell<Option<Rc<dyn Fn()>>>,
     driver_at: Cell<Option<Tick>>,
@@ -87,6 +89,7 @@ impl Reactor {
             turns: TurnQueue::default(),
             bell: Arc::clone(bell),
             blocking: Workers::start("blocking", BLOCKING_THREADS_MAX)?,
+            converter: OnceCell::new(),
             driver: RefCell::new(None),
             driver_at: Cell::new(None),
             woke: Cell::new(clock.now()),
@@ -352,6 +355,24 @@ pub(in crate::runtime) async fn blocking<T: Send + 'static>(
     let answer = Arc::clone(&done);
     reactor.blocking.run(move || answer.give(work()));
     done.given().await
+}
+
+/// Has a large message converted, and then calls `done` on this core. That has a thread of its own,
+/// so that no work on the log's files waits for it.
+pub(super) fn convert(job: impl FnOnce() + Send + 'static, done: impl FnOnce() + 'static) {
+    let reactor = Reactor::current();
+    let converter = reactor.converter.get_or_init(|| Workers::start("convert", 1).ok());
+    let ended = Promise::new(&reactor.bell);
+    let answer = Arc::clone(&ended);
+    converter.as_ref().unwrap_or(&reactor.blocking).run(move || {
+        job();
+        answer.give(());
+    });
+    let waiting = spawn(async move {
+        ended.given().await;
+        done();
+    });
+    waiting.detach();
 }
 
 /// What comes of the work, if it does not take longer.
