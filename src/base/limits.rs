@@ -76,6 +76,9 @@ pub const OPERATIONS_MAX: usize = (ADMITTED_MAX + ADMITTED_RESERVE) as usize;
 pub const LEASE_WAITING_MAX: usize = 65_536;
 /// Records that one slice of a long read visits before other work gets its turn.
 pub const READ_SLICE_RECORDS: usize = 1_000;
+/// Compares and operations that one slice of a transaction's plan looks at. A transaction also puts
+/// a list of up to so many keys in order at once.
+pub const TXN_SLICE_OPS: usize = 1_000;
 /// Committed batches that stay in the ring. The orderer publishes no more while a shard or a hub
 /// needs the oldest; a watcher that falls behind it catches up from the shards.
 pub const RING_BATCHES: usize = 1024;

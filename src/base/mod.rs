@@ -19,6 +19,7 @@ pub(crate) mod crc;
 pub mod effect;
 pub(crate) mod fair_queue;
 pub mod format;
+pub(crate) mod garbage;
 pub(crate) mod kube_key;
 pub mod kv_hashes;
 pub mod limits;

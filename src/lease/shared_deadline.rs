@@ -77,6 +77,11 @@ impl SharedDeadline {
         self.deadline.store(word, Ordering::Release);
     }
 
+    /// Gives it a deadline, unless it has a later one or is going.
+    pub(super) fn extend(&self, until: Tick) {
+        self.deadline.fetch_max(until.0.clamp(NONE + 1, ENDING - 1), Ordering::AcqRel);
+    }
+
     /// From here on nothing renews it.
     pub(super) fn end(&self) {
         // A store would do, but loom does not order one against a concurrent compare-and-swap.

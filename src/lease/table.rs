@@ -1,6 +1,6 @@
 //! The lease table: TTLs on every member, deadlines on the leader.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::shared_deadline::after;
@@ -11,6 +11,8 @@ use crate::base::{LeaseId, Tick};
 
 /// Leases that a new leader lets expire within a second; the surplus of a pile-up gets more time.
 const LEASE_EXPIRIES_PER_S: usize = 750;
+/// Leases that one slice of a prolongation looks at. Each has two turns.
+const PROLONGED_PER_SLICE: usize = 4_096;
 
 /// What remains, in seconds, of a lease without a deadline: as much as a signed count of
 /// nanoseconds can say.
@@ -32,6 +34,19 @@ impl Lease {
     }
 }
 
+/// Gives all leases their whole TTL, in slices. No lease expires meanwhile.
+#[derive(Debug, Default)]
+struct Prolongation {
+    /// When the TTLs begin.
+    from: Tick,
+    /// The next lease to be put in order; `None` after the last.
+    next: Option<LeaseId>,
+    /// The leases that have yet to get their deadline.
+    order: BTreeSet<(Tick, LeaseId)>,
+    /// The last `LEASE_EXPIRIES_PER_S` deadlines that were given.
+    given: VecDeque<Tick>,
+}
+
 /// The leases of the store as far as they are applied. `grant` and `revoke` follow the log, on
 /// every member; the rest is for the leader.
 #[derive(Debug)]
@@ -41,6 +56,7 @@ pub struct LeaseTable {
     /// A renewal does not move it, which is done when its time has come.
     deadlines: BTreeSet<(Tick, LeaseId)>,
     leading: bool,
+    prolongation: Option<Prolongation>,
     metrics: Arc<LeaseMetrics>,
 }
 
@@ -48,7 +64,13 @@ impl LeaseTable {
     /// No leases, on a member that does not lead.
     #[must_use]
     pub fn new(metrics: Arc<LeaseMetrics>) -> LeaseTable {
-        LeaseTable { leases: BTreeMap::new(), deadlines: BTreeSet::new(), leading: false, metrics }
+        LeaseTable {
+            leases: BTreeMap::new(),
+            deadlines: BTreeSet::new(),
+            leading: false,
+            prolongation: None,
+            metrics,
+        }
     }
 
     // --- what the log says ----------------------------------------------------------------
@@ -90,33 +112,57 @@ impl LeaseTable {
     }
 
     /// No client could renew a lease for some time: every lease that is not going has its whole
-    /// TTL and `extend_ms` from now on, and keeps a later deadline.
+    /// TTL and `extend_ms` from now on, and keeps a later deadline. If there are many, the next
+    /// calls of [`Self::due`] finish that.
     pub fn prolong(&mut self, now: Tick, extend_ms: u64) {
-        let from = now.plus_ms(extend_ms);
-        let staying = self.leases.iter().filter(|(_, lease)| lease.going.is_none());
-        let deadline = |(id, lease): (&LeaseId, &Lease)| {
-            let whole = after(from, lease.line.ttl_s());
-            (lease.line.deadline().map_or(whole, |known| known.max(whole)), *id)
-        };
-        let mut order: Vec<(Tick, LeaseId)> = staying.map(deadline).collect();
-        order.sort_unstable();
-        for at in LEASE_EXPIRIES_PER_S..order.len() {
-            let (earlier, _) = order[at - LEASE_EXPIRIES_PER_S];
-            let (deadline, _) = &mut order[at];
-            *deadline = (*deadline).max(earlier.plus_ms(1_000));
-        }
-        for (deadline, id) in &order {
-            if let Some(lease) = self.leases.get_mut(id) {
-                lease.line.set(Some(*deadline));
-                lease.queued = Some(*deadline);
+        let (from, next) = (now.plus_ms(extend_ms), Some(LeaseId(i64::MIN)));
+        self.prolongation = Some(Prolongation { from, next, ..Prolongation::default() });
+        self.prolong_slice();
+    }
+
+    fn prolong_slice(&mut self) {
+        let Some(mut work) = self.prolongation.take() else { return };
+        let mut budget = PROLONGED_PER_SLICE;
+        if let Some(next) = work.next {
+            let mut leases = self.leases.range(next..);
+            for (id, lease) in leases.by_ref().take(budget) {
+                lease.line.extend(after(work.from, lease.line.ttl_s()));
+                work.order.extend(lease.line.deadline().map(|deadline| (deadline, *id)));
+                budget -= 1;
             }
+            work.next = leases.next().map(|(id, _)| *id);
         }
-        self.deadlines = order.into_iter().collect();
+        for _ in 0..budget {
+            let Some((mut deadline, id)) = work.order.pop_first() else { return };
+            let staying = self.leases.get_mut(&id).filter(|lease| lease.going.is_none());
+            let Some(lease) = staying else { continue };
+            if work.given.len() == LEASE_EXPIRIES_PER_S
+                && let Some(earlier) = work.given.pop_front()
+            {
+                deadline = deadline.max(earlier.plus_ms(1_000));
+            }
+            work.given.push_back(deadline);
+            lease.line.extend(deadline);
+            let queued = lease.queued.replace(deadline);
+            self.unqueue(id, queued);
+            self.deadlines.insert((deadline, id));
+        }
+        self.prolongation = Some(work);
+    }
+
+    /// A lease that has its whole TTL, also if a prolongation has not come to it yet.
+    fn prolonged(&self, id: LeaseId) -> Option<&Lease> {
+        let lease = self.leases.get(&id)?;
+        if let Some(work) = &self.prolongation {
+            lease.line.extend(after(work.from, lease.line.ttl_s()));
+        }
+        Some(lease)
     }
 
     /// This member leads no more: nothing is due here, and what was going may stay.
     pub fn follow(&mut self) {
         self.leading = false;
+        self.prolongation = None;
         self.deadlines.clear();
         for lease in self.leases.values_mut() {
             lease.line.set(None);
@@ -132,7 +178,7 @@ impl LeaseTable {
         if !self.leading {
             return Renewal::NotLeading;
         }
-        self.leases.get(&id).map_or(Renewal::Missing, |lease| lease.line.renew(now))
+        self.prolonged(id).map_or(Renewal::Missing, |lease| lease.line.renew(now))
     }
 
     /// With this every core renews the lease by itself, until it is going or the term ends.
@@ -146,6 +192,10 @@ impl LeaseTable {
     /// `LEASES_MOVED_PER_PASS` the rest of them waits for the next call, which is due at once.
     #[must_use]
     pub fn due(&mut self, now: Tick, max: usize) -> Vec<LeaseId> {
+        if self.prolongation.is_some() {
+            self.prolong_slice();
+            return Vec::new();
+        }
         let (mut due, mut moved) = (Vec::new(), Vec::new());
         for (queued, id) in self.deadlines.iter().take_while(|(queued, _)| *queued <= now) {
             if due.len() >= max || moved.len() >= LEASES_MOVED_PER_PASS {
@@ -171,7 +221,10 @@ impl LeaseTable {
     /// When to look for leases that are due: not later than the next one is.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Tick> {
-        self.deadlines.first().map(|(deadline, _)| *deadline)
+        match self.prolongation {
+            Some(_) => Some(Tick(0)),
+            None => self.deadlines.first().map(|(deadline, _)| *deadline),
+        }
     }
 
     /// The end of the lease is decided and on its way: no renewal until the outcome is known.
@@ -184,6 +237,7 @@ impl LeaseTable {
         let deadline = lease.line.deadline();
         match cause {
             Cause::Expired if is_planted(Canary::ExpiryUnchecked) => lease.line.end(),
+            Cause::Expired if self.prolongation.is_some() => return false,
             Cause::Expired if !lease.line.end_if_due(now) => return false,
             Cause::Expired => {}
             Cause::Revoked => lease.line.end(),
@@ -210,7 +264,7 @@ impl LeaseTable {
     /// there is none. One without a deadline lasts for ever as far as this member knows.
     #[must_use]
     pub fn remaining_s(&self, id: LeaseId, now: Tick) -> Option<i64> {
-        let lease = self.leases.get(&id)?;
+        let lease = self.prolonged(id)?;
         let Some(deadline) = lease.deadline() else {
             return Some(REMAINING_FOREVER_S);
         };
@@ -222,14 +276,11 @@ impl LeaseTable {
         self.leases.iter().map(|(id, lease)| (*id, lease.line.ttl_s()))
     }
 
-    /// All leases, soonest to expire first.
+    /// All leases with their deadlines, by name. One without a deadline has the latest there is.
     #[must_use]
-    pub fn by_expiry(&self) -> Vec<LeaseId> {
+    pub fn deadlines(&self) -> Vec<(Tick, LeaseId)> {
         let never = Tick(u64::MAX);
-        let key = |(id, lease): (&LeaseId, &Lease)| (lease.deadline().unwrap_or(never), *id);
-        let mut order: Vec<(Tick, LeaseId)> = self.leases.iter().map(key).collect();
-        order.sort_unstable();
-        order.into_iter().map(|(_, id)| id).collect()
+        self.leases.iter().map(|(id, lease)| (lease.deadline().unwrap_or(never), *id)).collect()
     }
 
     fn unqueue(&mut self, id: LeaseId, queued: Option<Tick>) {

@@ -16,7 +16,7 @@ use crate::base::reject::Reject;
 use crate::base::secret::Secret;
 use crate::base::shared::RingIndex;
 use crate::base::usage::{UsageQuery, UsageTable};
-use crate::base::{ChangeId, CoreId, LeaseId, RaftIndex, Revision, ShardId, Term};
+use crate::base::{ChangeId, CoreId, LeaseId, RaftIndex, Revision, ShardId, Term, Tick};
 use crate::lease::SharedDeadline;
 use crate::orderer::{Prepared, Proposal};
 use crate::shard::eval::{DeletedRanges, GatheredKeys, ReadKey, ReadValue};
@@ -196,8 +196,8 @@ pub enum LeaseAsk {
     Left(LeaseLeft),
     /// A renewal, if the caller may write them.
     Renewal(LeaseId),
-    /// A list of leases, if the caller may read them.
-    List(Vec<LeaseId>),
+    /// A list of leases in the order of these deadlines, if the caller may read the keys.
+    List(Vec<(Tick, LeaseId)>),
 }
 
 /// A lease as its table knows it, waiting for its keys.

@@ -5,22 +5,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::access::cover_keys;
+use super::lease_read::{LeaseRead, LeaseReadEnd};
 use super::mail::{
-    Guard, LeaseAsk, LeaseLeft, Origin, ReadAsk, ReadId, ReadShare, ReadWhat, Submission,
-    ToOrderer, ToShard,
+    Guard, LeaseAsk, Origin, ReadAsk, ReadId, ReadShare, ReadWhat, Submission, ToOrderer, ToShard,
 };
 use super::shards::shards_of_ask;
+use super::txn_read::{TxnRead, TxnReadStep};
 use super::{Outbox, StepContext};
-use crate::auth::Right;
 use crate::base::kv_hashes::KvHash;
 use crate::base::limits::LIST_PIECE_KEYS;
 use crate::base::range::KeyRange;
-use crate::base::reject::{AuthReject, Reject};
+use crate::base::reject::Reject;
 use crate::base::shared::{ReadHolds, RingIndex, RingPoint};
 use crate::base::usage::{UsageQuery, UsageTable};
 use crate::base::{LeaseId, Revision, ShardId, Tick};
-use crate::shard::eval::{self, Allowance, Conditions, EvalStop, ReadKey, ReadSet, Write};
+use crate::shard::eval::{self, ReadKey};
 use crate::shard::mvcc::hash::{HashOf, HashSum, HashedVersion};
 use crate::shard::mvcc::range::{self, RangeGather};
 use crate::shard::mvcc::remaining::Remaining;
@@ -40,8 +39,8 @@ enum ReadKind {
     Range(Option<Box<RangeGather>>),
     /// A long list that is complete, and is put in order in slices.
     Sort(Box<RangeGather>),
-    Txn(TxnRequest, ReadSet),
-    LeaseKeys(LeaseAsk, Guard, ReadSet),
+    Txn(Box<TxnRead>),
+    Leases(Box<LeaseRead>),
     /// Counts first: whether anything is live decides what counts.
     HashKv(HashOf, u64),
     HashList(HashOf, WhichHash, Vec<Vec<HashedVersion>>),
@@ -81,7 +80,7 @@ pub(super) struct Reader {
     readings: BTreeMap<u64, OpenRead>,
     next: u64,
     holds: ReadHolds,
-    /// Reads that have all their shares, and go on in slices: hashes and long lists.
+    /// Reads that have all their shares, and go on with the next step.
     finishing: Vec<u64>,
     /// What is left of lists that are read page by page.
     remaining: Remaining,
@@ -142,7 +141,7 @@ impl Reader {
         let RingPoint { revision: at, position, compact, .. } = ctx.begin_read();
         let held = oldest_read(&txn, compact).unwrap_or(at).min(at);
         self.gone.extend(origin.call_on(ctx.core).map(|call| (call, Arc::default())));
-        let kind = ReadKind::Txn(txn, ReadSet::new());
+        let kind = ReadKind::Txn(Box::new(TxnRead::new(txn, at, compact)));
         let begun = ctx.now;
         let reading = OpenRead { origin, kind, at, position, compact, held, awaited: 0, begun };
         self.begin(ctx, reading, Vec::new(), out);
@@ -157,10 +156,10 @@ impl Reader {
         out: &mut Outbox,
     ) {
         let RingPoint { revision: at, position, compact, .. } = ctx.begin_read();
-        let of: Vec<ReadKey> = leases_of(&ask).iter().copied().map(ReadKey::LeaseKeys).collect();
+        let read = Box::new(LeaseRead::new(ask, guard));
         let shards = ctx.topology.router().all().iter();
-        let asks = shards.map(|shard| (shard, ReadWhat::Asks(of.clone()))).collect();
-        let kind = ReadKind::LeaseKeys(ask, guard, ReadSet::new());
+        let asks = shards.filter_map(|shard| Some((shard, ReadWhat::Asks(read.asks()?)))).collect();
+        let kind = ReadKind::Leases(read);
         let begun = ctx.now;
         let reading = OpenRead { origin, kind, at, position, compact, held: at, awaited: 0, begun };
         self.begin(ctx, reading, asks, out);
@@ -252,12 +251,12 @@ impl Reader {
                 *count += more
             }
             (ReadKind::HashList(_, _, lists), ReadShare::Hash(list)) => lists.push(list),
-            (
-                ReadKind::Txn(_, gathered) | ReadKind::LeaseKeys(_, _, gathered),
-                ReadShare::Values(given, held),
-            ) => {
-                given.into_iter().for_each(|(ask, given)| gathered.give(ask, given));
-                held.into_iter().for_each(|held| gathered.hold(held));
+            (ReadKind::Txn(txn), ReadShare::Values(given, held)) => {
+                given.into_iter().for_each(|(ask, given)| txn.read.give(ask, given));
+                held.into_iter().for_each(|held| txn.read.hold(held));
+            }
+            (ReadKind::Leases(read), ReadShare::Values(given, _)) => {
+                given.into_iter().for_each(|(_, given)| read.give(given));
             }
             (ReadKind::Usage(sum), ReadShare::Usage(table)) => sum.merge(*table),
             (kind, ReadShare::NoRoom) => *kind = ReadKind::NoRoom,
@@ -283,7 +282,7 @@ impl Reader {
         !self.finishing.is_empty()
     }
 
-    /// Sums up a slice of a hash, or sorts a slice of a list. True if there is more of it.
+    /// Goes on for a slice with a read that has all its shares. True if there is more of it.
     pub(super) fn background(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
         let Some(number) = self.finishing.pop() else { return false };
         let mut reading = self.readings.remove(&number).expect("a read that is under way");
@@ -294,7 +293,10 @@ impl Reader {
                 reading.kind = ReadKind::HashSum(of, hashed, sum);
                 hash.map(|hash| hash_answer(ctx, &reading, (of, hashed), hash))
             }
-            other => unreachable!("{other:?} does not go on in slices"),
+            kind => {
+                self.go_on(ctx, number, OpenRead { kind, ..reading }, out);
+                return self.has_work();
+            }
         };
         match answer {
             Some(answer) => self.end(ctx, reading, Ok(answer), out),
@@ -363,12 +365,16 @@ impl Reader {
             let asks = match self.next_asks(ctx, number, &mut reading) {
                 ReadStep::Ask(asks) => asks,
                 ReadStep::Sliced => break,
+                ReadStep::Paused => {
+                    self.finishing.insert(0, number);
+                    break;
+                }
                 ReadStep::End(reply) => return self.end(ctx, reading, reply, out),
                 ReadStep::Renew(id) => {
                     let request = Request::LeaseKeepAlive(id);
                     let submission = Submission::Coordinate(reading.origin, request);
                     ctx.send_orderer(ToOrderer::Submit(submission), out);
-                    return self.let_go(ctx, &reading, out);
+                    return self.let_go(ctx, reading, out);
                 }
             };
             self.ask(ctx, number, &mut reading, asks, out);
@@ -395,12 +401,12 @@ impl Reader {
                 let what = |(s, ask)| (shard(s), ReadWhat::Range(ask, is_by_key));
                 ReadStep::Ask(further.map(what).collect())
             }
-            ReadKind::Txn(txn, gathered) => match read_txn(txn, gathered, at, compact) {
-                Err(EvalStop::Refused(reject)) => ReadStep::End(Err(reject)),
-                Ok(answer) => ReadStep::End(Ok(answer)),
-                Err(EvalStop::Missing) => {
+            ReadKind::Txn(txn) => match txn.step() {
+                TxnReadStep::Done(reply) => ReadStep::End(reply),
+                TxnReadStep::Paused => ReadStep::Paused,
+                TxnReadStep::Ask(asks) => {
                     let mut by_shard: BTreeMap<ShardId, Vec<ReadKey>> = BTreeMap::new();
-                    for ask in gathered.take_missing() {
+                    for ask in asks {
                         for shard in shards_of_ask(&ask, router).iter() {
                             by_shard.entry(shard).or_default().push(ask.clone());
                         }
@@ -409,7 +415,11 @@ impl Reader {
                     ReadStep::Ask(asks.map(|(shard, asks)| (shard, ReadWhat::Asks(asks))).collect())
                 }
             },
-            ReadKind::LeaseKeys(ask, guard, gathered) => lease_reply(ask, guard, gathered, at),
+            ReadKind::Leases(read) => match read.step(at) {
+                Some(LeaseReadEnd::Reply(reply)) => ReadStep::End(reply),
+                Some(LeaseReadEnd::Renew(id)) => ReadStep::Renew(id),
+                None => ReadStep::Paused,
+            },
             ReadKind::HashKv(of, count) => {
                 let of = HashOf { any_live: *count > 0, ..*of };
                 reading.kind = ReadKind::HashList(of, WhichHash::Kv, Vec::new());
@@ -436,14 +446,19 @@ impl Reader {
 
     fn end(&mut self, ctx: &mut StepContext, reading: OpenRead, reply: Reply, out: &mut Outbox) {
         ctx.answer(reading.origin, reply, out);
-        self.let_go(ctx, &reading, out);
+        self.let_go(ctx, reading, out);
     }
 
-    fn let_go(&mut self, ctx: &mut StepContext, reading: &OpenRead, out: &mut Outbox) {
+    fn let_go(&mut self, ctx: &mut StepContext, reading: OpenRead, out: &mut Outbox) {
         if let Some(call) = reading.origin.call_on(ctx.core) {
             self.gone.remove(&call);
         }
         self.release(ctx, reading.held, out);
+        match reading.kind {
+            ReadKind::Txn(txn) => txn.discard(&ctx.garbage),
+            ReadKind::Leases(read) => read.discard(&ctx.garbage),
+            _ => {}
+        }
     }
 
     /// A number for a read of shards.
@@ -498,63 +513,11 @@ enum ReadStep {
     Ask(Vec<(ShardId, ReadWhat)>),
     /// It goes on in slices.
     Sliced,
+    /// It has had its slice, and the other reads come first.
+    Paused,
     End(Reply),
     /// The caller may renew the lease.
     Renew(LeaseId),
-}
-
-/// The leases whose keys are wanted.
-fn leases_of(ask: &LeaseAsk) -> &[LeaseId] {
-    match ask {
-        LeaseAsk::Left(lease) => std::slice::from_ref(&lease.id),
-        LeaseAsk::Renewal(id) => std::slice::from_ref(id),
-        LeaseAsk::List(ids) => ids,
-    }
-}
-
-/// What is said of leases whose keys are read, if the caller has a right to all of them.
-fn lease_reply(
-    ask: &mut LeaseAsk,
-    guard: &Guard,
-    gathered: &mut ReadSet,
-    revision: Revision,
-) -> ReadStep {
-    let right = match ask {
-        LeaseAsk::Renewal(_) => Right::Write,
-        LeaseAsk::Left(_) | LeaseAsk::List(_) => Right::Read,
-    };
-    let keys_of = |id: LeaseId| gathered.lease_keys(id).expect("every shard was asked");
-    let is_covered =
-        |id: &LeaseId| guard.as_ref().is_none_or(|rights| cover_keys(rights, right, keys_of(*id)));
-    if !leases_of(ask).iter().all(is_covered) {
-        return ReadStep::End(Err(AuthReject::PermissionDenied.into()));
-    }
-    match ask {
-        LeaseAsk::Left(LeaseLeft { id, ttl_s, granted_s }) => {
-            let (id, ttl_s, granted_s) = (*id, *ttl_s, *granted_s);
-            let keys = gathered.take_lease_keys(id).expect("every shard was asked");
-            ReadStep::End(Ok(Answer::LeaseTimeToLive { revision, id, ttl_s, granted_s, keys }))
-        }
-        LeaseAsk::Renewal(id) => ReadStep::Renew(*id),
-        LeaseAsk::List(ids) => {
-            let ids = std::mem::take(ids);
-            ReadStep::End(Ok(Answer::LeaseLeases { revision, ids }))
-        }
-    }
-}
-
-fn read_txn(
-    txn: &TxnRequest,
-    gathered: &ReadSet,
-    at: Revision,
-    compact: Revision,
-) -> Result<Answer, EvalStop> {
-    let conditions = Conditions { current: at, compact, corrupt: false, room: Allowance::Enough };
-    let view = gathered.with_leases(|id| unreachable!("a range names lease {id}"));
-    let plan = eval::plan(&view, &conditions, Write::Txn(txn))?;
-    assert!(!plan.writes, "a transaction of ranges was planned to write");
-    let shard_of = |_: &[u8]| unreachable!("a transaction of ranges makes no record");
-    Ok(eval::materialise(&view, (Write::Txn(txn), plan), at, &shard_of).answer)
 }
 
 /// The oldest revision that a transaction's ranges name and may read; one below the compact

@@ -3,6 +3,7 @@
 use super::mail::{Origin, Submission};
 use crate::base::ShardId;
 use crate::base::batch::ShardSet;
+use crate::base::limits::TXN_SLICE_OPS;
 use crate::base::range::KeyRange;
 use crate::router::Router;
 use crate::shard::eval::{self, ReadKey};
@@ -19,8 +20,12 @@ pub(super) fn shards_of_ask(ask: &ReadKey, router: Router) -> ShardSet {
     }
 }
 
-/// Routes a put, a delete or a transaction to its shard, or to the coordinator if it names several.
+/// Routes a put, a delete or a transaction to its shard, or to the coordinator if it names several
+/// or has very many operations.
 pub(super) fn route_write(origin: Origin, request: Request, router: Router) -> Submission {
+    if matches!(&request, Request::Txn(txn) if txn.success.len() > TXN_SLICE_OPS) {
+        return Submission::Coordinate(origin, request);
+    }
     let named = shards_named(&request, router);
     if named.len() > 1 {
         return Submission::Coordinate(origin, request);

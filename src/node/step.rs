@@ -7,7 +7,6 @@ use bytes::Bytes;
 
 use super::config::NodeConfig;
 use super::copy::CopyOp;
-use super::garbage::Garbage;
 use super::mail::{Mail, Origin, SharedToken, Submission, ToCore, ToOrderer, ToShard};
 use super::marks::Mark;
 use super::member_metrics::Applied;
@@ -20,6 +19,7 @@ use super::topology::Topology;
 use super::work::{PasswordWork, SaveOp};
 use crate::base::alarms::Alarms;
 use crate::base::batch::Batch;
+use crate::base::garbage::Garbage;
 use crate::base::members::Members;
 use crate::base::shared::{RingIndex, RingPoint, Shared};
 use crate::base::{CopyId, CoreId, MemberId, RaftIndex, ShardId, Term, Tick};

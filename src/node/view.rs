@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::mail::DependsOn;
+use crate::base::limits::TXN_SLICE_OPS;
 use crate::base::range::KeyRange;
 use crate::base::record::Record;
 use crate::base::{LeaseId, Revision};
@@ -111,6 +112,7 @@ pub(super) struct EvalView<'a> {
     may_omit_values: bool,
     /// What may still be read in this slice.
     budget: Cell<Budget>,
+    is_sliced: bool,
     /// The keys of ranges that it has visited, and the bytes that it has taken of them.
     taken: Cell<(usize, usize)>,
     /// The last key that was read, and its version. A compare, a plan and its result each ask for
@@ -137,6 +139,7 @@ impl<'a> EvalView<'a> {
             keys_read: Cell::new(0),
             may_omit_values: false,
             budget: Cell::new(Budget::UNBOUNDED),
+            is_sliced: false,
             taken: Cell::default(),
             last_read: RefCell::new(None),
         }
@@ -150,7 +153,7 @@ impl<'a> EvalView<'a> {
 
     /// Limits the view to one slice of reading.
     pub(super) fn within(self, budget: Budget) -> EvalView<'a> {
-        EvalView { budget: Cell::new(budget), ..self }
+        EvalView { budget: Cell::new(budget), is_sliced: true, ..self }
     }
 
     /// Whether something is left of the slice.
@@ -292,6 +295,11 @@ impl<'a> EvalView<'a> {
                         self.spend(usize::MAX, 0);
                         return Err(Missing);
                     };
+                    // A copy would take long, and the coordinator asks only once.
+                    if self.is_sliced && run.records.len() > TXN_SLICE_OPS {
+                        ranges.remove(ask);
+                        return Ok(run);
+                    }
                     *reading = PartialRange::Done(run);
                 }
             }
@@ -314,6 +322,11 @@ impl<'a> EvalView<'a> {
 }
 
 impl ReadCache {
+    /// Forgets the keys if they are many. The coordinator has them, and asks for nothing twice.
+    pub(super) fn trim(&mut self) {
+        self.keys.take_if(|keys| keys.len() > TXN_SLICE_OPS);
+    }
+
     /// Forgets everything: something else is evaluated.
     pub(super) fn clear(&mut self) {
         self.ranges.clear();

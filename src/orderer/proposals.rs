@@ -8,6 +8,7 @@ use super::{EntrySizes, Prepared};
 use crate::base::Revision;
 use crate::base::batch::Placed;
 use crate::base::canary::{Canary, is_planted};
+use crate::base::garbage::Garbage;
 
 /// Writes for which a new entry takes memory at once.
 const RESERVED_MAX: usize = 128;
@@ -107,7 +108,7 @@ impl Proposals {
     /// The term has ended: the answers to everything that is not in the log, and the room in the
     /// queue that it took.
     #[must_use]
-    pub fn abandon(self) -> (Vec<Prepared>, usize) {
+    pub(crate) fn abandon(self, garbage: &Garbage) -> (Vec<Prepared>, usize) {
         let (mut answers, mut credit) = (Vec::new(), 0);
         if let Some(draft) = self.refused {
             answers.extend(draft.answers.into_iter().chain(draft.unchanged));
@@ -116,10 +117,12 @@ impl Proposals {
         if let Some(oversize) = self.oversize {
             answers.extend(oversize.answer);
             credit += oversize.credit;
+            garbage.add(oversize.effects);
         }
         for proposal in self.sequencer.into_all() {
             answers.extend(proposal.answer);
             credit += proposal.credit;
+            garbage.add(proposal.effects);
         }
         (answers, credit)
     }

@@ -218,7 +218,7 @@ fn a_term_that_ends_loses_what_is_not_in_the_log_and_nothing_else() {
     assert_eq!(calls(&rig.out.refused), [100], "it read what may never be committed");
     let proposals =
         std::mem::replace(&mut rig.proposals, Proposals::new(Revision(2), EntrySizes::default()));
-    let (lost, credit) = proposals.abandon();
+    let (lost, credit) = proposals.abandon(&Default::default());
     assert_eq!((calls(&lost), credit), (vec![3, 5], 20));
     // A lone voter campaigns once its log is durable, not before.
     rig.orderer.campaign(&mut rig.out);

@@ -9,6 +9,12 @@ fn table() -> (LeaseTable, Arc<LeaseMetrics>) {
     (LeaseTable::new(Arc::clone(&metrics)), metrics)
 }
 
+impl LeaseTable {
+    fn by_expiry(&self) -> Vec<LeaseId> {
+        BTreeSet::from_iter(self.deadlines()).into_iter().map(|(_, id)| id).collect()
+    }
+}
+
 fn at_ms(ms: u64) -> Tick {
     Tick(0).plus_ms(ms)
 }
@@ -169,6 +175,31 @@ fn a_pile_up_is_spread_over_seconds() {
     assert!(!table.mark_going(LeaseId(5_001), Cause::Expired, at_ms(89_999)));
     let sixty: u64 = metrics.ttl.buckets().filter(|(le, _)| *le == 64e9).map(|(_, n)| n).sum();
     assert_eq!(sixty, 2_001);
+}
+
+#[test]
+fn many_leases_are_prolonged_in_slices_and_none_expires_meanwhile() {
+    let (mut table, _) = table();
+    let finish = |table: &mut LeaseTable, now| {
+        let mut slices = 1;
+        while table.next_deadline().is_some_and(|at| at <= now) {
+            assert_eq!(table.due(now, 10), []);
+            slices += 1;
+        }
+        assert_eq!(slices, 20_000_usize.div_ceil(PROLONGED_PER_SLICE));
+    };
+    (1..=10_000).for_each(|id| table.grant(LeaseId(id), 5, at_ms(0)));
+    table.lead(at_ms(0), 1_000);
+    assert_eq!(table.renew(LeaseId(9_000), at_ms(0)), Renewal::Renewed(5));
+    assert_eq!(table.remaining_s(LeaseId(9_001), at_ms(0)), Some(6));
+    finish(&mut table, at_ms(0));
+    table.prolong(at_ms(100_000), 1_000);
+    assert!(!table.mark_going(LeaseId(9_000), Cause::Expired, at_ms(100_000)));
+    assert!(table.mark_going(LeaseId(1), Cause::Revoked, at_ms(100_000)));
+    table.revoke(LeaseId(2));
+    finish(&mut table, at_ms(100_000));
+    let due = [105_999, 106_000, 119_000].map(|ms| table.due(at_ms(ms), usize::MAX).len());
+    assert_eq!(due, [0, LEASE_EXPIRIES_PER_S, 9_998]);
 }
 
 /// The same table, by scanning everything: TTL, deadline, going.

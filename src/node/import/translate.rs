@@ -274,7 +274,7 @@ impl Translator {
             };
             return shard.request(stop, out).map_err(ImportError::Store);
         }
-        answers.into_iter().for_each(|answer| self.read.give(ask.clone(), answer));
+        self.read.give_merged(&ask, answers);
         Ok(())
     }
 

@@ -60,7 +60,7 @@ impl Leadership {
                 return self.left(state, ctx, (origin, guard), (id, keys), out);
             }
             Request::LeaseKeepAlive(id) => LeaseAsk::Renewal(id),
-            Request::LeaseLeases => LeaseAsk::List(state.leases.by_expiry()),
+            Request::LeaseLeases => LeaseAsk::List(state.leases.deadlines()),
             request => return self.write(ctx, (origin, guard), request, out),
         };
         ctx.send_core(ctx.core, ToCore::LeaseKeys(origin, ask, guard), out);

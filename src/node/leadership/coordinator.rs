@@ -25,13 +25,14 @@ use super::Outbox;
 use crate::base::alarms::AlarmCause;
 use crate::base::batch::ShardSet;
 use crate::base::effect::AlarmKind;
+use crate::base::garbage::Garbage;
 use crate::base::{LeaseId, MemberId, Revision, ShardId};
 use crate::node::StepContext;
 use crate::node::mail::{
     DependsOn, GatherAsk, Guard, LatchedShare, OperationId, Origin, Submission, ToShard,
 };
 use crate::node::shards::shards_of_ask;
-use crate::shard::eval::{ReadKey, ReadSet};
+use crate::shard::eval::{Planner, ReadKey, ReadSet};
 use crate::wire::auth::Caller;
 use crate::wire::call::Request;
 use crate::wire::etcdserverpb as pb;
@@ -143,6 +144,17 @@ pub(super) struct Operation {
     pub(super) rests: DependsOn,
     /// A shard has found no room for the ranges of its answer.
     pub(super) lacks_room: bool,
+    /// The plan of a write, between two of its slices.
+    pub(super) planner: Option<Box<Planner>>,
+}
+
+impl Operation {
+    /// Has what was read and planned for it freed in slices.
+    pub(super) fn discard(self, garbage: &Garbage) -> OperationKind {
+        self.read.discard(garbage);
+        self.planner.into_iter().for_each(|planner| planner.discard(garbage));
+        self.kind
+    }
 }
 
 /// Operations by number.
@@ -153,6 +165,8 @@ pub(super) struct Coordinator {
     /// Operations whose keys the shards gather or keep up to date, and those that wait for that.
     gathering: BTreeSet<OperationId>,
     waiting: VecDeque<(OperationId, GatherAsk)>,
+    /// The operation whose plan goes on with the next step. It has latched all shards.
+    paused: Option<OperationId>,
 }
 
 impl Coordinator {
@@ -187,7 +201,8 @@ impl Coordinator {
     fn add(&mut self, kind: OperationKind, shards: ShardSet) -> OperationId {
         self.next += 1;
         let (read, rests) = (ReadSet::new(), DependsOn::default());
-        let operation = Operation { kind, shards, read, awaited: 0, rests, lacks_room: false };
+        let operation =
+            Operation { kind, shards, read, awaited: 0, rests, lacks_room: false, planner: None };
         self.operations.insert(self.next, operation);
         self.next
     }
@@ -258,9 +273,22 @@ impl Coordinator {
         self.operations.insert(id, operation);
     }
 
+    /// Keeps an operation until the next step.
+    pub(super) fn pause(&mut self, id: OperationId, operation: Operation, out: &mut Outbox) {
+        assert!(self.paused.replace(id).is_none(), "two operations have latched all shards");
+        self.operations.insert(id, operation);
+        out.more = true;
+    }
+
+    /// Gives that operation back.
+    pub(super) fn resume(&mut self) -> Option<(OperationId, Operation)> {
+        self.operations.remove_entry(&self.paused.take()?)
+    }
+
     /// The term has ended: calls of clients that were not carried out.
-    pub(super) fn abandon(self) -> impl Iterator<Item = Submission> {
-        self.operations.into_values().filter_map(|operation| operation.kind.into_submission())
+    pub(super) fn abandon(self, garbage: &Garbage) -> Vec<Submission> {
+        let kinds = self.operations.into_values().map(|operation| operation.discard(garbage));
+        kinds.filter_map(OperationKind::into_submission).collect()
     }
 
     /// Operations under way.

@@ -9,13 +9,14 @@ use crate::base::LeaseId;
 use crate::base::Revision;
 use crate::base::batch::Placed;
 use crate::base::effect::Effect;
+use crate::base::limits::TXN_SLICE_OPS;
 use crate::base::reject::{AuthReject, Reject};
 use crate::node::StepContext;
-use crate::node::mail::{DependsOn, Guard, OperationId, Origin, Submission};
+use crate::node::mail::{DependsOn, OperationId, Origin, Submission};
 use crate::node::member_state::MemberState;
 use crate::node::waiting_writes::write_of;
 use crate::orderer::{LogOrder, Prepared, Proposal};
-use crate::shard::eval::{self, EvalStop};
+use crate::shard::eval::{EvalStop, Planner};
 use crate::wire::auth::{AuthAnswer, Caller};
 use crate::wire::call::{Answer, Reply, Request};
 
@@ -26,6 +27,8 @@ enum Ruling {
     Execute(ExecutionStage),
     /// The shards have to read more.
     Missing,
+    /// Its plan goes on with the next step.
+    Paused,
 }
 
 impl Leadership {
@@ -35,10 +38,11 @@ impl Leadership {
         state: &mut MemberState,
         ctx: &mut StepContext,
         id: OperationId,
-        operation: Operation,
+        mut operation: Operation,
         out: &mut Outbox,
     ) {
-        match self.rule(state, ctx, &operation, out) {
+        match self.rule(state, ctx, &mut operation, out) {
+            Ruling::Paused => self.coordinator.pause(id, operation, out),
             Ruling::Missing => self.coordinator.ask_more(ctx, id, operation, out),
             Ruling::Execute(stage) => {
                 self.execute(state, ctx, Execution::new(id, operation, stage), out)
@@ -53,7 +57,7 @@ impl Leadership {
         &mut self,
         state: &mut MemberState,
         ctx: &mut StepContext,
-        operation: &Operation,
+        operation: &mut Operation,
         out: &mut Outbox,
     ) -> Ruling {
         if let Some(origin) = operation.kind.admitted() {
@@ -74,9 +78,7 @@ impl Leadership {
             }
         }
         Ruling::Decided(match &operation.kind {
-            OperationKind::Write(origin, request, guard) => {
-                return self.decide_write(state, ctx, (*origin, guard), request, operation, out);
-            }
+            OperationKind::Write(..) => return self.decide_write(state, ctx, operation, out),
             OperationKind::Revoke(asked, ids) => {
                 let origin = asked.as_ref().map(|(origin, _)| *origin);
                 return self.decide_revoke(state, ctx, origin, ids, operation.rests);
@@ -97,13 +99,15 @@ impl Leadership {
         &mut self,
         state: &MemberState,
         ctx: &mut StepContext,
-        (origin, guard): (Origin, &Guard),
-        request: &Request,
-        operation: &Operation,
+        operation: &mut Operation,
         out: &mut Outbox,
     ) -> Ruling {
+        let OperationKind::Write(origin, ref request, ref guard) = operation.kind else {
+            unreachable!("{:?} is decided as a write", operation.kind)
+        };
         let write = write_of(request);
-        let conditions = self.conditions(ctx, write);
+        let begun = operation.planner.take().map(|planner| *planner);
+        let mut planner = begun.unwrap_or_else(|| Planner::new(self.conditions(ctx, write)));
         let rests = Cell::new(self.rests(state, ctx, operation.rests));
         // Every grant and every end is decided on this core, so the table knows what no shard
         // can: which of them are on their way at this moment.
@@ -113,11 +117,20 @@ impl Leadership {
             }
             self.lease_stands(state, id)
         });
-        let plan = eval::plan(&view, &conditions, write);
+        // With all shards latched, nothing that the plan has seen can end between two slices.
+        let is_sliced = operation.shards == ctx.topology.router().all();
+        let plan = planner.step(&view, write, if is_sliced { TXN_SLICE_OPS } else { usize::MAX });
         let rests = rests.get();
+        let Some(plan) = plan else {
+            (operation.planner, operation.rests) = (Some(Box::new(planner)), rests);
+            return Ruling::Paused;
+        };
+        planner.discard(&ctx.garbage);
         match plan {
             Ok(plan) => Ruling::Execute(ExecutionStage::of_write(ctx, operation, plan, rests)),
-            Err(EvalStop::Missing) => Ruling::Missing,
+            Err(EvalStop::Missing) if operation.read.has_missing() => Ruling::Missing,
+            // What the earlier slices lacked has come.
+            Err(EvalStop::Missing) => Ruling::Paused,
             Err(EvalStop::Refused(Reject::NoSpace)) if !self.lacks_space() => {
                 self.meet_quota(ctx, Submission::coordinated(origin, guard, request), out);
                 Ruling::Decided(Decided::default())

@@ -14,6 +14,7 @@ use super::decide::Decided;
 use super::{Leadership, Outbox};
 use crate::base::batch::Placed;
 use crate::base::effect::Effect;
+use crate::base::garbage::Garbage;
 use crate::base::range::KeyRange;
 use crate::base::record::Record;
 use crate::base::{LeaseId, Revision, ShardId, Sub};
@@ -21,6 +22,7 @@ use crate::lease::Cause;
 use crate::node::StepContext;
 use crate::node::mail::{DependsOn, OperationId, Origin, Release, Submission, ToShard};
 use crate::node::member_state::MemberState;
+use crate::node::txn_read::discard_txn;
 use crate::node::waiting_writes::write_of;
 use crate::orderer::{LogOrder, Proposal};
 use crate::shard::eval::{GatheredKeys, Materialiser, WriteOutcome, WritePlan, visit_merged};
@@ -41,8 +43,9 @@ impl Execution {
     }
 
     /// The term has ended: the client's call, which has had no effect.
-    pub(super) fn abandon(self) -> Option<Submission> {
-        self.operation.kind.into_submission()
+    pub(super) fn abandon(self, garbage: &Garbage) -> Option<Submission> {
+        self.stage.discard(garbage);
+        self.operation.discard(garbage).into_submission()
     }
 }
 
@@ -90,6 +93,15 @@ impl ExecutionStage {
         let records = gathered.sum::<usize>() + operation.read.answered();
         let materialiser = Materialiser::new(plan, revision, records);
         ExecutionStage::Write(Box::new(WriteProgress { materialiser, revision, is_sliced, rests }))
+    }
+
+    fn discard(self, garbage: &Garbage) {
+        match self {
+            ExecutionStage::Write(progress) => progress.materialiser.discard(garbage),
+            ExecutionStage::Revocation(progress) => {
+                progress.tombstones.into_iter().for_each(|(effects, _)| garbage.add(effects));
+            }
+        }
     }
 
     pub(super) fn of_revocation() -> ExecutionStage {
@@ -146,6 +158,12 @@ impl Leadership {
             self.execute(state, ctx, execution, out);
             // What it has proposed goes to the log with the next step.
             out.more = true;
+        } else if let Some((id, operation)) = self.coordinator.resume() {
+            match operation.read.has_missing() {
+                true => self.coordinator.ask_more(ctx, id, operation, out),
+                false => self.decide(state, ctx, id, operation, out),
+            }
+            out.more = true;
         }
     }
 
@@ -175,6 +193,7 @@ impl Leadership {
             out.more = true;
             return;
         };
+        execution.stage.discard(&ctx.garbage);
         self.conclude(ctx, (execution.id, execution.operation), execution.releases, decided, out);
     }
 
@@ -200,11 +219,8 @@ impl Leadership {
         if let Some((origin, reply)) = decided.answer {
             self.answer(ctx, origin, reply, DependsOn::default(), out);
         }
-        for GatheredKeys { in_ranges, on_leases, .. } in operation.read.gathered {
-            on_leases
-                .into_iter()
-                .chain([in_ranges])
-                .for_each(|keys| ctx.garbage.add(keys.len(), keys));
+        if let OperationKind::Write(_, Request::Txn(txn), _) = operation.discard(&ctx.garbage) {
+            discard_txn(txn, &ctx.garbage);
         }
     }
 

@@ -126,7 +126,7 @@ impl Leadership {
         group: &mut OrdererOutput,
         out: &mut Outbox,
     ) {
-        let (answers, credit) = self.leave(ctx, out).abandon();
+        let (answers, credit) = self.leave(ctx, out).abandon(&ctx.garbage);
         group.refuse(answers);
         group.credit += credit;
     }
@@ -134,8 +134,11 @@ impl Leadership {
     /// Ends evaluation, and gives what was evaluated and is not in the log. Calls that were not
     /// evaluated go back to the cores that took them.
     pub(super) fn leave(self, ctx: &mut StepContext, out: &mut Outbox) -> Proposals {
-        let executing = self.execution.and_then(Execution::abandon).into_iter();
-        let unevaluated = executing.chain(self.coordinator.abandon()).chain(self.leases.abandon());
+        let executing = self.execution.and_then(|execution| execution.abandon(&ctx.garbage));
+        let unevaluated = executing
+            .into_iter()
+            .chain(self.coordinator.abandon(&ctx.garbage))
+            .chain(self.leases.abandon());
         for submission in unevaluated.chain(self.members.abandon()).chain(self.space.abandon()) {
             ctx.send_back(Some(self.term), submission, out);
         }

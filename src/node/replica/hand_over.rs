@@ -152,7 +152,7 @@ impl Replica {
 
     /// Has raft hand over. What did not get into the log never takes effect.
     pub(super) fn transfer(&mut self, ctx: &StepContext) {
-        self.refuse_proposals();
+        self.refuse_proposals(ctx);
         let TermRole::Transferring { since, .. } = &mut self.role else {
             unreachable!("the lead is transferred before evaluation has stopped")
         };
@@ -161,11 +161,11 @@ impl Replica {
         self.log.orderer.hand_over(&candidates, &mut self.log.group);
     }
 
-    pub(super) fn refuse_proposals(&mut self) {
+    pub(super) fn refuse_proposals(&mut self, ctx: &StepContext) {
         if let TermRole::Transferring { proposals, .. } = &mut self.role
             && let Some(proposals) = proposals.take()
         {
-            let (answers, credit) = proposals.abandon();
+            let (answers, credit) = proposals.abandon(&ctx.garbage);
             self.log.group.refuse(answers);
             self.log.group.credit += credit;
         }

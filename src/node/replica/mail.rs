@@ -4,7 +4,7 @@ use super::Replica;
 use crate::base::effect::MOVE_BACK_ALARM;
 use crate::base::format::StorageFormat;
 use crate::base::reject::Reject;
-use crate::node::mail::{Origin, Submission, ToOrderer};
+use crate::node::mail::{LeaseAsk, Origin, Submission, ToCore, ToOrderer};
 use crate::node::{Mark, Outbox, StepContext, Stop};
 use crate::orderer::Proposal;
 use crate::wire::call::{Answer, FormatAnswer, ReplyTo, Request, StatusAnswer};
@@ -125,8 +125,8 @@ impl Replica {
     fn ask(&mut self, ctx: &mut StepContext, origin: Origin, request: &Request, out: &mut Outbox) {
         let answer = match request {
             Request::LeaseLeases => {
-                let revision = ctx.shared.ring.committed().revision;
-                Answer::LeaseLeases { revision, ids: self.state.leases.by_expiry() }
+                let list = LeaseAsk::List(self.state.leases.deadlines());
+                return ctx.send_core(ctx.core, ToCore::LeaseKeys(origin, list, None), out);
             }
             Request::Status => Answer::Status(self.status(ctx)),
             Request::Format => Answer::Format(FormatAnswer {

@@ -157,7 +157,7 @@ impl Replica {
         self.peers.forget_reports();
         self.state.leases.follow();
         self.state.metrics.leads.set(0);
-        self.refuse_proposals();
+        self.refuse_proposals(ctx);
         self.hand_over.is_wanted = false;
         if let TermRole::Leader(leadership) =
             std::mem::replace(&mut self.role, TermRole::Follower { leader: None })

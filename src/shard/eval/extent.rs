@@ -58,7 +58,9 @@ pub fn is_large(write: Write<'_>, slice: usize) -> bool {
     match write {
         Write::Put(_) => false,
         Write::Delete(delete) => !delete.range_end.is_empty(),
-        Write::Txn(txn) => keys_named(txn).is_none_or(|keys| keys > slice),
+        Write::Txn(txn) => {
+            txn.success.len() > slice || keys_named(txn).is_none_or(|keys| keys > slice)
+        }
     }
 }
 

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
+use crate::base::answers::Reservation;
+use crate::base::garbage::Garbage;
 use crate::base::range::KeyRange;
 use crate::base::record::Record;
 
@@ -24,6 +26,17 @@ pub struct GatheredKeys {
     pub on_leases: Vec<KeyMap>,
     /// How many keys on the leases the caller may not write.
     pub forbidden: usize,
+    /// What the account of answers holds for the versions, if they are large.
+    pub held: Option<Reservation>,
+    /// That account is full, so the ranges whose versions are wanted are incomplete.
+    pub lacks_versions: bool,
+}
+
+impl GatheredKeys {
+    /// Has its memory freed in slices.
+    pub(crate) fn discard(self, garbage: &Garbage) {
+        self.on_leases.into_iter().chain([self.in_ranges]).for_each(|keys| garbage.add(keys));
+    }
 }
 
 /// Visits the keys of several shards in ascending order: those of a range that follow `after`.

@@ -13,10 +13,12 @@ use super::{
 };
 use crate::base::batch::Placed;
 use crate::base::effect::Effect;
+use crate::base::garbage::Garbage;
+use crate::base::limits::TXN_SLICE_OPS;
 use crate::base::record::{PutFields, Record};
 use crate::base::{LeaseId, Revision, ShardId, Sub};
-use crate::shard::mvcc::range;
-use crate::shard::mvcc::run::{ShardAsk, ShardRun};
+use crate::shard::mvcc::range::{self, ListAssembly};
+use crate::shard::mvcc::run::ShardAsk;
 use crate::shard::store::NewestHead;
 use crate::wire::call::{Answer, DeleteRangeAnswer, OpAnswer, PutAnswer, RangeAnswer, TxnAnswer};
 use crate::wire::etcdserverpb::request_op::Request as Op;
@@ -73,6 +75,18 @@ struct OpenDelete {
     answer: DeleteRangeAnswer,
 }
 
+/// A long list that a slice has not finished.
+#[derive(Debug)]
+struct OpenList {
+    ask: ShardAsk,
+    /// Whether the transaction's own changes come between the versions of the view.
+    has_own: bool,
+    /// How many of those versions were looked at, and how many of them were not hidden.
+    seen: usize,
+    kept: usize,
+    assembly: ListAssembly,
+}
+
 /// Carries out a plan in slices.
 #[derive(Debug)]
 pub struct Materialiser {
@@ -83,6 +97,7 @@ pub struct Materialiser {
     /// The outermost transaction first.
     txns: SmallVec<[OpenTxn; 1]>,
     delete: Option<OpenDelete>,
+    list: Option<Box<OpenList>>,
     /// `None` if no operation can read what another one wrote.
     own: Option<OwnChanges<Arc<Record>>>,
     effects: Vec<Placed>,
@@ -103,6 +118,7 @@ impl Materialiser {
             revision,
             txns: SmallVec::new(),
             delete: None,
+            list: None,
             bytes: 0,
         }
     }
@@ -126,6 +142,14 @@ impl Materialiser {
         };
         assert_eq!(self.plan.writes, !self.effects.is_empty(), "a plan was wrong about writing");
         Some(WriteOutcome { effects: std::mem::take(&mut self.effects), bytes: self.bytes, answer })
+    }
+
+    /// Has its memory freed in slices.
+    pub(crate) fn discard(self, garbage: &Garbage) {
+        garbage.add(self.effects);
+        self.own.into_iter().for_each(|own| garbage.add(own.keys));
+        self.txns.into_iter().for_each(|txn| garbage.add(txn.answers));
+        self.delete.into_iter().for_each(|delete| garbage.add(delete.answer.previous));
     }
 
     /// The revision that answers show: the transaction's own once it has changed something.
@@ -179,7 +203,7 @@ impl<V: View> WriteSlice<'_, V> {
                 return None;
             }
             let answer = match op.request.as_ref().expect("the plan has refused empty operations") {
-                Op::RequestRange(request) => OpAnswer::Range(self.range(request)),
+                Op::RequestRange(request) => OpAnswer::Range(self.range(request)?),
                 Op::RequestPut(request) => OpAnswer::Put(self.put(request)),
                 Op::RequestDeleteRange(request) => OpAnswer::DeleteRange(self.delete(request)?),
                 Op::RequestTxn(nested) => OpAnswer::Txn(self.txn(nested, depth + 1)?),
@@ -191,30 +215,53 @@ impl<V: View> WriteSlice<'_, V> {
         Some(TxnAnswer { revision: self.state.header(), succeeded, ops })
     }
 
-    fn range(&mut self, request: &RangeRequest) -> RangeAnswer {
+    fn range(&mut self, request: &RangeRequest) -> Option<RangeAnswer> {
+        if let Some(list) = self.state.list.take() {
+            return self.long_list(request, list);
+        }
         let ask = range_ask(request);
-        let widened = self.state.own.as_ref().and_then(|own| Some((own, own.widened(&ask)?)));
-        let run = match widened {
-            Some((own, ask)) => self.with_own(own, &ask),
-            None => found(self.view.range(&ask)).into_owned(),
-        };
+        let widened = self.state.own.as_ref().and_then(|own| own.widened(&ask));
+        let own = self.state.own.as_ref().filter(|_| widened.is_some());
+        let ask = widened.unwrap_or(ask);
+        let below = found(self.view.range(&ask));
+        let own_puts = own.map_or(Vec::new(), |own| own.puts_in(&ask.range).cloned().collect());
+        if below.records.len() > self.budget.max(TXN_SLICE_OPS) {
+            let mut assembly = ListAssembly::default();
+            assembly.add(request, own_puts);
+            let list = OpenList { ask, has_own: own.is_some(), seen: 0, kept: 0, assembly };
+            return self.long_list(request, Box::new(list));
+        }
+        let mut run = below.into_owned();
+        if let Some(own) = own {
+            run.records.retain(|record| !own.hides(record.key()));
+            run.count = own.count(&ask.range, run.count, run.records.len());
+            // `assemble` puts them in order.
+            run.records.extend(own_puts);
+        }
         self.spend(run.records.len());
-        range::assemble(request, self.state.header(), vec![run])
+        Some(range::assemble(request, self.state.header(), vec![run]))
     }
 
-    /// The versions that a widened ask finds, corrected by the transaction's own changes.
-    fn with_own(&self, own: &OwnChanges<Arc<Record>>, ask: &ShardAsk) -> ShardRun {
-        let below = found(self.view.range(ask));
-        let kept = below.records.iter().filter(|record| !own.hides(record.key()));
-        // `assemble` puts them in order.
-        let records: Vec<_> = kept.chain(own.puts_in(&ask.range)).cloned().collect();
-        let count = match own.deleted.overlaps(&ask.range) {
-            true => records.len() as u64,
-            false => own.keys_in(&ask.range).fold(below.count, |count, (_, own)| {
-                count + u64::from(own.put.is_some()) - u64::from(own.was_live)
-            }),
-        };
-        ShardRun { count, records, more: false }
+    /// Spends the rest of this slice on a list.
+    fn long_list(
+        &mut self,
+        request: &RangeRequest,
+        mut list: Box<OpenList>,
+    ) -> Option<RangeAnswer> {
+        let (below, slice) = (found(self.view.range(&list.ask)), std::mem::take(&mut self.budget));
+        let own = self.state.own.as_ref().filter(|_| list.has_own);
+        if let Some(next) = below.records[list.seen..].chunks(slice).next() {
+            let is_kept = |record: &&Arc<Record>| own.is_none_or(|own| !own.hides(record.key()));
+            let kept: Vec<_> = next.iter().filter(is_kept).cloned().collect();
+            (list.seen, list.kept) = (list.seen + next.len(), list.kept + kept.len());
+            list.assembly.add(request, kept);
+        } else if let Some(answer) = list.assembly.step(request, slice) {
+            let count =
+                own.map_or(below.count, |own| own.count(&list.ask.range, below.count, list.kept));
+            return Some(RangeAnswer { revision: self.state.header(), count, ..answer });
+        }
+        self.state.list = Some(list);
+        None
     }
 
     fn put(&mut self, request: &PutRequest) -> PutAnswer {

@@ -1,7 +1,7 @@
 //! Evaluation of a write: two pure functions that turn a request into records and an answer.
 //!
 //! `plan` decides what the request changes, from the newest state including writes in flight.
-//! `materialise` encodes the records. A [`Materialiser`] does the same in slices.
+//! `materialise` encodes the records. A [`Planner`] and a [`Materialiser`] work in slices.
 //!
 //! Invariants:
 //! - Only `plan` can refuse a write. It runs before the write gets a revision.
@@ -18,10 +18,10 @@ mod extent;
 mod gathered;
 mod materialise;
 mod own_changes;
+mod planner;
 mod read_set;
 
 use std::borrow::Cow;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -43,9 +43,8 @@ use crate::wire::etcdserverpb::{
 pub use extent::{DeletedRanges, is_large};
 pub use gathered::{GatheredKeys, KeyMap, KeyVisitor, visit_merged};
 pub use materialise::{Materialiser, WriteOutcome, materialise};
+pub use planner::{Planner, plan};
 pub use read_set::{ReadKey, ReadSet, ReadValue, WithLeases};
-
-use own_changes::OwnChanges;
 
 /// The view cannot say without more reading; it has noted what it lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,6 +83,11 @@ pub trait View {
         visit: &mut KeyVisitor<'_>,
     ) -> Result<(), Missing> {
         visit_range(self, from, visit)
+    }
+
+    /// Whether the versions that a client wants of deleted ranges were too many to be held.
+    fn lacks_deleted_versions(&self) -> bool {
+        false
     }
 
     /// Whether the lease exists.
@@ -166,164 +170,9 @@ pub struct WritePlan {
     pub writes: bool,
 }
 
-/// Decides what a request will do, without a revision. Touches everything that `materialise`
-/// will read, so that a view that had it all for the plan has it all for the rest.
-///
-/// # Errors
-/// [`EvalStop::Refused`] leaves no trace. [`EvalStop::Missing`]: give the view what it lacks, call
-/// again.
-pub fn plan(
-    view: &impl View,
-    conditions: &Conditions,
-    write: Write<'_>,
-) -> Result<WritePlan, EvalStop> {
-    if conditions.corrupt {
-        return Err(EvalStop::Refused(Reject::Corrupt));
-    }
-    if conditions.room == Allowance::Nothing && cost(write) > 0 {
-        return Err(EvalStop::Refused(Reject::NoSpace));
-    }
-    let mut plan = WritePlan::default();
-    if let Write::Txn(txn) = write {
-        choose(view, txn, &mut plan)?;
-    }
-    let mut check = WriteCheck {
-        view,
-        conditions,
-        choices: plan.choices.iter(),
-        own: plan.reads_own.then(OwnChanges::default),
-        writes: false,
-        missing: false,
-    };
-    let checked = match write {
-        Write::Put(put) => check.put(put),
-        Write::Delete(delete) => check.delete(delete),
-        Write::Txn(txn) => check.txn(txn),
-    };
-    // What is missing may be refused before what is refused here.
-    if check.missing {
-        return Err(EvalStop::Missing);
-    }
-    checked?;
-    plan.writes = check.writes;
-    Ok(plan)
-}
-
 /// The operations that a transaction runs.
 fn branch_of(txn: &TxnRequest, succeeded: bool) -> &[RequestOp] {
     if succeeded { &txn.success } else { &txn.failure }
-}
-
-/// Chooses the branches of a transaction and of those nested in it: all compares see the state
-/// before any of its changes. It goes on past what is missing, so that the view learns at once of
-/// all that it lacks.
-fn choose(view: &impl View, txn: &TxnRequest, plan: &mut WritePlan) -> Result<(), EvalStop> {
-    let mut chosen = Ok(true);
-    for compare in &txn.compare {
-        let holds = compare::holds(view, compare);
-        chosen = chosen.and_then(|all| holds.map(|holds| all && holds));
-    }
-    let branch = branch_of(txn, chosen?);
-    plan.choices.push(chosen?);
-    plan.reads_own |= branch.len() > 1;
-    let mut result = Ok(());
-    for op in branch {
-        match &op.request {
-            Some(Op::RequestTxn(nested)) => result = result.and(choose(view, nested, plan)),
-            Some(_) => {}
-            None => result = result.and(Err(EvalStop::Refused(Reject::KeyNotFound))),
-        }
-    }
-    result
-}
-
-struct WriteCheck<'v, V> {
-    view: &'v V,
-    conditions: &'v Conditions,
-    choices: std::slice::Iter<'v, bool>,
-    /// `None` if no operation can read what another one wrote.
-    own: Option<OwnChanges<()>>,
-    writes: bool,
-    missing: bool,
-}
-
-impl<V: View> WriteCheck<'_, V> {
-    fn txn(&mut self, txn: &TxnRequest) -> Result<(), EvalStop> {
-        let succeeded = *self.choices.next().expect("each transaction that runs has a choice");
-        let mut ops = branch_of(txn, succeeded).iter().filter_map(|op| op.request.as_ref());
-        ops.try_for_each(|op| match op {
-            Op::RequestRange(range) => self.range(range),
-            Op::RequestPut(put) => self.put(put),
-            Op::RequestDeleteRange(delete) => self.delete(delete),
-            Op::RequestTxn(nested) => self.txn(nested),
-        })
-    }
-
-    fn delete(&mut self, delete: &DeleteRangeRequest) -> Result<(), EvalStop> {
-        let (range, mut has_keys) = (deleted_by(delete), false);
-        let read = match range.as_single() {
-            Some(key) => {
-                newest_of(self.view, key, delete.prev_kv).map(|it| has_keys = it.record.is_some())
-            }
-            None => self.view.visit_deleted((&range, None), &mut |_, _| {
-                has_keys = true;
-                ControlFlow::Break(())
-            }),
-        };
-        self.noted(read);
-        self.writes |= has_keys;
-        match (&mut self.own, range.as_single()) {
-            (Some(own), Some(key)) => own.set(key, None, has_keys),
-            (Some(own), None) => own.delete_range(&range),
-            (None, _) => {}
-        }
-        Ok(())
-    }
-
-    fn range(&mut self, request: &RangeRequest) -> Result<(), EvalStop> {
-        let at = Revision(request.revision);
-        if at > self.conditions.current {
-            return Err(EvalStop::Refused(Reject::FutureRevision));
-        }
-        // Etcd compares a negative revision here too, where a plain Range takes it for none.
-        if at.0 != 0 && at < self.conditions.compact {
-            return Err(EvalStop::Refused(Reject::Compacted));
-        }
-        let ask = range_ask(request);
-        let ask = self.own.as_ref().and_then(|own| own.widened(&ask)).unwrap_or(ask);
-        self.missing |= self.view.range(&ask).is_err();
-        Ok(())
-    }
-
-    fn put(&mut self, put: &PutRequest) -> Result<(), EvalStop> {
-        self.writes = true;
-        let lease = LeaseId(put.lease);
-        let no_lease =
-            lease != LeaseId::NONE && self.noted(self.view.lease_exists(lease)) == Some(false);
-        let newest = self.noted(replaced_by(self.view, put)).map(|newest| newest.record);
-        let keeps = put.ignore_value || put.ignore_lease;
-        // What the transaction itself has deleted is not there to be kept.
-        let deleted = || self.own.as_ref().is_some_and(|own| own.has_deleted(&put.key));
-        let no_key = keeps && (matches!(newest, Some(None)) || deleted());
-        if let Some(own) = &mut self.own {
-            own.set(&put.key, Some(()), matches!(newest, Some(Some(_))));
-        }
-        if self.conditions.room == Allowance::Updates && matches!(newest, Some(None)) {
-            return Err(EvalStop::Refused(Reject::NoSpace));
-        }
-        if no_lease {
-            return Err(EvalStop::Refused(Reject::LeaseNotFound));
-        }
-        if no_key {
-            return Err(EvalStop::Refused(Reject::KeyNotFound));
-        }
-        Ok(())
-    }
-
-    fn noted<T>(&mut self, found: Result<T, Missing>) -> Option<T> {
-        self.missing |= found.is_err();
-        found.ok()
-    }
 }
 
 /// The live version of a key. It may lack its value unless that is needed.

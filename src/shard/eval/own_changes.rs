@@ -66,6 +66,17 @@ impl<T> OwnChanges<T> {
         (keys > 0).then(|| ask.with_more(keys))
     }
 
+    /// The live keys of a range. It had `before` of them, and a widened ask has found `kept` that
+    /// are not hidden.
+    pub(super) fn count(&self, range: &KeyRange, before: u64, kept: usize) -> u64 {
+        if self.deleted.overlaps(range) {
+            return (kept + self.puts_in(range).count()) as u64;
+        }
+        self.keys_in(range).fold(before, |count, (_, own)| {
+            count + u64::from(own.put.is_some()) - u64::from(own.was_live)
+        })
+    }
+
     /// Notes a put, or the delete of a single key.
     pub(super) fn set(&mut self, key: &Bytes, put: Option<T>, was_live: bool) {
         self.keys.insert(key.clone(), OwnKey { put, was_live });

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use bytes::Bytes;
 use super::{GatheredKeys, KeyVisitor, Missing, View, visit_merged, visit_range};
 use crate::base::LeaseId;
 use crate::base::answers::Reservation;
+use crate::base::garbage::Garbage;
 use crate::base::range::KeyRange;
 use crate::base::record::Record;
 use crate::shard::mvcc::run::{ShardAsk, ShardRun};
@@ -45,6 +47,8 @@ pub enum ReadValue {
 #[derive(Debug, Default)]
 pub struct ReadSet {
     known: BTreeMap<ReadKey, ReadValue>,
+    /// The versions in all runs.
+    listed: usize,
     missing: RefCell<Vec<ReadKey>>,
     held: Vec<Arc<Reservation>>,
     /// Each shard's keys of the ranges that are deleted and of the leases, if they were gathered.
@@ -58,22 +62,54 @@ impl ReadSet {
         ReadSet::default()
     }
 
-    /// Adds one shard's answer; those of several shards are merged.
+    /// Adds one shard's answer. The runs of several shards follow each other.
     pub fn give(&mut self, ask: ReadKey, given: ReadValue) {
-        let merged = match (self.known.remove(&ask), given) {
-            (None, given) => given,
-            (Some(ReadValue::Run(left)), ReadValue::Run(right)) => {
-                ReadValue::Run(merge(left, right))
+        if let ReadValue::Run(run) = &given {
+            self.listed += run.records.len();
+        }
+        match self.known.entry(ask) {
+            Entry::Vacant(free) => {
+                free.insert(given);
             }
-            (Some(ReadValue::Keys(mut left)), ReadValue::Keys(right)) => {
-                left.extend(right);
-                left.sort();
-                ReadValue::Keys(left)
-            }
-            // A key has one shard.
-            (Some(first), _) => first,
-        };
-        self.known.insert(ask, merged);
+            Entry::Occupied(known) => match (known.into_mut(), given) {
+                (ReadValue::Run(all), ReadValue::Run(run)) => {
+                    all.records.extend(run.records);
+                    all.more |= run.more;
+                    all.count += run.count;
+                }
+                (ReadValue::Keys(all), ReadValue::Keys(keys)) => all.extend(keys),
+                // A key has one shard.
+                _ => {}
+            },
+        }
+    }
+
+    /// Adds the answers of all shards, and puts them in key order at once. A delete needs that
+    /// order unless its keys were gathered.
+    pub fn give_merged(&mut self, ask: &ReadKey, answers: Vec<ReadValue>) {
+        answers.into_iter().for_each(|answer| self.give(ask.clone(), answer));
+        match self.known.get_mut(ask) {
+            Some(ReadValue::Run(run)) => run.records.sort_by(|a, b| a.key().cmp(b.key())),
+            Some(ReadValue::Keys(keys)) => keys.sort(),
+            _ => {}
+        }
+    }
+
+    /// Has its memory freed in slices.
+    pub(crate) fn discard(self, garbage: &Garbage) {
+        let len = self.known.len() + self.listed;
+        let items = self.known.into_values().flat_map(|given| {
+            let records = if let ReadValue::Run(run) = given { run.records } else { Vec::new() };
+            records.into_iter().map(drop).chain([()])
+        });
+        garbage.add_counted(len, items);
+        self.gathered.into_iter().for_each(|keys| keys.discard(garbage));
+    }
+
+    /// Whether it was asked something that it does not know.
+    #[must_use]
+    pub fn has_missing(&self) -> bool {
+        !self.missing.borrow().is_empty()
     }
 
     /// How many asks are answered.
@@ -100,21 +136,13 @@ impl ReadSet {
         WithLeases { read: self, exists }
     }
 
-    /// The keys of a lease, ascending.
+    /// The keys of a lease.
     ///
     /// # Errors
     /// [`Missing`].
     pub fn lease_keys(&self, id: LeaseId) -> Result<&[Bytes], Missing> {
         match self.known(ReadKey::LeaseKeys(id))? {
             ReadValue::Keys(keys) => Ok(keys),
-            other => unreachable!("LeaseKeys was answered with {other:?}"),
-        }
-    }
-
-    /// The keys of a lease, which it forgets.
-    pub fn take_lease_keys(&mut self, id: LeaseId) -> Option<Vec<Bytes>> {
-        match self.known.remove(&ReadKey::LeaseKeys(id))? {
-            ReadValue::Keys(keys) => Some(keys),
             other => unreachable!("LeaseKeys was answered with {other:?}"),
         }
     }
@@ -177,16 +205,33 @@ impl<L: Fn(LeaseId) -> bool> View for WithLeases<'_, L> {
         Ok(())
     }
 
+    fn lacks_deleted_versions(&self) -> bool {
+        self.read.gathered.iter().any(|shard| shard.lacks_versions)
+    }
+
     fn lease_exists(&self, id: LeaseId) -> Result<bool, Missing> {
         Ok((self.exists)(id))
     }
 }
 
-/// The runs of two shards as one, in key order.
-fn merge(left: ShardRun, right: ShardRun) -> ShardRun {
-    let mut records = left.records;
-    records.extend(right.records);
-    // The sort finds the sorted runs and merges them.
-    records.sort_by(|a, b| a.key().cmp(b.key()));
-    ShardRun { records, more: left.more | right.more, count: left.count + right.count }
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::{Revision, Sub};
+
+    #[test]
+    fn what_a_large_operation_has_read_is_freed_in_slices() {
+        let record = Arc::new(Record::tombstone(b"a", Revision(2), Sub(0)));
+        let (mut read, mut gathered) = (ReadSet::new(), GatheredKeys::default());
+        for key in (0..20_000_u32).map(|number| number.to_be_bytes().to_vec()) {
+            gathered.in_ranges.insert(key.clone().into(), Some(Arc::clone(&record)));
+            read.give(ReadKey::Key(key.into()), ReadValue::Key(Some(Arc::clone(&record))));
+        }
+        read.gathered.push(gathered);
+        let mut garbage = Garbage::default();
+        read.discard(&garbage);
+        assert_eq!(Arc::strong_count(&record), 40_001);
+        (0..4).for_each(|_| garbage.free_slice());
+        assert_eq!(Arc::strong_count(&record), 1);
+    }
 }

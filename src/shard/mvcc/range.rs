@@ -331,6 +331,50 @@ pub fn assemble(request: &RangeRequest, revision: Revision, runs: Vec<ShardRun>)
     cut(request, revision, records, count)
 }
 
+/// Does the work of [`assemble`] in slices.
+#[derive(Debug, Default)]
+pub struct ListAssembly {
+    /// What was added, in sorted runs.
+    runs: Vec<Vec<Arc<Record>>>,
+    sort: Option<SlicedSort<Arc<Record>>>,
+    /// A limit that applies before the order has done so.
+    is_cut: bool,
+}
+
+impl ListAssembly {
+    /// Takes a slice of the versions, before the first step.
+    pub fn add(&mut self, request: &RangeRequest, mut records: Vec<Arc<Record>>) {
+        let (filter, sorting) = (Filter::of(request), self.sorting(request));
+        records.retain(|record| !request.count_only && filter.passes(record));
+        records.sort_by(|a, b| sorting.compare(a, b));
+        let Some(first) = records.first() else { return };
+        match self.runs.last_mut() {
+            Some(run) if sorting.compare(&run[run.len() - 1], first).is_le() => run.extend(records),
+            _ => self.runs.push(records),
+        }
+    }
+
+    /// Sorts a slice. Returns the answer after the last, without its revision and its count.
+    pub fn step(&mut self, request: &RangeRequest, slice: usize) -> Option<RangeAnswer> {
+        let sorting = self.sorting(request);
+        let sort = self.sort.get_or_insert_with(|| SlicedSort::of_sorted(self.runs.drain(..)));
+        let mut records = sort.step(slice, |a, b| sorting.compare(a, b))?;
+        let Some(wanted) = cut_before_sorting(request).filter(|_| !self.is_cut) else {
+            return Some(cut(request, Revision(0), records, 0));
+        };
+        records.truncate(wanted);
+        (self.sort, self.is_cut) = (Some(SlicedSort::of_unsorted([records].into_iter())), true);
+        None
+    }
+
+    fn sorting(&self, request: &RangeRequest) -> Sorting {
+        match cut_before_sorting(request).is_some() && !self.is_cut {
+            true => Sorting { target: SortTarget::Key, direction: Direction::Ascending },
+            false => sorting_of(request),
+        }
+    }
+}
+
 /// How many of the first keys are sorted, if the limit applies before the order does.
 fn cut_before_sorting(request: &RangeRequest) -> Option<usize> {
     wanted(request).filter(|_| is_cut_by_key(request) && request.sort_target() != SortTarget::Key)

@@ -4,6 +4,8 @@ use ringbolt::base::answers::Reservation;
 use ringbolt::base::format::StorageFormat;
 use ringbolt::base::prng::Prng;
 use ringbolt::sim::disk::CrashKind;
+use ringbolt::sim::model::{Model, shown};
+use ringbolt::sim::requests::Requests;
 
 use super::*;
 
@@ -283,4 +285,132 @@ fn a_write_whose_list_finds_no_room_is_refused_and_changes_nothing() {
     drop(unread);
     assert_eq!(revision(Some(rig.ask(0, request))), 3);
     assert_eq!((rig.machine.held(), rig.machine.shared.answers.held()), (Vec::new(), 0));
+}
+
+#[test]
+fn a_delete_whose_previous_versions_find_no_room_is_refused_if_its_branch_runs() {
+    let (mut rig, unread) = filled_with_large_values();
+    let delete = pb::DeleteRangeRequest { prev_kv: true, ..delete_many() };
+    assert_eq!(refused(Some(rig.ask(0, Request::DeleteRange(delete.clone())))), Reject::NoRoom);
+    let first_two = pb::DeleteRangeRequest { range_end: name(2), ..delete_many() };
+    let [success, failure] = [first_two, delete.clone()]
+        .map(|delete| vec![pb::RequestOp { request: Some(Op::RequestDeleteRange(delete)) }]);
+    rig.ask(0, Request::Txn(pb::TxnRequest { compare: Vec::new(), success, failure }))
+        .expect("room");
+    drop(unread);
+    assert_eq!(deleted(rig.ask(0, Request::DeleteRange(delete))), (4, 38));
+    assert_eq!((rig.machine.held(), rig.machine.shared.answers.held()), (Vec::new(), 0));
+}
+
+/// A member beside the model.
+struct Modelled {
+    rig: Rig,
+    model: Model,
+}
+
+impl Modelled {
+    fn new(slice: usize) -> Modelled {
+        let mut plan = MachinePlan::new(1, 2, 1);
+        (plan.node.read_slice_records, plan.layout.segment_bytes) = (slice, 8 << 20);
+        Modelled { rig: Rig::new(plan), model: Model::new() }
+    }
+
+    /// Checks the answer to a request. Returns its number of steps.
+    fn check(&mut self, request: Request) -> usize {
+        let expected = shown(&self.model.execute(&request));
+        let call = self.rig.call(0, request);
+        let (reply, steps) = await_reply(&mut self.rig, call);
+        assert_eq!(shown(&reply), expected);
+        steps
+    }
+}
+
+fn many_puts(count: usize, lease: i64) -> Vec<Op> {
+    let put = |number| put_of(&name(number), &(number * 7 % 100).to_string(), lease);
+    (0..count).map(put).map(Op::RequestPut).collect()
+}
+
+#[test]
+fn a_transaction_is_planned_in_slices() {
+    let mut member = Modelled::new(1 << 20);
+    let gets = (0..3_000).map(|number| Op::RequestRange(get(&name(number), 0)));
+    for request in [txn(many_puts(3_000, 0)), txn(gets.collect())] {
+        let steps = member.check(request);
+        assert!((12..30).contains(&steps), "two passes of two stages take {steps} steps");
+    }
+    let mut late_refusal = many_puts(1_500, 0);
+    late_refusal.push(Op::RequestPut(put_of(&"other".into(), "v", 9)));
+    member.check(txn(late_refusal));
+    member.rig.run();
+    assert_eq!(member.rig.machine.held(), []);
+}
+
+#[test]
+fn a_slice_of_a_plan_may_end_anywhere_in_nested_transactions() {
+    let (mut member, mut requests) = (Modelled::new(1_000), Requests::new(3));
+    for round in 0..300 {
+        let Request::Txn(nested) = requests.write(&member.model) else { continue };
+        // The slice ends while the nested branches are chosen, or while they are checked.
+        let before = [limits::TXN_SLICE_OPS, limits::TXN_SLICE_OPS / 2][round % 2] - round % 9;
+        let mut ops = vec![Op::RequestRange(range()); before];
+        ops.push(Op::RequestTxn(nested));
+        member.check(txn(ops));
+    }
+    assert!(member.model.revision() > Revision(10));
+}
+
+#[test]
+fn a_transaction_that_is_planned_when_its_term_ends_is_carried_out_in_the_next() {
+    for steps in 1..6 {
+        let mut rig = Modelled::new(1_000).rig;
+        let call = rig.call(0, txn(many_puts(1_500, 0)));
+        (0..steps).for_each(|_| step(&mut rig));
+        terms::change_term(&mut rig);
+        assert_eq!((revision(rig.reply(call)), rig.machine.held()), (2, Vec::new()));
+    }
+}
+
+#[test]
+fn long_lists_of_a_transaction_are_put_in_order_in_slices() {
+    use pb::range_request::{SortOrder, SortTarget};
+    let (by_value, descend) = (SortTarget::Value.into(), SortOrder::Descend.into());
+    let mut member = Modelled::new(1 << 20);
+    member.check(txn(many_puts(3_000, 0)));
+    assert!(member.check(txn(vec![Op::RequestRange(range())])) > 3);
+    let mut member = Modelled::new(500);
+    member.check(txn(many_puts(1_500, 0)));
+    let lists = [
+        range(),
+        pb::RangeRequest { sort_order: descend, limit: 1_200, ..range() },
+        pb::RangeRequest { sort_target: by_value, limit: 1_200, keys_only: true, ..range() },
+        pb::RangeRequest { sort_target: by_value, sort_order: descend, ..range() },
+        pb::RangeRequest { min_mod_revision: 3, ..range() },
+        pb::RangeRequest { count_only: true, ..range() },
+    ];
+    let put = |number| Op::RequestPut(put_of(&name(number), "own", 0));
+    let delete =
+        Op::RequestDeleteRange(pb::DeleteRangeRequest { range_end: name(50), ..delete_many() });
+    for mut ops in [Vec::new(), vec![put(70), put(2_000)], vec![delete, put(80), put(2_001)]] {
+        ops.extend(lists.clone().map(Op::RequestRange));
+        member.check(txn(ops));
+    }
+}
+
+#[test]
+fn many_keys_of_a_lease_and_many_leases_are_put_in_order_in_slices() {
+    let mut rig = Modelled::new(1 << 20).rig;
+    for id in 1..=2_500 {
+        rig.call(0, Request::LeaseGrant(pb::LeaseGrantRequest { ttl: 5_000 - id, id }));
+    }
+    rig.ask(0, txn(many_puts(2_500, 7))).expect("the keys are put");
+    let call = rig.call(0, Request::LeaseTimeToLive { id: LeaseId(7), keys: true });
+    let (Ok(Answer::LeaseTimeToLive { keys, .. }), _) = await_reply(&mut rig, call) else {
+        panic!()
+    };
+    assert!(keys.into_iter().eq((0..2_500).map(name)));
+    let call = rig.call(0, Request::LeaseLeases);
+    let (Ok(Answer::LeaseLeases { ids, .. }), steps) = await_reply(&mut rig, call) else {
+        panic!()
+    };
+    assert!(steps > 1 && ids.into_iter().eq((1..=2_500).rev().map(LeaseId)));
 }

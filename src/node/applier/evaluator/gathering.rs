@@ -18,9 +18,10 @@ use bytes::Bytes;
 use crate::auth::Right;
 use crate::base::LeaseId;
 use crate::base::canary::{Canary, is_planted};
+use crate::base::garbage::Garbage;
 use crate::base::range::{Direction, KeyRange};
 use crate::base::record::Record;
-use crate::node::applier::reads::READ_SLICE_BYTES;
+use crate::node::applier::reads::{READ_SLICE_BYTES, hold};
 use crate::node::applier::{Awaited, ShardState, is_due};
 use crate::node::mail::{DependsOn, GatherAsk, OperationId, ToOrderer};
 use crate::node::view::Overlay;
@@ -56,6 +57,11 @@ impl Gatherings {
         self.ready.push_back(operation);
     }
 
+    /// The term has ended.
+    pub(super) fn discard(self, garbage: &Garbage) {
+        self.all.into_values().for_each(|gathering| gathering.found.keys.discard(garbage));
+    }
+
     /// Walks for one slice.
     pub(super) fn walk(&mut self, shard: &mut ShardState, ctx: &StepContext, out: &mut Outbox) {
         let mut budget = ctx.config.read_slice_records;
@@ -63,7 +69,9 @@ impl Gatherings {
             && let Some(operation) = self.ready.pop_front()
         {
             let gathering = self.all.get_mut(&operation).expect("it stays until its latch");
-            match gathering.walk(&shard.store, &mut budget) {
+            let walked = gathering.walk(&shard.store, &mut budget);
+            gathering.hold_versions(ctx);
+            match walked {
                 Ok(true) => self.complete.push(operation),
                 Ok(false) => self.ready.push_back(operation),
                 Err(stop) => self.waiting.push((shard.request_pages(stop, out), operation)),
@@ -121,6 +129,9 @@ struct KeyGathering {
     lease: Option<LeaseScan>,
     /// Keys that the scans have reported.
     lease_keys: usize,
+    /// The versions that the walk has taken, and their bytes.
+    versions: usize,
+    version_bytes: usize,
 }
 
 impl KeyGathering {
@@ -134,7 +145,16 @@ impl KeyGathering {
         let versions = ask.ranges.versions.iter().map(|range| cursor(range, Content::Values));
         let ranges = keys.chain(versions).collect();
         let found = FoundKeys { ask, keys: GatheredKeys::default() };
-        KeyGathering { found, ranges, lease: None, lease_keys: 0 }
+        KeyGathering { found, ranges, lease: None, lease_keys: 0, versions: 0, version_bytes: 0 }
+    }
+
+    /// Has the account of answers hold the versions. If that is full, no more of them are read.
+    fn hold_versions(&mut self, ctx: &StepContext) {
+        let keys = &mut self.found.keys;
+        if !hold(ctx, &mut keys.held, (self.versions, self.version_bytes), false) {
+            keys.lacks_versions = true;
+            self.ranges.retain(|(_, content)| *content != Content::Values);
+        }
     }
 
     /// Looks at up to `budget` keys, and takes them off the budget. Returns whether it has ended.
@@ -173,6 +193,8 @@ impl KeyGathering {
                 // A version that shares the memory of its page would keep all of that page.
                 let copy = record.shares_memory().then(|| Arc::new(record.copied()));
                 *version = copy.or_else(|| Some(Arc::clone(record)));
+                self.versions += 1;
+                self.version_bytes += record.kv().len();
             }
             ControlFlow::Continue(())
         });

@@ -84,6 +84,7 @@ impl Evaluator {
         share.lacks_room = !hold(ctx, &mut share.held, *taken, false);
         if asks.is_empty() || share.lacks_room {
             *taken = (0, 0);
+            self.read_cache.borrow_mut().trim();
             let share = Box::new(std::mem::take(share));
             return ctx.send_orderer(ToOrderer::Latched(*operation, share), out);
         }

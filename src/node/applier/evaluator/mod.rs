@@ -92,6 +92,7 @@ impl Evaluator {
         self,
         ctx: &StepContext,
     ) -> impl Iterator<Item = (Origin, Request)> + use<> {
+        self.gatherings.discard(&ctx.garbage);
         let aside = self.aside.into_iter().map(|aside| (aside.origin, aside.request));
         let queued = self.queue.into_iter().filter_map(|queued| match queued {
             QueuedWork::Write(origin, request) => Some((origin, request)),

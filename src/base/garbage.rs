@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::base::batch::Batch;
+use super::batch::Batch;
 
 /// Items that one step frees. A collection that is no longer than this is freed at once.
 const FREED_PER_STEP: usize = 16_384;
@@ -24,29 +24,35 @@ impl std::fmt::Debug for Garbage {
 }
 
 impl Garbage {
-    /// Takes a collection of `len` items that is no longer needed.
-    pub(super) fn add(&self, len: usize, items: impl IntoIterator + 'static) {
+    /// Takes a collection that is no longer needed.
+    pub(crate) fn add(&self, items: impl IntoIterator<IntoIter: ExactSizeIterator> + 'static) {
+        let items = items.into_iter();
+        self.add_counted(items.len(), items);
+    }
+
+    /// The same for about `len` items that do not know their number.
+    pub(crate) fn add_counted(&self, len: usize, items: impl IntoIterator + 'static) {
         if len > FREED_PER_STEP {
             self.queue.borrow_mut().push_back(Box::new(items.into_iter().map(drop)));
         }
     }
 
     /// Takes a batch that has left the ring.
-    pub(super) fn add_batch(&self, batch: Arc<Batch>) {
+    pub(crate) fn add_batch(&self, batch: Arc<Batch>) {
         if let Some(Batch { effects, .. }) = Arc::into_inner(batch) {
-            self.add(effects.len(), effects.into_entries().flatten());
+            self.add_counted(effects.len(), effects.into_entries().flatten());
         }
     }
 
     /// Frees a slice.
-    pub(super) fn free_slice(&mut self) {
+    pub(crate) fn free_slice(&mut self) {
         let queue = self.queue.get_mut();
         if queue.front_mut().is_some_and(|items| items.nth(FREED_PER_STEP).is_none()) {
             queue.pop_front();
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.queue.borrow().is_empty()
     }
 }
@@ -58,9 +64,9 @@ mod tests {
     #[test]
     fn a_large_collection_is_freed_in_slices_and_a_small_one_at_once() {
         let (mut garbage, item) = (Garbage::default(), Arc::new(()));
-        garbage.add(10, vec![Arc::clone(&item); 10]);
+        garbage.add(vec![Arc::clone(&item); 10]);
         assert!(garbage.is_empty() && Arc::strong_count(&item) == 1);
-        garbage.add(3 * FREED_PER_STEP, vec![Arc::clone(&item); 3 * FREED_PER_STEP]);
+        garbage.add(vec![Arc::clone(&item); 3 * FREED_PER_STEP]);
         garbage.free_slice();
         assert_eq!(Arc::strong_count(&item), 2 * FREED_PER_STEP);
         garbage.free_slice();
