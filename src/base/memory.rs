@@ -17,9 +17,9 @@ pub const MEMORY_BYTES_MIN: u64 = 256 * MIB;
 const BESIDE_CACHES_BYTES: u64 = 176 * MIB;
 /// What each further core needs.
 const CORE_BYTES: u64 = 3 * MIB;
-/// Each stage of a snapshot or a checkpoint may pass its budget by one value. So a member holds
-/// about so many of the largest values at a time.
-const LARGEST_VALUES_HELD: u64 = 16;
+/// A member holds so many of the largest values at a time, as `perf/values` measures. It needs the
+/// most while a watcher catches up with previous values.
+const LARGEST_VALUES_HELD: u64 = 11;
 /// The least that the page cache and the memtable get: changes of large requests come together.
 pub const CACHE_BYTES_MIN: u64 = 16 * MIB;
 
@@ -230,7 +230,7 @@ mod tests {
     #[test]
     fn only_requests_above_the_default_size_need_more_memory() {
         let more = [1 << 10, REQUEST_BYTES_MAX, 10 << 20].map(MemoryBudget::large_requests_bytes);
-        assert_eq!(more, [0, 0, 136 * MIB]);
+        assert_eq!(more, [0, 0, 187 * MIB / 2]);
     }
 
     #[test]

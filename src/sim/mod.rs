@@ -20,7 +20,7 @@ pub mod machine;
 pub(crate) mod mail;
 pub mod model;
 pub mod page_disk;
-pub(crate) mod requests;
+pub mod requests;
 pub(crate) mod reshard;
 pub mod rig;
 mod skip;

@@ -1,6 +1,6 @@
 //! The sizes of the shards, and the figures that pace their checkpoints.
 //!
-//! Invariant: each figure has one writer. Readers tolerate a stale value, and infer nothing about
+//! Invariant: each number has one writer. Readers tolerate a stale value, and infer nothing about
 //! other memory from it.
 
 use crossbeam::utils::CachePadded;
@@ -22,6 +22,8 @@ pub struct StoreGauges {
     shard_keys: Vec<AtomicU64>,
     /// A bit for each shard whose layer is far beyond its share of memory.
     full_layers: AtomicU64,
+    /// A shard has applied a slice of a large operation since the orderer's last tick.
+    has_large_slice: AtomicBool,
     page_waits: Vec<CachePadded<AtomicU64>>,
     /// The orderer writes these two in each step.
     log_ahead: CachePadded<AtomicU64>,
@@ -89,6 +91,18 @@ impl StoreGauges {
     #[must_use]
     pub fn has_full_layer(&self) -> bool {
         self.full_layers.load(Ordering::Relaxed) != 0
+    }
+
+    /// A shard has applied a slice of a large operation. Every member needs that time, so it does
+    /// not count as lag.
+    pub fn note_large_slice(&self) {
+        self.has_large_slice.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a shard has said so since the last call.
+    #[must_use]
+    pub fn take_large_slice(&self) -> bool {
+        self.has_large_slice.swap(false, Ordering::Relaxed)
     }
 
     /// Sets a number that changes whenever a page operation of a core ends; 0: none is under way.

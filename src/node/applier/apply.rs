@@ -9,6 +9,7 @@ use super::{Applier, ShardState, check_next_version};
 use crate::base::alarms::Alarms;
 use crate::base::batch::{Batch, Placed};
 use crate::base::effect::{AlarmKind, Effect};
+use crate::base::limits::ENTRY_EFFECTS_MAX;
 use crate::base::range::KeyRange;
 use crate::base::record::{Malformed, Record};
 use crate::base::shared::{RingIndex, ShardStep};
@@ -158,6 +159,9 @@ impl Applier {
             if is_mine && !self.covered.has(batch.index, &placed.effect) {
                 self.apply(ctx, placed, !self.covered.was_found(batch.index))?;
             }
+        }
+        if batch.effects.len() > ENTRY_EFFECTS_MAX {
+            ctx.shared.store.note_large_slice();
         }
         self.progress.spent += count;
         self.progress.offset += count;

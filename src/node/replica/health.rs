@@ -118,6 +118,9 @@ impl Progress {
         );
         self.leader_commit.tick(Some(self.leader.commit));
         self.starved_ticks = if self.leader.is_ahead { self.starved_ticks + 1 } else { 0 };
+        if shared.store.take_large_slice() {
+            return;
+        }
         if self.unapplied.len() >= LAG_TIMEOUTS * self.timeout {
             self.unapplied.pop_front();
         }

@@ -414,3 +414,12 @@ fn many_keys_of_a_lease_and_many_leases_are_put_in_order_in_slices() {
     };
     assert!(steps > 1 && ids.into_iter().eq((1..=2_500).rev().map(LeaseId)));
 }
+
+#[test]
+fn only_the_slices_of_a_large_operation_stop_the_clock_for_lag() {
+    let mut rig = Modelled::new(1_000).rig;
+    for (keys, is_large) in [(100, false), (limits::ENTRY_EFFECTS_MAX + 1, true)] {
+        ask(&mut rig, txn(many_puts(keys, 0))).expect("the keys are put");
+        assert_eq!(rig.machine.shared.store.take_large_slice(), is_large);
+    }
+}
