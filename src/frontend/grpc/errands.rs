@@ -1,4 +1,4 @@
-//! Errands: another thread decodes a large request or encodes a long answer, while the core goes on.
+//! Errands: another thread decodes a large request or encodes a long answer for a core.
 //!
 //! Invariant: a stream has one errand at most, and its connection stays on its core meanwhile.
 
@@ -20,7 +20,7 @@ pub(in crate::frontend) struct Errand {
 }
 
 impl Connection {
-    /// Has another thread do `work` for a stream. `then` gets the result, unless the call has ended.
+    /// Has another thread do `work` for a stream. `then` gets the result if the call goes on.
     pub(in crate::frontend) fn send_errand<T: Send + 'static>(
         &mut self,
         index: usize,

@@ -312,7 +312,9 @@ impl Modelled {
     fn new(slice: usize) -> Modelled {
         let mut plan = MachinePlan::new(1, 2, 1);
         (plan.node.read_slice_records, plan.layout.segment_bytes) = (slice, 8 << 20);
-        Modelled { rig: Rig::new(plan), model: Model::new() }
+        let mut model = Model::new();
+        model.txn_ops_max = usize::MAX;
+        Modelled { rig: Rig::new(plan), model }
     }
 
     /// Checks the answer to a request. Returns its number of steps.
@@ -350,6 +352,10 @@ fn a_slice_of_a_plan_may_end_anywhere_in_nested_transactions() {
     let (mut member, mut requests) = (Modelled::new(1_000), Requests::new(3));
     for round in 0..300 {
         let Request::Txn(nested) = requests.write(&member.model) else { continue };
+        // The frontend would have refused some of them.
+        if member.model.would_say(&Request::Txn(nested.clone())).is_err() {
+            continue;
+        }
         // The slice ends while the nested branches are chosen, or while they are checked.
         let before = [limits::TXN_SLICE_OPS, limits::TXN_SLICE_OPS / 2][round % 2] - round % 9;
         let mut ops = vec![Op::RequestRange(range()); before];
