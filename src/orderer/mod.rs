@@ -470,6 +470,13 @@ impl Orderer {
         usize::try_from(count).unwrap_or(usize::MAX)
     }
 
+    /// The last entry that was handed out, if it belongs to a large operation that goes on. None of
+    /// that can be applied before its end.
+    #[must_use]
+    pub fn within_large_operation(&self) -> Option<RaftIndex> {
+        (self.assembly.unfinished.len() > ENTRY_EFFECTS_MAX).then_some(self.committed)
+    }
+
     /// Replaced entries whose answers wait for what commits in their place.
     #[must_use]
     pub fn replaced(&self) -> usize {

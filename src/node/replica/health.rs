@@ -125,7 +125,8 @@ impl Progress {
             self.unapplied.pop_front();
         }
         self.unapplied.push_back(log.committed().max(self.leader.commit));
-        self.unapplied.retain(|index| *index > shared.ring.visible().index);
+        let reached = log.orderer.within_large_operation().unwrap_or(shared.ring.visible().index);
+        self.unapplied.retain(|index| *index > reached);
     }
 
     fn is_stall(&self, ticks: usize) -> bool {
