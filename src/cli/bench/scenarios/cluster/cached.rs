@@ -73,6 +73,10 @@ impl CachedResource {
         self.context.journal.saw_revision(read.revision);
         let own = op.key as usize;
         if read.succeeded {
+            // The delete of a pod that was never created has no event.
+            if op.series != series::POD_DELETE {
+                self.caches.deliveries.acknowledged(read.revision);
+            }
             self.objects.set_revision(own..own + 1, read.revision);
             return Ok(());
         }

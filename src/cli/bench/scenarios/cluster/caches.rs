@@ -9,6 +9,7 @@ use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::UNREADABLE;
+use super::deliveries::EventDeliveries;
 use super::judgement::JudgedKind;
 use super::model::{API_SERVERS, RESTARTED, ResourceContext, series, uncounted};
 use crate::base::Tick;
@@ -65,6 +66,7 @@ struct WatchCache {
 pub(super) struct WatchCaches {
     context: ResourceContext,
     caches: [WatchCache; API_SERVERS],
+    pub(super) deliveries: EventDeliveries,
     lists: Lists,
     way: Way,
     /// When deletes were due, by the hash of the key: their events have no value with a stamp.
@@ -82,6 +84,7 @@ impl WatchCaches {
             lists: Lists::of_changing(context.resource.prefix(), LIST_TIMEOUT_MS),
             context,
             caches: Default::default(),
+            deliveries: EventDeliveries::default(),
             way: Way::Stream,
             deletes: BTreeMap::new(),
             delete_order: VecDeque::new(),
@@ -131,6 +134,8 @@ impl WatchCaches {
             return io.reconnect(self.context.first_link + RESTARTED);
         }
         io.after(io.now().plus_ms(PROGRESS_EVERY_MS), TICK);
+        let passed = self.caches.iter().map(|cache| cache.revision).min().unwrap_or(0);
+        self.context.journal.add_lost_events(self.deliveries.settle(passed));
         let revision = self.context.journal.revision();
         for server in 0..API_SERVERS {
             let cache = &mut self.caches[server];
@@ -207,6 +212,7 @@ impl WatchCaches {
         let answer = WatchAnswer::read(message, |kv| {
             // The header's revision may be ahead of the events, while a watch catches up.
             cache.revision = kv.mod_revision;
+            self.deliveries.seen(op.key as usize, kv.mod_revision);
             let due = match kv.value {
                 [] => self.deletes.get(&xxh3_64(kv.key)).copied(),
                 value => stamp(value, self.context.model.common.run),
@@ -270,6 +276,7 @@ impl WatchCaches {
         if status.is_ok() {
             io.record(series::LIST, op.intended, 0);
             (cache.state, cache.revision) = (CacheState::NeedsWatch, revision);
+            self.deliveries.listed[server] = revision;
             if std::mem::take(&mut cache.is_empty) {
                 cache.born = io.now();
             }

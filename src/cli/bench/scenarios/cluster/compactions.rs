@@ -98,7 +98,11 @@ impl LoadPart for KubeCompactor {
 
     fn ended(&mut self, _call: BenchCallId, op: BenchOp, status: &CallStatus, io: &mut Io) {
         if op.kind == COMPACT {
-            self.context.journal.mark("compaction", op.intended, io);
+            self.context.journal.mark(
+                if status.is_ok() { "compaction" } else { "failed compaction" },
+                op.intended,
+                io,
+            );
         } else if !status.is_ok() {
             io.fail(series::COMPACT, op.intended, &status.to_string());
         }

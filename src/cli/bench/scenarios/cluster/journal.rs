@@ -16,6 +16,7 @@ use crate::runtime::clock::Clock;
 pub(super) struct ClusterJournal {
     objects: u64,
     filled: AtomicU64,
+    lost_events: AtomicU64,
     /// The newest revision of any answer to a write.
     revision: AtomicI64,
     tallies: [Mutex<ResourceTally>; 4],
@@ -47,6 +48,7 @@ impl ClusterJournal {
         ClusterJournal {
             objects,
             filled: AtomicU64::new(0),
+            lost_events: AtomicU64::new(0),
             revision: AtomicI64::new(0),
             tallies: KubeResource::ALL.map(|resource| Mutex::new(ResourceTally::new(resource))),
             marks: Mutex::default(),
@@ -60,6 +62,10 @@ impl ClusterJournal {
 
     pub(super) fn add_filled(&self, objects: u64) {
         self.filled.fetch_add(objects, Relaxed);
+    }
+
+    pub(super) fn add_lost_events(&self, events: u64) {
+        self.lost_events.fetch_add(events, Relaxed);
     }
 
     pub(super) fn saw_revision(&self, revision: i64) {
@@ -134,7 +140,10 @@ impl ClusterJournal {
     }
 
     pub(super) fn judge(&self, run: &mut BenchRun) {
+        let others = [series::GET, series::COUNT, series::COMPACT, series::WATCH_LAG];
         let faults = RunFaults {
+            lost_events: self.lost_events.load(Relaxed),
+            failed_calls: others.iter().flat_map(|id| run.series[id.0].errors.values()).sum(),
             unsent_writes: run.series[..=series::EVENT.0].iter().map(Series::unfinished).sum(),
             cold_caches: self.cold_caches.load(Relaxed),
             is_election_missing: self.is_election_awaited.load(Relaxed),

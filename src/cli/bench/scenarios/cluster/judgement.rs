@@ -9,7 +9,7 @@ use crate::cli::bench::result::{ObjectiveCondition, ObjectiveResult, RunStall};
 use crate::cli::bench::scenarios::resources::KubeResource;
 
 const MS: u64 = 1_000_000;
-/// What is due within this time after the leader's kill does not count.
+/// So much time after the leader's kill does not count.
 pub(super) const EXCUSED_MS: u64 = 5_000;
 const P99_LIMIT_NS: u64 = 100 * MS;
 /// kube-apiserver's consistent reads time out after this.
@@ -64,6 +64,9 @@ struct WorstOfSecond {
 pub(super) struct RunFaults {
     pub(super) unsent_writes: u64,
     pub(super) cold_caches: u64,
+    pub(super) lost_events: u64,
+    /// Gets, counts and compactions that failed, and watches that were cancelled.
+    pub(super) failed_calls: u64,
     /// Five seconds were left out, but no other leader followed.
     pub(super) is_election_missing: bool,
 }
@@ -81,28 +84,24 @@ impl ResourceTally {
         }
     }
 
-    /// Counts a wait. One that the kill interrupted counts up to the kill, however it ended.
-    pub(super) fn count(
-        &mut self,
-        mut kind: JudgedKind,
-        mut wait: Range<u64>,
-        killed_ns: Option<u64>,
-    ) {
+    /// Counts a wait. Its part within the time after the kill is left out, and so is a failure there.
+    pub(super) fn count(&mut self, mut kind: JudgedKind, wait: Range<u64>, killed_ns: Option<u64>) {
         self.recent.writes += u64::from(kind == JudgedKind::Write);
         if kind != JudgedKind::WatchBehind {
             self.recent.longest_ns = self.recent.longest_ns.max(wait.end - wait.start);
         }
-        match killed_ns {
-            Some(killed) if (killed..killed + EXCUSED_MS * MS).contains(&wait.start) => return,
-            Some(killed) if wait.contains(&killed) => {
-                wait.end = killed;
-                if kind == JudgedKind::FailedWrite {
-                    kind = JudgedKind::Write;
-                }
+        let excused = killed_ns.map_or(0..0, |killed| killed..killed + EXCUSED_MS * MS);
+        if excused.contains(&wait.end) {
+            if excused.contains(&wait.start) {
+                return;
             }
-            _ => {}
+            if kind == JudgedKind::FailedWrite {
+                kind = JudgedKind::Write;
+            }
         }
-        let (length_ns, second) = (wait.end - wait.start, (wait.start / MS / 1_000) as usize);
+        let excused_ns = wait.end.min(excused.end).saturating_sub(wait.start.max(excused.start));
+        let length_ns = wait.end - wait.start - excused_ns;
+        let second = (wait.start / MS / 1_000) as usize;
         if self.seconds.len() <= second {
             self.seconds.resize_with(second + 1, WorstOfSecond::default);
         }
@@ -169,6 +168,8 @@ pub(super) fn judge(tallies: &[ResourceTally], faults: &RunFaults) -> ObjectiveR
     ];
     let faults = [
         condition("writes that were never sent", faults.unsent_writes, None),
+        condition("watch events that were lost", faults.lost_events, None),
+        condition("failed reads, compactions and watches", faults.failed_calls, None),
         condition("caches not filled again after the restart", faults.cold_caches, None),
         condition("lost leaders without an election", faults.is_election_missing.into(), None),
         condition("runs without a watch event", events.is_empty().into(), None),
@@ -257,9 +258,11 @@ mod tests {
     fn only_five_seconds_after_the_kill_are_left_out() {
         let cases = [
             (FailedWrite, 19_000..19_999, false),
-            (FailedWrite, 19_990..29_990, true),
-            (FailedWrite, 20_000..30_000, true),
-            (FailedWrite, 24_999..25_100, true),
+            (FailedWrite, 19_990..24_990, true),
+            (FailedWrite, 20_000..24_999, true),
+            (FailedWrite, 20_000..30_000, false),
+            (Write, 19_990..25_050, true),
+            (Write, 24_000..25_100, false),
             (FailedWrite, 25_000..25_001, false),
             (Write, 19_800..21_000, false),
             (WatchBehind, 17_000..21_000, false),
@@ -278,6 +281,8 @@ mod tests {
         let quick = [tally(KubeResource::Leases, Write, 0..1, 0)];
         assert!(judge(&quick, &none()).held);
         assert!(!judge(&quick, &RunFaults { unsent_writes: 1, ..none() }).held);
+        assert!(!judge(&quick, &RunFaults { lost_events: 1, ..none() }).held);
+        assert!(!judge(&quick, &RunFaults { failed_calls: 1, ..none() }).held);
         assert!(!judge(&quick, &RunFaults { cold_caches: 1, ..none() }).held);
         assert!(!judge(&quick, &RunFaults { is_election_missing: true, ..none() }).held);
         assert!(!judge(&[ResourceTally::new(KubeResource::Leases)], &none()).held);

@@ -12,6 +12,7 @@
 mod cached;
 mod caches;
 mod compactions;
+mod deliveries;
 mod event_leases;
 mod events;
 mod journal;
