@@ -23,7 +23,7 @@ use crate::shard::eval::{DeletedRanges, GatheredKeys, ReadKey, ReadValue};
 use crate::shard::mvcc::hash::{HashOf, HashedVersion};
 use crate::shard::mvcc::run::{ShardAsk, ShardRun};
 use crate::shard::pages::HeldPages;
-use crate::shard::store::{LargeValue, LivePortion};
+use crate::shard::store::{LargeValue, LivePortion, OldVersions};
 use crate::shard::wal::ChainPoint;
 use crate::wire::auth::Caller;
 use crate::wire::call::{CallId, InternalCall, PeerCall, Reply, ReplyTo, Request, SnapshotTicket};
@@ -118,8 +118,10 @@ pub enum ReadWhat {
         /// The last key that is known.
         after: Option<Bytes>,
     },
-    /// For a snapshot: changes.
+    /// For a snapshot: the old versions that changes have left.
     History {
+        /// The compact revision that the snapshot holds.
+        compact: Revision,
         /// After this place.
         after: ChangeId,
         /// Up to and including this revision.
@@ -147,7 +149,7 @@ pub enum ReadShare {
     /// To `LargeValues`: their versions.
     LargeValues(Vec<Arc<Record>>),
     /// To `History`: the next window of it.
-    History(HistoryWindow),
+    History(OldVersions),
 }
 
 /// The keys that each shard gathers for an operation before it is latched.

@@ -14,11 +14,10 @@ use super::member_state::SnapshotMeta;
 use super::members::described;
 use super::offline::Memory;
 use super::reshard::{ReplayedShard, log_end};
-use super::snapshot::changes_since;
 use super::{Boot, Contents, Ownership};
 use crate::base::Revision;
 use crate::base::batch::Batch;
-use crate::base::change::{HistoryFilter, end_of};
+use crate::base::change::{HistoryFilter, HistoryWindow, end_of};
 use crate::base::effect::Effect;
 use crate::base::members::Members;
 use crate::base::range::KeyRange;
@@ -137,4 +136,11 @@ fn with_pages<T>(
             store.on_read(token, bytes, &mut ops).map_err(|fault| fault.to_string())?;
         }
     }
+}
+
+/// What a snapshot takes of a window of history. Of the compact revision these are the deletions,
+/// which a watch from there sees. Its other changes are among the live keys.
+fn changes_since(window: HistoryWindow, compact: Revision) -> Vec<Arc<Record>> {
+    let records = window.changes.into_iter().map(|change| change.record);
+    records.filter(|record| record.revision > compact || record.is_tombstone()).collect()
 }

@@ -1,9 +1,9 @@
 //! Builds snapshots: the store at one revision, as a file that etcd's tools read.
 //!
 //! The file is sorted by revision, and the shards' trees by key. So this module first collects all
-//! records: from each shard the keys that are live at the compact revision, then the changes since.
+//! records: from each shard the live keys, and then the old versions since the compact revision.
 //! The thread of `runtime/storage/snapshot_writer` sorts them and builds the file part by part.
-//! Large values of live keys are only announced to it. They are read while the file is sent.
+//! Large values are only announced to it. They are read while the file is sent.
 //!
 //! Invariants:
 //! - Revision, leases, alarms and users are read at one moment.
@@ -23,7 +23,7 @@ use super::members::described;
 use super::reader::Reader;
 use super::replica::Replica;
 use super::{Contents, Outbox, SaveAction, SaveOp, SaveReport, StepContext, ValueDemand};
-use crate::base::change::{HistoryWindow, end_of};
+use crate::base::change::end_of;
 use crate::base::limits::SNAPSHOT_IDLE_MS;
 use crate::base::record::Record;
 use crate::base::reject::Reject;
@@ -92,53 +92,48 @@ struct Gathering {
 /// What is read next of a shard.
 #[derive(Clone, Debug)]
 enum SnapshotStep {
-    /// Keys after this one that are live at the compact revision.
+    /// Keys after this one that are live at the snapshot's revision.
     Live(Option<Bytes>),
     /// Changes after this place.
     History(ChangeId),
 }
 
 impl Gathering {
-    fn first(compact: Revision) -> SnapshotStep {
-        // Without a compaction history begins with the first change.
-        if compact > Revision(0) {
-            SnapshotStep::Live(None)
-        } else {
-            SnapshotStep::History(end_of(Revision(0)))
-        }
-    }
-
     /// Notes how far a share has come. Returns its records, and the values that it has left out.
     fn take(&mut self, share: ReadShare) -> (Vec<Arc<Record>>, Vec<LargeValue>) {
-        match (share, self.shards.front()) {
+        let (portion, shard) = match (share, self.shards.front().copied()) {
             (ReadShare::Live(portion), Some(shard)) => {
-                self.next = match portion.more_after {
+                self.next = match portion.more_after.clone() {
                     Some(last) => SnapshotStep::Live(Some(last)),
-                    None => SnapshotStep::History(end_of(self.compact.before())),
+                    // A watch from the compact revision sees the deletions of that revision.
+                    None => SnapshotStep::History(end_of(self.compact.max(Revision(1)).before())),
                 };
-                for large in &portion.large {
-                    self.unread.entry(*shard).or_default().insert(large.value.number, *large);
-                }
-                (portion.records, portion.large)
+                (portion, shard)
             }
-            (ReadShare::History(window), Some(_)) => {
-                self.next = SnapshotStep::History(window.reached);
-                if window.reached >= end_of(self.at) {
+            (ReadShare::History(old), Some(shard)) => {
+                self.next = SnapshotStep::History(old.reached);
+                if old.reached >= end_of(self.at) {
                     self.shards.pop_front();
-                    self.next = Gathering::first(self.compact);
+                    self.next = SnapshotStep::Live(None);
                 }
-                (changes_since(window, self.compact), Vec::new())
+                (old.portion, shard)
             }
-            (ReadShare::LargeValues(records), None) => (records, Vec::new()),
+            (ReadShare::LargeValues(records), None) => return (records, Vec::new()),
             other => unreachable!("a snapshot was answered with {other:?}"),
+        };
+        for large in &portion.large {
+            self.unread.entry(shard).or_default().insert(large.value.number, *large);
         }
+        (portion.records, portion.large)
     }
 
     /// The next read of keys or changes.
     fn next_records(&self) -> Option<(ShardId, ReadWhat)> {
         let what = match self.next.clone() {
-            SnapshotStep::Live(after) => ReadWhat::Live { at: self.compact, after },
-            SnapshotStep::History(after) => ReadWhat::History { after, upto: self.at },
+            SnapshotStep::Live(after) => ReadWhat::Live { at: self.at, after },
+            SnapshotStep::History(after) => {
+                ReadWhat::History { compact: self.compact, after, upto: self.at }
+            }
         };
         Some((*self.shards.front()?, what))
     }
@@ -160,13 +155,6 @@ impl Gathering {
         }
         Some((shard, ReadWhat::LargeValues(values)))
     }
-}
-
-/// What a snapshot takes of a window of history. Of the compact revision these are the deletions,
-/// which a watch from there sees. Its other changes are among the live keys.
-pub(super) fn changes_since(window: HistoryWindow, compact: Revision) -> Vec<Arc<Record>> {
-    let records = window.changes.into_iter().map(|change| change.record);
-    records.filter(|record| record.revision > compact || record.is_tombstone()).collect()
 }
 
 impl SnapshotBuilder {
@@ -210,7 +198,7 @@ impl SnapshotBuilder {
             compact,
             held,
             shards: ctx.topology.router().all().iter().collect(),
-            next: Gathering::first(compact),
+            next: SnapshotStep::Live(None),
             unread: BTreeMap::new(),
         };
         let mut saving = Saving {

@@ -18,7 +18,8 @@ use crate::shard::mvcc::cursor::Budget;
 use crate::shard::mvcc::run::{ShardRange, SliceProgress};
 use crate::shard::mvcc::source::{AsOf, ReadStop};
 use crate::shard::store::{
-    HashList, HistoryCursor, LeaseKeysAt, LiveRecords, NewestHead, Store, UsageScan, ValueCursor,
+    HashList, HistoryCursor, LeaseKeysAt, LiveRecords, NewestHead, OldVersionCursor, Store,
+    UsageScan, ValueCursor,
 };
 
 /// What a shard gathers of one answer in any case, and so many records however large they are.
@@ -46,7 +47,7 @@ pub(super) enum ReadJob {
     Usage(ReadId, Box<UsageScan>),
     HistoryWindow(CoreId, u64, Box<HistoryCursor>),
     Live(ReadId, Box<LiveRecords>),
-    History(ReadId, Box<HistoryCursor>),
+    History(ReadId, Box<OldVersionCursor>),
     LargeValues(ReadId, Box<ValueCursor>),
 }
 
@@ -237,10 +238,11 @@ impl Applier {
             ReadWhat::LargeValues(values) => {
                 ReadJob::LargeValues(ask.id, Box::new(ValueCursor::new(values)))
             }
-            ReadWhat::History { after, upto } => {
-                let all = HistoryFilter::of(&KeyRange::all(), false);
+            ReadWhat::History { compact, after, upto } => {
+                let all = HistoryFilter::of(&KeyRange::all(), true);
                 let cursor = HistoryCursor::new(all, after, upto, SNAPSHOT_GATHER_BYTES);
-                ReadJob::History(ask.id, Box::new(cursor.within(SNAPSHOT_SLICE_CHANGES)))
+                let cursor = OldVersionCursor::new(cursor.within(SNAPSHOT_SLICE_CHANGES), compact);
+                ReadJob::History(ask.id, Box::new(cursor))
             }
         };
         self.begin_read(ctx, QueuedRead { job, flow, is_gone: ask.is_gone }, out);

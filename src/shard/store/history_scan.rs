@@ -59,6 +59,8 @@ pub(super) struct HistoryScan {
     beyond: HistoryTail,
     /// From the end.
     rebuilt: Vec<Change>,
+    /// Old versions that `undo` tells by itself, by the place of the change that ended them.
+    pub(super) stored: Vec<(ChangeId, StoredVersion)>,
 }
 
 #[derive(Debug)]
@@ -112,6 +114,7 @@ impl HistoryScan {
             versions_left: usize::MAX,
             beyond: HistoryTail::default(),
             rebuilt: Vec::new(),
+            stored: Vec::new(),
         }
     }
 
@@ -131,8 +134,8 @@ impl HistoryScan {
                     (self.look_through(store, &mut left)?, ScanStage::LookingUp)
                 }
                 ScanStage::LookingUp => (self.look_up(store, &mut left)?, ScanStage::Unrolling),
-                ScanStage::Unrolling => (self.unroll(store, &mut left)?, ScanStage::Done),
-                ScanStage::Done => return Ok(Some(self.finish(store))),
+                ScanStage::Unrolling => (self.unroll(store, ask, &mut left)?, ScanStage::Done),
+                ScanStage::Done => return Ok(Some(self.finish(ask.floor(store)))),
             };
             if is_done {
                 self.stage = next;
@@ -164,7 +167,12 @@ impl HistoryScan {
             *left = left.saturating_sub(hits.len().max(1));
             self.reached = place;
             self.seen += 1;
-            if wanted != Wanted::No {
+            let is_delta = matches!(undone.replaced, Replaced::Delta(_));
+            if ask.wants_old_versions && !is_delta && !self.open.contains(&undone.key) {
+                let bytes = self.keep_stored(place, undone);
+                *left = left.saturating_sub(bytes / CHANGE_COST_BYTES);
+                self.bytes += bytes;
+            } else if wanted != Wanted::No {
                 self.gather(place, undone, wanted == Wanted::WithPrevious, usual);
             }
             ControlFlow::Continue(())
@@ -179,6 +187,20 @@ impl HistoryScan {
         };
         self.open_keys(store, ask);
         Ok(true)
+    }
+
+    /// Keeps what a change has replaced, and its tombstone. Returns their bytes in memory.
+    fn keep_stored(&mut self, place: ChangeId, undone: UndoRecord) -> usize {
+        let first = self.stored.len();
+        if undone.turn == KeyTransition::Deleted {
+            self.stored.push((place, Record::tombstone(&undone.key, place.0, place.1).into()));
+        }
+        if let Replaced::Whole { version, .. } = undone.replaced
+            && !version.record.is_tombstone()
+        {
+            self.stored.push((place, StoredVersion { record: version.record.copied(), ..version }));
+        }
+        self.stored[first..].iter().map(|(_, version)| version.record.log().len()).sum()
     }
 
     /// Takes a change into the window. A new key's version is expected to have `usual` bytes.
@@ -352,7 +374,7 @@ impl HistoryScan {
 
     /// Goes through the changes from the end: what a change made is what is there after it. True
     /// when the first one is reached.
-    fn unroll(&mut self, store: &Store, left: &mut usize) -> Result<bool, ReadStop> {
+    fn unroll(&mut self, store: &Store, ask: &Ask, left: &mut usize) -> Result<bool, ReadStop> {
         while let Some(Gathered { place, undone, with_previous }) = self.changes.last() {
             if *left == 0 {
                 return Ok(false);
@@ -387,9 +409,11 @@ impl HistoryScan {
             };
             let is_repeated = replaced.as_ref().is_some_and(|one| one.revision == place.0);
             let replaced = replaced.filter(|one| !one.is_tombstone()).map(Arc::new);
-            let previous = match *with_previous && place.0.before() >= store.floor {
+            let previous = match *with_previous && place.0.before() >= ask.floor(store) {
                 // Two changes of a key in one revision have the same previous version.
-                true if is_repeated => store.at(&undone.key, place.0.before())?,
+                true if is_repeated && !ask.wants_old_versions => {
+                    store.at(&undone.key, place.0.before())?
+                }
                 true => replaced.clone(),
                 false => None,
             };
@@ -414,11 +438,11 @@ impl HistoryScan {
         ahead.stop(store, pages)
     }
 
-    fn finish(&mut self, store: &Store) -> HistoryWindow {
+    fn finish(&mut self, floor: Revision) -> HistoryWindow {
         let mut changes = std::mem::take(&mut self.rebuilt);
         changes.reverse();
         // A compaction may have come meanwhile.
-        for change in changes.iter_mut().filter(|one| one.record.revision.before() < store.floor) {
+        for change in changes.iter_mut().filter(|one| one.record.revision.before() < floor) {
             change.previous = None;
         }
         HistoryWindow { reached: self.end, changes }

@@ -14,6 +14,7 @@ use crate::base::record::{KeyTransition, Record};
 use crate::base::{ChangeId, Revision};
 use crate::shard::memtable::Versions;
 use crate::shard::mvcc::source::ReadStop;
+use crate::shard::tree::StoredVersion;
 
 /// Changes that are as much work as to look up a version below the layers.
 const LOOK_UP_COST: usize = 4;
@@ -42,6 +43,15 @@ pub(super) struct Ask {
     pub(super) bytes_max: usize,
     /// Changes looked at in one slice.
     pub(super) changes_max: usize,
+    /// See [`HistoryCursor::for_old_versions`].
+    pub(super) wants_old_versions: bool,
+}
+
+impl Ask {
+    /// No previous version is read below this revision.
+    pub(super) fn floor(&self, store: &Store) -> Revision {
+        if self.wants_old_versions { store.cut } else { store.floor }
+    }
 }
 
 /// Where a window ends that has passed the change at `last`, if it does not take the one at `next`.
@@ -62,7 +72,14 @@ impl HistoryCursor {
         upto: Revision,
         bytes_max: usize,
     ) -> HistoryCursor {
-        let ask = Ask { filter, after, upto, bytes_max, changes_max: STRETCH_CHANGES_MAX };
+        let ask = Ask {
+            filter,
+            after,
+            upto,
+            bytes_max,
+            changes_max: STRETCH_CHANGES_MAX,
+            wants_old_versions: false,
+        };
         HistoryCursor { ask, previous: BTreeMap::new(), gathered: None }
     }
 
@@ -71,6 +88,20 @@ impl HistoryCursor {
     pub fn within(mut self, changes_max: usize) -> HistoryCursor {
         self.ask.changes_max = changes_max;
         self
+    }
+
+    /// The previous version of a change is then the one that it replaced, even within its revision,
+    /// and even if a compaction has passed it. A change is left out of the window if `undo` tells all
+    /// that by itself: see [`Self::take_stored_versions`].
+    pub(super) fn for_old_versions(mut self) -> HistoryCursor {
+        self.ask.wants_old_versions = true;
+        self
+    }
+
+    /// The replaced versions and the tombstones of the changes that were left out, each with the
+    /// place of its change. Some may lie beyond the window's end.
+    pub(super) fn take_stored_versions(&mut self) -> Vec<(ChangeId, StoredVersion)> {
+        self.gathered.as_mut().map(|scan| std::mem::take(&mut scan.stored)).unwrap_or_default()
     }
 
     /// The first revision of which it reads changes.
@@ -162,10 +193,12 @@ impl HistoryCursor {
         work: &mut usize,
     ) -> Result<Option<Arc<Record>>, ReadStop> {
         let before = record.revision.before();
-        if before < store.floor {
+        if before < self.ask.floor(store) {
             return Ok(None);
         }
-        if let Some(last) = versions.last_at(before) {
+        let is_replaced = |it: &&Arc<Record>| self.ask.wants_old_versions && it.at() < record.at();
+        let within = versions.above(before).take_while(is_replaced).last();
+        if let Some(last) = within.or_else(|| versions.last_at(before)) {
             return Ok(Some(last).filter(|last| !last.is_tombstone()).cloned());
         }
         let is_first = versions.first().is_some_and(|first| first.at() == record.at());

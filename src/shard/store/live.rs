@@ -89,7 +89,7 @@ impl LiveRecords {
 }
 
 impl LivePortion {
-    fn add(&mut self, record: &Arc<Record>, value: Option<ValueRef>) {
+    pub(super) fn add(&mut self, record: &Arc<Record>, value: Option<ValueRef>) {
         if let Some(value) = value {
             return self.large.push(LargeValue { at: record.at(), value });
         }

@@ -12,7 +12,7 @@ use crate::base::record::{PutFields, Record};
 use crate::base::{LeaseId, Revision, Sub};
 use crate::shard::mvcc::cursor::Budget;
 use crate::shard::mvcc::source::{AsOf, Content, VersionSource};
-use crate::shard::store::{HistoryCursor, LivePortion, LiveRecords, ValueCursor};
+use crate::shard::store::{HistoryCursor, LivePortion, LiveRecords, OldVersionCursor, ValueCursor};
 
 const KEYS: u64 = 300;
 const VALUE_BYTES: u64 = 5_000;
@@ -301,4 +301,31 @@ fn a_large_delete_is_read_in_small_windows_and_without_values_unless_they_are_wa
             assert!(previous.eq(deleted.iter().map(|it| with_previous.then(|| it.log()))));
         }
     }
+}
+
+#[test]
+fn old_versions_are_found_without_reading_their_values() {
+    let mut pods = Pods::new(StorageFormat::Separated);
+    let (compact, replaced) = (pods.revision, pods.newest.clone());
+    pods.compact(compact);
+    pods.delete(0);
+    (1..KEYS).for_each(|number| pods.put(number));
+    pods.checkpoint();
+    // A later compaction waits for the snapshot, and takes nothing from it.
+    pods.shard.store.compact(pods.revision);
+    let (mut after, before) = (end_of(compact.before()), pods.shard.read_bytes);
+    let (mut records, mut large) = (Vec::new(), Vec::new());
+    while after < end_of(pods.revision) {
+        let all = HistoryFilter::of(&KeyRange::all(), true);
+        let history = HistoryCursor::new(all, after, pods.revision, 50_000).within(10);
+        let mut cursor = OldVersionCursor::new(history, compact);
+        let steps = std::iter::repeat_with(|| pods.shard.read(|store| cursor.step(store)));
+        let old = steps.flatten().next().expect("a window");
+        after = old.reached;
+        records.extend(old.portion.records);
+        large.extend(old.portion.large);
+    }
+    assert!(matches!(&records[..], [only] if only.is_tombstone()));
+    assert!(large.iter().map(|it| it.at).eq(replaced.iter().flatten().map(|it| it.at())));
+    assert!(pods.shard.read_bytes - before < KEYS * VALUE_BYTES / 10);
 }
