@@ -54,6 +54,28 @@ impl RangeSet {
         last.is_some_and(|(_, end)| ends_after(end, &range.start))
     }
 
+    /// The parts of a range that it does not have, in ascending order.
+    #[must_use]
+    pub fn gaps_in(&self, range: &KeyRange) -> Vec<KeyRange> {
+        if !self.overlaps(range) {
+            return vec![range.clone()];
+        }
+        let (mut gaps, mut rest) = (Vec::new(), range.clone());
+        let first = self.last_from(Some(Bound::Included(&range.start)));
+        let own = self.ranges.range(first.map_or(&range.start, |(start, _)| start).clone()..);
+        for (start, end) in own.take_while(|(start, _)| !range.ends_before(start)) {
+            if rest.start < *start {
+                gaps.push(KeyRange { end: RangeEnd::Before(start.clone()), ..rest.clone() });
+            }
+            match end {
+                Some(end) if !range.ends_before(end) => rest.start = rest.start.max(end.clone()),
+                _ => return gaps,
+            }
+        }
+        gaps.push(rest);
+        gaps
+    }
+
     /// Its ranges in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = KeyRange> {
         self.ranges.iter().map(|(start, end)| KeyRange {
@@ -109,6 +131,10 @@ mod tests {
             let other = any_range(&mut prng);
             let overlaps = KEYS.iter().any(|key| has(key) && other.contains(key));
             assert_eq!(set.overlaps(&other), overlaps, "seed {seed}");
+            for key in KEYS {
+                let gaps = set.gaps_in(&other).iter().filter(|gap| gap.contains(key)).count();
+                assert_eq!(gaps, usize::from(other.contains(key) && !has(key)), "seed {seed}");
+            }
         }
     }
 }

@@ -6,7 +6,8 @@ use crate::base::range_set::RangeSet;
 use crate::wire::etcdserverpb::request_op::Request as Op;
 use crate::wire::etcdserverpb::{DeleteRangeRequest, TxnRequest};
 
-/// The ranges that a write may delete, in whichever branch. Single keys are left out.
+/// The ranges that a write may delete, in whichever branch. Single keys are left out. So are the
+/// ranges whose versions a transaction wants: they are read only if their branch runs.
 #[derive(Debug, Default)]
 pub struct DeletedRanges {
     /// Those of which only the keys are needed.
@@ -44,7 +45,7 @@ impl DeletedRanges {
     fn add_all(&mut self, txn: &TxnRequest) {
         for op in txn.success.iter().chain(&txn.failure) {
             match &op.request {
-                Some(Op::RequestDeleteRange(delete)) => self.add(delete),
+                Some(Op::RequestDeleteRange(delete)) if !delete.prev_kv => self.add(delete),
                 Some(Op::RequestTxn(nested)) => self.add_all(nested),
                 _ => {}
             }

@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 use super::own_changes::OwnChanges;
 use super::{
     Missing, View, Write, WritePlan, branch_of, deleted_by, newest_of, range_ask, replaced_by,
+    visit_delete,
 };
 use crate::base::batch::Placed;
 use crate::base::effect::Effect;
@@ -18,7 +19,7 @@ use crate::base::limits::TXN_SLICE_OPS;
 use crate::base::record::{PutFields, Record};
 use crate::base::{LeaseId, Revision, ShardId, Sub};
 use crate::shard::mvcc::range::{self, ListAssembly};
-use crate::shard::mvcc::run::ShardAsk;
+use crate::shard::mvcc::run::{ShardAsk, ShardRun};
 use crate::shard::store::NewestHead;
 use crate::wire::call::{Answer, DeleteRangeAnswer, OpAnswer, PutAnswer, RangeAnswer, TxnAnswer};
 use crate::wire::etcdserverpb::request_op::Request as Op;
@@ -78,12 +79,13 @@ struct OpenDelete {
 /// A long list that a slice has not finished.
 #[derive(Debug)]
 struct OpenList {
-    ask: ShardAsk,
+    /// The asks whose versions are not all looked at, the next one last.
+    parts: Vec<ShardAsk>,
     /// Whether the transaction's own changes come between the versions of the view.
     has_own: bool,
-    /// How many of those versions were looked at, and how many of them were not hidden.
+    /// How many versions of the next part were looked at.
     seen: usize,
-    kept: usize,
+    count: u64,
     assembly: ListAssembly,
 }
 
@@ -222,23 +224,24 @@ impl<V: View> WriteSlice<'_, V> {
         let ask = range_ask(request);
         let widened = self.state.own.as_ref().and_then(|own| own.widened(&ask));
         let own = self.state.own.as_ref().filter(|_| widened.is_some());
-        let ask = widened.unwrap_or(ask);
-        let below = found(self.view.range(&ask));
-        let own_puts = own.map_or(Vec::new(), |own| own.puts_in(&ask.range).cloned().collect());
-        if below.records.len() > self.budget.max(TXN_SLICE_OPS) {
+        let parts = widened.as_deref().unwrap_or(std::slice::from_ref(&ask));
+        let below: SmallVec<[_; 1]> = parts.iter().map(|it| found(self.view.range(it))).collect();
+        let count = below.iter().map(|run| run.count).sum();
+        let count = own.map_or(count, |own| own.count(&ask.range, count));
+        let mut records = own.map_or(Vec::new(), |own| own.puts_in(&ask.range).cloned().collect());
+        let versions: usize = below.iter().map(|run| run.records.len()).sum();
+        if versions > self.budget.max(TXN_SLICE_OPS) {
             let mut assembly = ListAssembly::default();
-            assembly.add(request, own_puts);
-            let list = OpenList { ask, has_own: own.is_some(), seen: 0, kept: 0, assembly };
+            assembly.add(request, records);
+            let parts = parts.iter().rev().cloned().collect();
+            let list = OpenList { parts, has_own: own.is_some(), seen: 0, count, assembly };
             return self.long_list(request, Box::new(list));
         }
-        let mut run = below.into_owned();
-        if let Some(own) = own {
-            run.records.retain(|record| !own.hides(record.key()));
-            run.count = own.count(&ask.range, run.count, run.records.len());
-            // `assemble` puts them in order.
-            run.records.extend(own_puts);
-        }
-        self.spend(run.records.len());
+        let is_kept = |record: &&Arc<Record>| own.is_none_or(|own| !own.hides(record.key()));
+        // `assemble` puts them in order.
+        records.extend(below.iter().flat_map(|run| &run.records).filter(is_kept).cloned());
+        self.spend(records.len());
+        let run = ShardRun { records, count, more: false };
         Some(range::assemble(request, self.state.header(), vec![run]))
     }
 
@@ -248,17 +251,24 @@ impl<V: View> WriteSlice<'_, V> {
         request: &RangeRequest,
         mut list: Box<OpenList>,
     ) -> Option<RangeAnswer> {
-        let (below, slice) = (found(self.view.range(&list.ask)), std::mem::take(&mut self.budget));
+        let slice = std::mem::take(&mut self.budget);
         let own = self.state.own.as_ref().filter(|_| list.has_own);
-        if let Some(next) = below.records[list.seen..].chunks(slice).next() {
+        if let Some(part) = list.parts.last() {
+            let below = found(self.view.range(part));
             let is_kept = |record: &&Arc<Record>| own.is_none_or(|own| !own.hides(record.key()));
-            let kept: Vec<_> = next.iter().filter(is_kept).cloned().collect();
-            (list.seen, list.kept) = (list.seen + next.len(), list.kept + kept.len());
-            list.assembly.add(request, kept);
+            let next = below.records[list.seen..].iter().take(slice);
+            list.seen += next.len();
+            list.assembly.add(request, next.filter(is_kept).cloned().collect());
+            if list.seen == below.records.len() {
+                list.parts.pop();
+                list.seen = 0;
+            }
         } else if let Some(answer) = list.assembly.step(request, slice) {
-            let count =
-                own.map_or(below.count, |own| own.count(&list.ask.range, below.count, list.kept));
-            return Some(RangeAnswer { revision: self.state.header(), count, ..answer });
+            return Some(RangeAnswer {
+                revision: self.state.header(),
+                count: list.count,
+                ..answer
+            });
         }
         self.state.list = Some(list);
         None
@@ -322,7 +332,8 @@ impl<V: View> WriteSlice<'_, V> {
     /// Deletes the next keys that the view has in a range. Returns whether these were the last.
     fn delete_slice(&mut self, request: &DeleteRangeRequest, delete: &mut OpenDelete) -> bool {
         let (view, after, mut has_ended) = (self.view, delete.after.clone(), true);
-        found(view.visit_deleted((&deleted_by(request), after.as_deref()), &mut |key, version| {
+        let is_in_txn = !self.state.txns.is_empty();
+        found(visit_delete(view, request, is_in_txn, after.as_deref(), &mut |key, version| {
             let previous = version.map_or_else(Previous::new, |it| Some(Arc::clone(it)).into());
             self.delete_key(request, delete, (key, version), previous);
             self.spend(1);

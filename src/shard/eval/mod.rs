@@ -72,6 +72,11 @@ pub trait View {
     /// [`Missing`].
     fn range(&self, ask: &ShardAsk) -> Result<Cow<'_, ShardRun>, Missing>;
 
+    /// Where the runs of further shards begin among those versions. Each run is in order.
+    fn run_starts(&self, _ask: &ShardAsk) -> &[usize] {
+        &[]
+    }
+
     /// Visits the live keys of a range that is deleted, in ascending order: all, or those that
     /// follow a key. A view may leave out the versions unless the client wants them.
     ///
@@ -97,15 +102,41 @@ pub trait View {
     fn lease_exists(&self, id: LeaseId) -> Result<bool, Missing>;
 }
 
+/// Visits the keys of a delete's range that follow `after`. If a transaction wants their versions,
+/// they were not gathered: see [`DeletedRanges`].
+fn visit_delete(
+    view: &impl View,
+    delete: &DeleteRangeRequest,
+    is_in_txn: bool,
+    after: Option<&[u8]>,
+    visit: &mut KeyVisitor<'_>,
+) -> Result<(), Missing> {
+    let from = (&deleted_by(delete), after);
+    match is_in_txn && delete.prev_kv {
+        true => visit_range(view, from, visit),
+        false => view.visit_deleted(from, visit),
+    }
+}
+
 /// Visits the keys of a range that is read as a whole, with their versions.
 fn visit_range(
     view: &(impl View + ?Sized),
     (range, after): (&KeyRange, Option<&[u8]>),
     visit: &mut KeyVisitor<'_>,
 ) -> Result<(), Missing> {
-    let run = view.range(&ShardAsk::all(range.clone(), AsOf::Newest, Content::Values))?;
-    let first = run.records.partition_point(|record| Some(record.key()) <= after);
-    let _ = run.records[first..].iter().try_for_each(|record| visit(record.key(), Some(record)));
+    let ask = ShardAsk::all(range.clone(), AsOf::Newest, Content::Values);
+    let all = view.range(&ask)?;
+    let bounds = [&[0], view.run_starts(&ask), &[all.records.len()]].concat();
+    let mut runs = Vec::from_iter(bounds.windows(2).map(|pair| {
+        let run = &all.records[pair[0]..pair[1]];
+        &run[run.partition_point(|record| Some(record.key()) <= after)..]
+    }));
+    while let Some(run) =
+        runs.iter_mut().filter(|run| !run.is_empty()).min_by(|a, b| a[0].key().cmp(b[0].key()))
+        && visit(run[0].key(), Some(&run[0])).is_continue()
+    {
+        *run = &run[1..];
+    }
     Ok(())
 }
 

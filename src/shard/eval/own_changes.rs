@@ -54,26 +54,23 @@ impl<T> OwnChanges<T> {
     }
 
     /// What to ask instead, if the transaction's own changes come between the versions that a read
-    /// finds. Each single key may hide one of them. A deleted range may hide any number.
-    pub(super) fn widened(&self, ask: &ShardAsk) -> Option<ShardAsk> {
-        if ask.as_of != AsOf::Newest {
-            return None;
-        }
-        if self.deleted.overlaps(&ask.range) {
-            return Some(ask.unbounded());
-        }
-        let keys = self.keys_in(&ask.range).count();
-        (keys > 0).then(|| ask.with_more(keys))
+    /// finds. Deleted ranges are not read, and each single key may hide one version of the rest.
+    pub(super) fn widened(&self, ask: &ShardAsk) -> Option<Vec<ShardAsk>> {
+        let has_changes =
+            self.deleted.overlaps(&ask.range) || self.keys_in(&ask.range).next().is_some();
+        let part = |range| {
+            let keys = self.keys_in(&range).count();
+            ask.part_with_more(range, keys)
+        };
+        let parts = || self.deleted.gaps_in(&ask.range).into_iter().map(part).collect();
+        (ask.as_of == AsOf::Newest && has_changes).then(parts)
     }
 
-    /// The live keys of a range. It had `before` of them, and a widened ask has found `kept` that
-    /// are not hidden.
-    pub(super) fn count(&self, range: &KeyRange, before: u64, kept: usize) -> u64 {
-        if self.deleted.overlaps(range) {
-            return (kept + self.puts_in(range).count()) as u64;
-        }
-        self.keys_in(range).fold(before, |count, (_, own)| {
-            count + u64::from(own.put.is_some()) - u64::from(own.was_live)
+    /// The live keys of a range, of which the widened asks have counted `before`.
+    pub(super) fn count(&self, range: &KeyRange, before: u64) -> u64 {
+        self.keys_in(range).fold(before, |count, (key, own)| {
+            let was_counted = own.was_live && !self.deleted.contains(key);
+            count + u64::from(own.put.is_some()) - u64::from(was_counted)
         })
     }
 

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use super::own_changes::OwnChanges;
 use super::{
     Allowance, Conditions, EvalStop, Missing, View, Write, WritePlan, branch_of, compare, cost,
-    deleted_by, newest_of, range_ask, replaced_by,
+    deleted_by, newest_of, range_ask, replaced_by, visit_delete,
 };
 use crate::base::garbage::Garbage;
 use crate::base::reject::Reject;
@@ -204,11 +204,12 @@ impl<V: View> PlanSlice<'_, V> {
         if delete.prev_kv && range.as_single().is_none() && self.view.lacks_deleted_versions() {
             return Err(EvalStop::Refused(Reject::NoRoom));
         }
+        let is_in_txn = !self.state.txns.is_empty();
         let read = match range.as_single() {
             Some(key) => {
                 newest_of(self.view, key, delete.prev_kv).map(|it| has_keys = it.record.is_some())
             }
-            None => self.view.visit_deleted((&range, None), &mut |_, _| {
+            None => visit_delete(self.view, delete, is_in_txn, None, &mut |_, _| {
                 has_keys = true;
                 ControlFlow::Break(())
             }),
@@ -233,8 +234,13 @@ impl<V: View> PlanSlice<'_, V> {
             return Err(EvalStop::Refused(Reject::Compacted));
         }
         let ask = range_ask(request);
-        let ask = self.state.own.as_ref().and_then(|own| own.widened(&ask)).unwrap_or(ask);
-        self.state.missing |= self.view.range(&ask).is_err();
+        let own_keys = self.state.own.as_ref().map_or(0, |own| own.keys_in(&ask.range).count());
+        self.budget = self.budget.saturating_sub(own_keys);
+        let widened = self.state.own.as_ref().and_then(|own| own.widened(&ask));
+        for part in widened.as_deref().unwrap_or(std::slice::from_ref(&ask)) {
+            self.state.missing |= self.view.range(part).is_err();
+            self.budget = self.budget.saturating_sub(usize::from(widened.is_some()));
+        }
         Ok(())
     }
 

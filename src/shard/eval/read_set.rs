@@ -49,6 +49,8 @@ pub struct ReadSet {
     known: BTreeMap<ReadKey, ReadValue>,
     /// The versions in all runs.
     listed: usize,
+    /// See [`View::run_starts`].
+    run_starts: BTreeMap<ShardAsk, Vec<usize>>,
     missing: RefCell<Vec<ReadKey>>,
     held: Vec<Arc<Reservation>>,
     /// Each shard's keys of the ranges that are deleted and of the leases, if they were gathered.
@@ -67,6 +69,11 @@ impl ReadSet {
         if let ReadValue::Run(run) = &given {
             self.listed += run.records.len();
         }
+        if let ReadKey::Range(range) = &ask
+            && let Some(ReadValue::Run(earlier)) = self.known.get(&ask)
+        {
+            self.run_starts.entry(range.clone()).or_default().push(earlier.records.len());
+        }
         match self.known.entry(ask) {
             Entry::Vacant(free) => {
                 free.insert(given);
@@ -84,8 +91,7 @@ impl ReadSet {
         }
     }
 
-    /// Adds the answers of all shards, and puts them in key order at once. A delete needs that
-    /// order unless its keys were gathered.
+    /// Adds the answers of all shards, and puts them in key order at once.
     pub fn give_merged(&mut self, ask: &ReadKey, answers: Vec<ReadValue>) {
         answers.into_iter().for_each(|answer| self.give(ask.clone(), answer));
         match self.known.get_mut(ask) {
@@ -191,6 +197,10 @@ impl<L: Fn(LeaseId) -> bool> View for WithLeases<'_, L> {
             ReadValue::Run(run) => Ok(Cow::Borrowed(run)),
             other => unreachable!("a range was answered with {other:?}"),
         }
+    }
+
+    fn run_starts(&self, ask: &ShardAsk) -> &[usize] {
+        self.read.run_starts.get(ask).map_or(&[], Vec::as_slice)
     }
 
     fn visit_deleted(

@@ -129,18 +129,11 @@ impl ShardAsk {
         ShardAsk { as_of, ..self.clone() }
     }
 
-    /// The same with a limit that is higher by so many versions.
+    /// The same of a part of its range, with a limit that is higher by so many versions.
     #[must_use]
-    pub fn with_more(&self, versions: usize) -> ShardAsk {
-        ShardAsk { limit: self.limit.map(|limit| limit.saturating_add(versions)), ..self.clone() }
-    }
-
-    /// The same without a limit, a filter and an order: for a transaction that has to put its own
-    /// changes in between.
-    #[must_use]
-    pub fn unbounded(&self) -> ShardAsk {
-        let content = self.content.max(Content::Keys);
-        ShardAsk::all(self.range.clone(), self.as_of, content)
+    pub fn part_with_more(&self, range: KeyRange, versions: usize) -> ShardAsk {
+        let limit = self.limit.map(|limit| limit.saturating_add(versions));
+        ShardAsk { range, limit, ..self.clone() }
     }
 }
 

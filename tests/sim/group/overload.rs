@@ -86,10 +86,10 @@ fn entries_of_ten_writes(mut group: Script) -> u64 {
     let before = group.last_index(0);
     [1, 2].into_iter().for_each(|follower| group.hold(0, follower, Load));
     let calls = Vec::from_iter((0..10).map(|number| {
-        group.run(10);
+        group.run(3);
         group.call(0, Caller::Anonymous, put(&format!("key-{number}")))
     }));
-    group.run(10);
+    group.run(3);
     group.release(0, 1, Load);
     assert!(calls.into_iter().all(|call| is_answered(group.reply(call, 1_000))));
     group.last_index(0).0 - before.0

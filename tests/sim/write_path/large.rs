@@ -277,6 +277,18 @@ fn a_transaction_that_reads_its_own_changes_keeps_to_its_limit() {
 }
 
 #[test]
+fn a_list_after_the_delete_of_a_range_keeps_to_its_limit() {
+    let (mut rig, _unread) = filled_with_large_values();
+    let gone = pb::DeleteRangeRequest { key: name(1), range_end: name(30), prev_kv: false };
+    let list = pb::RangeRequest { limit: 2, ..range() };
+    let reply = rig.ask(0, txn(vec![Op::RequestDeleteRange(gone), Op::RequestRange(list)]));
+    let Ok(Answer::Txn(answer)) = reply else { panic!("{reply:?}") };
+    let Some(OpAnswer::Range(found)) = answer.ops.last() else { panic!("a range") };
+    assert!(found.records.iter().map(|it| it.key_bytes()).eq([name(0), name(30)]));
+    assert_eq!((found.count, found.more), (11, true));
+}
+
+#[test]
 fn a_write_whose_list_finds_no_room_is_refused_and_changes_nothing() {
     let (mut rig, unread) = filled_with_large_values();
     let request =
@@ -292,7 +304,7 @@ fn a_delete_whose_previous_versions_find_no_room_is_refused_if_its_branch_runs()
     let (mut rig, unread) = filled_with_large_values();
     let delete = pb::DeleteRangeRequest { prev_kv: true, ..delete_many() };
     assert_eq!(refused(Some(rig.ask(0, Request::DeleteRange(delete.clone())))), Reject::NoRoom);
-    let first_two = pb::DeleteRangeRequest { range_end: name(2), ..delete_many() };
+    let first_two = pb::DeleteRangeRequest { range_end: name(2), ..delete.clone() };
     let [success, failure] = [first_two, delete.clone()]
         .map(|delete| vec![pb::RequestOp { request: Some(Op::RequestDeleteRange(delete)) }]);
     rig.ask(0, Request::Txn(pb::TxnRequest { compare: Vec::new(), success, failure }))
