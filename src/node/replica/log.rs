@@ -180,7 +180,8 @@ impl MemberLog {
 
     /// Whether writes go on gathering because the followers are still busy with the last entry.
     /// Another entry would mostly wait there, and each one costs every member the same wake-ups,
-    /// messages and sync. Distant followers get entries at once, since they would lose a round trip.
+    /// messages and sync. Distant followers get entries at once, since they would lose a round
+    /// trip.
     fn waits_for_followers(&self, ctx: &StepContext) -> bool {
         self.committed() < self.wal.durable()
             && self.proposed_bytes < LARGE_ENTRY_BYTES

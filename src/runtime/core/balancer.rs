@@ -2,8 +2,8 @@
 //!
 //! An API server has dozens of connections, and two or three of them carry nearly all of its load.
 //! So an equal number of connections on each core does not balance the work. Each connection
-//! measures its own turns. Once in each period, a busy one takes the idlest core as its new home, if
-//! the other work on its present core is clearly more than all work there.
+//! measures its own turns. Once in each period, a busy one takes the idlest core as its new home,
+//! if the other work on its present core is clearly more than all work there.
 //!
 //! The figures only steer the placement, so a race between two of them does no harm.
 
@@ -145,8 +145,8 @@ impl Balancer {
         })
     }
 
-    /// Finds a core without a shard that has had no work to speak of, and notes that it gets half of
-    /// the work of `busy`.
+    /// Finds a core without a shard that has had no work to speak of, and notes that it gets half
+    /// of the work of `busy`.
     pub(in crate::runtime) fn claim_idle_core(&self, busy: CoreId) -> Option<CoreId> {
         let mut cores = self.cores();
         let is_idle = |work: &CoreWork| !work.has_own_work && work.recent_ns < BUSY_NS;
@@ -205,7 +205,8 @@ mod tests {
     use crate::router::Router;
 
     /// Connections start at these cores, and take these percents of a core. Core 0 has the only
-    /// shard, which takes a fifth of it. Returns the homes after 20 periods, and the number of moves.
+    /// shard, which takes a fifth of it. Returns the homes after 20 periods, and the number of
+    /// moves.
     fn settle(cores: u16, is_spread: bool, connections: &[(u16, u64)]) -> (Vec<u16>, usize) {
         let topology = Topology::new(cores, Router::new(1, 1));
         let balancer = Balancer::new(&topology, topology.all_cores());

@@ -91,8 +91,8 @@ impl HistoryCursor {
     }
 
     /// The previous version of a change is then the one that it replaced, even within its revision,
-    /// and even if a compaction has passed it. A change is left out of the window if `undo` tells all
-    /// that by itself: see [`Self::take_stored_versions`].
+    /// and even if a compaction has passed it. A change is left out of the window if `undo` tells
+    /// all that by itself: see [`Self::take_stored_versions`].
     pub(super) fn for_old_versions(mut self) -> HistoryCursor {
         self.ask.wants_old_versions = true;
         self

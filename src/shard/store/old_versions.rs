@@ -26,8 +26,8 @@ pub struct OldVersionCursor {
 }
 
 impl OldVersionCursor {
-    /// `history` must want all keys with their previous versions. The caller holds `compact` against
-    /// later compactions.
+    /// `history` must want all keys with their previous versions. The caller holds `compact`
+    /// against later compactions.
     #[must_use]
     pub fn new(history: HistoryCursor, compact: Revision) -> OldVersionCursor {
         OldVersionCursor { history: history.for_old_versions(), compact }

@@ -84,7 +84,8 @@ impl ResourceTally {
         }
     }
 
-    /// Counts a wait. Its part within the time after the kill is left out, and so is a failure there.
+    /// Counts a wait. Its part within the time after the kill is left out, and so is a failure
+    /// there.
     pub(super) fn count(&mut self, mut kind: JudgedKind, wait: Range<u64>, killed_ns: Option<u64>) {
         self.recent.writes += u64::from(kind == JudgedKind::Write);
         if kind != JudgedKind::WatchBehind {
