@@ -107,6 +107,12 @@ impl MemoryBudget {
         self.scaled(ANSWERS_BYTES_MAX, 16 << 20)
     }
 
+    /// What these may grow to by the values that writes return.
+    #[must_use]
+    pub fn write_answers_bytes(self) -> usize {
+        usize::try_from(self.bytes.saturating_sub(FIXED_BYTES) / 4).unwrap_or(usize::MAX)
+    }
+
     /// Answers that were handed to h2 and are not written, on all cores.
     #[must_use]
     pub fn unsent_bytes(self) -> usize {

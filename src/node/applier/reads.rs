@@ -192,7 +192,7 @@ impl Asks {
 
 /// Has the account of answers hold the records that a long read has taken. False if there is no
 /// room for them. What can be read page by page leaves half of the room to the rest.
-pub(super) fn hold(
+fn hold(
     ctx: &StepContext,
     held: &mut Option<Reservation>,
     (records, bytes): (usize, usize),
@@ -205,6 +205,17 @@ pub(super) fn hold(
     held.get_or_insert_with(|| Reservation::new(answers)).set(bytes);
     let is_short = if is_by_key { answers.is_tight() } else { answers.is_full() };
     records <= ANSWER_FREE_RECORDS || !is_short
+}
+
+/// The same for what a write returns. A client cannot ask for that in pages, so it may exceed the
+/// account as long as there is memory to spare.
+pub(super) fn hold_for_write(
+    ctx: &StepContext,
+    held: &mut Option<Reservation>,
+    taken: (usize, usize),
+) -> bool {
+    hold(ctx, held, taken, false)
+        || ctx.shared.answers.held() < ctx.config.memory.write_answers_bytes()
 }
 
 impl Applier {

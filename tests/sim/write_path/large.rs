@@ -2,6 +2,7 @@
 
 use ringbolt::base::answers::Reservation;
 use ringbolt::base::format::StorageFormat;
+use ringbolt::base::memory::MemoryBudget;
 use ringbolt::base::prng::Prng;
 use ringbolt::sim::disk::CrashKind;
 use ringbolt::sim::model::{Model, shown};
@@ -251,7 +252,7 @@ fn filled_with_large_values() -> (Rig, Reservation) {
     let mut rig = Rig::new(plan);
     fill(&mut rig, 0..40, &"v".repeat(60_000), 0);
     let mut unread = Reservation::new(&rig.machine.shared.answers);
-    unread.set(limits::ANSWERS_BYTES_MAX - 1);
+    unread.set(MemoryBudget::AMPLE.write_answers_bytes() - 1);
     (rig, unread)
 }
 
@@ -301,7 +302,7 @@ fn a_write_whose_list_finds_no_room_is_refused_and_changes_nothing() {
 
 #[test]
 fn a_delete_whose_previous_versions_find_no_room_is_refused_if_its_branch_runs() {
-    let (mut rig, unread) = filled_with_large_values();
+    let (mut rig, mut unread) = filled_with_large_values();
     let delete = pb::DeleteRangeRequest { prev_kv: true, ..delete_many() };
     assert_eq!(refused(Some(rig.ask(0, Request::DeleteRange(delete.clone())))), Reject::NoRoom);
     let first_two = pb::DeleteRangeRequest { range_end: name(2), ..delete.clone() };
@@ -309,8 +310,10 @@ fn a_delete_whose_previous_versions_find_no_room_is_refused_if_its_branch_runs()
         .map(|delete| vec![pb::RequestOp { request: Some(Op::RequestDeleteRange(delete)) }]);
     rig.ask(0, Request::Txn(pb::TxnRequest { compare: Vec::new(), success, failure }))
         .expect("room");
-    drop(unread);
+    // A write may exceed the room that reads have.
+    unread.set(limits::ANSWERS_BYTES_MAX);
     assert_eq!(deleted(rig.ask(0, Request::DeleteRange(delete))), (4, 38));
+    drop(unread);
     assert_eq!((rig.machine.held(), rig.machine.shared.answers.held()), (Vec::new(), 0));
 }
 

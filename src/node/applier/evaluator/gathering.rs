@@ -21,7 +21,7 @@ use crate::base::canary::{Canary, is_planted};
 use crate::base::garbage::Garbage;
 use crate::base::range::{Direction, KeyRange};
 use crate::base::record::Record;
-use crate::node::applier::reads::{READ_SLICE_BYTES, hold};
+use crate::node::applier::reads::{READ_SLICE_BYTES, hold_for_write};
 use crate::node::applier::{Awaited, ShardState, is_due};
 use crate::node::mail::{DependsOn, GatherAsk, OperationId, ToOrderer};
 use crate::node::view::Overlay;
@@ -151,7 +151,7 @@ impl KeyGathering {
     /// Has the account of answers hold the versions. If that is full, no more of them are read.
     fn hold_versions(&mut self, ctx: &StepContext) {
         let keys = &mut self.found.keys;
-        if !hold(ctx, &mut keys.held, (self.versions, self.version_bytes), false) {
+        if !hold_for_write(ctx, &mut keys.held, (self.versions, self.version_bytes)) {
             keys.lacks_versions = true;
             self.ranges.retain(|(_, content)| *content != Content::Values);
         }

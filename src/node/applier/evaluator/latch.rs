@@ -7,7 +7,7 @@ use crate::base::LeaseId;
 use crate::base::effect::Effect;
 use crate::base::limits::PAGES_AHEAD;
 use crate::node::applier::ShardState;
-use crate::node::applier::reads::{READ_SLICE_BYTES, hold};
+use crate::node::applier::reads::{READ_SLICE_BYTES, hold_for_write};
 use crate::node::mail::{LatchedShare, OperationId, Release, ToOrderer};
 use crate::node::view::{Blocked, EvalView};
 use crate::node::{Outbox, StepContext};
@@ -81,7 +81,7 @@ impl Evaluator {
         missed.into_iter().rev().for_each(|ask| asks.push_front(ask));
         share.rests = share.rests.and(view.rests());
         *taken = (taken.0 + view.taken().0, taken.1 + view.taken().1);
-        share.lacks_room = !hold(ctx, &mut share.held, *taken, false);
+        share.lacks_room = !hold_for_write(ctx, &mut share.held, *taken);
         if asks.is_empty() || share.lacks_room {
             *taken = (0, 0);
             self.read_cache.borrow_mut().trim();
