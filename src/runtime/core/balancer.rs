@@ -23,6 +23,8 @@ const CORES_MIN: u16 = 4;
 const PERIOD_MS: u64 = 250;
 /// A connection is busy if its turns take so much of a period. Less is not worth a move.
 const BUSY_NS: u64 = PERIOD_MS * 1_000_000 / 100;
+/// Core 0 limits the whole member, so there even the followers' acknowledgements are worth it.
+const ORDERER_BUSY_NS: u64 = BUSY_NS / 4;
 /// A connection that carries so many bytes in a period is worth a second core: 10 MB a second.
 const HIGH_TRAFFIC_BYTES: u64 = PERIOD_MS * 10_000;
 
@@ -113,7 +115,8 @@ impl Balancer {
         let measured = load.period.replace(period);
         if measured != period {
             let busy_ns = load.busy_ns.take();
-            if measured + 1 == period && busy_ns >= BUSY_NS && core == load.home() {
+            let least_ns = if core == Topology::ORDERER { ORDERER_BUSY_NS } else { BUSY_NS };
+            if measured + 1 == period && busy_ns >= least_ns && core == load.home() {
                 load.home.set(self.best_core(core, busy_ns));
             }
         }
@@ -145,15 +148,16 @@ impl Balancer {
         })
     }
 
-    /// Finds a core without a shard that has had no work to speak of, and notes that it gets half
-    /// of the work of `busy`.
+    /// Finds a core without a shard that has had far less work than `busy`, and notes that it gets
+    /// half of that work.
     pub(in crate::runtime) fn claim_idle_core(&self, busy: CoreId) -> Option<CoreId> {
         let mut cores = self.cores();
-        let is_idle = |work: &CoreWork| !work.has_own_work && work.recent_ns < BUSY_NS;
-        let mut others = self.targets.iter().filter(|core| **core != busy);
-        let idle = *others.find(|core| is_idle(&cores[usize::from(core.0)]))?;
-        cores[usize::from(idle.0)].recent_ns +=
-            BUSY_NS.max(cores[usize::from(busy.0)].recent_ns / 2);
+        let work = |core: &CoreId| &cores[usize::from(core.0)];
+        let busy_ns = work(&busy).recent_ns;
+        let others = self.targets.iter().filter(|core| **core != busy && !work(core).has_own_work);
+        let idlest = others.min_by_key(|core| work(core).recent_ns);
+        let idle = *idlest.filter(|core| work(core).recent_ns < BUSY_NS.max(busy_ns / 4))?;
+        cores[usize::from(idle.0)].recent_ns += BUSY_NS.max(busy_ns / 2);
         Some(idle)
     }
 

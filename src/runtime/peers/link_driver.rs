@@ -21,7 +21,7 @@ use super::link::Link;
 use super::link_io::{LinkIo, ReceivedFrames};
 use crate::base::CoreId;
 use crate::node::{Input, Topology};
-use crate::peers::{Channel, PeerFrame};
+use crate::peers::PeerFrame;
 use crate::runtime::clock::Clock;
 use crate::runtime::core::balancer::ConnectionLoad;
 use crate::runtime::core::mailbox::Mailboxes;
@@ -72,9 +72,8 @@ impl LinkDriver {
         if !link.register(cx) {
             return Poll::Ready(None);
         }
-        // Heartbeats and votes stay here, so that no client's work delays them.
         let core = self.wanted_core();
-        if link.channel == Channel::Load && core != Topology::ORDERER {
+        if core != Topology::ORDERER {
             return Poll::Ready(Some(core));
         }
         let received = self.turn(cx, Topology::ORDERER, link.queued.borrow_mut().drain(..));
