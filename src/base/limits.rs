@@ -221,3 +221,7 @@ pub const fn time_for_request_ms(first_ms: u64, bytes: usize) -> u64 {
 pub const fn request_timeout_ms(election_ms: u64) -> u64 {
     5_000 + 2 * election_ms
 }
+
+/// Keys, leases and operations of a message that a core encodes itself. Another thread takes a
+/// longer message.
+pub const CONVERTED_ON_CORE_ITEMS_MAX: usize = 10_000;

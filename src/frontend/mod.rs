@@ -21,6 +21,7 @@ pub mod machine;
 pub mod message;
 pub mod meters;
 pub mod methods;
+mod off_core;
 pub mod port;
 pub(crate) mod services;
 pub mod settings;

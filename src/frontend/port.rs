@@ -142,8 +142,8 @@ pub struct FrontendContext {
     /// Of slow calls, and of slow reads.
     samplers: RefCell<[LogSampler; 2]>,
     pub(super) flood: Majority,
-    /// Jobs of its connections that another thread has yet to finish.
-    pub(super) errands: Rc<Cell<usize>>,
+    /// Bytes of the messages that another thread has yet to convert.
+    pub(super) converting_bytes: Rc<Cell<usize>>,
 }
 
 impl std::fmt::Debug for FrontendContext {
@@ -173,7 +173,7 @@ impl FrontendContext {
             compressor: RefCell::default(),
             samplers: RefCell::default(),
             flood: Majority::default(),
-            errands: Rc::default(),
+            converting_bytes: Rc::default(),
         }
     }
 

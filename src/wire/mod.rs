@@ -8,6 +8,7 @@
 //!
 //! Tests: here (round trips), tests/server/wire.rs (an independent client).
 
+mod answer_size;
 pub mod auth;
 pub mod call;
 pub(crate) mod client;

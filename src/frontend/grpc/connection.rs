@@ -363,7 +363,7 @@ impl Connection {
             }
             MachineAction::Respond(message, drains) => self.respond(index, message, drains),
             MachineAction::RespondPart(message) => {
-                self.queue(index, QueuedMessage { message, drains: None, is_part: true });
+                self.queue(index, QueuedMessage { is_part: true, ..message.into() });
             }
             MachineAction::Drained(sub, bytes) => self.drain_watch(index, sub, bytes),
             MachineAction::End(status) => self.end(index, status),
@@ -435,9 +435,7 @@ impl Connection {
         self.ctx.hold_request_bytes(&mut stream.request_bytes, 0);
         stream.ending = Some(Ending::Http(Box::new(http::Response::from_parts(parts, ()))));
         if !body.is_empty() {
-            let queued =
-                QueuedMessage { message: GrpcMessage::text(body), drains: None, is_part: false };
-            self.slots.queue(self.now, index, queued);
+            self.slots.queue(self.now, index, GrpcMessage::text(body).into());
         }
         self.list(index);
     }
@@ -447,7 +445,9 @@ impl Connection {
     /// Ends a call once its queue is written. What it has at the node is given up.
     pub(in crate::frontend) fn end(&mut self, index: usize, status: Status) {
         self.report_if_slow(index, &status);
-        self.forget_errand(index);
+        if !self.slots.waits_for_json(index) {
+            self.forget_errand(index);
+        }
         let Some(stream) = self.slots.stream(index) else {
             return;
         };
@@ -472,7 +472,7 @@ impl Connection {
     }
 
     /// The server ends a call that would go on: its machine may tidy up first.
-    fn end_early(&mut self, index: usize, status: Status) {
+    pub(in crate::frontend) fn end_early(&mut self, index: usize, status: Status) {
         self.say_farewell(index);
         self.end(index, status);
     }
@@ -550,34 +550,14 @@ impl Connection {
         let Some(stream) = slot.stream.as_mut().filter(|stream| stream.ending.is_none()) else {
             return;
         };
-        if let Some(json) = &mut stream.json {
-            let text = json.message(message, &self.ctx.settings);
-            return self.respond_in_json(index, text, drains);
+        if stream.json.is_some() {
+            return self.respond_in_json(index, QueuedMessage { drains, ..message.into() });
         }
         let message = self.ctx.compressor.borrow_mut().compress(stream.decoder.encoding(), message);
-        self.queue(index, QueuedMessage { message, drains, is_part: false });
+        self.queue(index, QueuedMessage { drains, ..message.into() });
     }
 
-    /// Queues what a message has become in JSON.
-    pub(in crate::frontend) fn respond_in_json(
-        &mut self,
-        index: usize,
-        text: Result<GrpcMessage, Status>,
-        drains: Option<(SubcallId, usize)>,
-    ) {
-        let Some(Stream { request_bytes, .. }) = self.slots.stream(index) else { return };
-        // Text is no reference to shared records, so the core's account holds it: all of a single
-        // answer, the newest of a stream, whose machine bounds what waits.
-        match text {
-            Ok(message) if self.ctx.hold_request_bytes(request_bytes, message.remaining()) => {
-                self.queue(index, QueuedMessage { message, drains, is_part: false });
-            }
-            Ok(_) => self.end_early(index, Status::TOO_MANY_BYTES),
-            Err(status) => self.end_early(index, status),
-        }
-    }
-
-    fn queue(&mut self, index: usize, queued: QueuedMessage) {
+    pub(in crate::frontend) fn queue(&mut self, index: usize, queued: QueuedMessage) {
         self.count_answer(index, queued.message.remaining());
         self.slots.queue(self.now, index, queued);
         self.list(index);

@@ -3,7 +3,8 @@
 
 use std::io::{Read, Write};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::buf::Reader;
+use bytes::{Buf as _, BufMut, Bytes, BytesMut};
 use flate2::bufread::MultiGzDecoder;
 use flate2::write::DeflateEncoder;
 use flate2::{Compression, Crc};
@@ -15,6 +16,9 @@ use crate::frontend::status::{Code, Status};
 /// Answers that are compressed for a client that compresses. A larger one is sent as it is: it
 /// would hold up its core.
 const COMPRESSED_ANSWER_BYTES_MAX: usize = 1 << 20;
+
+/// Bytes of a compressed request that are expanded at a time.
+pub(super) const EXPANDED_SLICE_BYTES: usize = 1 << 20;
 
 /// The header of a gzip file without a name or a time, made on an unknown system.
 const GZIP_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
@@ -58,28 +62,39 @@ impl Encoding {
             Encoding::Gzip => Some(HeaderValue::from_static("gzip")),
         }
     }
+}
 
-    /// The message that was compressed into these bytes.
-    ///
-    /// # Errors
-    /// They are not what the encoding makes, or the message is longer than `bytes_max`.
-    pub fn expand(self, compressed: Bytes, bytes_max: usize) -> Result<Bytes, Status> {
-        if self == Encoding::Identity {
-            return Ok(compressed);
-        }
-        let mut message = Vec::new();
-        let mut reader =
-            MultiGzDecoder::new(&*compressed).take((bytes_max as u64).saturating_add(1));
-        if let Err(error) = reader.read_to_end(&mut message) {
-            let text = format!("grpc: failed to decompress the message: {error}");
-            return Err(Status::new(Code::Internal, text));
-        }
-        if message.len() > bytes_max {
+/// A compressed request that is being expanded.
+#[derive(Debug)]
+pub(super) struct Expansion {
+    compressed: MultiGzDecoder<Reader<Bytes>>,
+    message: Vec<u8>,
+}
+
+impl Expansion {
+    pub(super) fn new(compressed: Bytes) -> Expansion {
+        Expansion { compressed: MultiGzDecoder::new(compressed.reader()), message: Vec::new() }
+    }
+
+    /// Bytes of the message so far.
+    pub(super) fn expanded(&self) -> usize {
+        self.message.len()
+    }
+
+    /// Expands the next slice. Returns the message once it is whole. Fails if the bytes are not
+    /// gzip, or if the message is longer than `bytes_max`.
+    pub(super) fn advance(&mut self, bytes_max: usize) -> Result<Option<Bytes>, Status> {
+        let slice = EXPANDED_SLICE_BYTES.min(bytes_max.saturating_add(1) - self.message.len());
+        let read = (&mut self.compressed).take(slice as u64).read_to_end(&mut self.message);
+        let read = read.map_err(|error| {
+            Status::new(Code::Internal, format!("grpc: failed to decompress the message: {error}"))
+        })?;
+        if self.message.len() > bytes_max {
             let text =
                 format!("grpc: received message after decompression larger than max {bytes_max}");
             return Err(Status::new(Code::ResourceExhausted, text));
         }
-        Ok(message.into())
+        Ok((read < slice).then(|| std::mem::take(&mut self.message).into()))
     }
 }
 
@@ -134,6 +149,23 @@ mod tests {
         message.take(usize::MAX)
     }
 
+    fn expand(compressed: Bytes) -> Result<Bytes, Status> {
+        Expansion::new(compressed).advance(MAX).map(|message| message.expect("one slice"))
+    }
+
+    #[test]
+    fn a_large_request_is_expanded_in_slices() {
+        let mut encoder = flate2::write::GzEncoder::new(Vec::new(), Compression::fast());
+        let message = vec![7; 2 * EXPANDED_SLICE_BYTES];
+        encoder.write_all(&message).expect("a vector takes every byte");
+        let mut expansion = Expansion::new(encoder.finish().expect("gzip").into());
+        for slices in 1..=2 {
+            assert_eq!(expansion.advance(message.len()), Ok(None));
+            assert_eq!(expansion.expanded(), slices * EXPANDED_SLICE_BYTES);
+        }
+        assert_eq!(expansion.advance(message.len()), Ok(Some(message.into())));
+    }
+
     #[test]
     fn what_was_compressed_comes_back_until_it_is_too_long() {
         let mut compressor = Compressor::default();
@@ -145,12 +177,12 @@ mod tests {
             let prefix = compressed.split_to(PREFIX_BYTES);
             assert_eq!(prefix[0], COMPRESSED);
             assert_eq!(prefix[1..], u32::try_from(compressed.len()).unwrap().to_be_bytes());
-            let expanded = Encoding::Gzip.expand(compressed.clone(), MAX);
+            let expanded = expand(compressed.clone());
             if message.len() - PREFIX_BYTES <= MAX {
                 assert_eq!(expanded.expect("gzip"), message[PREFIX_BYTES..]);
                 for cut in [1, 5, 9] {
                     let cut = compressed.slice(..compressed.len() - cut);
-                    let status = Encoding::Gzip.expand(cut, MAX).expect_err("cut");
+                    let status = expand(cut).expect_err("cut");
                     assert_eq!(status.code, Code::Internal);
                 }
             } else {

@@ -5,7 +5,7 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::encoding::Encoding;
+use super::encoding::{Encoding, Expansion};
 use crate::frontend::message::{COMPRESSED, PREFIX_BYTES};
 use crate::frontend::status::{Code, Status};
 
@@ -21,6 +21,7 @@ pub struct Decoder {
     body_len: usize,
     partial: BytesMut,
     encoding: Encoding,
+    expansion: Option<Box<Expansion>>,
 }
 
 impl Decoder {
@@ -36,7 +37,15 @@ impl Decoder {
         self.encoding
     }
 
-    /// Takes what arrived next. The caller has called [`Decoder::next`] until it gave nothing.
+    /// Whether [`Decoder::next`] has more to do without new input: it has expanded a slice of a
+    /// compressed message.
+    #[must_use]
+    pub fn is_expanding(&self) -> bool {
+        self.expansion.is_some()
+    }
+
+    /// Takes what arrived next. The caller has called [`Decoder::next`] until it gave nothing and
+    /// had nothing more to do.
     pub fn push(&mut self, data: Bytes) {
         assert!(self.input.is_empty(), "stream data was pushed over data not yet read");
         self.input = data;
@@ -48,6 +57,9 @@ impl Decoder {
     /// The status to end the call with: too large, not compressed as the client said, or no gRPC
     /// framing at all.
     pub fn next(&mut self, bytes_max: usize) -> Result<Option<Bytes>, Status> {
+        if let Some(expansion) = self.expansion.take() {
+            return self.expand(expansion, bytes_max);
+        }
         if self.prefix_len < PREFIX_BYTES {
             let take = self.input.len().min(PREFIX_BYTES - self.prefix_len);
             let end = self.prefix_len + take;
@@ -60,7 +72,7 @@ impl Decoder {
         }
         if self.partial.is_empty() && self.input.len() >= self.body_len {
             let message = self.input.split_to(self.body_len);
-            return self.whole(message, bytes_max).map(Some);
+            return self.whole(message, bytes_max);
         }
         if self.partial.is_empty() {
             self.partial.reserve(self.body_len.min(RESERVE_BYTES_MAX));
@@ -71,21 +83,31 @@ impl Decoder {
             return Ok(None);
         }
         let message = std::mem::take(&mut self.partial).freeze();
-        self.whole(message, bytes_max).map(Some)
+        self.whole(message, bytes_max)
     }
 
-    fn whole(&mut self, message: Bytes, bytes_max: usize) -> Result<Bytes, Status> {
+    fn whole(&mut self, message: Bytes, bytes_max: usize) -> Result<Option<Bytes>, Status> {
         self.prefix_len = 0;
         match self.prefix[0] {
-            COMPRESSED => self.encoding.expand(message, bytes_max),
-            _ => Ok(message),
+            COMPRESSED => self.expand(Box::new(Expansion::new(message)), bytes_max),
+            _ => Ok(Some(message)),
         }
+    }
+
+    fn expand(
+        &mut self,
+        mut expansion: Box<Expansion>,
+        bytes_max: usize,
+    ) -> Result<Option<Bytes>, Status> {
+        let message = expansion.advance(bytes_max)?;
+        self.expansion = message.is_none().then_some(expansion);
+        Ok(message)
     }
 
     /// Bytes held of a message that is not whole yet.
     #[must_use]
     pub fn held(&self) -> usize {
-        self.partial.len()
+        self.partial.len() + self.expansion.as_ref().map_or(0, |it| it.expanded())
     }
 
     /// Whether the stream could end here without cutting a message.

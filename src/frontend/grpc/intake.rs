@@ -10,7 +10,7 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 
 use super::connection::Connection;
-use super::encoding::Encoding;
+use super::encoding::{EXPANDED_SLICE_BYTES, Encoding};
 use super::frame::Decoder;
 use super::streams::{CallRole, PlainRequest, SendHalf, Stream, StreamKind};
 use crate::base::Tick;
@@ -277,9 +277,14 @@ impl Connection {
                     }
                     Ok(None) => {
                         // Only what stays counts: a call that came whole is served.
-                        let held = stream.decoder.held();
+                        let (held, goes_on) =
+                            (stream.decoder.held(), stream.decoder.is_expanding());
                         if !self.hold(index, held) {
                             return self.end(index, Status::TOO_MANY_BYTES);
+                        }
+                        if goes_on {
+                            self.expanded += EXPANDED_SLICE_BYTES;
+                            continue;
                         }
                     }
                     Err(status) => return self.end(index, status),

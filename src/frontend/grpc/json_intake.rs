@@ -39,7 +39,7 @@ impl Connection {
             return begin(self, body);
         }
         let settings = self.ctx.settings.clone();
-        self.send_errand(index, move || read_body(method, &text, &settings), begin);
+        self.send_errand(index, text.len(), move || read_body(method, &text, &settings), begin);
     }
 
     fn try_json(&mut self, index: usize, call: JsonCall, body: JsonBody) -> Result<(), Status> {

@@ -13,6 +13,7 @@ pub(super) mod flood_guard;
 pub mod frame;
 pub(super) mod intake;
 pub(super) mod json_intake;
+mod json_output;
 pub(super) mod migration;
 pub(super) mod output;
 pub(super) mod overflow;

@@ -44,6 +44,8 @@ enum WriteStep {
     Closed,
     /// Nothing is left for now.
     Empty,
+    /// The next message has to become JSON first.
+    Convert,
     /// The client's window is used up.
     Window,
     /// Too much is unwritten; all streams wait.
@@ -113,6 +115,10 @@ impl Connection {
                     return Some(true);
                 }
                 WriteStep::Empty => return Some(has_written),
+                WriteStep::Convert => {
+                    self.convert_first(index);
+                    return Some(has_written);
+                }
                 WriteStep::Window => {
                     if let Some(stream) = self.slots.stream(index) {
                         stream.listed = Listed::Window;
@@ -194,8 +200,10 @@ impl Connection {
         let StreamSlot { stream: Some(stream), queue, waker, .. } = slot else {
             return WriteStep::Empty;
         };
-        if queue.is_empty() {
-            return close(stream);
+        match queue.front() {
+            None => return close(stream),
+            Some(first) if first.needs_json => return WriteStep::Convert,
+            Some(_) => {}
         }
         if allowance == 0 {
             return WriteStep::Unsent;
@@ -229,7 +237,7 @@ impl Connection {
 /// What the next DATA frame should hold: one message, or the small ones that wait together.
 fn wanted(queue: &VecDeque<QueuedMessage>) -> usize {
     let mut bytes = 0;
-    for QueuedMessage { message, .. } in queue {
+    for QueuedMessage { message, .. } in queue.iter().take_while(|queued| !queued.needs_json) {
         let more = bytes + message.remaining();
         if bytes > 0 && (!message.is_small() || more > JOINED_BYTES_MAX) {
             break;

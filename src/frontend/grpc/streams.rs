@@ -130,6 +130,14 @@ pub(in crate::frontend) struct QueuedMessage {
     pub(in crate::frontend) drains: Option<(SubcallId, usize)>,
     /// More of the same gRPC message follows.
     pub(in crate::frontend) is_part: bool,
+    /// It has to be converted to JSON before it leaves.
+    pub(in crate::frontend) needs_json: bool,
+}
+
+impl From<GrpcMessage> for QueuedMessage {
+    fn from(message: GrpcMessage) -> QueuedMessage {
+        QueuedMessage { message, drains: None, is_part: false, needs_json: false }
+    }
 }
 
 impl QueuedMessage {
@@ -212,10 +220,8 @@ impl Slots {
     }
 
     pub(in crate::frontend) fn remove(&mut self, index: usize) -> Option<Stream> {
-        let slot = self.slots.get_mut(index)?;
-        let stream = slot.stream.take()?;
-        self.waiting -= slot.queue.len();
-        self.held -= slot.queue.drain(..).map(|queued| queued.held()).sum::<usize>();
+        let stream = self.slots.get_mut(index)?.stream.take()?;
+        self.clear_queue(index);
         self.free.push(index);
         self.open -= 1;
         Some(stream)
@@ -285,6 +291,32 @@ impl Slots {
         self.waiting += 1;
         self.held += queued.held();
         slot.queue.push_back(queued);
+    }
+
+    pub(in crate::frontend) fn clear_queue(&mut self, index: usize) {
+        let queue = &mut self.slots[index].queue;
+        self.waiting -= queue.len();
+        self.held -= queue.drain(..).map(|queued| queued.held()).sum::<usize>();
+    }
+
+    /// Whether the next message of a stream has yet to be converted to JSON.
+    pub(in crate::frontend) fn waits_for_json(&self, index: usize) -> bool {
+        let first = self.slots.get(index).and_then(|slot| slot.queue.front());
+        first.is_some_and(|first| first.needs_json)
+    }
+
+    /// Takes that message out. It keeps its place in the queue.
+    pub(in crate::frontend) fn take_first(&mut self, index: usize) -> GrpcMessage {
+        let first = &mut self.slots[index].queue[0];
+        self.held -= first.held();
+        std::mem::replace(&mut first.message, GrpcMessage::text(Bytes::new()))
+    }
+
+    /// Puts its text into that place.
+    pub(in crate::frontend) fn restore_first(&mut self, index: usize, text: GrpcMessage) {
+        let first = &mut self.slots[index].queue[0];
+        (first.message, first.needs_json) = (text, false);
+        self.held += first.held();
     }
 
     /// So many queued messages have left, and so many bytes that were held.

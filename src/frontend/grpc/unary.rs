@@ -3,8 +3,7 @@
 use bytes::Bytes;
 
 use super::connection::Connection;
-use crate::base::answers::Reservation;
-use crate::frontend::gateway::JSON_ON_CORE_BYTES_MAX;
+use crate::base::limits::CONVERTED_ON_CORE_ITEMS_MAX;
 use crate::frontend::message::GrpcMessage;
 use crate::frontend::methods::{METHODS, Serve, TXN};
 use crate::frontend::services::answer;
@@ -15,8 +14,6 @@ use crate::wire::call::{Answer, Request};
 
 /// The largest transaction that a core decodes and checks itself. Other requests have few fields.
 const TXN_ON_CORE_BYTES_MAX: usize = 256 << 10;
-/// The most items of an answer that a core encodes itself.
-const ON_CORE_ITEMS_MAX: usize = 10_000;
 
 /// A request that has passed its checks.
 struct CheckedRequest {
@@ -42,9 +39,9 @@ impl Connection {
         if method != TXN || message.len() <= TXN_ON_CORE_BYTES_MAX {
             return self.ask_checked(index, decode(method, message, &self.ctx.settings));
         }
-        let settings = self.ctx.settings.clone();
+        let (bytes, settings) = (message.len(), self.ctx.settings.clone());
         let work = move || decode(method, message, &settings);
-        self.send_errand(index, work, move |this, checked| this.ask_checked(index, checked));
+        self.send_errand(index, bytes, work, move |this, checked| this.ask_checked(index, checked));
     }
 
     fn ask_checked(&mut self, index: usize, checked: Result<CheckedRequest, Status>) {
@@ -67,11 +64,13 @@ impl Connection {
         slow: Option<SlowCall>,
     ) {
         let header = self.header();
-        if answer::items(&answer) <= ON_CORE_ITEMS_MAX {
+        if answer.items() <= CONVERTED_ON_CORE_ITEMS_MAX {
             return self.send_answer(index, answer::encode(method, &header, answer), slow);
         }
+        let bytes = answer.item_bytes();
         let work = move || answer::encode(method, &header, answer);
-        self.send_errand(index, work, move |this, message| this.send_answer(index, message, slow));
+        let send = move |this: &mut Connection, message| this.send_answer(index, message, slow);
+        self.send_errand(index, bytes, work, send);
     }
 
     fn send_answer(&mut self, index: usize, message: GrpcMessage, slow: Option<SlowCall>) {
@@ -79,21 +78,7 @@ impl Connection {
             call.answered(message.remaining());
             self.report_slow(index, call, false);
         }
-        let is_long = message.remaining() > JSON_ON_CORE_BYTES_MAX;
-        let stream = self.slots.stream(index).filter(|_| is_long);
-        let Some(mut json) = stream.and_then(|stream| stream.json.clone()) else {
-            self.respond(index, message, None);
-            return self.end(index, Status::OK);
-        };
-        let settings = self.ctx.settings.clone();
-        let mut held = Reservation::new(&self.ctx.port.shared().answers);
-        held.set(message.remaining());
-        let work = move || (json.message(message, &settings), json, held);
-        self.send_errand(index, work, move |this, (text, json, _held)| {
-            let Some(stream) = this.slots.stream(index) else { return };
-            stream.json = Some(json);
-            this.respond_in_json(index, text, None);
-            this.end(index, Status::OK);
-        });
+        self.respond(index, message, None);
+        self.end(index, Status::OK);
     }
 }

@@ -13,11 +13,12 @@ use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, Request, Response, StatusCode, Uri};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::super::gateway::{self, JsonAnswers};
+use super::super::gateway::{self, JSON_ON_CORE_BYTES_MAX, JsonAnswers};
 use super::super::grpc::frame::Decoder;
 use super::super::grpc::output::grant;
 use super::super::message::PREFIX_BYTES;
 use super::super::methods::Flow;
+use super::super::settings::FrontendSettings;
 use super::super::status::Status;
 use super::bridge::Http2Bridge;
 use super::upgrade::Upgrade;
@@ -199,14 +200,14 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Talk<'_, '_, P> {
     async fn take(&mut self, next: SocketStep) -> Result<(), SocketEnd> {
         match next {
             SocketStep::Answer(answer) => {
-                let text = self.json.text(answer)?;
+                let text = self.convert(answer.len(), |json, _| json.text(answer)).await?;
                 if !self.hold(text.len()) {
                     return Err(Status::TOO_MANY_BYTES.into());
                 }
                 self.say(Opcode::Text, &text).await
             }
             SocketStep::Client(SocketEvent::Message(message)) => {
-                self.ask(&message).map_err(SocketEnd::Call)
+                self.ask(message).await.map_err(SocketEnd::Call)
             }
             SocketStep::Client(SocketEvent::Ping(payload)) => {
                 self.say(Opcode::Pong, &payload).await
@@ -304,8 +305,11 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Talk<'_, '_, P> {
     }
 
     /// Queues the requests of a message.
-    fn ask(&mut self, message: &[u8]) -> Result<(), Status> {
-        for request in self.json.requests(message, self.is_bidi, &self.carrier.ctx.settings)? {
+    async fn ask(&mut self, message: Bytes) -> Result<(), Status> {
+        let (bytes, many) = (message.len(), self.is_bidi);
+        let requests =
+            self.convert(bytes, move |json, settings| json.requests(&message, many, settings));
+        for request in requests.await? {
             // What else is said to a call that takes one request is not looked at.
             if self.is_bidi || !std::mem::replace(&mut self.has_asked, true) {
                 self.queued.reserve(PREFIX_BYTES + request.len());
@@ -316,6 +320,20 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Talk<'_, '_, P> {
             }
         }
         Ok(())
+    }
+
+    /// Converts a message of so many bytes, on another thread if it is long.
+    async fn convert<T: Send + 'static>(
+        &mut self,
+        bytes: usize,
+        work: impl FnOnce(&mut JsonAnswers, &FrontendSettings) -> T + Send + 'static,
+    ) -> T {
+        let ctx = self.carrier.ctx;
+        if bytes <= JSON_ON_CORE_BYTES_MAX {
+            return work(&mut self.json, &ctx.settings);
+        }
+        let (mut json, settings) = (self.json.clone(), ctx.settings.clone());
+        ctx.convert(bytes, move || work(&mut json, &settings)).await
     }
 
     fn hold(&mut self, bytes: usize) -> bool {

@@ -4,7 +4,7 @@ use super::{auth, cluster, insight, kv, lease, maintenance, storage};
 use crate::frontend::header::Header;
 use crate::frontend::message::GrpcMessage;
 use crate::frontend::methods::DEFRAGMENT;
-use crate::wire::call::{Answer, OpAnswer, TxnAnswer};
+use crate::wire::call::Answer;
 
 /// The message that answers a call of `method`.
 #[must_use]
@@ -43,27 +43,4 @@ pub fn encode(method: usize, header: &Header, answer: Answer) -> GrpcMessage {
         Answer::MemberList(members) => cluster::member_list_response(header, members),
         Answer::Snapshot(_) => unreachable!("a snapshot is a stream"),
     }
-}
-
-/// How many keys, leases and operations [`encode`] has to go through. A plain list does not count:
-/// it is encoded as it is sent.
-#[must_use]
-pub fn items(answer: &Answer) -> usize {
-    match answer {
-        Answer::DeleteRange(delete) => delete.previous.len(),
-        Answer::Txn(txn) => txn_items(txn),
-        Answer::LeaseTimeToLive { keys, .. } => keys.len(),
-        Answer::LeaseLeases { ids, .. } => ids.len(),
-        _ => 0,
-    }
-}
-
-fn txn_items(txn: &TxnAnswer) -> usize {
-    let within = |op: &OpAnswer| match op {
-        OpAnswer::Range(range) => range.records.len(),
-        OpAnswer::Put(_) => 0,
-        OpAnswer::DeleteRange(delete) => delete.previous.len(),
-        OpAnswer::Txn(nested) => txn_items(nested),
-    };
-    txn.ops.len() + txn.ops.iter().map(within).sum::<usize>()
 }

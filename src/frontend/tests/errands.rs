@@ -28,8 +28,12 @@ async fn wait_until(is_so: impl Fn() -> bool) {
     panic!("it does not happen");
 }
 
-async fn finish_jobs(rig: &Rig, count: usize) {
-    wait_until(|| rig.ctx.errands.get() == count).await;
+fn jobs(rig: &Rig) -> usize {
+    rig.port.held_jobs.borrow().as_ref().map_or(0, Vec::len)
+}
+
+pub(super) async fn finish_jobs(rig: &Rig, count: usize) {
+    wait_until(|| jobs(rig) == count).await;
     rig.port.held_jobs.replace(Some(Vec::new())).into_iter().flatten().for_each(|job| job());
 }
 
@@ -82,24 +86,28 @@ fn a_cancelled_call_leaves_nothing_to_the_next_one_of_its_slot() {
         let rig = rig();
         let mut client = rig.connect().await;
         let (_response, mut send) = send_large_txn(&mut client);
-        wait_until(|| rig.ctx.errands.get() == 1).await;
+        wait_until(|| jobs(&rig) == 1).await;
         send.send_reset(h2::Reason::CANCEL);
         settle().await;
         let _next = client.start(TXN);
         settle().await;
         finish_jobs(&rig, 1).await;
         settle().await;
-        assert_eq!((rig.calls().len(), rig.ctx.errands.get()), (0, 0));
+        assert_eq!((rig.calls().len(), rig.ctx.converting_bytes.get()), (0, 0));
     });
 }
 
 #[test]
-fn the_core_converts_by_itself_while_too_many_jobs_wait() {
+fn the_core_converts_by_itself_only_while_its_memory_for_requests_is_full() {
     run(async {
         let rig = rig();
         let mut client = rig.connect().await;
         let _calls = [(); 5].map(|()| send_large_txn(&mut client));
+        wait_until(|| jobs(&rig) == 5).await;
+        assert_eq!(rig.calls().len(), 0);
+        rig.ctx.converting_bytes.set(rig.ctx.settings.core_request_bytes_max());
+        let _call = send_large_txn(&mut client);
         wait_until(|| rig.calls().len() == 1).await;
-        assert_eq!(rig.ctx.errands.get(), 4);
+        assert_eq!(jobs(&rig), 5);
     });
 }

@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use prost::Message as _;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 use super::*;
@@ -11,6 +12,8 @@ use crate::frontend::http::websocket::{self, Opcode};
 use crate::frontend::http::{GatewayAccess, Scope, Site, conn};
 use crate::frontend::http_call::HttpHandler;
 use crate::wire::call::{WatchBody, WatchMessage};
+use crate::wire::etcdserverpb as pb;
+use crate::wire::mvccpb::{Event, KeyValue};
 
 fn site() -> Rc<dyn HttpHandler> {
     let scope = Scope::Client {
@@ -217,6 +220,63 @@ fn a_slow_client_gets_all_lines_of_a_stream() {
         rig.advance(1_000);
         task.await.expect("no panic");
         rig.assert_settled();
+    });
+}
+
+/// A watch message whose JSON is converted off the core.
+fn long_events() -> WatchMessage {
+    let kv = KeyValue { key: "a".into(), value: vec![0; 33_000].into(), ..Default::default() };
+    let events = vec![Event { kv: Some(kv), ..Default::default() }];
+    let fields = pb::WatchResponse { events, ..Default::default() }.encode_to_vec();
+    let body = WatchBody::Events { events: vec![fields.into()], fragment: false };
+    WatchMessage { watch_id: 0, revision: Revision(8), body }
+}
+
+#[test]
+fn long_lines_of_a_stream_are_converted_off_the_core_and_keep_their_place() {
+    run(async {
+        let rig = rig(silent_node);
+        rig.port.held_jobs.replace(Some(Vec::new()));
+        let (mut pipe, task) = connect(&rig);
+        let watch = post("/v3/watch", r#"{"create_request":{"key":"YQ=="}}"#);
+        pipe.write_all(watch.as_bytes()).await.expect("written");
+        settle().await;
+        let short = |body| WatchMessage { watch_id: 0, revision: Revision(8), body };
+        let (first, third) = (short(WatchBody::Created), short(WatchBody::Progress));
+        for message in [first, long_events(), third, long_events()] {
+            rig.deliver(Delivery::Watch(rig.calls()[0], message));
+        }
+        settle().await;
+        // The call ends while its lines still wait.
+        rig.ctx.stop();
+        errands::finish_jobs(&rig, 1).await;
+        errands::finish_jobs(&rig, 1).await;
+        let mut answer = String::new();
+        pipe.read_to_string(&mut answer).await.expect("text");
+        let lines = answer.lines().filter(|line| line.starts_with('{'));
+        let kind = |line: &str| ["created", "events", "error"].map(|word| line.contains(word));
+        let kinds = Vec::from_iter(lines.map(|line| kind(line).iter().position(|is| *is)));
+        assert_eq!(kinds, [Some(0), Some(1), None, Some(1), Some(2)]);
+        task.await.expect("no panic");
+        rig.assert_settled();
+    });
+}
+
+#[test]
+fn long_messages_of_a_websocket_are_converted_off_the_core() {
+    run(async {
+        let rig = rig(silent_node);
+        rig.port.held_jobs.replace(Some(Vec::new()));
+        let (mut pipe, _task) = connect(&rig);
+        pipe.write_all(upgrade("/v3/watch", "").as_bytes()).await.expect("written");
+        read_until(&mut pipe, "\r\n\r\n").await;
+        let request = format!(r#"{{"create_request":{{"key":"YQ=="}}{}}}"#, " ".repeat(40_000));
+        pipe.write_all(&masked(Opcode::Text, &request)).await.expect("written");
+        errands::finish_jobs(&rig, 1).await;
+        settle().await;
+        rig.deliver(Delivery::Watch(rig.calls()[0], long_events()));
+        errands::finish_jobs(&rig, 1).await;
+        assert!(read_frame(&mut pipe).await.1.contains("\"events\""));
     });
 }
 

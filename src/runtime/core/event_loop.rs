@@ -8,6 +8,8 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use futures_util::FutureExt as _;
+
 use crate::base::limits::SLICE_PAUSE_NS;
 use crate::base::shared::Shared;
 use crate::base::{CoreId, Tick};
@@ -428,7 +430,7 @@ impl Port for EventLoop {
     }
 
     fn run_off_core(&self, job: OffCoreJob, done: Box<dyn FnOnce()>) {
-        reactor::convert(job, done);
+        reactor::spawn(reactor::convert(job).map(|()| done())).detach();
     }
 
     fn took_long(&self, connection: u32, call: &SlowCall) {

@@ -357,22 +357,17 @@ pub(in crate::runtime) async fn blocking<T: Send + 'static>(
     done.given().await
 }
 
-/// Has a large message converted, and then calls `done` on this core. That has a thread of its own,
-/// so that no work on the log's files waits for it.
-pub(super) fn convert(job: impl FnOnce() + Send + 'static, done: impl FnOnce() + 'static) {
+/// Begins to convert a large message. That has a thread of its own, so that no work on the log's
+/// files waits for it. Conversions end in the order in which they began.
+pub(in crate::runtime) fn convert<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> impl Future<Output = T> + 'static {
     let reactor = Reactor::current();
     let converter = reactor.converter.get_or_init(|| Workers::start("convert", 1).ok());
     let ended = Promise::new(&reactor.bell);
     let answer = Arc::clone(&ended);
-    converter.as_ref().unwrap_or(&reactor.blocking).run(move || {
-        job();
-        answer.give(());
-    });
-    let waiting = spawn(async move {
-        ended.given().await;
-        done();
-    });
-    waiting.detach();
+    converter.as_ref().unwrap_or(&reactor.blocking).run(move || answer.give(work()));
+    async move { ended.given().await }
 }
 
 /// What comes of the work, if it does not take longer.
