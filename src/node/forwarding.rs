@@ -54,6 +54,9 @@ pub struct ForwardedCall {
     pub warrant: Warrant,
     /// The client's request.
     pub request: Request,
+    /// Why the request is invalid. The receiver finds that out while it decodes the call, which
+    /// spares core 0.
+    pub refusal: Option<Reject>,
 }
 
 /// What the leader has to know about the client of a forwarded call.
@@ -77,7 +80,19 @@ impl ForwardedCall {
             Submission::Guarded(_, rights, request) => (Warrant::Rights(rights), request),
             Submission::Access(_, caller, request) => (Warrant::Caller(caller), request),
         };
-        ForwardedCall { number, access, warrant, request }
+        ForwardedCall { number, access, warrant, request, refusal: None }
+    }
+
+    /// A call that has come from another member, with the result of its validation.
+    #[must_use]
+    pub fn received(
+        number: u32,
+        access: u64,
+        warrant: Warrant,
+        mut request: Request,
+    ) -> ForwardedCall {
+        let refusal = validate(&mut request).err();
+        ForwardedCall { number, access, warrant, request, refusal }
     }
 
     /// The leader routes a write by its own shards, which may differ from the follower's.
@@ -97,22 +112,23 @@ impl ForwardedCall {
 
 /// Repeats the follower's validation of a request, because evaluation and the log rely on it. The
 /// follower may have other flags, so only the limits that no flag can raise apply.
-fn validated(mut request: Request) -> Result<Request, Reject> {
+fn validate(request: &mut Request) -> Result<(), Reject> {
     let bytes = match request {
-        Request::Put(ref put) => check::put(put).map(|()| put.encoded_len())?,
-        Request::DeleteRange(ref delete) => {
+        Request::Put(put) => check::put(put).map(|()| put.encoded_len())?,
+        Request::DeleteRange(delete) => {
             check::delete_range(delete).map(|()| delete.encoded_len())?
         }
-        Request::Txn(ref mut txn) => check::txn(txn, usize::MAX).map(|()| txn.encoded_len())?,
+        Request::Txn(txn) => check::txn(txn, usize::MAX).map(|()| txn.encoded_len())?,
         Request::ChangeMembers(change) => {
-            return super::members::checked(change).map(Request::ChangeMembers);
+            *change = super::members::checked(change.clone())?;
+            return Ok(());
         }
-        _ => return Ok(request),
+        _ => return Ok(()),
     };
     if bytes > REQUEST_BYTES_CEILING + REQUEST_OVERHEAD_BYTES {
         return Err(Reject::RequestTooLarge);
     }
-    Ok(request)
+    Ok(())
 }
 
 /// Whether an answer has the shape that the frontend expects for a call.
@@ -418,16 +434,11 @@ impl PeerCallers {
         out: &mut Outbox,
     ) -> Option<Submission> {
         let from = PeerCall { member, incarnation: *self.0.get(&member)?, number: call.number };
-        match validated(call.request) {
-            Ok(request) => {
-                let call = ForwardedCall { request, ..call };
-                Some(call.into_submission(ReplyTo::Peer(from), ctx.topology.router()))
-            }
-            Err(reject) => {
-                self.answer(ctx, from, Err(reject), out);
-                None
-            }
+        if let Some(reject) = call.refusal {
+            self.answer(ctx, from, Err(reject), out);
+            return None;
         }
+        Some(call.into_submission(ReplyTo::Peer(from), ctx.topology.router()))
     }
 
     /// Sends the answer to a call. The member passes it on after it has applied as much.

@@ -20,7 +20,7 @@ use pb::call::Request as Asked;
 use pb::caller::Kind;
 
 pub(super) fn encode(call: ForwardedCall) -> pb::Call {
-    let ForwardedCall { number, access, warrant, request } = call;
+    let ForwardedCall { number, access, warrant, request, refusal: _ } = call;
     let (rights, asked) = match (warrant, request) {
         (Warrant::Caller(caller), Request::Auth(request)) => {
             (None, Asked::Auth(encode_auth(caller, request)))
@@ -79,7 +79,7 @@ pub(super) fn decode(call: pb::Call) -> Result<ForwardedCall, Malformed> {
     if !has_matching_warrant(&request, &warrant) {
         return Err(Malformed("a forwarded call whose rights do not match its request"));
     }
-    Ok(ForwardedCall { number, access, warrant, request })
+    Ok(ForwardedCall::received(number, access, warrant, request))
 }
 
 /// Rights come only with requests that can touch the keys of a lease.

@@ -28,6 +28,9 @@ pub const KEPT_BYTES_MAX: usize = 4 << 20;
 /// A chunk of this size is sent from where it is. A smaller one is cheaper to copy.
 const SHARED_BYTES_MIN: usize = 2 << 10;
 
+/// The longest head that a core decodes itself. Only calls and their answers have longer ones.
+const HEAD_ON_CORE_BYTES_MAX: usize = 256 << 10;
+
 /// Bytes before a frame's head: both lengths and the checksum.
 const PREFIX_BYTES: usize = 12;
 
@@ -46,6 +49,8 @@ pub enum PeerFrame {
     Wanted(ShardId, Vec<Extent>),
     /// The next bytes of those.
     Pages(Bytes),
+    /// A frame that another thread has encoded already. The receiver sees what it says.
+    Encoded(Bytes),
 }
 
 impl PeerFrame {
@@ -82,6 +87,7 @@ pub fn encode_sharing(
             pages.push(bytes);
             Message::Pages(pb::Pages {})
         }
+        PeerFrame::Encoded(frame) => return put_large(out, &frame),
     };
     let frame = pb::Frame { message: Some(message) };
     let payload = entries.iter().flat_map(|entry| &entry.chunks).map(|(bytes, _)| bytes);
@@ -193,6 +199,14 @@ impl FrameDecoder {
     /// # Errors
     /// [`Malformed`]: nothing that follows can be read either.
     pub fn take(&mut self) -> Result<Option<PeerFrame>, Malformed> {
+        self.take_raw()?.map(RawFrame::decode).transpose()
+    }
+
+    /// The same, not decoded yet.
+    ///
+    /// # Errors
+    /// [`Malformed`]: its lengths are impossible.
+    pub fn take_raw(&mut self) -> Result<Option<RawFrame>, Malformed> {
         let Some((head_len, body_len)) = self.lengths() else { return Ok(None) };
         if head_len.max(body_len) > PEER_FRAME_BYTES_MAX {
             return Err(Malformed("a frame of a member that is larger than any can be"));
@@ -208,6 +222,38 @@ impl FrameDecoder {
         if head_len + body_len > KEPT_BYTES_MAX {
             self.received = BytesMut::from(&self.received[..]);
         }
+        Ok(Some(RawFrame { members: self.members, checksum, head, body }))
+    }
+}
+
+/// A frame that has arrived whole.
+#[derive(Debug)]
+pub struct RawFrame {
+    members: (MemberId, MemberId),
+    checksum: u32,
+    head: Bytes,
+    body: BytesMut,
+}
+
+impl RawFrame {
+    /// The length of its message, without the payload of entries.
+    #[must_use]
+    pub fn head_bytes(&self) -> usize {
+        self.head.len()
+    }
+
+    /// Whether decoding it would hold up a core.
+    #[must_use]
+    pub fn is_long(&self) -> bool {
+        self.head.len() > HEAD_ON_CORE_BYTES_MAX && self.body.is_empty()
+    }
+
+    /// What it says.
+    ///
+    /// # Errors
+    /// [`Malformed`]: its checksum is wrong, or it holds no valid message.
+    pub fn decode(self) -> Result<PeerFrame, Malformed> {
+        let RawFrame { members, checksum, head, body } = self;
         if crc32c(&head) != checksum {
             return Err(Malformed("a frame of a member whose checksum is wrong"));
         }
@@ -217,17 +263,21 @@ impl FrameDecoder {
         if !body.is_empty() && !matches!(message, Message::Raft(_) | Message::Pages(_)) {
             return Err(Malformed("a frame of a member with a body that it cannot have"));
         }
-        self.decode(message, body).map(Some)
+        RawFrame::decode_message(message, body, members)
     }
 
-    fn decode(&self, message: Message, body: BytesMut) -> Result<PeerFrame, Malformed> {
+    fn decode_message(
+        message: Message,
+        body: BytesMut,
+        members: (MemberId, MemberId),
+    ) -> Result<PeerFrame, Malformed> {
         let said = match message {
             Message::Raft(message) => {
                 // The log keeps the payload, and nothing of what came before and after it.
                 // A large one has its buffer to itself already.
                 let is_large = body.len() > KEPT_BYTES_MAX;
                 let body = if is_large { body.freeze() } else { Bytes::copy_from_slice(&body) };
-                PeerMessage::Raft(log::decode(message, body, self.members)?)
+                PeerMessage::Raft(log::decode(message, body, members)?)
             }
             Message::Call(message) => PeerMessage::Call(call::decode(message)?),
             Message::Answer(message) => answer::decode(message)?,

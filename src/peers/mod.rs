@@ -28,7 +28,7 @@ mod reports;
 #[cfg(test)]
 mod tests;
 
-pub use frame::{FrameDecoder, KEPT_BYTES_MAX, PeerFrame, encode, encode_sharing};
+pub use frame::{FrameDecoder, KEPT_BYTES_MAX, PeerFrame, RawFrame, encode, encode_sharing};
 pub use handshake::{Handshake, Verdict, check_source, greeting};
 pub use hello::{Hello, Preamble, SPEAKS_HTTP};
 

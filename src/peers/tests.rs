@@ -116,7 +116,7 @@ fn calls() -> Vec<PeerMessage> {
         let caller = callers[at % callers.len()].clone();
         calls.push((Warrant::Caller(caller), Request::Auth(request)));
     }
-    let call = |(warrant, request)| ForwardedCall { number: 1, access: 6, warrant, request };
+    let call = |(warrant, request)| ForwardedCall::received(1, 6, warrant, request);
     calls.into_iter().map(call).map(PeerMessage::Call).collect()
 }
 

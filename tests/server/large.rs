@@ -1,15 +1,17 @@
-//! Writes of more than 3 MiB: through the log, other members, pages, copies and snapshots.
+//! Writes of more than 3 MiB or of many keys: through the log, other members, pages, copies and snapshots.
 
 use std::fs;
 
 use bytes::Bytes;
+use futures_util::future::join;
 use ringbolt::base::prng::Prng;
 use ringbolt::wire::etcdserverpb as pb;
 use tonic::Code;
 
 use crate::member::cluster::{ALL, Cluster};
 use crate::member::{
-    Client, Folder, Member, Ports, READY, ctl, list, put, refusal, revision, run, tool, wait_for,
+    Client, Folder, Member, Ports, READY, ctl, delete, list, put, refusal, revision, run, tool,
+    wait_for,
 };
 
 const WARNING: &str = "--max-request-bytes is more than the storage format holds";
@@ -123,4 +125,30 @@ fn large_writes_survive_a_crash_a_reshard_and_a_restore() {
     let member = Member::start(&folder.path, &ports, &flags);
     run(async { check(&member.client().await).await });
     assert!(!member.has_logged(WARNING), "every start has found the newest format");
+}
+
+#[test]
+fn calls_and_answers_with_many_keys_pass_through_a_follower() {
+    const KEYS: usize = 12_000;
+    let flags = ["--max-txn-ops=20000", "--election-timeout=5000"];
+    let mut cluster = Cluster::new("large-forwarded", "http", &flags);
+    cluster.start(&ALL);
+    run(async {
+        let client = cluster.client((cluster.leader().await + 1) % 3).await;
+        client.grant(7, 600).await.expect("a lease");
+        let op = |number| {
+            let put = pb::PutRequest { lease: 7, ..put(&format!("many/{number:020}"), "v") };
+            pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }
+        };
+        let txn = pb::TxnRequest { success: (0..KEYS).map(op).collect(), ..Default::default() };
+        let (large, small) = join(client.txn(txn), client.put(put("beside", "v"))).await;
+        assert_eq!(large.expect("a transaction").responses.len(), KEYS);
+        small.expect("a put");
+        let asked = pb::LeaseTimeToLiveRequest { id: 7, keys: true };
+        let lease = client.unary("/etcdserverpb.Lease/LeaseTimeToLive", asked).await;
+        assert_eq!(lease.map(|it: pb::LeaseTimeToLiveResponse| it.keys.len()).ok(), Some(KEYS));
+        let all = pb::DeleteRangeRequest { prev_kv: true, ..delete("many/", "many0") };
+        assert_eq!(client.delete(all).await.expect("a delete").prev_kvs.len(), KEYS);
+        cluster.compare().await;
+    });
 }

@@ -4,9 +4,10 @@ use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::task::{Context, Waker};
+use std::task::{Context, Poll, Waker};
 
 use super::link_io::{LinkEnd, LinkIo, ReceivedFrames};
+use super::long_frames::{ConvertedFrame, LongFrames, is_long};
 use crate::base::{MemberId, Tick};
 use crate::frontend::http::metrics::PeerMeters;
 use crate::log;
@@ -38,6 +39,7 @@ pub(super) struct Link {
     pub(super) is_receiving: Cell<bool>,
     /// The frames of this turn of the core.
     pub(super) queued: RefCell<Vec<PeerFrame>>,
+    long_frames: RefCell<LongFrames>,
     waiting_bytes: Arc<AtomicUsize>,
     is_over: Cell<bool>,
     task: RefCell<Option<Waker>>,
@@ -63,6 +65,7 @@ impl Link {
             round_trip_ns: Cell::new(None),
             is_receiving: Cell::new(false),
             queued: RefCell::default(),
+            long_frames: RefCell::default(),
             waiting_bytes: Arc::default(),
             is_over: Cell::new(false),
             task: RefCell::default(),
@@ -88,8 +91,12 @@ impl Link {
 
     /// Adds a frame. Those of one turn leave together.
     pub(super) fn push(&self, said: PeerFrame) {
-        self.waiting_bytes.fetch_add(said.payload_bytes(), Relaxed);
-        self.queued.borrow_mut().push(said);
+        if is_long(&said) {
+            self.long_frames.borrow_mut().encode(said);
+        } else {
+            self.waiting_bytes.fetch_add(said.payload_bytes(), Relaxed);
+            self.queued.borrow_mut().push(said);
+        }
         self.wake();
     }
 
@@ -99,8 +106,19 @@ impl Link {
         }
     }
 
-    /// Has the task woken at the next frame, and at the end. Returns false if that has come.
-    pub(super) fn register(&self, cx: &Context<'_>) -> bool {
+    /// Goes on with the long frames that are ready, and has the task woken at the next frame and at
+    /// the end. Returns false if that has come.
+    pub(super) fn attend(&self, cx: &mut Context<'_>, take: &impl Fn(Input)) -> bool {
+        while !self.is_over() {
+            let Poll::Ready(converted) = self.long_frames.borrow_mut().poll(cx) else { break };
+            match converted {
+                ConvertedFrame::ToSend(frame) => self.push(frame),
+                ConvertedFrame::Received(frame) => {
+                    let taken = frame.map_err(LinkEnd::from).and_then(|it| self.take(it, take));
+                    taken.unwrap_or_else(|end| self.fail(&end));
+                }
+            }
+        }
         match &mut *self.task.borrow_mut() {
             Some(task) => task.clone_from(cx.waker()),
             none => *none = Some(cx.waker().clone()),
@@ -117,8 +135,13 @@ impl Link {
     /// Passes on what has arrived.
     pub(super) fn receive(&self, received: ReceivedFrames, take: &impl Fn(Input)) {
         self.heard.set(self.clock.now());
-        if let Some(end) = self.take_frames(received.frames, take).err().or(received.end) {
+        let taken = received.frames.into_iter().try_for_each(|frame| self.take(frame, take));
+        if let Some(end) = taken.err().or(received.end) {
             return self.fail(&end);
+        }
+        for frame in received.long_frames {
+            self.long_frames.borrow_mut().decode(frame);
+            self.wake();
         }
         self.is_receiving.set(received.is_within_frame);
         if received.is_within_frame {
@@ -140,23 +163,22 @@ impl Link {
         self.end();
     }
 
-    fn take_frames(&self, frames: Vec<PeerFrame>, take: &impl Fn(Input)) -> Result<(), LinkEnd> {
-        for said in frames {
-            match said {
-                PeerFrame::Message(message) => take(Input::Peer(self.members.0, message)),
-                PeerFrame::Ping(number) if self.waiting() <= WAITING_BYTES_MAX => {
-                    self.push(PeerFrame::Pong(number))
-                }
-                PeerFrame::Pong(sent) if self.channel == Channel::Talk => {
-                    let ns = self.heard.get().0.saturating_sub(sent);
-                    self.meters.round_trip.observe_ns(ns);
-                    self.round_trip_ns.update(|known| Some(known.map_or(ns, |it| it.min(ns))));
-                }
-                PeerFrame::Ping(_) | PeerFrame::Pong(_) => {}
-                PeerFrame::Store(_) | PeerFrame::Wanted(..) | PeerFrame::Pages(_) => {
-                    return Err(LinkEnd::Malformed("a part of a store"));
-                }
+    fn take(&self, said: PeerFrame, take: &impl Fn(Input)) -> Result<(), LinkEnd> {
+        match said {
+            PeerFrame::Message(message) => take(Input::Peer(self.members.0, message)),
+            PeerFrame::Ping(number) if self.waiting() <= WAITING_BYTES_MAX => {
+                self.push(PeerFrame::Pong(number))
             }
+            PeerFrame::Pong(sent) if self.channel == Channel::Talk => {
+                let ns = self.heard.get().0.saturating_sub(sent);
+                self.meters.round_trip.observe_ns(ns);
+                self.round_trip_ns.update(|known| Some(known.map_or(ns, |it| it.min(ns))));
+            }
+            PeerFrame::Ping(_) | PeerFrame::Pong(_) => {}
+            PeerFrame::Store(_) | PeerFrame::Wanted(..) | PeerFrame::Pages(_) => {
+                return Err(LinkEnd::Malformed("a part of a store"));
+            }
+            PeerFrame::Encoded(_) => unreachable!("a frame that has arrived is decoded"),
         }
         Ok(())
     }

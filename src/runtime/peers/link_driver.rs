@@ -8,7 +8,8 @@
 //! ```
 //!
 //! Invariants:
-//! - Frames keep their order in both directions, also across a move.
+//! - Frames keep their order in both directions, also across a move. Only
+//!   [long ones](super::long_frames) fall behind.
 //! - All frames reach the node through core 0's task. So none follows the end of its connection.
 
 use std::future::poll_fn;
@@ -69,7 +70,7 @@ impl LinkDriver {
         link: &Link,
         take: &impl Fn(Input),
     ) -> Poll<Option<CoreId>> {
-        if !link.register(cx) {
+        if !link.attend(cx, take) {
             return Poll::Ready(None);
         }
         let core = self.wanted_core();
@@ -95,7 +96,7 @@ impl LinkDriver {
         Arc::clone(&self.mailboxes).spawn_on(core, move || self.serve(core, frames, reporter));
         reactor::across_threads(poll_fn(|cx| {
             for _ in 0..REPORTS_MAX {
-                if !link.register(cx) {
+                if !link.attend(cx, take) {
                     return Poll::Ready(None);
                 }
                 if !link.queued.borrow().is_empty() {

@@ -14,8 +14,9 @@ use smallvec::SmallVec;
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
 
 use crate::base::Tick;
+use crate::base::record::Malformed;
 use crate::frontend::http::metrics::PeerMeters;
-use crate::peers::{FrameDecoder, KEPT_BYTES_MAX, PeerFrame, encode_sharing};
+use crate::peers::{FrameDecoder, KEPT_BYTES_MAX, PeerFrame, RawFrame, encode_sharing};
 use crate::runtime::net::pipe::SocketPipe;
 
 /// Bytes that are sent, and as many that are read, before the core's other tasks have their turn.
@@ -29,6 +30,8 @@ const PROGRESS_MS: u64 = 10;
 #[derive(Debug, Default)]
 pub(super) struct ReceivedFrames {
     pub(super) frames: Vec<PeerFrame>,
+    /// Those that would take a core too long to decode.
+    pub(super) long_frames: Vec<RawFrame>,
     /// Another frame has begun to arrive.
     pub(super) is_within_frame: bool,
     /// Why nothing follows these frames.
@@ -42,6 +45,12 @@ pub(super) enum LinkEnd {
     SendFailed,
     ReceiveFailed,
     Malformed(&'static str),
+}
+
+impl From<Malformed> for LinkEnd {
+    fn from(why: Malformed) -> LinkEnd {
+        LinkEnd::Malformed(why.0)
+    }
 }
 
 /// Turns frames into the bytes of a socket, and back.
@@ -99,11 +108,11 @@ impl LinkIo {
         let mut received = ReceivedFrames::default();
         let has_read = match self.poll_send(cx) {
             Poll::Ready(Err(_)) => Err(LinkEnd::SendFailed),
-            _ => self.receive(cx, &mut received.frames),
+            _ => self.receive(cx, &mut received),
         };
         match has_read {
             Err(end) => received.end = Some(end),
-            Ok(true) if !received.frames.is_empty() => {}
+            Ok(true) if received.frames.len() + received.long_frames.len() > 0 => {}
             Ok(true) if self.reported.plus_ms(PROGRESS_MS) <= now => {}
             Ok(_) => return None,
         }
@@ -151,7 +160,7 @@ impl LinkIo {
     fn receive(
         &mut self,
         cx: &mut Context<'_>,
-        frames: &mut Vec<PeerFrame>,
+        received: &mut ReceivedFrames,
     ) -> Result<bool, LinkEnd> {
         let mut total = 0;
         while total < TURN_BYTES {
@@ -163,8 +172,11 @@ impl LinkIo {
             };
             self.meters.received_bytes.add_shared(read as u64);
             total += read;
-            while let Some(frame) = self.decoder.take().map_err(|why| LinkEnd::Malformed(why.0))? {
-                frames.push(frame);
+            while let Some(frame) = self.decoder.take_raw()? {
+                match frame.is_long() {
+                    true => received.long_frames.push(frame),
+                    false => received.frames.push(frame.decode()?),
+                }
             }
         }
         cx.waker().wake_by_ref();

@@ -19,6 +19,7 @@ mod link;
 mod link_driver;
 mod link_io;
 mod links;
+mod long_frames;
 mod port;
 mod rendezvous;
 

@@ -86,9 +86,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
         context: Bytes::new(),
         entries: vec![Entry { index: RaftIndex(11), term, chunks: chunks.to_vec() }],
     };
-    let call = |warrant, request| {
-        PeerMessage::Call(ForwardedCall { number: 1, access: 0, warrant, request })
-    };
+    let call =
+        |warrant, request| PeerMessage::Call(ForwardedCall::received(1, 0, warrant, request));
     let put = pb::PutRequest { key: "key".into(), ..pb::PutRequest::default() };
     let grant = AuthRequest::UserGrantRole { user: "ada".to_owned(), role: "root".to_owned() };
     let op = OpAnswer::Put(PutAnswer { revision: last, previous: Some(Arc::new(record)) });

@@ -176,7 +176,7 @@ impl MockPeers {
             }),
             _ => put("k"),
         };
-        PeerMessage::Call(ForwardedCall { number: 1, access: 0, warrant, request })
+        PeerMessage::Call(ForwardedCall::received(1, 0, warrant, request))
     }
 
     fn random_message(&mut self, from: MemberId) -> PeerMessage {
@@ -365,7 +365,7 @@ fn the_leader_validates_a_forwarded_request() {
         (large(66), Reject::RequestTooLarge),
         (put(""), Reject::EmptyKey),
     ] {
-        let call = ForwardedCall { number: 1, access: 0, warrant: Warrant::None, request };
+        let call = ForwardedCall::received(1, 0, Warrant::None, request);
         peers.deliver(&[(MemberId(2), frame(PeerMessage::Call(call)))], 1).expect("no stop");
         let refusal = peers.received.drain(..).find_map(|(_, message)| match message {
             PeerMessage::Answer { reply, .. } => reply.err(),

@@ -39,7 +39,7 @@ fn greeting(life: u64) -> Input {
 fn a_call_is_not_returned_to_a_later_start_of_its_member() {
     for (life, is_returned) in [(1, true), (2, false)] {
         let request = Request::Put(Default::default());
-        let write = ForwardedCall { number: 1, access: 0, warrant: Warrant::None, request };
+        let write = ForwardedCall::received(1, 0, Warrant::None, request);
         let call = Input::Peer(OTHER, PeerMessage::Call(write));
         let said = first_step([greeting(1), call, greeting(life)].into());
         let returns = |one: &(MemberId, PeerMessage)| {
