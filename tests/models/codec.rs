@@ -66,7 +66,7 @@ mod mocks {
     }
 
     pub fn unpin() {}
-    pub fn run_only_when_idle() {}
+    pub fn run_in_background() {}
 }
 
 /// Large enough to be offered.

@@ -474,3 +474,29 @@ fn a_filesystem_without_direct_writes_serves_with_a_warning() {
     assert!(member.has_logged("no O_DIRECT"), "{}", member.log_text());
     assert_eq!(found.expect("a read").count, 1);
 }
+
+/// A killed process keeps its ports until each of its threads has got a processor once more.
+#[test]
+fn no_thread_has_so_low_a_priority_that_a_killed_member_lingers() {
+    const SCHED_IDLE: i64 = 5;
+    let folder = Folder::new("priorities");
+    let member = Member::start(&folder.path, &Ports::free(), &[]);
+    // The name, the nice value and the policy of each thread.
+    let threads = || {
+        let tasks = fs::read_dir(format!("/proc/{}/task", member.child.id())).expect("a process");
+        let described = |task: fs::DirEntry| {
+            let stat = fs::read_to_string(task.path().join("stat")).ok()?;
+            let (name, fields) = stat.split_once(" (")?.1.rsplit_once(") ")?;
+            let field = |at| fields.split(' ').nth(at)?.parse::<i64>().ok();
+            Some((name.to_owned(), field(16)?, field(38)?))
+        };
+        tasks.flatten().filter_map(described).collect::<Vec<_>>()
+    };
+    let has_begun = |(name, _, policy): &(String, i64, i64)| name.ends_with("codec") && *policy > 0;
+    member::wait_for("the policy of the codec thread", || threads().iter().any(has_begun));
+    let threads = threads();
+    let inherited = threads[0].1;
+    for (name, nice, policy) in threads {
+        assert!(policy != SCHED_IDLE && nice <= inherited.max(10), "{name}: {nice}, {policy}");
+    }
+}

@@ -275,6 +275,10 @@ pub(in crate::runtime) fn name(signal: i32) -> &'static str {
 }
 
 /// The calling thread comes after those that serve, from now on.
+///
+/// No thread may have a lower priority than this. A killed process keeps its ports and its lock
+/// until each of its threads has run once more. Beside a dozen busy threads that takes half a
+/// second at this priority, and more than ten with `SCHED_IDLE`.
 pub(in crate::runtime) fn lower_priority() {
     /// In the kernel's steps.
     const NICE: i32 = 10;
@@ -304,14 +308,14 @@ pub(in crate::runtime) fn ask_for_short_slices() {
     }
 }
 
-/// From now on the calling thread leaves its processor to any other one at once.
-pub(in crate::runtime) fn run_only_when_idle() {
+/// From now on the calling thread has a low priority, and preempts no other one when it wakes.
+pub(in crate::runtime) fn run_in_background() {
+    lower_priority();
     let param = libc::sched_param { sched_priority: 0 };
     // SAFETY: the call reads the struct and keeps nothing; 0 names the calling thread.
     #[expect(unsafe_code, reason = "std knows no priorities")]
-    if unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &raw const param) } != 0 {
-        lower_priority();
-    }
+    // Refused or not, the work is the same.
+    let _ = unsafe { libc::sched_setscheduler(0, libc::SCHED_BATCH, &raw const param) };
 }
 
 /// A seed for what is chosen at random.

@@ -1,5 +1,5 @@
-//! The thread that compresses and expands pages for the shards of one core. It runs only on a
-//! processor that has nothing else to do. No core waits for it, or for a lock that it holds.
+//! The thread that compresses and expands pages for the shards of one core. It has a low priority,
+//! and yields its processor after each page. No core waits for its results, or for its lock.
 
 use std::io;
 use std::sync::{Arc, Weak};
@@ -36,7 +36,7 @@ impl CodecThread {
         let shared = Arc::downgrade(&jobs);
         let thread = thread::Builder::new().name("ringbolt-codec".to_owned()).spawn(move || {
             affinity::unpin();
-            signals::run_only_when_idle();
+            signals::run_in_background();
             work(&shared);
         })?;
         Ok(CodecThread { jobs, thread: Unpark(thread.thread().clone()) })
@@ -63,7 +63,10 @@ fn work(jobs: &Weak<Jobs>) {
     let take = |jobs: Arc<Jobs>| lock(&jobs).pop();
     while let Some(newest) = jobs.upgrade().map(take) {
         match newest {
-            Some(job) => runner.run(&job),
+            Some(job) => {
+                runner.run(&job);
+                thread::yield_now();
+            }
             None => thread::park(),
         }
     }
