@@ -213,6 +213,8 @@ pub enum Refused {
     LogAbsent,
     /// An earlier run has found damaged pages.
     Marked,
+    /// The member has deleted its pages to make room for a copy. Nothing is damaged.
+    MadeRoom,
     /// The member is to go on alone, and has never had a store.
     NoStore,
     /// The member was repaired too often, and has this damage.
@@ -241,6 +243,11 @@ impl fmt::Display for Refused {
                  that disk was replaced, start the member with an empty --data-dir too"
             ),
             Refused::Marked => write!(f, "this member has found a damaged page"),
+            Refused::MadeRoom => write!(
+                f,
+                "this member has deleted its pages to make room for a copy of a newer store; give \
+                 --force-new-cluster to a member that has a store"
+            ),
             Refused::NoStore => write!(
                 f,
                 "this member has not copied a store yet; give --force-new-cluster to a member \
@@ -320,6 +327,13 @@ impl Boot {
             log_damage: None,
             marks: Marks::default(),
         }
+    }
+
+    /// Whether the log or the pages need a repair.
+    #[must_use]
+    pub fn is_damaged(&self) -> bool {
+        let store_damage = self.store_damage.as_ref().filter(|why| **why != Refused::MadeRoom);
+        self.log_damage.is_some() || store_damage.is_some()
     }
 
     /// The oldest checkpoint of any shard: the log is applied from there on.

@@ -6,6 +6,7 @@
 //! | a damaged log | refuses | boots with the intact part, as a lost member |
 //! | another folder in the place of its log | refuses | refuses |
 //! | damaged pages | refuses | boots without a store; it votes and takes entries |
+//! | pages that it has deleted for a copy | refuses | the same, but this counts as no repair |
 //! | no superblock, or no store yet | refuses | boots without store and entries, as a lost member |
 //! | a finished copy | | switches, unless the copy is older than its own store |
 //!
@@ -41,7 +42,10 @@ pub enum StartupPlan {
         is_repair: bool,
     },
     /// The own page files are cut to their superblocks. Then the start begins again.
-    MakeRoom,
+    MakeRoom {
+        /// Whether the own store was damaged. No later start can tell.
+        is_repair: bool,
+    },
 }
 
 /// The disks of a member.
@@ -89,14 +93,14 @@ pub fn startup_plan(
         return Err(store.damage.unwrap_or(Refused::NoStore));
     }
     if let Some(copy) = marks.copy.take().filter(|copy| copy.index() >= store.covered()) {
-        let is_repair = store.damage.is_some();
+        let is_repair = store.real_damage().is_some();
         return Ok(match copy.fetched {
             Some(_) => StartupPlan::Switch { superblocks: own(copy, whose, &recovered), is_repair },
-            None => StartupPlan::MakeRoom,
+            None => StartupPlan::MakeRoom { is_repair },
         });
     }
     let is_repaired = is_forced || matches!(marks.loss, Loss::Admitted(..));
-    let unrepaired = store.damage.as_ref().or(log_damage.as_ref().filter(|_| !is_repaired));
+    let unrepaired = store.real_damage().or(log_damage.as_ref().filter(|_| !is_repaired));
     if let Some(damage) = unrepaired.filter(|_| marks.repairs >= REPAIRS_MAX) {
         return Err(Refused::Worn(Box::new(damage.clone())));
     }
@@ -129,6 +133,10 @@ impl FoundStore {
             if is_cut {
                 start = store.keep(start_of(files, whose, shard, Some(u64::MAX)))?;
             }
+            // Only a member that makes room cuts a file right after its superblocks.
+            if is_cut && files.settle(FileId(shard)) == Ok(HEAD_BYTES as u64) {
+                store.damage = Some(Refused::MadeRoom);
+            }
             store.starts.extend(start);
         }
         let first = store.starts.first().map(|start| start.superblock);
@@ -148,6 +156,11 @@ impl FoundStore {
             }
             read => read.map(Some),
         }
+    }
+
+    /// What is wrong with the pages, unless the member has deleted them itself.
+    fn real_damage(&self) -> Option<&Refused> {
+        self.damage.as_ref().filter(|why| **why != Refused::MadeRoom)
     }
 
     fn state(&self) -> StoreState {

@@ -15,6 +15,8 @@ use crate::member::{
     Client, Folder, Member, Ports, READY, STOP_LIMIT, binary, get, list, put, run, wait_for,
 };
 use ringbolt::base::prng::Prng;
+use ringbolt::node::REPAIRS_MAX;
+use ringbolt::shard::pages::HEAD_BYTES;
 use ringbolt::wire::etcdserverpb as pb;
 
 const DAMAGED: &str = "the store is damaged";
@@ -85,6 +87,24 @@ fn a_damaged_member_heals_itself() {
     let mut member = cluster.members[at].take().expect("it was launched");
     assert_eq!(member.wait(STOP_LIMIT).code(), Some(1));
     assert!(member.fatal_line().contains("replace the disk"), "{}", member.log_text());
+}
+
+#[test]
+fn pages_that_a_member_has_deleted_for_a_copy_count_as_no_damage() {
+    let mut cluster = Cluster::new("made-room", "http", &["--shards=1"]);
+    cluster.start(&ALL);
+    let at = run(cluster.leader());
+    run(async { fill(&cluster.client(at).await, 4, MIB / 8).await });
+    for _ in 0..=REPAIRS_MAX {
+        cluster.kill(at);
+        // This is what a member leaves that has no room for two stores.
+        let file = fs::File::options().write(true).open(cluster.store(at).join("shards/0.pages"));
+        file.and_then(|file| file.set_len(HEAD_BYTES as u64)).expect("a page file");
+        cluster.start(&[at]);
+        assert!(cluster.member(at).has_logged(COPIED) && !cluster.member(at).has_logged(DAMAGED));
+    }
+    assert!(cluster.member(at).metrics().contains("\nringbolt_recent_repairs 0\n"));
+    run(cluster.compare());
 }
 
 #[test]

@@ -50,7 +50,6 @@ pub(super) fn start(
     let cores = u16::try_from(topology.all_cores().count()).expect("cores are few");
     let tracer = config.tracing.as_ref();
     let tracer = tracer.map(|it| Arc::new(Tracer::new(it.rate, signals::random_seed())));
-    let is_damaged = boot.log_damage.is_some() || boot.store_damage.is_some();
     let node = node_config(config, data_dir, cores);
     let memory = node.memory;
     let answers_bytes_max = config.limits.answers_bytes.unwrap_or(memory.answers_bytes());
@@ -83,7 +82,7 @@ pub(super) fn start(
             quota_bytes: config.quota_bytes.unwrap_or(0),
             gates: config.gates.clone(),
             is_extensive: config.extensive_metrics,
-            repairs: boot.marks.repairs as u64 + u64::from(is_damaged),
+            repairs: boot.marks.repairs as u64 + u64::from(boot.is_damaged()),
             tracer,
         }),
         cors: config.cors.clone(),

@@ -2,7 +2,9 @@
 
 use crate::config::Config;
 use crate::log;
-use crate::node::{Boot, Disks, Mark, Marks, StartupPlan, StoreCopy, StoreState, startup_plan};
+use crate::node::{
+    Boot, Disks, Mark, Marks, Refused, StartupPlan, StoreCopy, StoreState, startup_plan,
+};
 use crate::runtime::clock::Clock;
 use crate::runtime::storage::datadir::{DataDir, save_mark};
 use crate::runtime::storage::page_files::PageDir;
@@ -21,7 +23,7 @@ pub(super) fn open(
     loop {
         let (now_s, finished) = (Clock::unix_ms() / 1_000, copy.take());
         let marks = Marks { is_restarted, copy: finished.clone(), ..data_dir.marks(now_s) };
-        match plan(config, data_dir, marks)? {
+        let is_repair = match plan(config, data_dir, marks)? {
             StartupPlan::Boot(boot) => {
                 describe(data_dir, &boot);
                 if boot.store == StoreState::Whole {
@@ -32,20 +34,21 @@ pub(super) fn open(
             }
             StartupPlan::Switch { superblocks, is_repair } => {
                 data_dir.adopt_copy(&superblocks)?;
-                if is_repair {
-                    let own = data_dir.identity.member.member_id;
-                    save_mark(&data_dir.root, own, &Mark::Repair, now_s)?;
-                }
                 finished.iter().for_each(log_switch);
+                is_repair
             }
-            StartupPlan::MakeRoom => {
+            StartupPlan::MakeRoom { is_repair } => {
                 log!(
                     Warn,
                     "the disk has no room for two stores; deleting this member's own pages, \
                             since the store that it copies is newer"
                 );
                 data_dir.cut_pages()?;
+                is_repair
             }
+        };
+        if is_repair {
+            save_mark(&data_dir.root, data_dir.identity.member.member_id, &Mark::Repair, now_s)?;
         }
     }
 }
@@ -75,8 +78,10 @@ pub(super) fn log_damage(why: &str) {
 
 /// Says what the start has found.
 fn describe(data_dir: &DataDir, boot: &Boot) {
-    if let Some(damage) = &boot.store_damage {
-        return log_damage(&refusal(data_dir, damage));
+    match &boot.store_damage {
+        Some(Refused::MadeRoom) => log!(Info, "this member has made room for a copy of a store"),
+        Some(damage) => return log_damage(&refusal(data_dir, damage)),
+        None => {}
     }
     match (&boot.log_damage, &boot.recovered.verdict) {
         (Some(damage), _) => log!(

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::ledger::Ledger;
 use super::{Internal, Script};
 use crate::base::{CoreId, MemberId, RaftIndex, Term};
-use crate::node::{Input, PeerMessage, Replica, Stop, StoreState};
+use crate::node::{Input, PeerMessage, REPAIRS_MAX, Replica, Stop, StoreState};
 use crate::orderer::{Message, MessageKind};
 use crate::sim::machine::MachinePlan;
 
@@ -33,6 +33,11 @@ impl Script {
     /// The disk of a member has no room for two stores.
     pub fn narrow_disk(&mut self, at: usize) {
         self.0.members[at].has_room = false;
+    }
+
+    /// A member was repaired as often as it may be within a day.
+    pub fn use_up_repairs(&mut self, at: usize) {
+        self.0.members[at].dir.marks.repairs = REPAIRS_MAX;
     }
 
     /// Inverts a byte in the root of the meta tree of a member that does not run.

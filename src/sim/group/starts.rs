@@ -51,7 +51,7 @@ impl Group {
                     let index = superblocks[0].state.applied.index;
                     self.note(|| format!("member {at} takes a store as of entry {index}"));
                 }
-                Ok(StartupPlan::MakeRoom) => {
+                Ok(StartupPlan::MakeRoom { .. }) => {
                     dir.cut_pages(plan.shards);
                     self.members[at].has_room = true;
                     self.report.cut += 1;

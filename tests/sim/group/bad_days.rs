@@ -281,6 +281,8 @@ fn a_member_without_room_for_two_stores_gives_up_its_older_one() {
     fill(&mut group, 0, "a");
     group.kill(2);
     group.narrow_disk(2);
+    // The missing pages are no damage, so they do not keep it from starting.
+    group.use_up_repairs(2);
     fill(&mut group, 0, "b");
     expect_kept(&mut group, "a0");
     assert_eq!((group.report().cut, group.report().copies), (1, 1));
