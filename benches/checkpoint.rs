@@ -46,7 +46,7 @@ impl Shard {
             shards: 1,
             hash_seed: 4,
         };
-        let scrub = ScrubSettings { rest_ms: None, bytes_per_s: 1 };
+        let scrub = ScrubSettings { rest_ms: None, rested_ms: 0, bytes_per_s: 1 };
         let settings = StoreSettings {
             cache_bytes: 1 << 30,
             cache_pages: 0,

@@ -171,7 +171,7 @@ fn store() -> Store {
         shards: 1,
         hash_seed: 1,
     };
-    let scrub = ScrubSettings { rest_ms: None, bytes_per_s: 1 };
+    let scrub = ScrubSettings { rest_ms: None, rested_ms: 0, bytes_per_s: 1 };
     let settings = StoreSettings {
         cache_bytes: 1 << 20,
         cache_pages: 0,

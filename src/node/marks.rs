@@ -45,6 +45,8 @@ pub enum Mark {
     Roster(Roster),
     /// A damaged log counts as repaired.
     Repair,
+    /// All shards have checked all of their pages.
+    Scrubbed,
 }
 
 /// The store of another member, at the end of a copy.

@@ -30,7 +30,7 @@ impl Memory {
     /// Of a store whose pages only the command reads.
     pub(super) fn settings(self, seed: u64) -> StoreSettings {
         let Memory { cache_bytes, memtable_bytes } = self;
-        let scrub = ScrubSettings { rest_ms: None, bytes_per_s: 1 };
+        let scrub = ScrubSettings::OFF;
         let cache_pages = CACHE_PAGES_MIN;
         let sizes = PageSizes::default();
         StoreSettings { cache_bytes, cache_pages, memtable_bytes, seed, scrub, sizes }

@@ -93,7 +93,7 @@ impl MachinePlan {
                 memtable_bytes: 16 << 20,
                 checkpoint_behind: (u64::MAX, u64::MAX),
                 checkpoint_pause_ns: 0,
-                scrub: ScrubSettings { rest_ms: None, bytes_per_s: 1 << 20 },
+                scrub: ScrubSettings { bytes_per_s: 1 << 20, ..ScrubSettings::OFF },
                 page_sizes: PageSizes::default(),
                 initial_format: StorageFormat::Inline,
                 snapshots_max: 2,

@@ -4,6 +4,7 @@
 
 pub mod certificates;
 pub mod cluster;
+pub mod damage;
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr};

@@ -8,6 +8,7 @@ mod member;
 mod auth;
 mod bench;
 mod crash;
+mod damage;
 mod full_disk;
 mod large;
 mod limits;

@@ -24,6 +24,8 @@ pub struct StoreGauges {
     full_layers: AtomicU64,
     /// A shard has applied a slice of a large operation since the orderer's last tick.
     has_large_slice: AtomicBool,
+    /// A bit for each shard that has checked all of its pages since all shards last had.
+    scrubbed: AtomicU64,
     page_waits: Vec<CachePadded<AtomicU64>>,
     /// The orderer writes these two in each step.
     log_ahead: CachePadded<AtomicU64>,
@@ -103,6 +105,18 @@ impl StoreGauges {
     #[must_use]
     pub fn take_large_slice(&self) -> bool {
         self.has_large_slice.swap(false, Ordering::Relaxed)
+    }
+
+    /// A shard has checked all of its pages.
+    pub fn note_scrubbed(&self, shard: ShardId) {
+        self.scrubbed.fetch_or(1 << shard.0, Ordering::Relaxed);
+    }
+
+    /// Whether all shards have said so since this last returned true.
+    #[must_use]
+    pub fn take_scrubbed(&self) -> bool {
+        let all = (1 << self.shard_bytes.len()) - 1;
+        self.scrubbed.compare_exchange(all, 0, Ordering::Relaxed, Ordering::Relaxed).is_ok()
     }
 
     /// Sets a number that changes whenever a page operation of a core ends; 0: none is under way.

@@ -273,6 +273,9 @@ impl Applier {
             self.shard.store.retry_checkpoint();
         }
         let more = self.work(ctx, out);
+        if self.shard.store.take_scrubbed() {
+            ctx.shared.store.note_scrubbed(self.shard.id);
+        }
         self.note_conversion(ctx, out);
         self.note_space(ctx, out);
         if self.shard.store.wants_shortening() || self.shard.store.wants_sweep() {

@@ -4,7 +4,7 @@ use super::Replica;
 use super::copying::CopyingState;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::{RaftIndex, Tick};
-use crate::node::{Notice, Outbox, PeerMessage, StepContext, StoreState};
+use crate::node::{Mark, Notice, Outbox, PeerMessage, StepContext, StoreState};
 
 impl Replica {
     /// A step begins, before it takes any input. This core steps with every tick of raft's clock at
@@ -115,6 +115,9 @@ impl Replica {
             self.lead(ctx, out);
         }
         self.note_lag(ctx, out);
+        if self.has_store() && ctx.shared.store.take_scrubbed() {
+            out.marks.push(Mark::Scrubbed);
+        }
         let allowance = self.backfills.allowance(ctx.now, ctx.shared.store.file_bytes());
         let bytes_max =
             if has_peers { ctx.config.log_retention_bytes.saturating_add(allowance) } else { 0 };

@@ -72,7 +72,7 @@ impl Replica {
         }
     }
 
-    /// The member can go on without its roster or its count of repairs, but not without its loss.
+    /// The member can go on without any mark but that of its loss.
     fn marked(&mut self, mark: &Mark, result: Result<(), String>, out: &mut Outbox) {
         match (mark, result) {
             (Mark::Loss(loss), Ok(())) => self.admission.marked(*loss),
@@ -81,7 +81,7 @@ impl Replica {
                 assert!(self.unsaved_rosters > 0, "a roster was saved without a request");
                 self.unsaved_rosters -= 1;
             }
-            (Mark::Repair, _) => {}
+            (Mark::Repair | Mark::Scrubbed, _) => {}
         }
     }
 

@@ -171,6 +171,7 @@ fn node_config(config: &Config, data_dir: &DataDir, cores: u16) -> NodeConfig {
         checkpoint_pause_ns: CHECKPOINT_PAUSE_NS * u64::from(member.shards),
         scrub: ScrubSettings {
             rest_ms: Some(config.page_scrub_interval_ms).filter(|ms| *ms > 0),
+            rested_ms: data_dir.ms_since_scrub(Clock::unix_ms()),
             bytes_per_s: SCRUB_BYTES_PER_S,
         },
         page_sizes: crate::shard::PageSizes::default(),

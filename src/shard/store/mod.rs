@@ -165,6 +165,8 @@ pub struct Store {
     /// How far the log is ahead of the checkpoint, in thousandths of what makes one due.
     log_ahead: u64,
     scrubbing: Scrubbing,
+    /// A pass over all pages has ended, and that was not reported yet.
+    is_scrubbed: bool,
     /// How far reads of old revisions have come that wait for a page.
     trails: RefCell<Trails>,
     deltas: RefCell<Deltas>,
@@ -242,6 +244,7 @@ impl Store {
             checkpoint: None,
             log_ahead: 0,
             scrubbing: Scrubbing::Resting(None),
+            is_scrubbed: false,
             trails: RefCell::default(),
             deltas: RefCell::new(Deltas::new()),
             // An earlier life may have left it longer than it needs.

@@ -11,10 +11,21 @@ use crate::shard::tree::{LeafPages, TreeKind};
 /// How often, and how fast.
 #[derive(Clone, Copy, Debug)]
 pub struct ScrubSettings {
-    /// From the end of a pass, or the start, to the next pass; `None`: there is none.
+    /// From the end of a pass to the next one; `None`: there is none.
     pub rest_ms: Option<u64>,
+    /// How much of the first rest has passed before the start.
+    pub rested_ms: u64,
     /// Bytes read per second within a pass.
     pub bytes_per_s: u64,
+}
+
+impl ScrubSettings {
+    /// No pass ever begins.
+    pub const OFF: ScrubSettings = ScrubSettings { rest_ms: None, rested_ms: 0, bytes_per_s: 1 };
+
+    fn first_rest_ms(&self) -> Option<u64> {
+        self.rest_ms.map(|rest_ms| rest_ms.saturating_sub(self.rested_ms))
+    }
 }
 
 #[derive(Debug)]
@@ -41,13 +52,16 @@ impl Store {
     /// # Errors
     /// [`ReadStop`] when a branch is missing or damaged.
     pub fn scrub(&mut self, now: Tick) -> Result<(), ReadStop> {
-        let Some(rest_ms) = self.settings.scrub.rest_ms else { return Ok(()) };
+        let settings = self.settings.scrub;
+        let Some((rest_ms, first_ms)) = settings.rest_ms.zip(settings.first_rest_ms()) else {
+            return Ok(());
+        };
         let pass = match &mut self.scrubbing {
             Scrubbing::Resting(until) => {
-                if now < *until.get_or_insert(now.plus_ms(rest_ms)) {
+                if now < *until.get_or_insert(now.plus_ms(first_ms)) {
                     return Ok(());
                 }
-                let pace = Scrub::new(now, self.settings.scrub.bytes_per_s);
+                let pace = Scrub::new(now, settings.bytes_per_s);
                 self.scrubbing = Scrubbing::Passing(ScrubPass {
                     pace,
                     kind: TreeKind::ALL[0],
@@ -86,17 +100,25 @@ impl Store {
         let behind = TreeKind::ALL.iter().skip_while(|kind| **kind != pass.kind).nth(1);
         match behind {
             Some(kind) => (pass.kind, pass.next) = (*kind, Some(Vec::new())),
-            None => self.scrubbing = Scrubbing::Resting(Some(now.plus_ms(rest_ms))),
+            None => {
+                self.scrubbing = Scrubbing::Resting(Some(now.plus_ms(rest_ms)));
+                self.is_scrubbed = true;
+            }
         }
         Ok(())
+    }
+
+    /// Whether a pass has ended since the last call.
+    pub fn take_scrubbed(&mut self) -> bool {
+        std::mem::take(&mut self.is_scrubbed)
     }
 
     /// When the next page is due.
     #[must_use]
     pub fn scrub_due(&self, now: Tick) -> Option<Tick> {
-        let rest_ms = self.settings.scrub.rest_ms?;
+        let first_ms = self.settings.scrub.first_rest_ms()?;
         match &self.scrubbing {
-            Scrubbing::Resting(until) => Some(until.unwrap_or(now.plus_ms(rest_ms))),
+            Scrubbing::Resting(until) => Some(until.unwrap_or(now.plus_ms(first_ms))),
             // A read that is under way wakes by itself.
             Scrubbing::Passing(pass) if self.file.is_checking() => {
                 Some(pass.pace.due()).filter(|due| *due > now)

@@ -55,7 +55,7 @@ impl SimDirectory {
                 self.marks.roster = Some(roster.clone());
             }
             // Seeds damage a member more often than a real one may be repaired.
-            Mark::Repair => {}
+            Mark::Repair | Mark::Scrubbed => {}
         }
     }
 

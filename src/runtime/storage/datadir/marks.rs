@@ -1,9 +1,10 @@
-//! Small files that say what a member of a cluster knows besides its log and its pages.
+//! Small files that say what a member knows besides its log and its pages.
 //!
 //! ```text
 //! lost     empty, or `admitted <term> <index>` with the barrier entry
 //! behind   `damaged`, and the shard and the reference of the page if one page is to blame
 //! repairs  a line for each repair: seconds since 1970
+//! scrubbed when the last check of all pages has ended: seconds since 1970
 //! peers    `<id> <peer URLs>` for each other voter; `history <id>`; `member <record>` for each
 //!          member; `as-of <index> <CRC-32C of the member lines>`
 //! ```
@@ -13,6 +14,7 @@
 
 use std::fmt::Write as _;
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -30,6 +32,7 @@ pub(super) const DAMAGED: &str = "behind";
 pub(super) const LOST: &str = "lost";
 pub(super) const PEERS: &str = "peers";
 const REPAIRS: &str = "repairs";
+const SCRUBBED: &str = "scrubbed";
 
 const DAY_S: u64 = 86_400;
 /// Bytes of the key in a member's record.
@@ -57,6 +60,7 @@ pub fn save_mark(root: &Path, own: MemberId, mark: &Mark, now_s: u64) -> Result<
             let lines: Vec<String> = times.map(|at| format!("{at}\n")).collect();
             folders.set_mark(REPAIRS, Some(&lines.concat()))
         }
+        Mark::Scrubbed => folders.set_mark(SCRUBBED, Some(&format!("{now_s}\n"))),
     }
 }
 
@@ -91,6 +95,19 @@ impl DataDir {
             repairs: folders.repairs(now_s).len(),
             ..Marks::default()
         }
+    }
+
+    /// Time since all pages were last known to be intact. `now_ms` counts from 1970. If the clock
+    /// was set back, that may be any time ago.
+    #[must_use]
+    pub fn ms_since_scrub(&self, now_ms: u64) -> u64 {
+        let folders = Folders::new(&self.root);
+        let scrubbed_s = folders.read_mark(SCRUBBED).and_then(|text| text.trim().parse().ok());
+        // The identity is written with each new set of page files.
+        let identity = fs::metadata(folders.at("ringbolt/identity")).ok();
+        let written_s = identity.and_then(|file| u64::try_from(file.mtime()).ok());
+        let since = |at_s: u64| now_ms.checked_sub(at_s.checked_mul(1_000)?);
+        scrubbed_s.into_iter().chain(written_s).filter_map(since).min().unwrap_or(u64::MAX)
     }
 
     /// The member has a whole store, whatever an earlier run has noted.
@@ -239,6 +256,20 @@ mod tests {
         assert_eq!((dir.marks(0).roster, dir.marks(0).has_peers), (Some(roster(own)), true));
         (0..3).for_each(|_| save(Mark::Repair));
         assert_eq!((dir.marks(2_000).repairs, dir.marks(1_000 + DAY_S).repairs), (3, 0));
+    }
+
+    #[test]
+    fn the_scrub_rests_since_its_last_pass_or_since_the_store_was_made() {
+        let scratch = Scratch::new("scrubbed");
+        let dir = DataDir::open(&scratch.data(), || Ok(member())).expect("a new directory");
+        let identity = fs::metadata(dir.root.join("ringbolt/identity")).expect("an identity");
+        let made_s = identity.mtime().cast_unsigned();
+        let rested_ms = |now_s: u64| dir.ms_since_scrub(now_s * 1_000);
+        assert_eq!(rested_ms(made_s + 50), 50_000);
+        save_mark(&dir.root, MemberId(1), &Mark::Scrubbed, made_s + 30).expect("a mark");
+        assert_eq!(rested_ms(made_s + 50), 20_000);
+        assert_eq!(rested_ms(made_s + 10), 10_000, "a pass in the future does not count");
+        assert_eq!(rested_ms(made_s - 10), u64::MAX);
     }
 
     #[test]

@@ -28,6 +28,7 @@
 //! <data-dir>/ringbolt/behind    exists while the member's pages are known to be damaged
 //! <data-dir>/ringbolt/lost      exists while the member may have forgotten what it acknowledged
 //! <data-dir>/ringbolt/peers     the members; `repairs`: when the member was repaired
+//! <data-dir>/ringbolt/scrubbed  when all pages were last checked
 //! <data-dir>/ringbolt/copy-*    page files on their way from another member
 //! <data-dir>/ringbolt/switch    names a finished copy, while the member restarts to take it
 //! <data-dir>/ringbolt/rejoin*   the next identity, while the member restarts to rejoin a cluster

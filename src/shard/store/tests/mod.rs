@@ -48,7 +48,7 @@ impl Paged {
             shards: 1,
             hash_seed: seed,
         };
-        let scrub = ScrubSettings { rest_ms: None, bytes_per_s: 1 };
+        let scrub = ScrubSettings::OFF;
         let settings = StoreSettings {
             cache_bytes,
             cache_pages: 0,

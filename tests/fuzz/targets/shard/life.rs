@@ -113,7 +113,7 @@ impl Shard {
     }
 
     fn over(superblock: Superblock, file: Vec<u8>, leases: BTreeSet<LeaseId>) -> Option<Shard> {
-        let scrub = ScrubSettings { rest_ms: Some(1), bytes_per_s: 1 << 40 };
+        let scrub = ScrubSettings { rest_ms: Some(1), rested_ms: 0, bytes_per_s: 1 << 40 };
         let settings = StoreSettings {
             cache_bytes: 1 << 20,
             cache_pages: 0,
