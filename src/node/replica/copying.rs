@@ -138,8 +138,11 @@ impl Copying {
             };
             pass.moved.plus_ms(patience_ms) < now
         };
-        if self.pass.take_if(is_quiet).is_some() {
+        if let Some(Pass { source, .. }) = self.pass.take_if(is_quiet) {
             out.copy.push(CopyOp::Cancel);
+            if named == Some(source) {
+                self.failures = (source, FAILURES_MAX);
+            }
         }
         // A full disk has no room for a copy either. The member may catch up once it has space.
         let is_due = self.retry_at <= now

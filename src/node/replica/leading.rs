@@ -92,22 +92,30 @@ impl Replica {
         voters.storing + 1 < voters.quorum && self.heard_voters(ctx).any(can_copy)
     }
 
-    /// Names the source of a copy: this member, or a fit follower if this one cannot lend.
+    /// Names the source of a copy: this member, or a fit follower if this one cannot lend. When a
+    /// source fails, the one with the next higher ID follows, so that each gets its turn.
     fn copy_order(&self, member: MemberId, ctx: &StepContext) -> Option<CopyOrder> {
         let own = Some(self.state.own).filter(|_| self.has_store());
         let is_free = self.lending.borrower().is_none_or(|borrower| borrower == member);
         let is_fit = |id: &MemberId| {
             let peer = self.peers.get(*id);
+            // Until its first report, a member that has just lost its store looks well.
             *id != member
+                && (peer.report.is_some() || !peer.has_reports)
+                && self.state.reaches(*id)
                 && peer.is_heard(ctx.now, ctx.config.election_ms() / 2)
                 && !peer.report().is_stalled
                 && self.could_lead(*id)
                 && self.log.orderer.is_in_sync(*id)
         };
-        let fit: Vec<MemberId> = self.state.members.voters().filter(is_fit).collect();
-        let failed = self.peers.get(member).report().failed_source;
+        let all = self.state.members.voters().chain(self.state.members.learners());
+        let fit: Vec<MemberId> = all.filter(is_fit).collect();
         let mut sources = own.filter(|_| is_free).into_iter().chain(fit.iter().copied());
-        let source = sources.find(|id| Some(*id) != failed).or(own).or(fit.first().copied())?;
+        let source = match self.peers.get(member).failed_source {
+            Some(failed) => sources.min_by_key(|id| (*id <= failed, *id)),
+            None => sources.next(),
+        };
+        let source = source.or(own)?;
         assert_ne!(source, member, "a member is told to copy its own store");
         let has_spare = fit.len() + usize::from(own.is_some()) > 1;
         let mut peer_urls = self.state.members.get(source)?.peer_urls.clone();

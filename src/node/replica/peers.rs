@@ -20,6 +20,8 @@ pub(super) struct Peer {
     pub(super) commit: RaftIndex,
     /// Its newest report in this member's present term.
     pub(super) report: Option<FollowerReport>,
+    /// The last source that it has reported as failed. Its reports forget that during the next try.
+    pub(super) failed_source: Option<MemberId>,
 }
 
 impl Peer {
@@ -59,7 +61,9 @@ impl PeerTable {
     }
 
     pub(super) fn reported(&mut self, member: MemberId, report: FollowerReport) {
-        self.0.entry(member).and_modify(|peer| peer.report = Some(report));
+        let Some(peer) = self.0.get_mut(&member) else { return };
+        peer.report = Some(report);
+        peer.failed_source = report.failed_source.or(peer.failed_source);
     }
 
     /// The member is lost, and silent until it is admitted.

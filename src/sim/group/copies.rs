@@ -94,7 +94,7 @@ impl Group {
 
     /// The place of the source, if it is reached and accepts the call.
     fn dial_source(&self, at: usize, order: &CopyOrder) -> Option<usize> {
-        let source = self.place_of(order.source)?;
+        let source = self.place_of(order.source).filter(|at| !self.members[*at].refuses_copies)?;
         let is_there = order.peer_urls.contains(&self.members[source].address);
         let hello = Hello { copies_store: true, ..self.members[at].hello(order.source) };
         (is_there && self.reaches(at, source) && self.reaches(source, at)).then_some(())?;

@@ -83,6 +83,8 @@ pub(super) struct SimMember {
     pub(super) has_spoiled_log: bool,
     /// Its copy gets pages and never ends.
     pub(super) is_copy_held: bool,
+    /// It hangs up on members that want its store.
+    pub(super) refuses_copies: bool,
     /// What waits for the end of a pause or of a stall of the disk.
     pub(super) parked: Vec<Internal>,
 
@@ -129,6 +131,7 @@ impl SimMember {
             is_log_full: false,
             has_spoiled_log: false,
             is_copy_held: false,
+            refuses_copies: false,
             parked: Vec::new(),
             machine: None,
             life: 0,

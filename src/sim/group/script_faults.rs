@@ -30,6 +30,11 @@ impl Script {
         self.0.members[at].is_copy_held = is_held;
     }
 
+    /// No copy of a member's store succeeds, and the member does not learn why.
+    pub fn refuse_copies(&mut self, at: usize) {
+        self.0.members[at].refuses_copies = true;
+    }
+
     /// The disk of a member has no room for two stores.
     pub fn narrow_disk(&mut self, at: usize) {
         self.0.members[at].has_room = false;

@@ -254,6 +254,31 @@ fn a_follower_whose_disk_stalls_is_not_the_source() {
 }
 
 #[test]
+fn a_copy_tries_every_source() {
+    for willing in 0..4 {
+        let mut group = Script::new(5);
+        write(&mut group, 0, "k");
+        (0..4).filter(|at| *at != willing).for_each(|at| group.refuse_copies(at));
+        group.damage(4);
+        group.run(10_000);
+        assert_eq!(group.awaited(4), None, "only member {willing} lends its store");
+    }
+}
+
+#[test]
+fn a_learner_lends_its_store_when_no_voter_has_one() {
+    let mut group = Script::new(3);
+    write(&mut group, 0, "k");
+    let add = MemberRequest::Add { peer_urls: vec!["http://new:1".to_owned()], is_learner: true };
+    group.ask(0, Request::ChangeMembers(add)).expect("a learner");
+    group.run(5_000);
+    (0..3).for_each(|at| group.damage(at));
+    group.run(20_000);
+    assert_eq!(group.report().copies, 4);
+    assert!(is_found(&group.ask(0, get("k"))));
+}
+
+#[test]
 fn a_member_copies_from_an_address_that_it_has_never_heard_of() {
     for is_updated in [true, false] {
         let mut group = Script::planned(3, short_log);
