@@ -111,6 +111,21 @@ impl KeyRange {
     pub fn as_single(&self) -> Option<&Bytes> {
         matches!(self.end, RangeEnd::Single).then_some(&self.start)
     }
+
+    /// The keys that lie in both ranges, if there are any.
+    #[must_use]
+    pub fn intersection(&self, other: &KeyRange) -> Option<KeyRange> {
+        let end = match (&self.end, &other.end) {
+            (RangeEnd::Single, _) => return other.contains(&self.start).then(|| self.clone()),
+            (_, RangeEnd::Single) => return other.intersection(self),
+            (RangeEnd::Before(one), RangeEnd::Before(other)) => {
+                RangeEnd::Before(one.min(other).clone())
+            }
+            (RangeEnd::Open, end) | (end, RangeEnd::Open) => end.clone(),
+        };
+        let start = (&self.start).max(&other.start).clone();
+        Some(KeyRange { start, end }).filter(|both| !both.is_empty())
+    }
 }
 
 #[cfg(test)]
@@ -119,6 +134,21 @@ mod tests {
 
     fn range(start: &'static str, end: &'static str) -> KeyRange {
         KeyRange::from_request(Bytes::from(start), Bytes::from(end))
+    }
+
+    #[test]
+    fn an_intersection_has_the_keys_of_both_ranges() {
+        let ends = ["", "\0", "a", "b", "c"];
+        let ranges = ["a", "b", "c"].map(|start| ends.map(|end| range(start, end)));
+        for one in ranges.as_flattened() {
+            for other in ranges.as_flattened() {
+                let both = one.intersection(other);
+                for key in ["A", "a", "aa", "b", "bb", "c", "d"].map(str::as_bytes) {
+                    let is_in = both.as_ref().is_some_and(|both| both.contains(key));
+                    assert_eq!(is_in, one.contains(key) && other.contains(key));
+                }
+            }
+        }
     }
 
     #[test]

@@ -1,13 +1,10 @@
 //! What a member starts from: its page files' superblocks and the log after them.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use super::marks::Marks;
+use super::read_pages::ReadPages;
 use crate::base::access::Directory;
 use crate::base::alarms::Alarms;
 use crate::base::effect::Effect;
@@ -17,11 +14,11 @@ use crate::base::record::Malformed;
 use crate::base::{LeaseId, MemberId, RaftIndex, ShardId};
 use crate::shard::disk::{DiskFault, NO_START, REMEDY};
 use crate::shard::pages::{
-    self, Codec, Extent, FileId, FileIdentity, HEAD_BYTES, PageFileRefusal, PageMedium, PageOwner,
-    PageRef, Pages, SUPERBLOCK_UNITS, Superblock,
+    self, Extent, FileId, FileIdentity, HEAD_BYTES, PageFileRefusal, PageMedium, SUPERBLOCK_UNITS,
+    Superblock,
 };
 use crate::shard::store::meta::{self, MetaEntry};
-use crate::shard::tree::{self, ReadStop, Root, TreeKind, TreeReader};
+use crate::shard::tree::{ReadStop, Root, TreeKind, TreeReader};
 use crate::shard::wal::{self, Corrupt, Layout, LogExpectation, Medium, Recovered};
 
 /// The member that the files must belong to.
@@ -109,8 +106,13 @@ impl ShardStart {
 
     /// Leases that exist.
     pub fn leases(&self) -> impl Iterator<Item = LeaseId> {
+        self.lease_ttls().map(|(id, _)| id)
+    }
+
+    /// The same with their TTLs in seconds.
+    pub fn lease_ttls(&self) -> impl Iterator<Item = (LeaseId, i64)> {
         self.meta.iter().filter_map(|entry| match entry {
-            MetaEntry::Lease { id, .. } => Some(*id),
+            MetaEntry::Lease { id, ttl_s } => Some((*id, *ttl_s)),
             _ => None,
         })
     }
@@ -346,10 +348,7 @@ impl Boot {
 
     /// Leases and their TTLs in seconds.
     pub fn leases(&self) -> impl Iterator<Item = (LeaseId, i64)> {
-        self.starts[0].meta.iter().filter_map(|entry| match entry {
-            MetaEntry::Lease { id, ttl_s } => Some((*id, *ttl_s)),
-            _ => None,
-        })
+        self.starts[0].lease_ttls()
     }
 }
 
@@ -407,49 +406,6 @@ fn check_roots(file: FileId, superblock: &Superblock) -> Result<(), Refused> {
     Ok(())
 }
 
-/// Pages that are read when they are asked for.
-struct ReadPages<'a> {
-    files: &'a dyn PageMedium,
-    file: FileId,
-    codec: RefCell<Codec>,
-    read: RefCell<BTreeMap<PageRef, Bytes>>,
-    refused: RefCell<Option<Refused>>,
-}
-
-impl ReadPages<'_> {
-    fn load(&self, at: PageRef) -> Result<Bytes, Refused> {
-        let file = self.file;
-        let stored = self.files.read(file, at.extent());
-        let stored = stored.map_err(|cause| Refused::Unreadable { file, cause })?;
-        let damaged = |what: String| Refused::Damaged { file, what };
-        let page = self.codec.borrow_mut().open(at, &stored);
-        let page = page.map_err(|damage| damaged(damage.to_string()))?;
-        Ok(page)
-    }
-}
-
-impl Pages for ReadPages<'_> {
-    fn page(&self, at: PageRef) -> Option<Bytes> {
-        if let Some(page) = self.read.borrow().get(&at) {
-            return Some(page.clone());
-        }
-        match self.load(at) {
-            Ok(page) => {
-                self.read.borrow_mut().insert(at, page.clone());
-                Some(page)
-            }
-            Err(refused) => {
-                self.refused.borrow_mut().get_or_insert(refused);
-                None
-            }
-        }
-    }
-
-    fn holds(&self, at: PageRef) -> bool {
-        self.read.borrow().contains_key(&at)
-    }
-}
-
 /// What the first shard keeps for the member: few pages, read before anything runs.
 pub(super) fn read_meta(
     files: &dyn PageMedium,
@@ -459,15 +415,7 @@ pub(super) fn read_meta(
     let Some(stored) = superblock.state.roots.meta else { return Ok(Vec::new()) };
     let damaged = |what: &str| Refused::Damaged { file, what: what.to_owned() };
     let root = Root::from_stored(&stored).map_err(|what| damaged(what.0))?;
-    let place =
-        PageOwner { data_dir: superblock.identity.data_dir, shard: superblock.identity.shard };
-    let pages = ReadPages {
-        files,
-        file,
-        codec: RefCell::new(Codec::new(place, tree::FORM)),
-        read: RefCell::default(),
-        refused: RefCell::default(),
-    };
+    let pages = ReadPages::new(files, &superblock.identity);
     let mut entries = Vec::new();
     let mut wrong = None;
     let walked = TreeReader::new(TreeKind::Meta, Some(root), &pages).walk(
@@ -486,7 +434,7 @@ pub(super) fn read_meta(
         (Ok(_), Some(what)) => Err(damaged(what)),
         (Err(ReadStop::Damaged(what)), _) => Err(damaged(&what.to_string())),
         (Err(ReadStop::Wanted(_)), _) => {
-            Err(pages.refused.into_inner().expect("a page is missing for a reason"))
+            Err(pages.into_refusal().expect("a page is missing for a reason"))
         }
     }
 }

@@ -14,14 +14,16 @@ use super::member_state::SnapshotMeta;
 use super::members::described;
 use super::offline::Memory;
 use super::reshard::{ReplayedShard, log_end};
-use super::{Boot, Contents, Ownership};
-use crate::base::Revision;
+use super::{Boot, Contents, Ownership, ShardStart};
+use crate::base::access::Directory;
+use crate::base::alarms::Alarms;
 use crate::base::batch::Batch;
 use crate::base::change::{HistoryFilter, HistoryWindow, end_of};
 use crate::base::effect::Effect;
 use crate::base::members::Members;
 use crate::base::range::KeyRange;
 use crate::base::record::Record;
+use crate::base::{LeaseId, RaftIndex, Revision, Term};
 use crate::router::Router;
 use crate::shard::mvcc::cursor::Budget;
 use crate::shard::mvcc::source::ReadStop;
@@ -50,34 +52,91 @@ pub fn read_snapshot(
     let opened = ReplayedShard::open_all(&boot, MEMORY.settings(whose.hash_seed));
     let shards = opened.map_err(|why| why.to_string())?;
     let router = Router::new(whose.hash_seed, whose.shards);
-    let (first, oldest) = (boot.starts[0].clone(), boot.oldest().state.revision);
-    let (mut leases, last) = (boot.leases().collect::<BTreeMap<_, _>>(), boot.recovered.last());
+    let (oldest, last) = (boot.oldest().state.revision, boot.recovered.last());
+    let mut meta = ReplayedMeta::of(&boot.starts[0]);
     let batches = log_end(boot, last.index, whose.member, router);
     let batches = Vec::from(batches.map_err(|why| why.to_string())?);
     let revision = batches.last().map_or(oldest, |batch| batch.last);
 
-    let (mut alarms, mut directory) = (first.alarms(), first.directory());
-    let mut members = Members::default();
-    first.members().for_each(|change| members.apply(change));
-    let later = batches.iter().filter(|batch| batch.index > first.meta_index);
-    for placed in later.flat_map(|batch| batch.effects.iter()) {
-        match &placed.effect {
-            Effect::Grant { id, ttl_s } => drop(leases.insert(*id, *ttl_s)),
-            Effect::Revoke { id } => drop(leases.remove(id)),
-            Effect::Alarm { member, kind, raised } => alarms.set((*member, *kind), *raised),
-            Effect::Access(change) => directory.apply(change),
-            Effect::Member(change) => members.apply(change),
-            Effect::Record(_) | Effect::Compact { .. } | Effect::Upgrade(_) => {}
-        }
-    }
+    meta.apply(&batches);
     let mut compact = Revision(-1);
     for shard in shards {
         compact = read_shard(shard, (&batches, revision), files, sink)?;
     }
-    let (leases, alarms) = (leases.into_iter().collect(), alarms.iter().collect());
-    let kept = SnapshotMeta { leases, alarms, applied: (last.index, last.term) };
-    let members = described(if members.is_recorded() { &members } else { &founders });
-    Ok((Contents { kept, directory: Arc::new(directory), members, compact }, revision))
+    Ok((meta.into_contents((last.index, last.term), &founders, compact), revision))
+}
+
+/// Leases, alarms, users, roles and members, as a checkpoint and the log after it have them.
+pub(super) struct ReplayedMeta {
+    leases: BTreeMap<LeaseId, i64>,
+    alarms: Alarms,
+    /// `None`: the checkpoint's users and members are lost, so later changes mean nothing.
+    accounts: Option<(Directory, Members)>,
+    /// The last entry that is applied.
+    index: RaftIndex,
+}
+
+impl ReplayedMeta {
+    /// As of the checkpoint of the first shard.
+    pub(super) fn of(first: &ShardStart) -> ReplayedMeta {
+        let mut members = Members::default();
+        first.members().for_each(|change| members.apply(change));
+        ReplayedMeta {
+            leases: first.lease_ttls().collect(),
+            alarms: first.alarms(),
+            accounts: Some((first.directory(), members)),
+            index: first.meta_index,
+        }
+    }
+
+    /// In place of a checkpoint that cannot be read.
+    pub(super) fn lost() -> ReplayedMeta {
+        let (leases, alarms, index) = Default::default();
+        ReplayedMeta { leases, alarms, accounts: None, index }
+    }
+
+    /// Applies those of these batches that are new.
+    pub(super) fn apply(&mut self, batches: &[Arc<Batch>]) {
+        let known = self.index;
+        for batch in batches.iter().filter(|batch| batch.index > known) {
+            for placed in batch.effects.iter() {
+                match (&placed.effect, &mut self.accounts) {
+                    (Effect::Grant { id, ttl_s }, _) => drop(self.leases.insert(*id, *ttl_s)),
+                    (Effect::Revoke { id }, _) => drop(self.leases.remove(id)),
+                    (Effect::Alarm { member, kind, raised }, _) => {
+                        self.alarms.set((*member, *kind), *raised);
+                    }
+                    (Effect::Access(change), Some((directory, _))) => directory.apply(change),
+                    (Effect::Member(change), Some((_, members))) => members.apply(change),
+                    (Effect::Access(_) | Effect::Member(_), None)
+                    | (Effect::Record(_) | Effect::Compact { .. } | Effect::Upgrade(_), _) => {}
+                }
+            }
+            self.index = batch.index;
+        }
+    }
+
+    /// Adds a lease unless it exists. True if it was added.
+    pub(super) fn grant_if_unknown(&mut self, id: LeaseId, ttl_s: i64) -> bool {
+        let is_unknown = !self.leases.contains_key(&id);
+        self.leases.entry(id).or_insert(ttl_s);
+        is_unknown
+    }
+
+    /// The rest of a snapshot as of the entry `applied`. `founders` count if no members are known.
+    pub(super) fn into_contents(
+        self,
+        applied: (RaftIndex, Term),
+        founders: &Members,
+        compact: Revision,
+    ) -> Contents {
+        let (directory, members) =
+            self.accounts.unwrap_or_else(|| (Directory::new(), Members::default()));
+        let (leases, alarms) = (self.leases.into_iter().collect(), self.alarms.iter().collect());
+        let members = described(if members.is_recorded() { &members } else { founders });
+        let kept = SnapshotMeta { leases, alarms, applied };
+        Contents { kept, directory: Arc::new(directory), members, compact }
+    }
 }
 
 /// Hands on the keys that are live at the compact revision, and the changes since. Returns that

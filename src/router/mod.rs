@@ -15,7 +15,7 @@ use crate::base::limits::SHARDS_MAX;
 use crate::base::range::KeyRange;
 
 /// Maps keys to shards by a hash of the whole key, so that a hot prefix spreads.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Router {
     seed: u64,
     shards: u16,

@@ -27,7 +27,7 @@ mod member;
 mod mirror;
 mod move_back;
 mod print;
-mod quote;
+pub(super) mod quote;
 mod storage;
 mod txn;
 mod watch;

@@ -17,7 +17,7 @@ const LETTERS: [(u8, u8); 10] = [
 ];
 
 /// Bytes in double quotes, with all escaped that would not show.
-pub(super) fn quoted(bytes: &[u8]) -> String {
+pub(in crate::cli) fn quoted(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len() + 2);
     out.push('"');
     for chunk in bytes.utf8_chunks() {

@@ -12,6 +12,7 @@
 mod live_move;
 mod print;
 mod reshard;
+mod salvage;
 mod small;
 mod snapshot;
 
@@ -74,7 +75,7 @@ const GROUPS: [(&str, &[UtlCommand]); 2] = [
     ),
     (
         "Commands of Ringbolt",
-        &[snapshot::SAVE, snapshot::IMPORT, live_move::COMMAND, reshard::COMMAND],
+        &[snapshot::SAVE, salvage::COMMAND, snapshot::IMPORT, live_move::COMMAND, reshard::COMMAND],
     ),
 ];
 
@@ -191,7 +192,7 @@ mod tests {
         }
         let completed = |words: &[&str]| called(&[&["__complete"], words].concat()).1;
         assert_eq!(completed(&["sn"]), "snapshot\n");
-        assert_eq!(completed(&["snapshot", ""]), "restore\nsave\nstatus\n");
+        assert_eq!(completed(&["snapshot", ""]), "restore\nsalvage\nsave\nstatus\n");
         assert_eq!(completed(&["defrag", "--d"]), "--data-dir\n");
         assert_eq!(completed(&["defrag", "d"]), "");
         for words in [&["nosuch"][..], &["nosuch", "status"]] {

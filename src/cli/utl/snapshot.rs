@@ -137,7 +137,7 @@ fn run_save(args: &Args, streams: &mut UtlOutput<'_>) -> Result<String, UtlError
 }
 
 /// Shows the progress of some work. `first` names the part of it whose size is not known.
-fn with_progress<T>(
+pub(super) fn with_progress<T>(
     streams: &mut UtlOutput<'_>,
     first: &str,
     work: impl FnOnce(u64, &mut dyn FnMut(OfflineEvent<'_>)) -> T,

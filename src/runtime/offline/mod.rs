@@ -1,4 +1,5 @@
-//! Work on the page files of a store that no member runs: import, takeover, reshard and save.
+//! Work on the page files of a store that no member runs: import, takeover, reshard, save and
+//! salvage.
 //!
 //! Invariants:
 //! - The old store stays whole until the new one is durable.
@@ -8,6 +9,7 @@
 pub(in crate::runtime) mod etcd_files;
 pub(crate) mod import;
 pub(crate) mod reshard;
+pub(crate) mod salvage;
 pub(crate) mod save;
 pub(crate) mod takeover;
 

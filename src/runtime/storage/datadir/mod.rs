@@ -145,6 +145,15 @@ impl DataDir {
     /// # Errors
     /// A sentence: it holds no store, or a server runs on it.
     pub fn open_to_read(root: &Path) -> Result<DataDir, String> {
+        let dir = DataDir::open_to_salvage(root)?;
+        Folders::new(root).refuse_lost_log().map(|()| dir)
+    }
+
+    /// The same, even if the folder of the log is gone.
+    ///
+    /// # Errors
+    /// A sentence.
+    pub fn open_to_salvage(root: &Path) -> Result<DataDir, String> {
         let places = Folders::new(root);
         places.refuse_foreign()?;
         if !places.identity_exists()? {
@@ -157,7 +166,7 @@ impl DataDir {
         let lock = File::open(places.at(tail)).map_err(|why| places.failed("open", tail, &why))?;
         if lock.try_lock_shared().is_err() {
             return Err(format!(
-                "a server runs on {}: use `etcdctl snapshot save`",
+                "a server runs on {}: stop it, or use `etcdctl snapshot save`",
                 root.display()
             ));
         }
@@ -170,7 +179,6 @@ impl DataDir {
                 root.display()
             ));
         }
-        places.refuse_lost_log()?;
         places.refuse_foreign_log(&identity)?;
         Ok(DataDir {
             root: root.to_owned(),
