@@ -8,13 +8,14 @@
 //! `replica/copying.rs` decides when a pass begins, and `startup.rs` switches to its result.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use super::marks::StoreCopy;
 use crate::base::crc::crc32c;
 use crate::base::limits::SHARDS_MAX;
 use crate::base::{MemberId, RaftIndex, ShardId};
 use crate::shard::pages::{
-    Codec, Extent, FileIdentity, PageOwner, PageRef, SUPERBLOCK_UNITS, Superblock,
+    Codec, Extent, FileId, FileIdentity, PageOwner, PageRef, SUPERBLOCK_UNITS, Superblock,
 };
 use crate::shard::tree::{self, Root};
 use crate::wire::peer::Store;
@@ -62,10 +63,39 @@ pub enum CopyEvent {
 pub enum CopyError {
     /// The source, or the way to it. Another attempt may help.
     Source(String),
+    /// A page has arrived damaged. The runtime tells the source.
+    Damaged(DamagedPage),
     /// This member's disk has no room for the copy.
     NoRoom(String),
     /// This member's disk has failed.
     Disk(String),
+}
+
+/// A page of a source that has arrived with a wrong checksum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DamagedPage {
+    /// The source's shard.
+    pub shard: ShardId,
+    /// The page.
+    pub page: PageRef,
+    /// Another member has a current store too, so the source can be repaired.
+    pub has_spare: bool,
+}
+
+impl DamagedPage {
+    /// Whether the bytes that the source reads there are damaged too. If not, they were changed on
+    /// their way.
+    #[must_use]
+    pub fn is_confirmed_by(&self, bytes: &[u8]) -> bool {
+        !begins_with(bytes, self.page)
+    }
+}
+
+impl fmt::Display for DamagedPage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (file, extent) = (FileId(self.shard), self.page.extent());
+        write!(f, "{file}: the page of {extent} is damaged: its checksum is wrong")
+    }
 }
 
 /// Bytes of this member's disk.
@@ -126,6 +156,7 @@ pub struct CopyPass {
     /// Shards that are complete.
     done: usize,
     walk: Option<TreeWalk>,
+    has_spare: bool,
 }
 
 impl CopyPass {
@@ -151,7 +182,7 @@ impl CopyPass {
         if !room.fits_beside_own(store.bytes, order.has_spare)? {
             copy.fetched = None;
         }
-        Ok(CopyPass { copy, done: 0, walk: None })
+        Ok(CopyPass { copy, done: 0, walk: None, has_spare: order.has_spare })
     }
 
     /// The store, and how much of it has come.
@@ -191,7 +222,7 @@ impl CopyPass {
                 missing.push(*page);
             }
         }
-        *fetched += fetch_checked(files, shard, &missing)?;
+        *fetched += fetch_checked(files, shard, &missing, self.has_spare)?;
         walk.descend(files, &pages).map(|()| false)
     }
 }
@@ -283,6 +314,7 @@ fn fetch_checked(
     files: &mut dyn CopyFiles,
     shard: ShardId,
     pages: &[PageRef],
+    has_spare: bool,
 ) -> Result<u64, CopyError> {
     if pages.is_empty() {
         return Ok(0);
@@ -297,8 +329,7 @@ fn fetch_checked(
     let (bytes, mut at) = (files.fetch(shard, &extents)?, 0);
     for page in pages {
         if !begins_with(bytes.get(at..).unwrap_or_default(), *page) {
-            let what = format!("the page at unit {} has a wrong checksum", page.unit);
-            return Err(damaged(shard, &what));
+            return Err(CopyError::Damaged(DamagedPage { shard, page: *page, has_spare }));
         }
         at += page.extent().bytes() as usize;
     }

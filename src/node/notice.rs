@@ -1,5 +1,6 @@
 //! Events that an operator wants to read in the log.
 
+use super::copy::DamagedPage;
 use crate::base::format::StorageFormat;
 use crate::base::{MemberId, RaftIndex, Revision, ShardId, Term};
 
@@ -24,6 +25,10 @@ pub enum Notice {
     CopyBegins(MemberId),
     /// The log has reached it again, so it gives up the copy.
     CopyUnneeded,
+    /// A copy has met a damaged page of its store, and no other member has a store.
+    LastStoreDamaged(DamagedPage),
+    /// Its store is damaged, and no member has sent it another one for a while.
+    NoSource,
     /// It cannot apply what the cluster commits, or can again.
     Lagging(bool),
     /// It gives up its lead, because it makes no progress.

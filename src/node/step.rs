@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::config::NodeConfig;
-use super::copy::CopyOp;
+use super::copy::{CopyOp, DamagedPage};
 use super::mail::{Mail, Origin, SharedToken, Submission, ToCore, ToOrderer, ToShard};
 use super::marks::Mark;
 use super::member_metrics::Applied;
@@ -58,6 +58,8 @@ pub enum Input {
         /// The number of the copy.
         copy: CopyId,
     },
+    /// That copy has met a damaged page of this member.
+    LentDamage(CopyId, DamagedPage),
     /// That copy has ended, or was given up.
     TakeBack(CopyId),
     /// An operation of the log has ended.

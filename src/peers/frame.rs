@@ -11,9 +11,10 @@ use crate::base::log::Entry;
 use crate::base::record::Malformed;
 use crate::base::secret::Secret;
 use crate::base::{MemberId, RaftIndex, Revision, ShardId, Term};
+use crate::node::copy::DamagedPage;
 use crate::node::{PeerMessage, SharedToken};
 use crate::orderer::RAFT_NUMBER_MAX;
-use crate::shard::pages::Extent;
+use crate::shard::pages::{Extent, PageRef};
 use crate::wire::peer as pb;
 use pb::frame::Message;
 
@@ -51,6 +52,8 @@ pub enum PeerFrame {
     Pages(Bytes),
     /// A frame that another thread has encoded already. The receiver sees what it says.
     Encoded(Bytes),
+    /// One of those pages has a wrong checksum.
+    DamagedPage(DamagedPage),
 }
 
 impl PeerFrame {
@@ -88,6 +91,10 @@ pub fn encode_sharing(
             Message::Pages(pb::Pages {})
         }
         PeerFrame::Encoded(frame) => return put_large(out, &frame),
+        PeerFrame::DamagedPage(DamagedPage { shard, page, has_spare }) => {
+            let (shard, page) = (shard.0.into(), Bytes::copy_from_slice(&page.encode()));
+            Message::DamagedPage(pb::DamagedPage { shard, page, has_spare })
+        }
     };
     let frame = pb::Frame { message: Some(message) };
     let payload = entries.iter().flat_map(|entry| &entry.chunks).map(|(bytes, _)| bytes);
@@ -148,6 +155,10 @@ fn encode_message(message: PeerMessage, entries: &mut Vec<Entry>) -> Message {
         PeerMessage::Leader(report) => Message::Leader(reports::encode_leader(*report)),
         PeerMessage::Follower(report) => Message::Follower(reports::encode_follower(report)),
     }
+}
+
+fn shard_of(number: u32) -> Result<ShardId, Malformed> {
+    u16::try_from(number).map(ShardId).map_err(|_| Malformed("pages of a shard that cannot be"))
 }
 
 pub(super) fn length(len: usize) -> u32 {
@@ -310,13 +321,16 @@ impl RawFrame {
             Message::Pong(number) => return Ok(PeerFrame::Pong(number)),
             Message::Store(store) => return Ok(PeerFrame::Store(store)),
             Message::Wanted(pb::Wanted { shard, starts, lengths }) => {
-                let shard = u16::try_from(shard);
-                let shard = shard.map_err(|_| Malformed("pages of a shard that cannot be"))?;
                 let extents =
                     starts.into_iter().zip(lengths).map(|(unit, units)| Extent { unit, units });
-                return Ok(PeerFrame::Wanted(ShardId(shard), extents.collect()));
+                return Ok(PeerFrame::Wanted(shard_of(shard)?, extents.collect()));
             }
             Message::Pages(_) => return Ok(PeerFrame::Pages(body.freeze())),
+            Message::DamagedPage(pb::DamagedPage { shard, page, has_spare }) => {
+                let page = PageRef::decode(&page).map_err(|bad| Malformed(bad.why))?;
+                let shard = shard_of(shard)?;
+                return Ok(PeerFrame::DamagedPage(DamagedPage { shard, page, has_spare }));
+            }
         };
         Ok(PeerFrame::Message(said))
     }

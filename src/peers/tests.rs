@@ -14,11 +14,11 @@ use crate::base::reject::{AuthReject, Reject};
 use crate::base::secret::Secret;
 use crate::base::{LeaseId, MemberId, RaftIndex, Revision, ShardId, Sub, Term};
 use crate::frontend::sniff::{Protocol, sniff};
-use crate::node::copy::CopyOrder;
+use crate::node::copy::{CopyOrder, DamagedPage};
 use crate::node::{FollowerReport, LeaderReport};
 use crate::node::{ForwardedCall, PeerMessage, SharedToken, Warrant};
 use crate::orderer::{Descriptor, Message, MessageKind};
-use crate::shard::pages::Extent;
+use crate::shard::pages::{Extent, PageRef};
 use crate::wire::auth::{AuthAnswer, AuthRequest, Caller, Password, Proof};
 use crate::wire::call::{
     Answer, DeleteRangeAnswer, EncodedKeys, OpAnswer, PutAnswer, RangeAnswer, Request, TxnAnswer,
@@ -217,9 +217,11 @@ fn all() -> Vec<PeerFrame> {
     all.extend(calls());
     all.extend(answers());
     let wanted = PeerFrame::Wanted(ShardId(1), vec![Extent { unit: 9, units: 2 }]);
+    let page = PageRef { unit: 9, units: 1, stored: 100, logical: 200, checksum: 5 };
+    let damaged = PeerFrame::DamagedPage(DamagedPage { shard: ShardId(1), page, has_spare: true });
     all.into_iter()
         .map(PeerFrame::Message)
-        .chain([PeerFrame::Ping(3), PeerFrame::Pong(4), wanted])
+        .chain([PeerFrame::Ping(3), PeerFrame::Pong(4), wanted, damaged])
         .collect()
 }
 

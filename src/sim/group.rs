@@ -119,6 +119,10 @@ pub struct GroupReport {
     pub compared: usize,
     /// Members whose pages were damaged.
     pub damaged: usize,
+    /// Passes of copies that have met a damaged page.
+    pub damaged_sources: usize,
+    /// Times that a member has advised a salvage.
+    pub salvage_advised: usize,
     /// Members whose logs were damaged.
     pub damaged_logs: usize,
     /// Members that gave up their pages to make room for a copy.

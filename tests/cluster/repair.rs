@@ -242,13 +242,13 @@ fn a_third_member_that_starts_after_a_death_votes_with_the_flag() {
 }
 
 #[test]
-fn a_damaged_page_at_the_source_leads_to_another_source() {
+fn a_damaged_source_repairs_itself_and_the_copy_goes_on_with_another() {
     let mut cluster =
         Cluster::new("damaged-source", "http", &["--shards=1", "--memtable-bytes=16777216"]);
     cluster.start(&ALL);
     let leader = run(cluster.leader());
     run(async { fill(&cluster.client(leader).await, 24, MIB).await });
-    // No client reads this value at the leader, so the leader finds nothing wrong.
+    // No client reads this value at the leader, so only the copy finds the damage.
     spoil(&cluster, leader, "shards", (MIB / 2, 100));
     let wiped = (leader + 1) % 3;
     cluster.kill(wiped);
@@ -257,6 +257,11 @@ fn a_damaged_page_at_the_source_leads_to_another_source() {
     assert!(cluster.member(wiped).has_logged("is damaged"));
     let found = run(async { cluster.client(wiped).await.range(get("k0")).await });
     assert_eq!(found.expect("a range").kvs[0].value.len(), MIB);
+    cluster.member(leader).wait_logged_after(COPIED, READY);
+    let log = cluster.member(leader).log_text();
+    let before = log.split_once(DAMAGED).expect("a line about the damage").0;
+    assert!(!before.contains("sent database snapshot"), "a failed copy counts as sent");
+    run(cluster.compare());
 }
 
 #[test]

@@ -115,6 +115,9 @@ impl Replica {
             self.lead(ctx, out);
         }
         self.note_lag(ctx, out);
+        if self.store == StoreState::Damaged {
+            self.copying.await_source(ctx.now, ctx.config.election_ms(), out);
+        }
         if self.has_store() && ctx.shared.store.take_scrubbed() {
             out.marks.push(Mark::Scrubbed);
         }

@@ -18,7 +18,12 @@ const RETRY_MS: u64 = 300;
 /// Pause after a pass that found no room: each pass costs the source a checkpoint. A cluster that
 /// commits nothing has no use for that pause, and may be waiting for this member.
 const ROOM_RETRY_MS: u64 = 10_000;
-const STILL_ROOM_RETRY_MS: u64 = 1_000;
+const STILL_RETRY_MS: u64 = 1_000;
+/// The same pause before a source with a damaged page is tried again. The page may be gone then.
+const DAMAGED_RETRY_MS: u64 = 10_000;
+/// Election timeouts without a source until a damaged member says so, and between two such lines.
+const NO_SOURCE_TIMEOUTS: u64 = 10;
+const NO_SOURCE_REPEAT_TIMEOUTS: u64 = 60;
 /// Time for the named source to make a checkpoint, and then to send the next pages.
 const CHECKPOINT_MS: u64 = 120_000;
 const SILENCE_MS: u64 = 10_000;
@@ -64,6 +69,10 @@ pub(super) struct Copying {
     retry_at: Tick,
     /// The same, if writes go on in the cluster.
     busy_retry_at: Tick,
+    /// A source with a damaged page, and when to try it again if writes go on.
+    damaged_source: Option<(MemberId, Tick)>,
+    /// When to say that no member offers a store.
+    no_source_at: Option<Tick>,
     /// Where the log ended when the copy began.
     began_at: Option<RaftIndex>,
     has_files: bool,
@@ -80,6 +89,8 @@ impl Copying {
             failures: (MemberId(0), 0),
             retry_at: Tick(0),
             busy_retry_at: Tick(0),
+            damaged_source: None,
+            no_source_at: None,
             began_at: None,
             has_files: boot.marks.has_partial_copy,
         }
@@ -145,8 +156,9 @@ impl Copying {
             }
         }
         // A full disk has no room for a copy either. The member may catch up once it has space.
+        let is_damaged = self.damaged_source.is_some_and(|(id, at)| Some(id) == named && now < at);
         let is_due = self.retry_at <= now
-            && (own.is_cluster_still || self.busy_retry_at <= now)
+            && (own.is_cluster_still || self.busy_retry_at <= now && !is_damaged)
             && !(self.has_store && own.is_disk_full);
         let Some((_, order)) = self.order.as_ref().filter(|_| is_due && self.pass.is_none()) else {
             return;
@@ -159,6 +171,17 @@ impl Copying {
         self.pass = Some(Pass { number, source, moved: now, has_pages: false });
         let least = order.least.max(self.covered).max(own.applied);
         out.copy.push(CopyOp::Begin(number, CopyOrder { least, ..order.clone() }));
+    }
+
+    /// With each tick of a member whose store is damaged: tells the operator if it waits in vain.
+    pub(super) fn await_source(&mut self, now: Tick, election_ms: u64, out: &mut Outbox) {
+        let after = |timeouts: u64| now.plus_ms(timeouts * election_ms);
+        if self.pass.is_some() {
+            self.no_source_at = None;
+        } else if *self.no_source_at.get_or_insert(after(NO_SOURCE_TIMEOUTS)) <= now {
+            self.no_source_at = Some(after(NO_SOURCE_REPEAT_TIMEOUTS));
+            out.notices.push(Notice::NoSource);
+        }
     }
 
     /// The runtime reports on a pass.
@@ -183,9 +206,14 @@ impl Copying {
                 self.failures = (source, before.saturating_add(1));
                 now.plus_ms(RETRY_MS)
             }
+            Err(CopyError::Damaged(_)) => {
+                self.failures = (source, FAILURES_MAX);
+                self.damaged_source = Some((source, now.plus_ms(DAMAGED_RETRY_MS)));
+                now.plus_ms(STILL_RETRY_MS)
+            }
             Err(CopyError::NoRoom(_)) => {
                 self.busy_retry_at = now.plus_ms(ROOM_RETRY_MS);
-                now.plus_ms(STILL_ROOM_RETRY_MS)
+                now.plus_ms(STILL_RETRY_MS)
             }
             Err(CopyError::Disk(why)) => return out.stop(Stop::Fault(why)),
         };

@@ -6,10 +6,14 @@
 //!
 //! Meanwhile this member works as ever. The pages that later checkpoints replace take space until
 //! the copy has ended.
+//!
+//! A copy checks every page, so it finds damage that no client has met. Then this member repairs
+//! itself, unless its store is the last one: a store with a bad page is worth more than none.
 
 use crate::base::{CopyId, MemberId};
+use crate::node::copy::DamagedPage;
 use crate::node::mail::ToShard;
-use crate::node::{Outbox, StepContext};
+use crate::node::{Damage, Notice, Outbox, StepContext, Stop};
 use crate::shard::pages::HeldPages;
 
 #[derive(Debug)]
@@ -30,12 +34,16 @@ struct Loan {
 
 /// The copy of the store that is under way. There is one at a time.
 #[derive(Debug, Default)]
-pub(super) struct Lending(Option<Loan>);
+pub(super) struct Lending {
+    loan: Option<Loan>,
+    /// The damage that the log has named last.
+    logged: Option<DamagedPage>,
+}
 
 impl Lending {
     /// The member that copies the store.
     pub(super) fn borrower(&self) -> Option<MemberId> {
-        self.0.as_ref().map(|loan| loan.member)
+        self.loan.as_ref().map(|loan| loan.member)
     }
 
     /// A member wants to copy the store. True if the next checkpoint is for it. A member that asks
@@ -47,7 +55,7 @@ impl Lending {
         copy: CopyId,
         out: &mut Outbox,
     ) -> bool {
-        if let Some(earlier) = self.0.as_ref().filter(|loan| loan.member == member) {
+        if let Some(earlier) = self.loan.as_ref().filter(|loan| loan.member == member) {
             match earlier.stage {
                 // The shards' answers would count for the wrong checkpoint.
                 LoanStage::Begun(_) => return false,
@@ -56,29 +64,29 @@ impl Lending {
             }
             self.take_back(ctx, earlier.copy, out);
         }
-        self.0.get_or_insert(Loan { member, copy, stage: LoanStage::Due }).copy == copy
+        self.loan.get_or_insert(Loan { member, copy, stage: LoanStage::Due }).copy == copy
     }
 
     /// Whether a copy waits for a checkpoint.
     pub(super) fn is_awaited(&self) -> bool {
-        self.0.as_ref().is_some_and(|loan| !matches!(loan.stage, LoanStage::Lent))
+        self.loan.as_ref().is_some_and(|loan| !matches!(loan.stage, LoanStage::Lent))
     }
 
     /// Whether the next checkpoint is lent.
     pub(super) fn is_due(&self) -> bool {
-        self.0.as_ref().is_some_and(|loan| matches!(loan.stage, LoanStage::Due))
+        self.loan.as_ref().is_some_and(|loan| matches!(loan.stage, LoanStage::Due))
     }
 
     /// A checkpoint has begun.
     pub(super) fn begun(&mut self) {
-        if let Some(Loan { stage: stage @ LoanStage::Due, .. }) = &mut self.0 {
+        if let Some(Loan { stage: stage @ LoanStage::Due, .. }) = &mut self.loan {
             *stage = LoanStage::Begun(Vec::new());
         }
     }
 
     /// A shard has ended the checkpoint, and holds its pages.
     pub(super) fn holds(&mut self, ctx: &StepContext, pages: HeldPages, out: &mut Outbox) {
-        let Some(Loan { copy, stage, .. }) = &mut self.0 else { return };
+        let Some(Loan { copy, stage, .. }) = &mut self.loan else { return };
         let LoanStage::Begun(held) = stage else { return };
         held.push(pages);
         if held.len() == ctx.topology.router().all().iter().count() {
@@ -88,9 +96,29 @@ impl Lending {
         }
     }
 
+    /// A copy has met a damaged page.
+    pub(super) fn found_damage(
+        &mut self,
+        ctx: &StepContext,
+        copy: CopyId,
+        damaged: DamagedPage,
+        out: &mut Outbox,
+    ) {
+        // The pages of an earlier loan may have been overwritten.
+        if self.loan.as_ref().is_none_or(|loan| loan.copy != copy) {
+            return;
+        }
+        if damaged.has_spare && ctx.shared.status.has_others() {
+            let damage = Damage { page: Some((damaged.shard, damaged.page)) };
+            out.stop(Stop::Damaged(format!("{damaged}; check the disk"), damage));
+        } else if self.logged.replace(damaged) != Some(damaged) {
+            out.notices.push(Notice::LastStoreDamaged(damaged));
+        }
+    }
+
     /// The copy has ended, or the member that made it is gone.
     pub(super) fn take_back(&mut self, ctx: &mut StepContext, copy: CopyId, out: &mut Outbox) {
-        if self.0.take_if(|loan| loan.copy == copy).is_some() {
+        if self.loan.take_if(|loan| loan.copy == copy).is_some() {
             for shard in ctx.topology.router().all().iter() {
                 ctx.send_shard(shard, ToShard::LetPagesGo, out);
             }

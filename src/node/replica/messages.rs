@@ -45,6 +45,7 @@ impl Replica {
                     false => out.lent.push((copy, None)),
                 }
             }
+            Input::LentDamage(copy, page) => self.lending.found_damage(ctx, copy, page, out),
             Input::TakeBack(copy) => self.lending.take_back(ctx, copy, out),
             other => unreachable!("{other:?} is for every core"),
         }

@@ -5,6 +5,10 @@ use crate::base::format::StorageFormat;
 use crate::log;
 use crate::node::{HashCheck, Notice, Obstacle, QuotaAlarmEvent};
 
+const SALVAGE: &str = "start any member that is down; if none has an intact store, stop all, copy \
+    their data directories to one machine, run `ringbolt utl snapshot salvage salvaged.db \
+    --data-dir DIR1 --data-dir DIR2 ...`, and restore the cluster from that snapshot";
+
 pub(super) fn log(own: MemberId, notice: Notice) {
     match notice {
         Notice::Elected(leader, term) => {
@@ -41,6 +45,14 @@ pub(super) fn log(own: MemberId, notice: Notice) {
                  "remote-peer-id" => format!("{source:x}"));
         }
         Notice::CopyUnneeded => log!(Info, "the log has reached this member; it copies no store"),
+        Notice::LastStoreDamaged(page) => {
+            log!(Error, "the store is damaged, and no other member has one; this member serves \
+                         on, but cannot be copied",
+                 "error" => page.to_string(), "remedy" => SALVAGE);
+        }
+        Notice::NoSource => {
+            log!(Error, "the store is damaged, and no member offers another", "remedy" => SALVAGE);
+        }
         Notice::Lagging(true) => {
             log!(Warn, "this member cannot apply what the cluster commits; it sends clients away");
         }

@@ -118,8 +118,13 @@ impl CopyWorker {
                 // After a failed write or sync, what reads back right may not be on the disk.
                 self.discard();
             }
-            if let Err(CopyError::Source(why) | CopyError::NoRoom(why)) = &ended
-                && std::mem::replace(&mut told, why.clone()) != *why
+            let why = match &ended {
+                Err(CopyError::Source(why) | CopyError::NoRoom(why)) => Some(why.clone()),
+                Err(CopyError::Damaged(page)) => Some(format!("its {page}")),
+                Err(CopyError::Disk(_)) | Ok(_) => None,
+            };
+            if let Some(why) = why
+                && std::mem::replace(&mut told, why.clone()) != why
             {
                 log!(Warn, "cannot copy the store of a member; trying on",
                      "remote-peer-id" => format!("{:x}", order.source), "error" => why);
@@ -163,7 +168,7 @@ impl CopyWorker {
         let room = files.folder.room().map_err(own)?;
         let mut pass = CopyPass::begin(order, own_hello.cluster, &store, room)?;
         let mut told = self.clock.now();
-        while !pass.step(&mut files)? {
+        while !pass.step(&mut files).inspect_err(|error| files.tell_source(error))? {
             files.go_on()?;
             if told.plus_ms(PROGRESS_MS) <= self.clock.now() {
                 told = self.clock.now();
@@ -200,6 +205,19 @@ impl PassFiles<'_> {
         }
         let is_wanted = self.worker.is_wanted(self.number);
         if is_wanted { Ok(()) } else { Err(theirs("it is silent, or the copy is not needed")) }
+    }
+
+    fn send(&mut self, said: PeerFrame) -> Result<(), CopyError> {
+        let mut frame = BytesMut::new();
+        encode(said, &mut frame);
+        self.pipe.write_all(&frame).and_then(|()| self.pipe.flush()).map_err(theirs)
+    }
+
+    /// Tells the source of its damaged page. If that fails, a later pass or its own scrub does.
+    fn tell_source(&mut self, error: &CopyError) {
+        if let CopyError::Damaged(page) = error {
+            let _ = self.send(PeerFrame::DamagedPage(*page));
+        }
     }
 
     fn next(&mut self) -> Result<PeerFrame, CopyError> {
@@ -246,9 +264,7 @@ impl CopyFiles for PassFiles<'_> {
     }
 
     fn fetch(&mut self, shard: ShardId, extents: &[Extent]) -> Result<Vec<u8>, CopyError> {
-        let mut frame = BytesMut::new();
-        encode(PeerFrame::Wanted(shard, extents.to_vec()), &mut frame);
-        self.pipe.write_all(&frame).and_then(|()| self.pipe.flush()).map_err(theirs)?;
+        self.send(PeerFrame::Wanted(shard, extents.to_vec()))?;
         let (mut all, mut bytes) = (Vec::new(), Bytes::new());
         for extent in extents {
             let (mut at, end) = (extent.offset(), extent.offset() + extent.bytes());

@@ -15,6 +15,7 @@ use crate::base::{CopyId, ShardId};
 use crate::frontend::http::metrics::PeerMeters;
 use crate::log;
 use crate::node::Input;
+use crate::node::copy::DamagedPage;
 use crate::peers::{FrameDecoder, Hello, PeerFrame, Store, encode};
 use crate::runtime::clock::Clock;
 use crate::runtime::core::bell::Promise;
@@ -35,6 +36,20 @@ const BUSY_PIECE_MS: u64 = 4;
 const SILENCE_MS: u64 = 60_000;
 
 type HeldCheckpoint = Option<Vec<HeldPages>>;
+
+/// Why a store was not sent whole.
+#[derive(Debug)]
+enum LoanError {
+    /// This member has confirmed that one of its pages is damaged.
+    Damaged(DamagedPage),
+    Other(io::Error),
+}
+
+impl From<io::Error> for LoanError {
+    fn from(error: io::Error) -> LoanError {
+        LoanError::Other(error)
+    }
+}
 
 /// The copies that other members make.
 #[derive(Debug)]
@@ -86,8 +101,11 @@ impl Lender {
                 log!(Info, "sent database snapshot", "remote-peer-id" => to, "bytes" => bytes,
                               "took-seconds" => self.clock.now().since(began) / 1_000_000_000)
             }
-            Err(error) => log!(Warn, "the store was not sent whole; the member asks again",
-                               "remote-peer-id" => to, "error" => error.to_string()),
+            Err(LoanError::Damaged(page)) => tell(Input::LentDamage(copy, page)),
+            Err(LoanError::Other(error)) => {
+                log!(Warn, "the store was not sent whole; the member asks again",
+                     "remote-peer-id" => to, "error" => error.to_string())
+            }
         }
         tell(Input::TakeBack(copy));
     }
@@ -98,7 +116,7 @@ impl Lender {
         held: &[HeldPages],
         mut frames: FrameDecoder,
         pipe: &mut SocketPipe,
-    ) -> io::Result<u64> {
+    ) -> Result<u64, LoanError> {
         let superblocks = held.iter().map(|one| Bytes::copy_from_slice(&one.superblock.encode()));
         let bytes = held.iter().map(|one| one.units * UNIT_BYTES).sum();
         send(pipe, PeerFrame::Store(Store { superblocks: superblocks.collect(), bytes })).await?;
@@ -116,18 +134,33 @@ impl Lender {
                 {
                     sent += self.send_pages(shard, extents, pipe).await?;
                 }
+                Some(PeerFrame::DamagedPage(one)) if is_held(one.shard, &one.page.extent()) => {
+                    self.check(one).await?;
+                    return Err(io::Error::other("an intact page was damaged on its way").into());
+                }
                 Some(_) => {
-                    return Err(io::Error::other("it asks for what is no part of the store"));
+                    return Err(io::Error::other("it asks for what is no part of the store").into());
                 }
                 None => match patiently(pipe.read_buf(frames.buffer())).await {
                     Ok(1..) => {}
                     Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => {
-                        return Err(error);
+                        return Err(error.into());
                     }
                     _ => return Ok(sent),
                 },
             }
         }
+    }
+
+    /// Reads a page again that the other member has found damaged.
+    async fn check(&self, reported: DamagedPage) -> Result<(), LoanError> {
+        let (dir, extent) = (PageDir::new(self.shards.clone()), reported.page.extent());
+        let is_damaged = reactor::blocking(move || {
+            let file = dir.open(FileId(reported.shard), false)?;
+            let bytes = direct::read(&file, extent.offset(), extent.bytes() as usize)?;
+            io::Result::Ok(reported.is_confirmed_by(bytes.as_ref()))
+        });
+        if is_damaged.await? { Err(LoanError::Damaged(reported)) } else { Ok(()) }
     }
 
     async fn send_pages(

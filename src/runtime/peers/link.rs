@@ -175,7 +175,10 @@ impl Link {
                 self.round_trip_ns.update(|known| Some(known.map_or(ns, |it| it.min(ns))));
             }
             PeerFrame::Ping(_) | PeerFrame::Pong(_) => {}
-            PeerFrame::Store(_) | PeerFrame::Wanted(..) | PeerFrame::Pages(_) => {
+            PeerFrame::Store(_)
+            | PeerFrame::Wanted(..)
+            | PeerFrame::Pages(_)
+            | PeerFrame::DamagedPage(_) => {
                 return Err(LinkEnd::Malformed("a part of a store"));
             }
             PeerFrame::Encoded(_) => unreachable!("a frame that has arrived is decoded"),

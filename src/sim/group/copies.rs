@@ -172,6 +172,13 @@ impl Group {
             }
             Err(error) => {
                 assert!(lender.dir.has_latent_damage, "held pages stay: {error:?}");
+                if let CopyError::Damaged(page) = error {
+                    let read = lender.dir.pages.read(FileId(page.shard), page.page.extent());
+                    assert!(page.is_confirmed_by(&read.expect("a file of the source")));
+                    let loan = member.pass.as_ref().expect("it has begun").loan;
+                    self.report.damaged_sources += 1;
+                    self.tell(source, Input::LentDamage(loan, page));
+                }
                 self.conclude_pass(at, Err(error));
             }
         }

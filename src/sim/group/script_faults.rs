@@ -51,6 +51,13 @@ impl Script {
         assert!(self.0.members[at].store == StoreState::Damaged, "no checkpoint has a meta tree");
     }
 
+    /// Inverts a byte in the keys of a member that does not run. Only a copy finds that.
+    pub fn spoil_keys(&mut self, at: usize) {
+        self.0.spoil_root(at, |roots| roots.current);
+        self.0.members[at].plan.node.scrub.rest_ms = None;
+        assert!(self.0.members[at].dir.has_latent_damage, "no checkpoint has keys");
+    }
+
     /// Inverts a byte of a log frame of a member that does not run. So many frames follow it.
     pub fn spoil_log(&mut self, at: usize, later: usize) {
         let member = &mut self.0.members[at];

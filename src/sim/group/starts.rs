@@ -116,6 +116,7 @@ impl Group {
             Notice::HashesCompared(_, _, others) => self.report.compared += others,
             Notice::NoProgress(_) => self.report.stalled_leaders += 1,
             Notice::Admitted(leader) => self.admitted_by(leader),
+            Notice::LastStoreDamaged(_) | Notice::NoSource => self.report.salvage_advised += 1,
             Notice::HashDiffers(..) => panic!("{notice:?}"),
             _ => {}
         }

@@ -333,6 +333,54 @@ fn two_members_with_damaged_pages_bring_the_third_up_to_date() {
     assert_eq!(group.report().copies, 2);
 }
 
+/// The first members have a damaged page that they do not know of. The last one needs a copy.
+fn with_damaged_sources(damaged: usize) -> Script {
+    let mut group = Script::new(3);
+    write(&mut group, 0, "k");
+    for at in 0..damaged {
+        checkpoint(&mut group, at);
+        group.kill(at);
+        group.spoil_keys(at);
+        group.start(at);
+        group.run(3_000);
+    }
+    group.move_leader(0);
+    group.damage(2);
+    group
+}
+
+#[test]
+fn a_source_that_learns_of_its_damage_repairs_itself() {
+    let mut group = with_damaged_sources(1);
+    group.run(10_000);
+    assert_eq!((group.report().damaged_sources, group.report().copies), (1, 2));
+    assert_eq!(group.report().salvage_advised, 0);
+    expect_kept(&mut group, "k");
+}
+
+#[test]
+fn the_last_member_with_a_store_keeps_it_in_spite_of_damage() {
+    let mut group = with_damaged_sources(2);
+    group.run(20_000);
+    let has_store = [0, 1, 2].map(|at| group.replica(at).has_store());
+    assert_eq!(has_store, [false, true, false]);
+    assert!(group.report().salvage_advised > 0);
+    assert_eq!(group.report().copies, 0);
+    assert_eq!(group.replica(1).awaited(), None, "it serves what does not need the damaged page");
+}
+
+#[test]
+fn members_that_are_all_damaged_keep_their_pages_and_advise_a_salvage() {
+    let mut group = Script::new(3);
+    write(&mut group, 0, "k");
+    (0..3).for_each(|at| group.narrow_disk(at));
+    (0..3).for_each(|at| group.damage(at));
+    group.run(5_000);
+    assert_eq!(group.report().salvage_advised, 0);
+    group.run(10_000);
+    assert_eq!((group.report().salvage_advised, group.report().cut), (3, 0));
+}
+
 #[test]
 fn members_with_damaged_logs_keep_their_newer_stores() {
     let mut group = Script::new(3);
