@@ -11,3 +11,4 @@ mod faults;
 mod membership;
 mod peer_tls;
 mod repair;
+mod salvage;

@@ -132,3 +132,40 @@ fn reachable(disk: &Disk, root: Option<Root>) -> Vec<PageRef> {
     }
     found
 }
+
+/// All pages of a disk except one.
+struct AllBut<'a>(&'a Disk, PageRef);
+
+impl Pages for AllBut<'_> {
+    fn page(&self, at: PageRef) -> Option<Bytes> {
+        self.holds(at).then(|| self.0.0.borrow().pages[&at.unit].1.clone())
+    }
+
+    fn holds(&self, at: PageRef) -> bool {
+        at != self.1
+    }
+}
+
+#[test]
+fn a_salvage_gives_each_entry_or_names_a_range_that_holds_it() {
+    let disk = Disk::new(1 << 10);
+    let root = tree(&disk);
+    let keys = Vec::from_iter((0..1_500).map(|number| format!("{}{number:06}", "k".repeat(1_500))));
+    let all: Vec<PageRef> = disk.0.borrow().pages.values().map(|(at, _)| *at).collect();
+    for missing in all {
+        let tree = DamagedTree { kind: TreeKind::Current, root, pages: &AllBut(&disk, missing) };
+        let (mut expected, mut gaps) = (keys.iter().map(String::as_bytes).peekable(), 0);
+        let walked = tree.walk::<()>(&KeyRange::all(), &mut |found| {
+            match found {
+                TreeFind::Entry(entry) => assert_eq!(Some(entry.key()), expected.next()),
+                TreeFind::Unreadable { range, live_max } => {
+                    let lost = std::iter::from_fn(|| expected.next_if(|key| range.contains(key)));
+                    assert_eq!(lost.count() as u64, live_max);
+                    gaps += 1;
+                }
+            }
+            Ok(())
+        });
+        assert_eq!((walked, expected.next(), gaps), (Ok(()), None, 1));
+    }
+}
