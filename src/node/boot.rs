@@ -241,8 +241,8 @@ impl fmt::Display for Refused {
             ),
             Refused::LogAbsent => write!(
                 f,
-                "ringbolt/wal has nothing of this member's log: mount the disk of --wal-dir; if \
-                 that disk was replaced, start the member with an empty --data-dir too"
+                "ringbolt/wal has nothing of this member's log: mount the disk of --wal-dir; the \
+                 rest applies only if that disk is lost: {REMEDY}"
             ),
             Refused::Marked => write!(f, "this member has found a damaged page"),
             Refused::MadeRoom => write!(

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::member_state::SnapshotMeta;
 use super::members::described;
 use super::offline::Memory;
-use super::reshard::{ReplayedShard, log_end};
+use super::reshard::{ReplayedShard, ReshardError, Side, log_end};
 use super::{Boot, Contents, Ownership, ShardStart};
 use crate::base::access::Directory;
 use crate::base::alarms::Alarms;
@@ -25,6 +25,7 @@ use crate::base::range::KeyRange;
 use crate::base::record::Record;
 use crate::base::{LeaseId, RaftIndex, Revision, Term};
 use crate::router::Router;
+use crate::shard::disk::REMEDY;
 use crate::shard::mvcc::cursor::Budget;
 use crate::shard::mvcc::source::ReadStop;
 use crate::shard::pages::{FileId, PageAction, PageMedium, PageOp};
@@ -186,13 +187,14 @@ fn with_pages<T>(
     loop {
         match step(store) {
             Ok(done) => return Ok(done),
-            Err(ReadStop::Damaged(damaged)) => return Err(format!("{file}: {damaged}")),
+            Err(ReadStop::Damaged(damaged)) => return Err(format!("{file}: {damaged}; {REMEDY}")),
             Err(ReadStop::Wanted(pages)) => drop(store.request_pages(&pages, &mut ops)),
         }
         while let Some(PageOp { token, action }) = ops.pop() {
             let PageAction::Read { extent } = action else { unreachable!("nothing is written") };
             let bytes = files.read(file, extent).map(Bytes::from);
-            store.on_read(token, bytes, &mut ops).map_err(|fault| fault.to_string())?;
+            let failed = |fault| ReshardError::Fault { side: Side::Old, fault }.to_string();
+            store.on_read(token, bytes, &mut ops).map_err(failed)?;
         }
     }
 }

@@ -3,9 +3,7 @@
 use super::marks::{Damage, StoreCopy};
 use crate::base::record::Malformed;
 use crate::base::{MemberId, RaftIndex, Revision};
-
-pub(super) const INVALID_DATA_REMEDY: &str = "move this member's --data-dir aside and start it \
-     again if the other members are healthy, or else restore the cluster from a snapshot";
+use crate::shard::disk::REMEDY;
 
 /// One reason. The runtime carries it out.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,7 +38,7 @@ pub struct Rejoin {
 impl Stop {
     /// A committed entry cannot be applied.
     pub(super) fn invalid_entry(index: RaftIndex, Malformed(what): Malformed) -> Stop {
-        Stop::Fault(format!("entry {index} holds {what}: {INVALID_DATA_REMEDY}"))
+        Stop::Fault(format!("entry {index} holds {what}: {REMEDY}"))
     }
 
     /// The fault, if the member must answer no call any more.

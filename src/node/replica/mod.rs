@@ -61,12 +61,11 @@ use crate::node::forwarding::{ForwardedCalls, PeerCallers};
 use crate::node::leadership::Leadership;
 use crate::node::member_metrics::MemberMetrics;
 use crate::node::member_state::{MemberState, SnapshotMeta};
-use crate::node::stop::INVALID_DATA_REMEDY;
 use crate::node::{
     Boot, Introduction, Mark, NodeConfig, Notice, Outbox, PeerMessage, Roster, StepContext, Stop,
     StoreState, Topology,
 };
-use crate::shard::disk::{DiskFault, Token};
+use crate::shard::disk::{DiskFault, REMEDY, Token};
 use crate::shard::wal::{Retention, Wal};
 
 use admission::Admission;
@@ -101,7 +100,7 @@ impl std::fmt::Display for BootError {
         write!(
             f,
             "the log holds {what}: it was written by another version of ringbolt, or it is \
-             damaged; in that case {INVALID_DATA_REMEDY}"
+             damaged; in that case, {REMEDY}"
         )
     }
 }

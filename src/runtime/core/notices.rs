@@ -37,8 +37,8 @@ pub(super) fn log(own: MemberId, notice: Notice) {
         Notice::HashDiffers(member, revision) => {
             log!(Error, "found different hash values from remote peer",
                 "member-id" => format!("{member:x}"), "revision" => revision.0,
-                "remedy" => "start the member that differs with an empty --data-dir, then disarm \
-                             the CORRUPT alarm");
+                "remedy" => "stop the member that differs, move its data directory aside with \
+                             `mv DIR DIR.damaged`, start it, and disarm the CORRUPT alarm");
         }
         Notice::CopyBegins(source) => {
             log!(Info, "copying the store of another member",

@@ -56,7 +56,7 @@ pub fn reshard(
     let staged = data_dir.stage(shards)?;
     let written = match write(&data_dir, &whose, &staged, &mut pace) {
         Ok(written) => written,
-        Err(why) => return Err(data_dir.unstage(staged, why)),
+        Err(why) => return Err(data_dir.unstage(staged, recovery::name_data_dir(&why, root))),
     };
     let bytes = |folder: &Path| bytes_in(folder).map_err(|why| unread(folder, &why));
     let file_bytes = (bytes(&data_dir.shards())?, bytes(&staged.path)?);

@@ -48,11 +48,12 @@ pub fn save(
 
     let (mut file, files, mut bytes) =
         (SnapshotFile::create(path)?, PageDir::new(data_dir.shards()), 0);
-    let (contents, revision) = read_snapshot(boot, (&whose, founders), &files, &mut |records| {
+    let read = read_snapshot(boot, (&whose, founders), &files, &mut |records| {
         bytes += records.iter().map(|record| record.kv().len() as u64).sum::<u64>();
         pace.tell(OfflineProgress { bytes, bytes_total: None });
         records.iter().try_for_each(|record| file.add(record))
-    })?;
+    });
+    let (contents, revision) = read.map_err(|why| recovery::name_data_dir(&why, root))?;
     let mut told = |bytes, all| pace.tell(OfflineProgress { bytes, bytes_total: Some(all) });
     file.finish(contents.buckets(), &mut told).map(|()| revision)
 }

@@ -25,6 +25,7 @@ use crate::runtime::process::signals::ProcessEnd;
 use crate::runtime::storage::codec_thread::CodecThread;
 use crate::runtime::storage::disk::LogDisk;
 use crate::runtime::storage::page_disk::PageDisk;
+use crate::runtime::storage::recovery::name_data_dir;
 use crate::runtime::storage::write_permits::WritePermits;
 
 /// Runs one executor from its start to its end. `told` hears when it is ready, or why it is not.
@@ -110,7 +111,9 @@ fn set_up_orderer(
         orderer;
     let (core, mut out) = (Topology::ORDERER, Outbox::default());
     let replica = Replica::boot(boot, &start.node, &start.topology, start.clock.now(), &mut out)
-        .map_err(|error| format!("cannot start from the log: {error}"))?;
+        .map_err(|why| {
+            name_data_dir(&format!("cannot start from the log: {why}"), &start.data_dir)
+        })?;
     let disk = LogDisk::new(wal_dir, config.wal_sync, start.clock, Arc::clone(&start.metrics.disk))
         .map_err(|error| not_started(core, error))?;
     let (parts, addresses) = core_parts(core, pin, start, Some(replica), out)?;

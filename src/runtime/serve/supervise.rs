@@ -16,6 +16,7 @@ use crate::runtime::net::acceptor::Acceptor;
 use crate::runtime::net::listener::{BoundUrl, is_secure};
 use crate::runtime::process::{notify, signals};
 use crate::runtime::storage::datadir::{mark_damaged, mark_rejoin, mark_switch, mark_used};
+use crate::runtime::storage::recovery::name_data_dir;
 
 /// Exit code of a member that its disk or an invariant stopped.
 const EXIT_FAULT: i32 = 74;
@@ -146,6 +147,7 @@ async fn note_use(start: &ServerContext) -> std::io::Result<()> {
 /// Ends a member that has a fault. If another member's store helps, it starts again to copy one.
 fn halt(start: &ServerContext, why: &str, damage: Option<Damage>) -> signals::ProcessEnd {
     start.mailboxes.end();
+    let why = &name_data_dir(why, &start.data_dir);
     let Some(damage) = damage.filter(|_| start.shared.status.has_others()) else {
         log!(Fatal, "the member stops", "error" => why);
         return signals::ProcessEnd::Code(EXIT_FAULT);
@@ -174,8 +176,8 @@ async fn leave(
             let own = start.settings.member_id;
             log!(Fatal, "checkInitialHashKV failed", "revision" => revision.0,
                  "error" => format!("{own:x} found data inconsistency with peers: find the member \
-                     that differs (etcdctl endpoint hashkv) and start it with an empty \
-                     --data-dir"));
+                     that differs (etcdctl endpoint hashkv), move its data directory aside with \
+                     `mv DIR DIR.damaged`, and start it again"));
             signals::ProcessEnd::Code(1)
         }
         Stop::Removed => {

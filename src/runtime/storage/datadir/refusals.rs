@@ -5,6 +5,8 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 
 use super::{Folders, UNSEALED, is_decoy, page_files};
+use crate::runtime::storage::recovery::name_data_dir;
+use crate::shard::disk::REMEDY;
 use crate::shard::pages::HEAD_BYTES;
 
 /// How a bolt file's first meta page says what it is, after the page's 16-byte head.
@@ -78,8 +80,8 @@ impl Folders<'_> {
             return Err(format!(
                 "{root} was a data directory of Ringbolt and its folder \"ringbolt\" is gone; a \
                  folder \"member\" of an earlier release holds no data: remove the link \
-                 \"ringbolt\" and copy the backup again, or remove the whole directory to begin \
-                 an empty store"
+                 \"ringbolt\" and copy the backup again, or {}",
+                self.begin_anew()
             ));
         }
         let holds = if !self.names("ringbolt/wal")?.is_empty() {
@@ -90,8 +92,8 @@ impl Folders<'_> {
             return Ok(());
         };
         Err(format!(
-            "{root}/ringbolt holds {holds} and no identity: put the file \"identity\" back, or \
-             remove the whole directory to begin an empty store"
+            "{root}/ringbolt holds {holds} and no identity: put the file \"identity\" back, or {}",
+            self.begin_anew()
         ))
     }
 
@@ -132,11 +134,12 @@ impl Folders<'_> {
             return Ok(());
         }
         Err(format!(
-            "{}/ringbolt/wal{} is gone, and with it what this member acknowledged: put it back, or \
-             remove the whole directory to begin an empty store",
+            "{}/ringbolt/wal{} is gone, and with it what this member acknowledged: put it back; \
+             otherwise, {}",
             self.root.display(),
             fs::read_link(self.at("ringbolt/wal"))
-                .map_or_else(|_| String::new(), |target| format!(" -> {}", target.display()))
+                .map_or_else(|_| String::new(), |target| format!(" -> {}", target.display())),
+            name_data_dir(REMEDY, self.root)
         ))
     }
 
@@ -150,8 +153,15 @@ impl Folders<'_> {
         let tail = if self.at(folder).is_dir() { lost } else { folder.to_owned() };
         Err(format!(
             "{}/{tail} is gone, and with it what this member acknowledged and no longer keeps in \
-             its log: put it back, or remove the whole directory to begin an empty store",
-            self.root.display()
+             its log: put it back; otherwise, {}",
+            self.root.display(),
+            name_data_dir(REMEDY, self.root)
         ))
+    }
+
+    fn begin_anew(&self) -> String {
+        let advice = "move the directory aside with `mv DATA_DIR DATA_DIR.damaged` to begin an \
+                      empty store";
+        name_data_dir(advice, self.root)
     }
 }
