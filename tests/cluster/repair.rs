@@ -7,7 +7,6 @@ use std::net::TcpStream;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use crate::member;
 use crate::member::cluster::{ALL, Cluster};
@@ -521,34 +520,4 @@ fn a_store_that_differs_is_found() {
         let refused = run(async { cluster.client(1).await.put(put("k", "v")).await });
         assert_eq!(member::refusal(refused).1, "etcdserver: corrupt cluster");
     }
-}
-
-#[test]
-fn a_reshard_does_not_apply_writes_that_were_never_committed() {
-    let mut cluster = Cluster::new("reshard", "http", &["--shards=1", "--election-timeout=3000"]);
-    cluster.start(&ALL);
-    let leader = run(cluster.leader());
-    let others: Vec<usize> = ALL.into_iter().filter(|at| *at != leader).collect();
-    others.iter().for_each(|at| cluster.member(*at).signal("STOP"));
-    run(async {
-        let client = cluster.client(leader).await;
-        let write = client.put(put("uncommitted", "value"));
-        tokio::time::timeout(Duration::from_secs(1), write).await.expect_err("there is no quorum");
-    });
-    let is_logged = |path: &PathBuf| {
-        let segment = fs::read(path).expect("a segment");
-        segment.windows(11).take(MIB).any(|bytes| bytes == b"uncommitted")
-    };
-    let log = cluster.store(leader).join("wal");
-    wait_for("the write in the leader's log", || files(&log).iter().any(is_logged));
-    ALL.into_iter().for_each(|at| cluster.kill(at));
-    cluster.start(&others);
-    run(cluster.write_and_read(&others, "acknowledged"));
-
-    let data_dir = format!("--data-dir={}/data", cluster.folders[leader].path.display());
-    member::tool(&["utl", "reshard", "--shards=2", &data_dir]).expect("a reshard");
-    cluster.start(&[leader]);
-    let found = run(async { cluster.client(leader).await.range(get("uncommitted")).await });
-    assert_eq!(found.expect("a read").count, 0);
-    run(cluster.compare());
 }

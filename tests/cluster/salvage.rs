@@ -129,3 +129,44 @@ fn the_last_member_serves_on_and_names_the_salvage_when_a_copy_meets_its_damage(
     assert!(!cluster.member(0).has_logged("sent database snapshot"));
     run(cluster.write_and_read(&[0], "still"));
 }
+
+fn reshard(cluster: &Cluster, at: usize, shards: usize) {
+    let dir = format!("--data-dir={}", data(cluster, at).display());
+    tool(&["utl", "reshard", &format!("--shards={shards}"), &dir]).expect("a reshard");
+}
+
+#[test]
+fn a_reshard_does_not_apply_writes_that_were_never_committed() {
+    let mut cluster = Cluster::new("reshard", "http", &["--shards=1", "--election-timeout=3000"]);
+    cluster.start(&ALL);
+    let leader = run(cluster.leader());
+    let others = [1, 2].map(|step| (leader + step) % 3);
+    kill_with_uncommitted(&mut cluster, leader, "uncommitted");
+    cluster.start(&others);
+    run(cluster.write_and_read(&others, "acknowledged"));
+
+    reshard(&cluster, leader, 2);
+    cluster.start(&[leader]);
+    assert!(!has_key(cluster.member(leader), "uncommitted"));
+    run(cluster.compare());
+}
+
+#[test]
+fn no_tool_discards_writes_that_may_have_been_acknowledged() {
+    let mut cluster = Cluster::new("undecided", "http", &["--shards=1", "--election-timeout=3000"]);
+    cluster.start(&ALL);
+    let leader = run(cluster.leader());
+    kill_with_uncommitted(&mut cluster, leader, "undecided");
+    let (dir, folder) = (data(&cluster, leader), cluster.folders[leader].path.clone());
+    let flag = format!("--data-dir={}", dir.display());
+    [3, 1].into_iter().for_each(|shards| reshard(&cluster, leader, shards));
+    tool(&["utl", "defrag", &flag]).expect("nothing to do");
+
+    let (saved, salvaged) = (folder.join("saved.db"), folder.join("salvaged.db"));
+    tool(&["utl", "snapshot", "save", &saved.display().to_string(), &flag]).expect("a snapshot");
+    salvage(&salvaged, &[dir]).expect("a snapshot");
+    assert!(has_key(&restored(&saved), "undecided") && has_key(&restored(&salvaged), "undecided"));
+    cluster.launch_more(leader, &["--force-new-cluster"]);
+    cluster.member(leader).wait_logged(READY);
+    assert!(has_key(cluster.member(leader), "undecided"));
+}

@@ -15,7 +15,8 @@ pub(super) const COMMAND: UtlCommand = UtlCommand {
     words: "",
     about: "Shows how far the members are that run with --move-from.\nWith --switch all of them \
             stop their etcds and go on as Ringbolt. After that etcd cannot start on their \
-            directories. Run it on one member.",
+            directories. Each member keeps the entries of etcd's log that are not known to be \
+            committed, and the next leader decides them. Run it on one member.",
     flags: &[
         flag("data-dir", "", "the member's data directory"),
         flag("wait", "false", "first wait until all members are ready"),

@@ -18,10 +18,11 @@ pub(super) const COMMAND: UtlCommand = UtlCommand {
     words: "",
     about: "Changes the number of keyspace shards. Each shard has a core and a part of the log; \
             the usual number is one for every four cores. Keys, history, leases, alarms, revisions \
-            and the member do not change.\nThe command writes new page files and then removes the \
-            old ones, so it needs as much free space as they take. If it is interrupted or finds \
-            no space, the store is intact. The next run, or the next start of the server, removes \
-            incomplete files.",
+            and the member do not change. Entries of the log that are not known to be committed \
+            are neither applied nor discarded: the cluster decides them after the next start.\n\
+            The command writes new page files and then removes the old ones, so it needs as much \
+            free space as they take. If it is interrupted or finds no space, the store is intact. \
+            The next run, or the next start of the server, removes incomplete files.",
     flags: &[
         flag("data-dir", "", "the server's data directory"),
         flag("shards", "", "shards from now on, 1 to 16"),

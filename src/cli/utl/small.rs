@@ -26,7 +26,7 @@ pub(super) const DEFRAG: UtlCommand = UtlCommand {
     name: "defrag",
     words: "",
     about: "Succeeds: there is nothing to defragment. The command exists for scripts written for \
-            etcd. Ringbolt frees space by itself.",
+            etcd. Ringbolt frees space by itself. Neither the store nor the log changes.",
     flags: &[flag("data-dir", "", "the data directory of a server that is stopped")],
     run: run_defrag,
 };

@@ -80,7 +80,9 @@ pub(super) const SAVE: UtlCommand = UtlCommand {
     name: "snapshot save",
     words: "FILE",
     about: "Writes a snapshot of a stopped member, with all that its log holds. The data directory \
-            does not change. The last entries may be writes that no client saw acknowledged.",
+            does not change. The snapshot keeps the entries that are not known to be committed, \
+            because clients may have seen them acknowledged. For a damaged store, use snapshot \
+            salvage.",
     flags: &[flag("data-dir", "", "the member's directory")],
     run: run_save,
 };
@@ -90,7 +92,8 @@ pub(super) const IMPORT: UtlCommand = UtlCommand {
     words: "",
     about: "Creates a data directory from that of a stopped etcd, which does not change. Contents \
             and flags are those of snapshot restore. If etcd was killed, its log may hold more \
-            than its store: start it once and stop it again before the import.",
+            than its store. The import does not decide whether those entries are committed, and \
+            refuses: start etcd once and stop it again before the import.",
     flags: &[
         flag("from-data-dir", "", "etcd's directory, in which member/snap/db lies"),
         flag("data-dir", "", "the new directory; it must be empty or not exist"),

@@ -141,7 +141,8 @@ pub(super) const OWN: [Flag; 24] = [
          For one start only. After the loss of a disk it can lose acknowledged writes."),
     Flag::new("take-over", BoolOr("majority"), "false", Own,
         "Go on with the data directory of a stopped etcd, once all voters have imported theirs.\n\
-         =majority: a quorum is enough, if no etcd answers. Does nothing to our own directory."),
+         =majority: a quorum is enough, if no etcd answers. Does nothing to our own directory.\n\
+         Entries that may not be committed stay in the log; the next leader decides them."),
     Flag::new("move-from", Text, "", Own,
         "Path of the etcd binary that has served on this directory. It serves on as a child,\n\
          until `ringbolt utl move --switch`. Does nothing to our own or an empty directory."),

@@ -80,7 +80,8 @@ pub(super) const FEATURES: [Flag; 10] = [
 #[rustfmt::skip]
 pub(super) const UNSAFE: [Flag; 2] = [
     Flag::new("force-new-cluster", Bool, "false", Built,
-        "Forget the other members, which are lost, and go on alone."),
+        "Forget the other members, which are lost, and go on alone. All entries of the log are\n\
+         kept, also those that are not known to be committed: they may have been acknowledged."),
     Flag::new("unsafe-no-fsync", Bool, "false", Ignored("the server syncs all the same: it \
             acknowledges no write before that is durable"),
         "Do not wait for the disk."),
