@@ -25,21 +25,44 @@ const REVISION: i64 = 909;
 const COMPACTED: i64 = 300;
 /// Bytes that a directory's archive expands to, at most.
 const ARCHIVE_BYTES_MAX: usize = 256 << 20;
+/// Last revision of each cluster.
+const CLUSTER_REVISION: i64 = 683;
 
-/// Revisions and HashKV there, which covers every key, value and revision up to it. The directories
-/// differ in their last write.
-const HASHES: [(i64, u32); 2] = [(COMPACTED, 2_257_592_155), (600, 139_410_389)];
-/// Each directory with its release and its HashKV at the last revision.
-const RELEASED: [(&str, &str, u32); 6] = [
-    ("788cb58", "killed", 2_354_957_783),
-    ("788cb58", "stopped", 962_095_312),
-    ("788cb58", "shards", 3_587_671_965),
-    ("d7ed5be", "killed", 3_227_702_315),
-    ("d7ed5be", "stopped", 2_224_544_834),
-    ("d7ed5be", "shards", 3_067_350_384),
+/// What the directories of a release hold. A HashKV covers every key, value and revision up to it.
+struct Release {
+    commit: &'static str,
+    format: u32,
+    /// Revisions and HashKV there. The directories differ in their last write.
+    hashes: [(i64, u32); 2],
+    /// Each directory with its HashKV at the last revision.
+    kinds: [(&'static str, u32); 3],
+    /// The same of its cluster.
+    cluster_hash: Option<u32>,
+}
+
+const RELEASES: [Release; 3] = [
+    Release {
+        commit: "788cb58",
+        format: 1,
+        hashes: [(COMPACTED, 2_257_592_155), (600, 139_410_389)],
+        kinds: [("killed", 2_354_957_783), ("stopped", 962_095_312), ("shards", 3_587_671_965)],
+        cluster_hash: None,
+    },
+    Release {
+        commit: "d7ed5be",
+        format: 1,
+        hashes: [(COMPACTED, 2_257_592_155), (600, 139_410_389)],
+        kinds: [("killed", 3_227_702_315), ("stopped", 2_224_544_834), ("shards", 3_067_350_384)],
+        cluster_hash: Some(36_014_355),
+    },
+    Release {
+        commit: "a605281",
+        format: 2,
+        hashes: [(COMPACTED, 870_369_982), (600, 2_014_608_487)],
+        kinds: [("killed", 3_922_278_004), ("stopped", 3_806_050_709), ("shards", 2_410_593_297)],
+        cluster_hash: Some(4_247_886_914),
+    },
 ];
-/// The last revision of the cluster, and its HashKV there.
-const CLUSTER_HASH: (i64, u32) = (683, 36_014_355);
 
 fn unpack(release: &str, kind: &str, folder: &Path) {
     let archive = Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -61,13 +84,13 @@ async fn hash(client: &Client, revision: i64) -> u32 {
     answer.hash
 }
 
-async fn check_keys(client: &Client, kind: &str, last_hash: u32) {
+async fn check_keys(client: &Client, release: &Release, kind: &str, last_hash: u32) {
     let last = client.range(get("/last")).await.expect("a range");
     assert_eq!(revision(last.header.as_ref()), REVISION);
     assert_eq!(last.kvs[0].value, kind.as_bytes());
     let pods = client.range(list("/registry/pods/", "/registry/pods0")).await.expect("a range");
     assert_eq!(pods.count, 59, "60 pods, one of them deleted");
-    for (revision, expected) in HASHES.into_iter().chain([(REVISION, last_hash)]) {
+    for (revision, expected) in release.hashes.into_iter().chain([(REVISION, last_hash)]) {
         assert_eq!(hash(client, revision).await, expected, "{kind} at {revision}");
     }
 }
@@ -102,9 +125,11 @@ async fn check_access(client: &Client) {
 }
 
 /// Waits until a member has the newest storage format, and has converted its pages to it.
-fn await_conversion(member: &Member) {
+fn await_conversion(member: &Member, release: &Release) {
     let lines = ["ringbolt_storage_format 3", "ringbolt_storage_converting_shards 0"];
-    member.wait_logged("converted the pages of a shard");
+    if release.format == 1 {
+        member.wait_logged("converted the pages of a shard");
+    }
     wait_for("the conversion", || lines.iter().all(|line| member.metrics().contains(line)));
 }
 
@@ -121,15 +146,16 @@ async fn serve_until(member: &Member, last_hash: u32, is_done: impl Fn() -> bool
 
 #[test]
 fn released_directories_open_whole_and_convert_when_asked() {
-    for (release, kind, last_hash) in RELEASED {
+    let all = RELEASES.iter().flat_map(|release| release.kinds.map(|kind| (release, kind)));
+    for (release, (kind, last_hash)) in all {
         let folder = Folder::new("released");
-        unpack(release, kind, &folder.path);
+        unpack(release.commit, kind, &folder.path);
         fs::rename(folder.path.join(kind), folder.path.join("data")).expect("a directory");
         let ports = Ports::free();
         let mut member = Member::start(&folder.path, &ports, &[]);
         run(async {
             let client = member.client().await;
-            check_keys(&client, kind, last_hash).await;
+            check_keys(&client, release, kind, last_hash).await;
             check_leases(&client).await;
             check_access(&client).await;
             client.put(put("/after", "it")).await.expect("a put");
@@ -137,11 +163,12 @@ fn released_directories_open_whole_and_convert_when_asked() {
         member.kill();
         let mut member = Member::start(&folder.path, &ports, &[]);
         let said = |verb| ctl(&ports.client, &["storage", verb]).expect("an answer");
-        assert!(said("status").starts_with("Storage format 1;"), "it stays as it was");
+        let status = format!("Storage format {};", release.format);
+        assert!(said("status").starts_with(&status), "it stays as it was");
         thread::scope(|scope| {
             let upgrade = scope.spawn(|| {
                 assert_eq!(said("upgrade"), "Storage format 3, the newest\n");
-                await_conversion(&member);
+                await_conversion(&member, release);
             });
             run(serve_until(&member, last_hash, || upgrade.is_finished()));
         });
@@ -157,11 +184,18 @@ fn released_directories_open_whole_and_convert_when_asked() {
     }
 }
 
-/// The second member got its store by a copy, and the third lacks the last writes.
+/// One after the other, since all have the same addresses.
 #[test]
-fn a_released_cluster_opens_whole() {
+fn released_clusters_open_whole() {
+    for release in &RELEASES {
+        release.cluster_hash.into_iter().for_each(|hash| check_cluster(release, hash));
+    }
+}
+
+/// The second member got its store by a copy, and the third lacks the last writes.
+fn check_cluster(release: &Release, last_hash: u32) {
     let (archive, mut cluster) = (Folder::new("released"), Cluster::new("released", "http", &[]));
-    unpack("d7ed5be", "cluster", &archive.path);
+    unpack(release.commit, "cluster", &archive.path);
     for at in ALL {
         let (from, to) = (archive.path.join(format!("m{}", at + 1)), &cluster.folders[at].path);
         fs::rename(from, to.join("data")).expect("a directory");
@@ -178,7 +212,7 @@ fn a_released_cluster_opens_whole() {
         run(async {
             for at in ALL {
                 cluster.member(at).wait_logged(member::READY);
-                assert_eq!(hash(&cluster.client(at).await, CLUSTER_HASH.0).await, CLUSTER_HASH.1);
+                assert_eq!(hash(&cluster.client(at).await, CLUSTER_REVISION).await, last_hash);
             }
             cluster.write_and_read(&ALL, mark).await;
         });
@@ -187,7 +221,7 @@ fn a_released_cluster_opens_whole() {
             for at in [0, 1] {
                 ctl(&cluster.ports[at].client, &["storage", "upgrade"]).expect("an upgrade");
             }
-            ALL.into_iter().for_each(|at| await_conversion(cluster.member(at)));
+            ALL.into_iter().for_each(|at| await_conversion(cluster.member(at), release));
         }
         ALL.into_iter().for_each(|at| cluster.kill(at));
     }
