@@ -4,6 +4,7 @@
 //! The executor's own way from thread to thread ends at a part of it that a core does not sleep in,
 //! see [`Reactor`](super::reactor::Reactor). So no other thread may wake a task directly.
 
+use std::cell::RefCell;
 use std::fs::File;
 use std::future::poll_fn;
 use std::io::{self, Write as _};
@@ -25,20 +26,48 @@ pub(in crate::runtime) struct Bell {
     event: OnceLock<File>,
     /// Tasks of the core that other threads have something for.
     called: SegQueue<Waker>,
+    /// Sleeping cores that this one wakes on behalf of another, see [`Bell::relaying`].
+    relayed: SegQueue<Arc<Bell>>,
+}
+
+thread_local! {
+    /// The sleeping cores that this thread has rung for within [`Bell::relaying`].
+    static SLEEPERS: RefCell<Option<Vec<Arc<Bell>>>> = const { RefCell::new(None) };
 }
 
 impl Bell {
     /// Makes the core look around, and wakes it if it sleeps.
-    pub(in crate::runtime) fn ring(&self) {
-        if self.state.notify()
-            && let Some(mut event) = self.event.get()
-        {
+    pub(in crate::runtime) fn ring(self: &Arc<Self>) {
+        if self.state.notify() {
+            SLEEPERS.with_borrow_mut(|sleepers| match sleepers {
+                Some(sleepers) => sleepers.push(Arc::clone(self)),
+                None => self.end_sleep(),
+            });
+        }
+    }
+
+    /// Runs `work`, and then wakes the cores that it has rung for with one system call: the first
+    /// of them wakes the others. That spares the core which limits the rate of writes.
+    pub(super) fn relaying(work: impl FnOnce()) {
+        let outer = SLEEPERS.replace(Some(Vec::new()));
+        work();
+        let mut sleepers = SLEEPERS.replace(outer).into_iter().flatten();
+        if let Some(first) = sleepers.next() {
+            sleepers.for_each(|other| first.relayed.push(other));
+            // Something else may have woken it, and then it has taken the first notification.
+            first.state.notify();
+            first.end_sleep();
+        }
+    }
+
+    fn end_sleep(&self) {
+        if let Some(mut event) = self.event.get() {
             // It fails only if the count is full, and then the core is awake.
             let _ = event.write(&1_u64.to_ne_bytes());
         }
     }
 
-    fn call(&self, task: Waker) {
+    fn call(self: &Arc<Self>, task: Waker) {
         self.called.push(task);
         self.ring();
     }
@@ -53,6 +82,9 @@ impl Bell {
     pub(super) fn answer(&self) -> bool {
         if !self.state.take_notification() {
             return false;
+        }
+        while let Some(other) = self.relayed.pop() {
+            other.end_sleep();
         }
         while let Some(task) = self.called.pop() {
             task.wake();
@@ -173,9 +205,33 @@ mod tests {
         });
     }
 
+    /// Whether the core's sleep would end.
+    fn is_woken(bell: &Bell) -> bool {
+        // The write keeps the read from blocking.
+        bell.end_sleep();
+        let (mut event, mut count) = (bell.event.get().expect("an open bell"), [0; 8]);
+        io::Read::read_exact(&mut event, &mut count).expect("a count");
+        u64::from_ne_bytes(count) > 1
+    }
+
+    #[test]
+    fn the_first_sleeper_wakes_the_others_even_if_it_has_woken_by_itself() {
+        let bells = [(); 3].map(|()| Arc::new(Bell::default()));
+        for wakes_by_itself in [false, true] {
+            bells.iter().for_each(|bell| assert!(bell.open().is_ok() && bell.fall_asleep()));
+            Bell::relaying(|| {
+                bells.iter().for_each(Bell::ring);
+                assert!(!wakes_by_itself || bells[0].answer() && bells[0].fall_asleep());
+            });
+            assert_eq!(bells.each_ref().map(|bell| is_woken(bell)), [true, false, false]);
+            assert!(bells[0].answer());
+            assert!(bells[1..].iter().all(|bell| is_woken(bell) && bell.answer()));
+        }
+    }
+
     #[test]
     fn a_bell_is_heard_whenever_it_rings() {
-        let bell = Bell::default();
+        let bell = Arc::new(Bell::default());
         assert!(!bell.answer());
         bell.ring();
         assert!(!bell.fall_asleep(), "it was rung before");

@@ -19,6 +19,7 @@ use crate::log;
 use crate::node::{Core, Input, Mail, Outbox, Topology};
 use crate::runtime::auth::logins::Passwords;
 use crate::runtime::clock::Clock;
+use crate::runtime::core::bell::Bell;
 use crate::runtime::core::mailbox::{Arrival, Mailboxes, MovingConnection, Transfer};
 use crate::runtime::core::notices;
 use crate::runtime::core::orderer_io::OrdererIo;
@@ -288,7 +289,10 @@ impl EventLoop {
         if !out.applied.is_empty() {
             self.applies.count(self.clock.now(), &mut out.applied);
         }
-        self.hand_out(&mut out);
+        match self.id == Topology::ORDERER {
+            true => Bell::relaying(|| self.hand_out(&mut out)),
+            false => self.hand_out(&mut out),
+        }
     }
 
     fn hand_out(&self, out: &mut Outbox) {

@@ -317,12 +317,14 @@ fn check(entered: io::Result<usize>) {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
     use crate::runtime::clock::Clock;
 
     #[test]
     fn on_older_kernels_a_timer_and_the_bell_end_a_sleep_outside_the_ring() {
-        let (bell, clock) = (Bell::default(), Clock::new());
+        let (bell, clock) = (Arc::new(Bell::default()), Clock::new());
         let mut backend = Uring::new(8, &bell).expect("a ring");
         (backend.ring, backend.has_no_iowait) = (IoUring::new(8).expect("a ring"), false);
         let (now, mut ended) = (clock.now(), Vec::new());
