@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use super::port::FrontendContext;
 
 /// A conversion under way. If it is dropped, its result is discarded and no task is woken.
-pub(super) struct Conversion<T> {
+pub(super) struct PendingConversion<T> {
     result: Receiver<T>,
     task: Rc<RefCell<Option<Waker>>>,
 }
@@ -21,9 +21,9 @@ impl FrontendContext {
         &self,
         bytes: usize,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Conversion<T> {
+    ) -> PendingConversion<T> {
         let (sender, result) = sync_channel(1);
-        let conversion = Conversion { result, task: Rc::default() };
+        let conversion = PendingConversion { result, task: Rc::default() };
         let job = move || drop(sender.send(work()));
         let waiting = Rc::clone(&self.converting_bytes);
         if waiting.get() >= self.settings.core_request_bytes_max() {
@@ -42,7 +42,7 @@ impl FrontendContext {
     }
 }
 
-impl<T> Future for Conversion<T> {
+impl<T> Future for PendingConversion<T> {
     type Output = T;
 
     fn poll(self: std::pin::Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {

@@ -1,4 +1,5 @@
-//! Writes of more than 3 MiB or of many keys: through the log, other members, pages, copies and snapshots.
+//! Writes of more than 3 MiB or of many keys: through the log, other members, pages, copies and
+//! snapshots.
 
 use std::fs;
 
