@@ -68,6 +68,12 @@ pub enum Canary {
     CopyingMemberDoesNotVote,
     /// The handshake does not compare history IDs.
     HistoriesMix,
+    /// A member that serves alone gives its store up to a cluster that bootstrapped after it.
+    OlderStoreYields,
+    /// A member that was restored or forced alone gives its store up to the members that are left.
+    LeftoverStopsRestored,
+    /// A member does not notice that its directory is an old copy.
+    RollbackUnnoticed,
     /// An admitted member does not vote before it holds its barrier entry.
     AdmittedMemberDoesNotVote,
     /// An admitted member votes for a candidate that lacks its barrier entry.

@@ -37,6 +37,7 @@ pub mod record;
 pub mod reject;
 pub mod secret;
 pub mod shared;
+pub(crate) mod shell;
 pub(crate) mod sliced_sort;
 pub(crate) mod sync;
 pub(crate) mod usage;

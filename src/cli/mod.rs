@@ -121,8 +121,7 @@ fn prepare(
     let clients = moving::supervise(&mut config, &args, shards).map_err(refuse)?;
     take_over(&config, shards).map_err(refuse)?;
     let location = DataLocation { root: &config.data_dir, wal_dir: config.wal_dir.as_deref() };
-    let data_dir = DataDir::open(location, || new_member::identify(&config, grant.cores));
-    let data_dir = data_dir.map_err(refuse)?;
+    let data_dir = new_member::open(&config, location, grant.cores).map_err(refuse)?;
     settle(&config, &data_dir).map_err(refuse)?;
     let member = &data_dir.identity.member;
     log!(

@@ -3,24 +3,52 @@
 use super::discovery;
 use crate::config::{Config, shards_by_rule};
 use crate::runtime::names;
-use crate::runtime::peers::{join, recall};
-use crate::runtime::storage::datadir::NewMember;
+use crate::runtime::peers::{Newcomer, ask_founders, join, recall};
+use crate::runtime::storage::datadir::{DataDir, DataLocation, Inheritance, NewMember};
 
-/// The identity for a new data directory. A lone founder first asks whether its cluster exists.
-pub(super) fn identify(config: &Config, cores: u16) -> Result<NewMember, String> {
-    let member = from_flags(config, cores)?;
-    let recalled = member.founders.is_empty().then(|| recall(config, member.cluster_id));
-    Ok(recalled.flatten().unwrap_or(member))
+/// Opens the server's data directory, and makes it first if there is none.
+pub(super) fn open(config: &Config, at: DataLocation<'_>, cores: u16) -> Result<DataDir, String> {
+    let mut inheritance = Inheritance::default();
+    let mut data_dir = DataDir::open(at, || {
+        let newcomer = identify(config, cores)?;
+        inheritance = newcomer.inheritance;
+        Ok(newcomer.member)
+    })?;
+    if data_dir.is_new {
+        data_dir.inherit(inheritance)?;
+    }
+    Ok(data_dir)
 }
 
-/// The identity that the flags, or the members that they name, give a new member.
-pub(super) fn from_flags(config: &Config, cores: u16) -> Result<NewMember, String> {
-    config.unread_members.clone().map_or(Ok(()), Err)?;
-    let mut config = config.clone();
-    config.group = discovery::group(&config)?;
+/// The identity for a new data directory. The member asks whether its cluster exists before it
+/// trusts its flags.
+fn identify(config: &Config, cores: u16) -> Result<Newcomer, String> {
+    let config = discovered(config)?;
     if config.group.existing {
         return join(&config);
     }
+    let member = founder(&config, cores)?;
+    let found = match member.founders.is_empty() {
+        true => recall(&config, member.cluster_id),
+        false if config.membership.is_forced => None,
+        false => ask_founders(&config, &member),
+    };
+    Ok(found.unwrap_or(Newcomer { member, inheritance: Inheritance::default() }))
+}
+
+/// The identity that the flags give a member that is restored.
+pub(super) fn from_flags(config: &Config, cores: u16) -> Result<NewMember, String> {
+    founder(&discovered(config)?, cores)
+}
+
+fn discovered(config: &Config) -> Result<Config, String> {
+    config.unread_members.clone().map_or(Ok(()), Err)?;
+    let mut config = config.clone();
+    config.group = discovery::group(&config)?;
+    Ok(config)
+}
+
+fn founder(config: &Config, cores: u16) -> Result<NewMember, String> {
     let (member_id, cluster_id) = names::patiently(|resolve| config.group.ids(resolve))?;
     let peer_urls = config.group.own_urls().into_iter().map(|url| url.as_str().to_owned());
     let shards = config.shards.unwrap_or_else(|| shards_by_rule(cores));

@@ -41,6 +41,12 @@ impl InitialCluster {
         self.token == "etcd-cluster"
     }
 
+    /// A hash of the token, which members compare. It is never 0.
+    #[must_use]
+    pub fn token_hash(&self) -> u64 {
+        first_eight(Sha1::new_with_prefix(&self.token)) | 1
+    }
+
     /// Whether `--initial-advertise-peer-urls` has its default, which says little about the member.
     #[must_use]
     pub fn advertises_default(&self) -> bool {

@@ -255,6 +255,11 @@ impl MemberState {
         self.has_new_members = true;
     }
 
+    /// Whether a member was removed and is not told so yet.
+    pub(super) fn has_leavers(&self) -> bool {
+        !self.leaving.is_empty()
+    }
+
     /// Counts a tick. A follower may get no later entry, but a leader that lasts has told a quorum.
     pub(super) fn tick(&mut self, has_leader: bool) {
         for (_, ticks) in self.leaving.values_mut() {

@@ -87,7 +87,7 @@ pub use quota::reserve_bytes;
 pub use replica::{BootError, Replica};
 pub use startup::{Disks, REPAIRS_MAX, StartupPlan, startup_plan};
 pub use step::{Input, LogRead, Outbox};
-pub use stop::{Rejoin, Stop};
+pub use stop::{Rejoin, RejoinCause, Stop};
 pub use work::{PasswordWork, SaveAction, SaveOp, SaveReport, ValueDemand};
 
 pub use topology::Topology;
@@ -207,6 +207,12 @@ impl Core {
     #[must_use]
     pub fn replica(&self) -> Option<&Replica> {
         self.replica.as_deref()
+    }
+
+    /// What this member says of itself in a handshake, if this core has the log.
+    #[must_use]
+    pub fn introduction(&self) -> Option<Introduction> {
+        Some(self.replica()?.introduction(&self.ctx.shared))
     }
 
     /// This member gives up its lead, if it has it. Another election follows.

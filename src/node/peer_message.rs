@@ -94,6 +94,14 @@ pub struct Introduction {
     pub has_entries: bool,
     /// It leads, or it is connected to its leader.
     pub has_leader: bool,
+    /// It has joined a cluster, and has not copied a store yet.
+    pub lacks_store: bool,
+    /// The revision that its clients see; 0: it has no store.
+    pub revision: Revision,
+    /// Its live keys.
+    pub keys: u64,
+    /// It leads, no other member votes, and no change of that is under way.
+    pub is_sole_voter: bool,
     /// Its cluster's history ID; 0: not known.
     pub history: u64,
     /// Its cluster's storage format.

@@ -4,6 +4,7 @@ use super::marks::{Damage, StoreCopy};
 use crate::base::record::Malformed;
 use crate::base::{MemberId, RaftIndex, Revision};
 use crate::shard::disk::REMEDY;
+use crate::wire::peer::Lineage;
 
 /// One reason. The runtime carries it out.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,20 +20,40 @@ pub enum Stop {
     /// It starts again to switch to a copied store, or to make room for one.
     Switch(Box<StoreCopy>),
     /// It starts again as an empty member of another member's cluster.
-    Rejoin(Rejoin),
+    Rejoin(Box<Rejoin>),
+    /// It serves alone beside a cluster with its ID, and the operator has to choose. The text says
+    /// what each has.
+    Split(String),
 }
 
 /// The cluster that a member rejoins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejoin {
-    /// A member of that cluster.
+    /// Its ID.
+    pub cluster: u64,
+    /// This member's ID there.
+    pub own: MemberId,
+    /// Another member of that cluster.
     pub member: MemberId,
     /// Where that member is reached.
     pub peer_urls: Vec<String>,
     /// Names the snapshot that the cluster was restored from; 0: none.
     pub birth: u64,
-    /// Whether this member has data of its own, which is set aside.
-    pub has_data: bool,
+    /// Its lineage, unless that member runs an earlier release.
+    pub lineage: Option<Lineage>,
+    /// Why this member rejoins.
+    pub cause: RejoinCause,
+}
+
+/// Why a member rejoins. Unless it is empty, its data is set aside.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RejoinCause {
+    /// It has no data, and the cluster is another than its flags say, or was restored.
+    Empty,
+    /// It has bootstrapped alone on an empty disk, while its cluster was down.
+    SecondCluster,
+    /// Its directory is an old copy.
+    RolledBack,
 }
 
 impl Stop {
@@ -46,7 +67,11 @@ impl Stop {
     pub fn fault(&self) -> Option<&str> {
         match self {
             Stop::Fault(why) | Stop::Damaged(why, _) => Some(why),
-            Stop::Differs(_) | Stop::Removed | Stop::Switch(_) | Stop::Rejoin(_) => None,
+            Stop::Differs(_)
+            | Stop::Removed
+            | Stop::Switch(_)
+            | Stop::Rejoin(_)
+            | Stop::Split(_) => None,
         }
     }
 

@@ -2,10 +2,8 @@
 //!
 //! | the other member | verdict |
 //! |---|---|
-//! | is of another cluster, or is another member than expected | refused |
-//! | has a leader and counts this lone founder as a member | this member rejoins |
-//! | was restored from a snapshot, and this one is empty | this member rejoins |
-//! | was restored from another snapshot, or has another history ID | refused |
+//! | has a history that this member has to follow (`history.rs`) | this member rejoins or stops |
+//! | is of another cluster or history, or is another member than expected | refused |
 //! | says that this member was removed | this member stops |
 //! | was removed | refused, and told so |
 //! | has a release that does not read the storage format | refused |
@@ -13,11 +11,11 @@
 
 use super::Hello;
 use super::hello::VERSIONS;
+use super::history::differing_ids;
 use crate::base::MemberId;
 use crate::base::format::StorageFormat;
-use crate::base::members::{Members, histories_differ};
-use crate::config::Url;
-use crate::node::{Greeting, Introduction, Rejoin, Stop, described};
+use crate::base::members::Members;
+use crate::node::{Greeting, Introduction, Stop, described};
 
 /// What follows from a handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,13 +39,16 @@ pub struct Handshake<'a> {
     pub own: Introduction,
     /// The members as it knows them.
     pub members: &'a Members,
+    /// The command that moves its data aside, for messages.
+    pub set_aside: &'a str,
 }
 
 impl Handshake<'_> {
     /// How this member describes itself to another one.
     #[must_use]
     pub fn hello(&self, to: MemberId) -> Hello {
-        let Introduction { has_entries, has_leader, history, .. } = self.own;
+        let Introduction { has_entries, has_leader, history, revision, keys, .. } = self.own;
+        let receiver = self.members.get(to);
         let recorded = self.members.get(self.fixed.sender()).map(|own| &own.peer_urls);
         let recorded = recorded.filter(|urls| !urls.is_empty());
         Hello {
@@ -58,7 +59,11 @@ impl Handshake<'_> {
             has_leader,
             history,
             peer_urls: recorded.unwrap_or(&self.fixed.peer_urls).clone(),
-            knows_receiver: self.members.get(to).is_some_and(|one| !one.client_urls.is_empty()),
+            knows_receiver: receiver.is_some_and(|one| !one.client_urls.is_empty()),
+            receiver_name: receiver.map(|one| one.name.clone()).unwrap_or_default(),
+            revision: revision.0,
+            keys,
+            voters: self.members.voters().filter(|_| revision.0 > 0).map(|id| id.0).collect(),
             ..self.fixed.clone()
         }
     }
@@ -68,6 +73,9 @@ impl Handshake<'_> {
     pub fn judge_caller(&self, theirs: &Hello) -> Verdict {
         if theirs.asks_members {
             return Verdict::Accept;
+        }
+        if let Some(stop) = self.yields_to_caller(theirs) {
+            return Verdict::Stop(stop);
         }
         let (own, from) = (self.fixed.sender(), theirs.sender());
         let is_welcome =
@@ -98,22 +106,16 @@ impl Handshake<'_> {
     #[must_use]
     pub fn judge(&self, expected: MemberId, theirs: &Hello) -> Verdict {
         let (own, from) = (self.hello(expected), theirs.sender());
-        if let Err(why) = check_ids(&own, theirs) {
+        if let Err(mut why) = check_ids(&own, theirs) {
+            if theirs.cluster != own.cluster {
+                why = self.two_histories(&why, theirs);
+            }
             return Verdict::Refuse(why);
         }
-        // A member that was restored alone has not lost its disk: the operator wants its data.
-        let has_data = self.own.is_lone_founder && own.birth == 0 && theirs.has_leader;
-        // The log of a restored cluster does not have what the snapshot held.
-        if (has_data || is_empty(&own) && theirs.birth != 0) && has_urls(theirs) {
-            let (peer_urls, birth) = (theirs.peer_urls.clone(), theirs.birth);
-            return Verdict::Stop(Stop::Rejoin(Rejoin {
-                member: from,
-                peer_urls,
-                birth,
-                has_data,
-            }));
+        if let Some(stop) = self.yields_to_peer(theirs) {
+            return Verdict::Stop(stop);
         }
-        match check_histories(&own, theirs) {
+        match self.check_history(&own, theirs) {
             Err(why) => Verdict::Refuse(why),
             Ok(()) if theirs.removed => Verdict::Stop(Stop::Removed),
             Ok(()) if !theirs.refusal.is_empty() => Verdict::Refuse(theirs.refusal.clone()),
@@ -139,6 +141,7 @@ impl Verdict {
             Verdict::Refuse(why) => Some(why.clone()),
             Verdict::Dismiss => Some(format!("member {other:x} was removed from the cluster")),
             Verdict::Stop(Stop::Removed) => Some("this member was removed".to_owned()),
+            Verdict::Stop(Stop::Split(why)) => Some(why.clone()),
             Verdict::Stop(_) => Some(format!("the peer of {other:x} restarts to join its cluster")),
         }
     }
@@ -150,7 +153,9 @@ impl Verdict {
 /// It is another member, or of another cluster, or it refuses.
 pub fn check_source(own: &Hello, theirs: &Hello) -> Result<(), String> {
     check_ids(own, theirs)?;
-    check_histories(own, theirs)?;
+    if let Some(cause) = differing_ids(own, theirs) {
+        return Err(format!("history ID mismatch: {cause}"));
+    }
     if theirs.refusal.is_empty() { Ok(()) } else { Err(theirs.refusal.clone()) }
 }
 
@@ -174,9 +179,9 @@ pub fn greeting(hello: &Hello) -> Greeting {
 fn check_ids(own: &Hello, theirs: &Hello) -> Result<(), String> {
     if theirs.cluster != own.cluster {
         return Err(format!(
-            "request cluster ID mismatch: member {:x} is of cluster {:x}, this one of {:x}: give \
-             all members the same --initial-cluster and --initial-cluster-token, and each an \
-             empty --data-dir",
+            "request cluster ID mismatch: member {:x} is of cluster {:x}, this one of {:x}; they \
+             were bootstrapped or restored with another --initial-cluster or \
+             --initial-cluster-token",
             theirs.from, theirs.cluster, own.cluster
         ));
     }
@@ -196,47 +201,20 @@ fn check_ids(own: &Hello, theirs: &Hello) -> Result<(), String> {
     }
 }
 
-/// Start scripts wait for the words "ID mismatch".
-fn check_histories(own: &Hello, theirs: &Hello) -> Result<(), String> {
-    // An empty member of version 1 takes the birth with the store that it copies.
-    if theirs.birth != own.birth && !(theirs.copies_store && is_empty(theirs)) {
-        return Err(format!(
-            "history ID mismatch: members {:x} and {:x} were not restored from the same snapshot: \
-             restore all members from one file with the same flags, or start one with an empty \
-             --data-dir",
-            own.from, theirs.from
-        ));
-    }
-    if histories_differ(own.history, theirs.history) {
-        return Err(format!(
-            "history ID mismatch: members {:x} and {:x} have different histories: the cluster was \
-             founded twice with the same flags; start the member of the earlier one with an empty \
-             --data-dir",
-            own.from, theirs.from
-        ));
-    }
-    Ok(())
-}
-
-/// Whether a member can be dialed where it says.
-fn has_urls(hello: &Hello) -> bool {
-    let is_plain = |url: &String| !url.contains([' ', ',', '\n']) && Url::parse(url).is_ok();
-    !hello.peer_urls.is_empty() && hello.peer_urls.iter().all(is_plain)
-}
-
-/// Whether a member has neither entries nor a restored store.
-fn is_empty(hello: &Hello) -> bool {
-    hello.birth == 0 && !hello.has_entries
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::Revision;
     use crate::base::members::{Member, MemberChange};
+    use crate::peers::Lineage;
 
     const RUNNING: Introduction = Introduction {
         has_entries: true,
         has_leader: true,
+        lacks_store: false,
+        revision: Revision(21),
+        keys: 20,
+        is_sole_voter: false,
         history: 5,
         format: StorageFormat::Inline,
         is_lone_founder: false,
@@ -260,8 +238,10 @@ mod tests {
     fn judged(own: Introduction, theirs: &Hello) -> Verdict {
         let mut members = Members::founding([1, 2].map(|id| (MemberId(id), Member::default())));
         members.apply(&MemberChange { id: MemberId(3), member: None });
-        let fixed = Hello { cluster: 9, from: 1, ..Hello::default() };
-        Handshake { fixed: &fixed, own, members: &members }.judge_caller(theirs)
+        let lineage = Some(Lineage { id: 1, since_ms: 100, ..Lineage::default() });
+        let fixed = Hello { cluster: 9, from: 1, lineage, ..Hello::default() };
+        Handshake { fixed: &fixed, own, members: &members, set_aside: "mv a b" }
+            .judge_caller(theirs)
     }
 
     fn is_refused(verdict: &Verdict, words: &str) -> bool {
@@ -273,19 +253,46 @@ mod tests {
         assert_eq!(judged(RUNNING, &caller(2)), Verdict::Accept);
         assert_eq!(judged(RUNNING, &Hello { history: 0, ..caller(2) }), Verdict::Accept);
         let other = |from| Hello { history: 6, has_leader: true, removed: true, ..caller(from) };
-        assert!(is_refused(&judged(RUNNING, &other(2)), "founded twice"));
-        assert!(is_refused(&judged(RUNNING, &other(3)), "founded twice"), "it is not dismissed");
+        assert!(is_refused(&judged(RUNNING, &other(2)), "twice"));
+        assert!(is_refused(&judged(RUNNING, &other(3)), "twice"), "it is not dismissed");
         assert_eq!(judged(RUNNING, &caller(3)), Verdict::Dismiss);
     }
 
     #[test]
     fn a_lone_founder_yields_only_to_its_own_cluster_with_a_leader() {
-        let lone = Introduction { history: 0, is_lone_founder: true, ..RUNNING };
+        let lone =
+            Introduction { history: 0, is_lone_founder: true, is_sole_voter: true, ..RUNNING };
         let led = Hello { has_leader: true, ..caller(4) };
-        assert!(matches!(judged(lone, &led), Verdict::Stop(Stop::Rejoin(it)) if it.has_data));
-        assert!(is_refused(&judged(lone, &caller(4)), "knows no member"));
-        assert!(is_refused(&judged(lone, &Hello { cluster: 8, ..led.clone() }), "ID mismatch"));
+        assert!(matches!(judged(lone, &led), Verdict::Stop(Stop::Rejoin(_))));
+        assert!(is_refused(&judged(lone, &caller(4)), "Both keep their data"));
+        let other_token = Hello { cluster: 8, token: 7, ..led.clone() };
+        assert!(is_refused(&judged(lone, &other_token), "ID mismatch"));
         assert!(is_refused(&judged(lone, &Hello { to: 7, ..led }), "expected member 7"));
+    }
+
+    #[test]
+    fn a_refusal_says_what_each_history_has_and_how_to_move_one_aside() {
+        let lineage = Some(Lineage::default());
+        let empty = Hello { history: 6, revision: 1, lineage, ..caller(2) };
+        let sizes =
+            "Member 1 has revision 21 with 20 keys, and member 2 has revision 1 with 0 keys.";
+        for theirs in
+            [empty.clone(), Hello { cluster: 8, ..empty.clone() }, Hello { birth: 4, ..empty }]
+        {
+            let verdict = judged(RUNNING, &theirs);
+            assert!(is_refused(&verdict, sizes) && is_refused(&verdict, "`mv a b`"), "{verdict:?}");
+        }
+    }
+
+    #[test]
+    fn a_lone_founder_stops_if_its_age_and_its_revision_disagree() {
+        let lone =
+            Introduction { history: 0, is_lone_founder: true, is_sole_voter: true, ..RUNNING };
+        let lineage = Some(Lineage { id: 2, since_ms: 200, ..Lineage::default() });
+        let later = Hello { has_leader: true, lineage, revision: 5, ..caller(4) };
+        assert!(is_refused(&judged(lone, &later), "revision 21 with 20 keys"));
+        let longer = Hello { revision: 22, ..later };
+        assert!(matches!(judged(lone, &longer), Verdict::Stop(Stop::Split(_))));
     }
 
     #[test]

@@ -22,6 +22,7 @@ mod call;
 mod frame;
 mod handshake;
 mod hello;
+mod history;
 mod log;
 mod numbers;
 mod reports;
@@ -32,7 +33,9 @@ pub use frame::{FrameDecoder, KEPT_BYTES_MAX, PeerFrame, RawFrame, encode, encod
 pub use handshake::{Handshake, Verdict, check_source, greeting};
 pub use hello::{Hello, Preamble, SPEAKS_HTTP};
 
-pub use crate::wire::peer::Store;
+pub use history::TokenHash;
+
+pub use crate::wire::peer::{Lineage, Store};
 
 use crate::base::canary::{Canary, is_planted};
 use crate::base::record::Malformed;

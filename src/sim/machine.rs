@@ -14,8 +14,8 @@ use crate::base::shared::Shared;
 use crate::base::{CoreId, MemberId, RaftIndex, ShardId, Tick};
 use crate::compactor::Mode;
 use crate::node::{
-    Boot, Core, Input, Mail, NodeConfig, Outbox, Ownership, PeerMessage, Refused, Replica, SaveOp,
-    ShardStart, Stop, Topology,
+    Boot, Core, Input, Introduction, Mail, NodeConfig, Outbox, Ownership, PeerMessage, Refused,
+    Replica, SaveOp, ShardStart, Stop, Topology,
 };
 use crate::router::Router;
 use crate::shard::PageSizes;
@@ -369,6 +369,12 @@ impl Machine {
     #[must_use]
     pub fn replica(&self) -> Option<&Replica> {
         self.stations[0].core.replica()
+    }
+
+    /// What the member says of itself in a handshake.
+    #[must_use]
+    pub fn introduction(&self) -> Option<Introduction> {
+        self.stations[0].core.introduction()
     }
 
     /// What the first core's steps have left to be done, beside what is collected here.

@@ -282,7 +282,7 @@ fn a_directory_of_an_earlier_cluster_with_the_same_flags_is_refused() {
     cluster.start(&[0, 1]);
     run(cluster.write_and_read(&[0, 1], "later"));
     cluster.launch(2);
-    cluster.member(2).wait_logged("was founded twice");
+    cluster.member(2).wait_logged("twice with the same flags");
     run(cluster.write_and_read(&[0, 1], "still"));
     assert!(!cluster.member(2).has_logged(READY));
 }

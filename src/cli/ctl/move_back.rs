@@ -12,6 +12,7 @@ use super::storage::FORMAT;
 use super::{BAD_ARGS, Ctl, CtlCommand, CtlError, ERROR};
 use crate::base::effect::MOVE_BACK_ALARM;
 use crate::base::format::StorageFormat;
+use crate::base::shell::shell_word;
 use crate::cli::flag::flag;
 use crate::cli::units;
 use crate::runtime::clock::Clock;
@@ -168,15 +169,6 @@ fn steps(file: &str, to: &str, revision: i64, members: &[pb::Member]) -> String 
     text + &format!(
         "\n3. Start etcd {to} on each machine.\n\nTo stay with Ringbolt instead, run {CANCEL}.\n"
     )
-}
-
-/// A text as one word of a shell.
-fn shell_word(text: &str) -> String {
-    let is_plain = |it: char| it.is_ascii_alphanumeric() || "_-.,:/=".contains(it);
-    match text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
 }
 
 #[cfg(test)]

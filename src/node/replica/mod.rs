@@ -55,7 +55,8 @@ use crate::base::batch::Batch;
 use crate::base::effect::Effect;
 use crate::base::format::StorageFormat;
 use crate::base::record::Malformed;
-use crate::base::{MemberId, RaftIndex, Term, Tick};
+use crate::base::shared::Shared;
+use crate::base::{MemberId, RaftIndex, Revision, Term, Tick};
 use crate::lease::LeaseMetrics;
 use crate::node::forwarding::{ForwardedCalls, PeerCallers};
 use crate::node::leadership::Leadership;
@@ -495,14 +496,18 @@ impl Replica {
     }
 
     /// What this member says of itself in a handshake.
-    #[must_use]
-    pub fn introduction(&self) -> Introduction {
+    pub(super) fn introduction(&self, shared: &Shared) -> Introduction {
         let members = &self.state.members;
         let is_steady = self.role.leadership().is_some_and(|term| !term.changes_members());
         let is_current = self.is_open() || self.takes_part();
+        let is_sole_voter = members.voters().eq([self.state.own]) && !self.state.has_leavers();
         Introduction {
             has_entries: self.log.last() > RaftIndex(0),
             has_leader: self.role.term().is_some() || self.follows(),
+            lacks_store: self.store == StoreState::Missing,
+            revision: if self.has_store() { shared.ring.visible().revision } else { Revision(0) },
+            keys: shared.store.keys(),
+            is_sole_voter: is_steady && is_sole_voter,
             history: self.state.history,
             format: self.state.format,
             is_lone_founder: is_steady && members.len() == 1 && !members.is_recorded(),

@@ -1,7 +1,8 @@
 //! Puts events of the node into words. Tools and log alerts match most of these texts.
 
-use crate::base::MemberId;
 use crate::base::format::StorageFormat;
+use crate::base::shell::SET_ASIDE;
+use crate::base::{MemberId, Revision};
 use crate::log;
 use crate::node::{HashCheck, Notice, Obstacle, QuotaAlarmEvent};
 
@@ -26,19 +27,12 @@ pub(super) fn log(own: MemberId, notice: Notice) {
         Notice::DiskFull(true) => log!(Warn, "the disk is full: free some space for --data-dir"),
         Notice::DiskFull(false) => log!(Info, "the disk has space again"),
         Notice::QuotaAlarm(event) => log_quota_alarm(event),
-        Notice::HashesCompared(check, revision, members) => {
-            let text = match check {
-                HashCheck::Initial => "finished initial corruption check",
-                HashCheck::Periodic => "finished peer corruption check",
-                HashCheck::Compaction => "finished compaction hash check",
-            };
-            log!(Info, text, "revision" => revision.0, "number-of-peers-checked" => members);
-        }
+        Notice::HashesCompared(check, revision, members) => log_hashes(check, revision, members),
         Notice::HashDiffers(member, revision) => {
             log!(Error, "found different hash values from remote peer",
                 "member-id" => format!("{member:x}"), "revision" => revision.0,
-                "remedy" => "stop the member that differs, move its data directory aside with \
-                             `mv DIR DIR.damaged`, start it, and disarm the CORRUPT alarm");
+                "remedy" => format!("stop the member that differs, move its data aside with \
+                    {SET_ASIDE}, start it, and then disarm the CORRUPT alarm"));
         }
         Notice::CopyBegins(source) => {
             log!(Info, "copying the store of another member",
@@ -83,6 +77,15 @@ pub(super) fn log(own: MemberId, notice: Notice) {
             log!(Info, "the leader has admitted this member", "leader-id" => format!("{leader:x}"));
         }
     }
+}
+
+fn log_hashes(check: HashCheck, revision: Revision, members: usize) {
+    let text = match check {
+        HashCheck::Initial => "finished initial corruption check",
+        HashCheck::Periodic => "finished peer corruption check",
+        HashCheck::Compaction => "finished compaction hash check",
+    };
+    log!(Info, text, "revision" => revision.0, "number-of-peers-checked" => members);
 }
 
 fn log_format_too_old(format: StorageFormat) {

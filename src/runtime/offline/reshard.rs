@@ -11,7 +11,7 @@ use crate::node::reshard::{Reshard, ReshardTotals};
 use crate::runtime::offline::{self, OfflineEvent, ProgressReporter};
 use crate::runtime::process::memory;
 
-use crate::runtime::storage::datadir::{DataDir, Staged};
+use crate::runtime::storage::datadir::{DataDir, Staged, name_data_dir};
 use crate::runtime::storage::recovery;
 use crate::shard::wal::Layout;
 
@@ -56,7 +56,7 @@ pub fn reshard(
     let staged = data_dir.stage(shards)?;
     let written = match write(&data_dir, &whose, &staged, &mut pace) {
         Ok(written) => written,
-        Err(why) => return Err(data_dir.unstage(staged, recovery::name_data_dir(&why, root))),
+        Err(why) => return Err(data_dir.unstage(staged, name_data_dir(&why, root))),
     };
     let bytes = |folder: &Path| bytes_in(folder).map_err(|why| unread(folder, &why));
     let file_bytes = (bytes(&data_dir.shards())?, bytes(&staged.path)?);

@@ -10,7 +10,7 @@ use crate::node::offline::OfflineProgress;
 use crate::node::offline_snapshot::read_snapshot;
 use crate::node::{Bucket, Loss};
 use crate::runtime::offline::{OfflineEvent, ProgressReporter};
-use crate::runtime::storage::datadir::{DataDir, is_decoy};
+use crate::runtime::storage::datadir::{DataDir, is_decoy, name_data_dir};
 use crate::runtime::storage::file::TempFile;
 use crate::runtime::storage::page_files::PageDir;
 use crate::runtime::storage::recovery;
@@ -53,7 +53,7 @@ pub fn save(
         pace.tell(OfflineProgress { bytes, bytes_total: None });
         records.iter().try_for_each(|record| file.add(record))
     });
-    let (contents, revision) = read.map_err(|why| recovery::name_data_dir(&why, root))?;
+    let (contents, revision) = read.map_err(|why| name_data_dir(&why, root))?;
     let mut told = |bytes, all| pace.tell(OfflineProgress { bytes, bytes_total: Some(all) });
     file.finish(contents.buckets(), &mut told).map(|()| revision)
 }

@@ -134,7 +134,7 @@ impl<'a> Takeover<'a> {
     ) -> Result<Takeover<'a>, String> {
         let own = members.get(member_id);
         let own =
-            own.ok_or("its cluster does not have this member: start with an empty directory")?;
+            own.ok_or("its cluster does not have this member: move its data directory aside")?;
         let founders = members.iter().filter(|_| members.len() > 1).map(|(id, member)| Founder {
             id,
             peer_urls: member.peer_urls.clone(),

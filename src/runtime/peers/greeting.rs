@@ -21,6 +21,8 @@ use crate::wire::peer::Digests;
 pub(in crate::runtime) struct Setup {
     /// How this member describes itself.
     pub(super) hello: Hello,
+    /// The command that moves its data aside, for messages.
+    pub(super) set_aside: String,
     /// What it has imported from etcd, for members that take over later.
     pub(super) digests: Option<Digests>,
     pub(super) tls: Result<Tls, String>,

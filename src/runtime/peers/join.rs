@@ -1,6 +1,9 @@
-//! Finds out who this member is in a cluster that it joins: the others know it by its peer URLs.
+//! Finds out who a member with an empty directory is in a cluster that runs: the others know it by
+//! its peer URLs.
 
-use std::sync::mpsc::sync_channel;
+use std::cmp::Reverse;
+use std::sync::mpsc::{channel, sync_channel};
+use std::thread;
 use std::time::Duration;
 
 use super::call::{blocking, call, read_hello};
@@ -8,30 +11,74 @@ use super::dialer::{PeerAddress, local_address};
 use crate::base::MemberId;
 use crate::config::{Config, Founder, InitialCluster, Resolve, Url};
 use crate::log;
-use crate::peers::Hello;
+use crate::peers::{Hello, TokenHash};
 use crate::runtime::clock::Clock;
 use crate::runtime::core::mailbox::{Arrival, Serves};
 use crate::runtime::names;
 use crate::runtime::net::acceptor::Acceptor;
 use crate::runtime::net::listener::{self, is_secure};
 use crate::runtime::net::tls::PortTls;
-use crate::runtime::storage::datadir::NewMember;
+use crate::runtime::storage::datadir::{Inheritance, NewMember};
 use crate::wire::etcdserverpb::Member;
 
 /// Time in which the members of a cluster dial a member that they miss, twice.
 const RECALL_MS: u64 = 2_000;
+/// Time for all members to answer. One that joins waits longer for the first answer.
+const ANSWERS_MS: u64 = 2_000;
+const JOIN_MS: u64 = 30_000;
 /// Connections that wait to be looked at meanwhile.
 const CALLERS_MAX: usize = 16;
 
-/// Listens for a moment before a member founds a cluster alone. If other members call, its disk was
+/// Who a member is, and what its new directory takes over from its cluster.
+#[derive(Clone, Debug)]
+pub struct Newcomer {
+    /// Its identity.
+    pub member: NewMember,
+    /// What it has learned from the others.
+    pub inheritance: Inheritance,
+}
+
+impl Newcomer {
+    /// A member that joins the cluster of the sender of `hello`.
+    fn joining(member: NewMember, hello: &Hello) -> Newcomer {
+        let inheritance =
+            Inheritance { lineage: hello.lineage, birth: hello.birth, is_late: false };
+        Newcomer { member, inheritance }
+    }
+}
+
+fn token(config: &Config) -> TokenHash {
+    TokenHash { hash: config.group.token_hash(), is_default: config.group.has_default_token() }
+}
+
+/// Asks the other initial members before a member bootstraps with them as `flagged`. If their
+/// cluster has run already and lists this member, it is who they say.
+#[must_use]
+pub fn ask_founders(config: &Config, flagged: &NewMember) -> Option<Newcomer> {
+    let mut answers = ask_all(config, ANSWERS_MS, |_, _| ());
+    answers.retain(|answer| answer.welcomes(flagged.cluster_id, token(config)));
+    answers.iter().find_map(|answer| {
+        let own = config.group.own_urls();
+        let me = names::patiently(|resolve| member_at(&own, &answer.members, resolve)).ok()??;
+        let is_as_flagged = (answer.cluster, me.id) == (flagged.cluster_id, flagged.member_id.0);
+        if is_as_flagged && answer.birth == 0 {
+            let is_late = !config.membership.is_first_start;
+            let inheritance = Inheritance { lineage: answer.lineage, birth: 0, is_late };
+            return Some(Newcomer { member: flagged.clone(), inheritance });
+        }
+        log_rejoin(answer);
+        Some(Newcomer::joining(listed_member(answer, me), answer))
+    })
+}
+
+/// Listens for a moment before a member bootstraps alone. If other members call, its disk was
 /// replaced and it belongs to their cluster: kubeadm's flags name only the member itself.
-/// `cluster_id` is the one that it would found. A token of the operator's own rules out every other
-/// cluster.
+/// `cluster_id` is the one that it would bootstrap.
 ///
 /// It does not listen at an address that other machines cannot reach, or at a port that cannot be
 /// served.
 #[must_use]
-pub fn recall(config: &Config, cluster_id: u64) -> Option<NewMember> {
+pub fn recall(config: &Config, cluster_id: u64) -> Option<Newcomer> {
     let own = &config.group.advertise_peer;
     let is_local =
         |url: &Url| url.is_unix() || ["localhost", "127.0.0.1", "::1"].contains(&url.host());
@@ -50,50 +97,86 @@ pub fn recall(config: &Config, cluster_id: u64) -> Option<NewMember> {
             .ok()?;
     acceptor.open();
     let until = clock.now().plus_ms(RECALL_MS);
-    let hello = loop {
-        let left = Duration::from_nanos(until.0.checked_sub(clock.now().0)?);
-        let Arrival { stream, secure, .. } = arrivals.recv_timeout(left).ok()?;
+    let mut callers: Vec<Hello> = Vec::new();
+    while !callers.iter().any(|caller| caller.has_leader)
+        && let Some(left) = until.0.checked_sub(clock.now().0).map(Duration::from_nanos)
+        && let Ok(Arrival { stream, secure, .. }) = arrivals.recv_timeout(left)
+    {
         let hello = blocking(stream, secure).and_then(|mut pipe| read_hello(&mut pipe));
-        let is_meant =
-            |hello: &Hello| hello.cluster == cluster_id || config.group.has_default_token();
-        if let Some(hello) =
-            hello.ok().filter(|hello| hello.has_entries && hello.to != 0 && is_meant(hello))
-        {
-            break hello;
-        }
-    };
+        let is_meant = |hello: &Hello| hello.to != 0 && hello.welcomes(cluster_id, token(config));
+        callers.extend(hello.ok().filter(is_meant));
+    }
     drop(acceptor);
-    rejoined(config, &hello)
+    rejoined(config, callers.iter().max_by_key(|caller| caller.rank())?)
+}
+
+fn log_rejoin(hello: &Hello) {
+    log!(Warn, "the data directory is empty, and a cluster misses this member: it rejoins; to \
+                bootstrap a new cluster instead, stop it, move its data directory aside, and give \
+                it a new --initial-cluster-token",
+         "cluster-id" => format!("{:x}", hello.cluster));
 }
 
 /// This member in the cluster of a member that has called it.
-fn rejoined(config: &Config, caller: &Hello) -> Option<NewMember> {
+fn rejoined(config: &Config, caller: &Hello) -> Option<Newcomer> {
     let urls = Url::parse_list(&caller.peer_urls.join(",")).ok()?;
-    log!(Warn, "the data directory is empty, and a cluster misses this member: it rejoins; to \
-                found a new cluster, give it a new --initial-cluster-token and an empty --data-dir",
-         "cluster-id" => format!("{:x}", caller.cluster));
+    log_rejoin(caller);
     let texts = |urls: &[Url]| urls.iter().map(|url| url.as_str().to_owned()).collect();
     let mut founders =
         vec![Founder { id: caller.sender(), peer_urls: texts(&urls), name: String::new() }];
     // If the caller does not answer, the other members still call this one.
-    if let Ok(answer) = ask_members(config, urls)
+    if let Ok(answer) = ask_members(config, urls)()
         && answer.cluster == caller.cluster
         && answer.members.iter().any(|one| one.id == caller.to)
     {
         founders = answer.members.iter().map(founder).collect();
     }
-    Some(NewMember {
+    let member = NewMember {
         cluster_id: caller.cluster,
         member_id: caller.receiver(),
         peer_urls: texts(&config.group.advertise_peer),
         shards: 1,
         founders,
         has_joined: true,
-    })
+    };
+    Some(Newcomer::joining(member, caller))
 }
 
-/// Asks the member at these addresses who belongs to its cluster.
-fn ask_members(config: &Config, urls: Vec<Url>) -> Result<Hello, String> {
+/// Asks all other members that `--initial-cluster` names at once, and returns the answers that
+/// list members, the preferred ones first. `failed` hears of the others.
+fn ask_all(config: &Config, patience_ms: u64, failed: impl Fn(&Url, String)) -> Vec<Hello> {
+    // With --peer-auto-tls this makes the certificate, which the threads must not do together.
+    let _ = config.peer_tls.as_ref().map(|tls| PortTls::load(tls, &config.data_dir));
+    let (own, (give, given)) = (own_urls(&config.group), channel());
+    for (_, url) in &config.group.members {
+        if !own.iter().any(|own| own.is_same_place(url)) {
+            let (ask, url, give) =
+                (ask_members(config, vec![url.clone()]), url.clone(), give.clone());
+            // A member that no thread can ask counts as silent.
+            let _ = thread::Builder::new().spawn(move || drop(give.send((url, ask()))));
+        }
+    }
+    drop(give);
+    let (clock, mut answers) = (Clock::new(), Vec::new());
+    let begun = clock.now();
+    loop {
+        let until = begun.plus_ms(if answers.is_empty() { patience_ms } else { ANSWERS_MS });
+        match given.recv_timeout(Duration::from_nanos(until.0.saturating_sub(clock.now().0))) {
+            Ok((_, Ok(answer))) if !answer.members.is_empty() => answers.push(answer),
+            Ok((url, Ok(_))) => failed(&url, "it does not know the others yet".to_owned()),
+            Ok((url, Err(why))) => failed(&url, why),
+            Err(_) => break,
+        }
+    }
+    answers.sort_by_key(|answer: &Hello| Reverse(answer.rank()));
+    answers
+}
+
+/// Prepares to ask the member at these addresses who belongs to its cluster.
+fn ask_members(
+    config: &Config,
+    urls: Vec<Url>,
+) -> impl FnOnce() -> Result<Hello, String> + Send + use<> {
     let hello = Hello {
         release: env!("CARGO_PKG_VERSION").to_owned(),
         name: config.name.clone(),
@@ -104,7 +187,7 @@ fn ask_members(config: &Config, urls: Vec<Url>) -> Result<Hello, String> {
     let (tls, data_dir) = (config.peer_dial_tls.clone(), config.data_dir.clone());
     let address =
         PeerAddress { member: MemberId(0), urls, tls, data_dir, local: local_address(config) };
-    call(&address, &hello, |_| ()).map(|(answer, _)| answer)
+    move || call(&address, &hello, |_| ()).map(|(answer, _)| answer)
 }
 
 fn founder(member: &Member) -> Founder {
@@ -119,24 +202,28 @@ fn founder(member: &Member) -> Founder {
 ///
 /// # Errors
 /// A sentence: no member answers, or this member was not added.
-pub fn join(config: &Config) -> Result<NewMember, String> {
-    let own = own_urls(&config.group);
-    let listed: Vec<&Url> = config.group.members.iter().map(|(_, url)| url).collect();
-    for url in listed.iter().filter(|url| !own.iter().any(|own| own.is_same_place(url))) {
-        match ask_members(config, vec![(*url).clone()]) {
-            Ok(answer) if !answer.members.is_empty() => {
-                let (group, members) = (&config.group, &answer.members);
-                let me = names::patiently(|resolve| find_self(group, members, resolve))?;
-                return new_member(config, answer.cluster, me, members);
-            }
-            Ok(_) => log!(Warn, "a member does not know the others yet", "url" => url.as_str()),
-            Err(why) => log!(Warn, "cannot ask a member who belongs to the cluster",
-                             "url" => url.as_str(), "error" => why),
+pub fn join(config: &Config) -> Result<Newcomer, String> {
+    let answers = ask_all(config, JOIN_MS, |url, why| {
+        log!(Warn, "cannot ask a member who belongs to the cluster",
+             "url" => url.as_str(), "error" => why);
+    });
+    let place = |answer: &Hello| {
+        let me = names::patiently(|resolve| find_self(&config.group, &answer.members, resolve))?;
+        let learners = answer.members.iter().filter(|member| member.is_learner).count();
+        if learners > config.membership.learners_max {
+            return Err(
+                "membership: too many learner members in cluster: raise --max-learners".to_owned()
+            );
         }
-    }
-    Err("cannot fetch cluster info from peer urls: could not retrieve cluster information from the \
-         given URLs: name running members in --initial-cluster"
-        .to_owned())
+        Ok(Newcomer::joining(listed_member(answer, me), answer))
+    };
+    // A member that lags may not list this one yet, and a leftover never will.
+    let placed = answers.iter().map(place);
+    placed.reduce(|first, next| first.or_else(|why| next.or(Err(why)))).unwrap_or_else(|| {
+        Err("cannot fetch cluster info from peer urls: could not retrieve cluster information from \
+             the given URLs: name running members in --initial-cluster"
+            .to_owned())
+    })
 }
 
 /// The URLs that the flags give this member. As in etcd, one that joins need not advertise any.
@@ -227,26 +314,17 @@ fn find_self<'m>(
     }
 }
 
-fn new_member(
-    config: &Config,
-    cluster_id: u64,
-    me: &Member,
-    members: &[Member],
-) -> Result<NewMember, String> {
-    if members.iter().filter(|member| member.is_learner).count() > config.membership.learners_max {
-        return Err(
-            "membership: too many learner members in cluster: raise --max-learners".to_owned()
-        );
-    }
-    Ok(NewMember {
-        cluster_id,
+/// The identity of the member `me` in the list of an answer.
+fn listed_member(answer: &Hello, me: &Member) -> NewMember {
+    NewMember {
+        cluster_id: answer.cluster,
         member_id: MemberId(me.id),
         peer_urls: me.peer_ur_ls.clone(),
         // The store that it copies says how many there are.
         shards: 1,
-        founders: members.iter().map(founder).collect(),
+        founders: answer.members.iter().map(founder).collect(),
         has_joined: true,
-    })
+    }
 }
 
 #[cfg(test)]

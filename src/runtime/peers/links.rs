@@ -19,7 +19,7 @@ use crate::base::{CopyId, MemberId};
 use crate::frontend::http::metrics::PeerMeters;
 use crate::log;
 use crate::node::copy::CopyOp;
-use crate::node::{Input, PeerMessage, Replica};
+use crate::node::{Core, Input, PeerMessage};
 use crate::peers::{Channel, Handshake, Hello, PeerFrame, Verdict, greeting};
 use crate::runtime::clock::Clock;
 use crate::runtime::core::event_loop::EventLoop;
@@ -211,13 +211,13 @@ impl Links {
     /// Looks at this member's side of a handshake.
     fn handshake<T>(&self, look: impl FnOnce(Handshake<'_>) -> T) -> T {
         let event_loop = self.event_loop.upgrade();
-        let own =
-            event_loop.and_then(|own| own.look(|core| core.replica().map(Replica::introduction)));
+        let own = event_loop.and_then(|own| own.look(Core::introduction));
         let members = Arc::clone(&self.members.borrow());
         look(Handshake {
             fixed: &self.setup.hello,
             own: own.unwrap_or_default(),
             members: &members,
+            set_aside: &self.setup.set_aside,
         })
     }
 

@@ -23,7 +23,7 @@ mod long_frames;
 mod port;
 mod rendezvous;
 
-pub use join::{join, recall};
+pub use join::{Newcomer, ask_founders, join, recall};
 pub(in crate::runtime) use links::Links;
 pub(in crate::runtime) use port::{PeerPort, give_orderer, peer_setup};
 pub(in crate::runtime) use rendezvous::{Rendezvous, stage_of_peer};

@@ -18,7 +18,7 @@ use crate::runtime::net::acceptor::{Acceptor, Give};
 use crate::runtime::net::listener::is_secure;
 use crate::runtime::process::metrics::PeerMetrics;
 use crate::runtime::process::signals;
-use crate::runtime::storage::datadir::DataDir;
+use crate::runtime::storage::datadir::{DataDir, set_aside_command};
 
 /// What connects a member with others, if there are others.
 pub(in crate::runtime) struct PeerPort {
@@ -49,11 +49,14 @@ pub(in crate::runtime) fn peer_setup(
         client_urls: config.client_urls(),
         peer_urls: member.peer_urls.clone(),
         birth: data_dir.identity.birth,
+        lineage: data_dir.lineage,
+        token: config.group.token_hash(),
         ..Hello::default()
     };
     let (tls, root) = (config.peer_dial_tls.clone(), data_dir.root.clone());
     Ok(Setup {
         hello,
+        set_aside: set_aside_command(&root),
         digests: data_dir.digests(),
         tls,
         data_dir: root,

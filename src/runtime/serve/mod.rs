@@ -105,6 +105,7 @@ pub fn serve(
     }
 
     let boot = store::open(&config, data_dir, is_restarted)?;
+    data_dir.settle_lineage(config.membership.is_forced, Clock::unix_ms())?;
     let identity = &data_dir.identity;
     let router = Router::new(identity.key_hash_seed, identity.member.shards);
     let topology = Arc::new(Topology::new(cores, router));
@@ -149,8 +150,7 @@ pub fn serve(
         OrdererStart { boot, wal_dir, ports, config, snapshot_writer, mark_writer, peers };
     let mut end = signals::ProcessEnd::Code(0);
     for thread in start_cores(&start, orderer, grant, &processors)? {
-        let one = thread.join().map_err(|_| "an executor has failed")?;
-        end = end.worse(one);
+        end = end.worse(thread.join().map_err(|_| "an executor has failed")?);
     }
     drop(idle);
     Ok(end)

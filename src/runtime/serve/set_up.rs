@@ -23,9 +23,9 @@ use crate::runtime::net::connection::{ConnectionServer, Sites};
 use crate::runtime::process::metrics::Scraper;
 use crate::runtime::process::signals::ProcessEnd;
 use crate::runtime::storage::codec_thread::CodecThread;
+use crate::runtime::storage::datadir::name_data_dir;
 use crate::runtime::storage::disk::LogDisk;
 use crate::runtime::storage::page_disk::PageDisk;
-use crate::runtime::storage::recovery::name_data_dir;
 use crate::runtime::storage::write_permits::WritePermits;
 
 /// Runs one executor from its start to its end. `told` hears when it is ready, or why it is not.

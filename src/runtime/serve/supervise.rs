@@ -6,17 +6,19 @@ use std::sync::Arc;
 
 use super::ServerContext;
 use super::store::log_damage;
+use crate::base::shell::SET_ASIDE;
 use crate::config::{Config, Scheme, Url};
 use crate::log;
-use crate::node::{Core, Damage, Replica, Stop, Topology};
+use crate::node::{Core, Damage, RejoinCause, Replica, Stop, Topology};
 use crate::runtime::core::event_loop::EventLoop;
 use crate::runtime::core::mailbox::Serves;
 use crate::runtime::core::reactor::{self, sleep};
 use crate::runtime::net::acceptor::Acceptor;
 use crate::runtime::net::listener::{BoundUrl, is_secure};
 use crate::runtime::process::{notify, signals};
-use crate::runtime::storage::datadir::{mark_damaged, mark_rejoin, mark_switch, mark_used};
-use crate::runtime::storage::recovery::name_data_dir;
+use crate::runtime::storage::datadir::{
+    mark_damaged, mark_rejoin, mark_switch, mark_used, name_data_dir, set_aside_command,
+};
 
 /// Exit code of a member that its disk or an invariant stopped.
 const EXIT_FAULT: i32 = 74;
@@ -111,8 +113,7 @@ pub(super) async fn orderer_core(
         } else if let Some(what) = event_loop.look(|core| core.replica()?.awaited()) {
             if tell_at <= start.clock.now() {
                 (tell_at, has_waited) = (start.clock.now().plus_ms(WAITING_MS.1), true);
-                log!(Warn, "this member does not serve yet", "waits-for" => what);
-                notify::waiting(&format!("waiting for {what}"));
+                log_waiting(start, event_loop, what);
             }
             // A member that is alone is ready in no time; others may come hours later.
             let has_others = start.shared.status.members().len() > 1;
@@ -137,6 +138,15 @@ pub(super) async fn orderer_core(
             }
         }
     }
+}
+
+/// Without a quorum the member answers no call, so the log has to tell how far it has got.
+fn log_waiting(start: &ServerContext, event_loop: &EventLoop, what: &str) {
+    let index = event_loop.look(|core| core.replica().map(Replica::last_index));
+    log!(Warn, "this member does not serve yet", "waits-for" => what,
+         "raft-index" => index.unwrap_or_default().0,
+         "revision" => start.shared.ring.visible().revision.0);
+    notify::waiting(&format!("waiting for {what}"));
 }
 
 async fn note_use(start: &ServerContext) -> std::io::Result<()> {
@@ -176,16 +186,25 @@ async fn leave(
             let own = start.settings.member_id;
             log!(Fatal, "checkInitialHashKV failed", "revision" => revision.0,
                  "error" => format!("{own:x} found data inconsistency with peers: find the member \
-                     that differs (etcdctl endpoint hashkv), move its data directory aside with \
-                     `mv DIR DIR.damaged`, and start it again"));
+                     that differs (etcdctl endpoint hashkv), move its data aside with \
+                     {SET_ASIDE}, and start it again"));
             signals::ProcessEnd::Code(1)
         }
         Stop::Removed => {
             // Tools wait for these texts.
             log!(Warn, "server error",
                  "error" => "the member has been permanently removed from the cluster");
-            log!(Warn, "data-dir used by this member must be removed");
+            log!(Warn, "data-dir used by this member must be removed",
+                 "revision" => start.shared.ring.visible().revision.0,
+                 "keys" => start.shared.store.keys(),
+                 "remedy" => format!("do not delete it, since it may have writes that a forced \
+                     cluster lacks; move it aside with `{}`", set_aside_command(&start.data_dir)));
             signals::ProcessEnd::Code(0)
+        }
+        Stop::Split(why) => {
+            log!(Fatal, "this member stops, so that two clusters with one ID do not both serve",
+                 "error" => why);
+            signals::ProcessEnd::Code(1)
         }
         Stop::Switch(copy) => {
             log!(Info, "restarting in place to take the store of another member");
@@ -194,12 +213,20 @@ async fn leave(
         }
         Stop::Rejoin(rejoin) => {
             let member = format!("{:x}", rejoin.member);
-            if rejoin.has_data {
-                log!(Error, "this member has founded a second cluster with the ID of a running \
-                     one; it sets its own data aside and rejoins", "remote-peer-id" => member);
-            } else {
-                log!(Info, "the cluster was restored from a snapshot; restarting in place to copy \
-                     its store", "remote-peer-id" => member);
+            let (revision, keys) =
+                (start.shared.ring.visible().revision, start.shared.store.keys());
+            match rejoin.cause {
+                RejoinCause::Empty => {
+                    log!(Info, "the cluster was restored from a snapshot, or has \
+                    another ID than the flags give; restarting in place to copy its store",
+                    "remote-peer-id" => member)
+                }
+                RejoinCause::SecondCluster => log!(Error, "this member has founded a second \
+                    cluster beside a running one; it sets its own data aside and rejoins",
+                    "remote-peer-id" => member, "revision" => revision.0, "keys" => keys),
+                RejoinCause::RolledBack => log!(Error, "this member was rolled back: its cluster \
+                    has gone on since this copy was made; it sets its own data aside and rejoins",
+                    "remote-peer-id" => member, "revision" => revision.0, "keys" => keys),
             }
             let root = start.data_dir.clone();
             restart(reactor::blocking(move || mark_rejoin(&root, &rejoin)).await)

@@ -1,9 +1,9 @@
 //! What a data directory holds, read before anything runs.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use crate::node::{Boot, Ownership, Refused};
-use crate::runtime::storage::datadir::DataDir;
+use crate::runtime::storage::datadir::{DataDir, name_data_dir};
 use crate::runtime::storage::page_files::PageDir;
 use crate::runtime::storage::segments::SegmentDir;
 use crate::shard::wal::Layout;
@@ -43,27 +43,4 @@ pub(in crate::runtime) fn refusal(data_dir: &DataDir, refused: &Refused) -> Stri
         refused => format!("the data directory {} is refused: {refused}", data_dir.root.display()),
     };
     name_data_dir(&text, &data_dir.root)
-}
-
-/// Fills the path into the commands that a message about damage advises.
-pub(in crate::runtime) fn name_data_dir(text: &str, root: &Path) -> String {
-    let path = std::path::absolute(root).unwrap_or_else(|_| root.to_owned());
-    // Without a slash at its end, so that a suffix names a neighbour.
-    let path = path.components().collect::<PathBuf>().display().to_string();
-    let is_plain = path.chars().all(|c| c.is_alphanumeric() || "/._-+".contains(c));
-    let word = if is_plain { path } else { format!("'{}'", path.replace('\'', r"'\''")) };
-    // A path in the message may have the same letters, but not after a space.
-    text.replace(" DATA_DIR", &format!(" {word}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn advised_commands_can_be_pasted_into_a_shell() {
-        let named = |root| name_data_dir("mv DATA_DIR DATA_DIR.damaged", Path::new(root));
-        assert_eq!(named("/var/lib/etcd/"), "mv /var/lib/etcd /var/lib/etcd.damaged");
-        assert_eq!(named("/a b'c"), r"mv '/a b'\''c' '/a b'\''c'.damaged");
-    }
 }

@@ -8,6 +8,7 @@ use crate::base::ShardId;
 use crate::base::members::Members;
 use crate::base::prng::Prng;
 use crate::node::{Damage, StoreState};
+use crate::peers::Lineage;
 use crate::shard::pages::{SUPERBLOCK_UNITS, StoredRoot, UNIT_BYTES};
 use crate::sim::disk::CrashKind;
 
@@ -88,6 +89,7 @@ impl Group {
         (member.plan.node.founders, member.has_joined) = (Members::founding([own]), false);
         self.wipe(at);
         self.members[at].dir.is_foreign = true;
+        self.members[at].dir.lineage = Lineage { id: 2, since_ms: 2, ..Lineage::default() };
     }
 
     /// The member gets its directory of an earlier cluster with the same flags.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::base::{MemberId, ShardId};
 use crate::node::{Disks, Mark, Marks, Refused, StartupPlan, startup_plan};
+use crate::peers::Lineage;
 use crate::shard::pages::{FileId, HEAD_BYTES, PageMedium, Superblock, UNIT_BYTES};
 use crate::sim::disk::SimLogDisk;
 use crate::sim::machine::MachinePlan;
@@ -19,6 +20,7 @@ pub(super) struct SimDirectory {
     pub(super) copy: BTreeMap<ShardId, Vec<u8>>,
     /// A page is damaged, and the member has not noticed.
     pub(super) has_latent_damage: bool,
+    pub(super) lineage: Lineage,
     /// Its history is not that of the cluster.
     pub(super) is_foreign: bool,
 }
@@ -34,6 +36,7 @@ impl SimDirectory {
             marks: Marks { lacks_store: has_joined, has_peers, owns_log: true, ..Marks::default() },
             copy: BTreeMap::new(),
             has_latent_damage: false,
+            lineage: Lineage { id: 1, since_ms: 1, ..Lineage::default() },
             is_foreign: false,
         }
     }

@@ -214,8 +214,9 @@ impl SimMember {
         let (cluster, from, life) = (super::CLUSTER, self.id(), self.life.into());
         let fixed =
             Hello { cluster, from: from.0, life, name, peer_urls, client_urls, ..Hello::default() };
-        let own = self.log().map(Replica::introduction).unwrap_or_default();
-        look(Handshake { fixed: &fixed, own, members: &self.told })
+        let fixed = Hello { lineage: Some(self.dir.lineage), ..fixed };
+        let own = self.machine.as_ref().and_then(Machine::introduction).unwrap_or_default();
+        look(Handshake { fixed: &fixed, own, members: &self.told, set_aside: "" })
     }
 
     /// What it says of itself.

@@ -149,7 +149,9 @@ impl Group {
                 self.report.rejoined += 1;
                 None
             }
-            Stop::Fault(_) | Stop::Differs(_) => panic!("a member stops without a fault: {stop:?}"),
+            Stop::Fault(_) | Stop::Differs(_) | Stop::Split(_) => {
+                panic!("a member stops without a fault: {stop:?}")
+            }
         };
         self.boot(at, true, copy);
     }

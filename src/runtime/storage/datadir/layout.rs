@@ -84,17 +84,17 @@ impl Folders<'_> {
             ),
             (_, Some(what)) if is_old || has_store(STORE) => format!(
                 "it holds a store of Ringbolt in {} and files of an etcd ({what}), and either may \
-                 be newer: remove one of them; `ringbolt utl import` takes over those of etcd",
+                 be newer: move one of them aside; `ringbolt utl import` takes over those of etcd",
                 if is_old { LINK } else { STORE }
             ),
             (TopEntry::Store, _) if has_store(STORE) => format!(
                 "it holds two stores, and either may be newer: {LINK} is where earlier releases \
-                 keep theirs, and {STORE} is where a restore or this release puts one; remove one \
-                 of them"
+                 keep theirs, and {STORE} is where a restore or this release puts one; move one \
+                 of them aside"
             ),
             _ if is_old && !self.at("member/snap/db").exists() => format!(
                 "its folder \"member\" was emptied or removed, and the store in \"{LINK}\" was \
-                 not: remove \"{LINK}\" to begin anew, or move it to {STORE} to keep it"
+                 not: move \"{LINK}\" aside to begin anew, or move it to {STORE} to keep it"
             ),
             _ => return Ok(()),
         };

@@ -121,7 +121,7 @@ impl DataDir {
 
 impl Folders<'_> {
     /// The text of a mark. One that exists and cannot be read is empty.
-    fn read_mark(&self, name: &str) -> Option<String> {
+    pub(super) fn read_mark(&self, name: &str) -> Option<String> {
         let path = self.at("ringbolt").join(name);
         path.exists().then(|| fs::read_to_string(path).unwrap_or_default())
     }

@@ -17,6 +17,7 @@
 //! <data-dir>/member/etcd-before/  etcd's files after a takeover, see fence.rs
 //! <data-dir>/member/ringbolt.move/  exists during a live move, see runtime/moving/folder.rs
 //! <data-dir>/ringbolt/identity  IDs of cluster and member, number of shards
+//! <data-dir>/ringbolt/lineage   where the history began: bootstrapped, restored or forced
 //! <data-dir>/ringbolt/lock      locked while a process runs; holds its process ID for operators
 //! <data-dir>/ringbolt/unsealed  exists during a restore: no server starts
 //! <data-dir>/ringbolt/imported  the store is that of one member of a larger etcd cluster
@@ -35,11 +36,13 @@
 //! <data-dir>/ringbolt/set-aside-*  what the member had before it rejoined
 //! ```
 
+mod advice;
 mod copied;
 mod fence;
 mod filesystem;
 mod identity;
 mod layout;
+mod lineage;
 mod log_folder;
 mod marks;
 mod refusals;
@@ -53,15 +56,18 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
+pub use advice::{name_data_dir, set_aside_command};
 pub use copied::{CopyFolder, discard_copy, mark_switch};
 pub use fence::{Fence, FenceStage};
 pub use identity::{Identity, NewMember};
+pub use lineage::Inheritance;
 pub use log_folder::DataLocation;
 pub use marks::{mark_damaged, save_mark};
 pub use rejoin::mark_rejoin;
 pub use staging::Staged;
 
 use crate::base::ShardId;
+use crate::peers::Lineage;
 use crate::shard::pages::{FileId, HEAD_BYTES};
 
 /// Stands in our folder while a store from elsewhere is written to its page files.
@@ -82,6 +88,8 @@ pub struct DataDir {
     pub root: PathBuf,
     /// This member's identity.
     pub identity: Identity,
+    /// Where its history began, once a server has [settled](DataDir::settle_lineage) that.
+    pub lineage: Option<Lineage>,
     /// Whether it was made just now.
     pub is_new: bool,
     /// What a person should know about it.
@@ -137,7 +145,14 @@ impl DataDir {
             }
         };
         places.note_strangers(&mut warnings);
-        Ok(DataDir { root: root.to_owned(), identity, is_new, warnings, _lock: lock })
+        Ok(DataDir {
+            root: root.to_owned(),
+            identity,
+            lineage: None,
+            is_new,
+            warnings,
+            _lock: lock,
+        })
     }
 
     /// Opens a directory and changes nothing in it. No server starts on it meanwhile.
@@ -183,6 +198,7 @@ impl DataDir {
         Ok(DataDir {
             root: root.to_owned(),
             identity,
+            lineage: None,
             is_new: false,
             warnings: Vec::new(),
             _lock: lock,
@@ -230,7 +246,14 @@ impl DataDir {
             Err(why) => return Err(places.empty(why)),
         };
         let identity = Identity::new(member, random);
-        Ok(DataDir { root: root.to_owned(), identity, is_new: true, warnings, _lock: lock })
+        Ok(DataDir {
+            root: root.to_owned(),
+            identity,
+            lineage: None,
+            is_new: true,
+            warnings,
+            _lock: lock,
+        })
     }
 
     /// Makes it one that a member starts from: its page files are durable.

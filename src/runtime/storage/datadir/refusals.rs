@@ -4,14 +4,16 @@
 use std::fs::{self, File};
 use std::io::{self, Read};
 
+use super::advice::name_data_dir;
 use super::{Folders, UNSEALED, is_decoy, page_files};
-use crate::runtime::storage::recovery::name_data_dir;
 use crate::shard::disk::REMEDY;
 use crate::shard::pages::HEAD_BYTES;
 
 /// How a bolt file's first meta page says what it is, after the page's 16-byte head.
 pub(super) const BOLT_MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
 const BOLT_MAGIC_AT: u64 = 16;
+/// What an operator can do with a directory that has lost a part.
+const ANEW: &str = "move the whole directory aside to begin an empty store";
 /// A bolt file whose first page is torn still has the second.
 const BOLT_PAGE_BYTES: [u64; 3] = [0, 4096, 16384];
 
@@ -80,8 +82,7 @@ impl Folders<'_> {
             return Err(format!(
                 "{root} was a data directory of Ringbolt and its folder \"ringbolt\" is gone; a \
                  folder \"member\" of an earlier release holds no data: remove the link \
-                 \"ringbolt\" and copy the backup again, or {}",
-                self.begin_anew()
+                 \"ringbolt\" and copy the backup again, or {ANEW}"
             ));
         }
         let holds = if !self.names("ringbolt/wal")?.is_empty() {
@@ -92,8 +93,8 @@ impl Folders<'_> {
             return Ok(());
         };
         Err(format!(
-            "{root}/ringbolt holds {holds} and no identity: put the file \"identity\" back, or {}",
-            self.begin_anew()
+            "{root}/ringbolt holds {holds} and no identity: put the file \"identity\" back, or \
+             {ANEW}"
         ))
     }
 
@@ -157,11 +158,5 @@ impl Folders<'_> {
             self.root.display(),
             name_data_dir(REMEDY, self.root)
         ))
-    }
-
-    fn begin_anew(&self) -> String {
-        let advice = "move the directory aside with `mv DATA_DIR DATA_DIR.damaged` to begin an \
-                      empty store";
-        name_data_dir(advice, self.root)
     }
 }

@@ -9,11 +9,12 @@ use std::io;
 use std::path::Path;
 
 use super::identity::{Identity, NewMember};
+use super::lineage::{self, LINEAGE, NEXT_LINEAGE};
 use super::log_folder::LOG_ID;
 use super::marks::{DAMAGED, LOST, PEERS};
 use super::{Folders, make_folder, random, sync_folder};
 use crate::config::Founder;
-use crate::node::Rejoin;
+use crate::node::{Rejoin, RejoinCause};
 use crate::shard::wal::SegmentId;
 
 /// The next identity of a member that has data of its own, and of one that has none.
@@ -26,13 +27,20 @@ const REJOIN_EMPTY: &str = "rejoin-empty";
 /// The identity cannot be read, or the next one cannot be written.
 pub fn mark_rejoin(root: &Path, rejoin: &Rejoin) -> Result<(), String> {
     let folders = Folders::new(root);
+    let (id, peer_urls) = (rejoin.member, rejoin.peer_urls.clone());
     let mut member = NewMember { shards: 1, has_joined: true, ..folders.read_identity()?.member };
-    if member.founders.is_empty() {
-        let peer_urls = rejoin.peer_urls.clone();
-        member.founders.push(Founder { id: rejoin.member, peer_urls, name: String::new() });
-    }
+    // The members of its flags are known only if the IDs and the history are those of the flags.
+    let has_same_ids = (member.cluster_id, member.member_id) == (rejoin.cluster, rejoin.own);
+    member
+        .founders
+        .retain(|one| has_same_ids && rejoin.cause == RejoinCause::Empty && one.id != id);
+    member.founders.push(Founder { id, peer_urls, name: String::new() });
+    (member.cluster_id, member.member_id) = (rejoin.cluster, rejoin.own);
     let identity = Identity { birth: rejoin.birth, ..Identity::new(member, random()?) };
-    folders.set_mark(if rejoin.has_data { REJOIN } else { REJOIN_EMPTY }, Some(&identity.text()))
+    let lineage = rejoin.lineage.as_ref().map(lineage::text).unwrap_or_default();
+    folders.set_mark(NEXT_LINEAGE, Some(&lineage))?;
+    let mark = if rejoin.cause == RejoinCause::Empty { REJOIN_EMPTY } else { REJOIN };
+    folders.set_mark(mark, Some(&identity.text()))
 }
 
 impl Folders<'_> {
@@ -53,6 +61,9 @@ impl Folders<'_> {
             self.remove(&format!("ringbolt/wal/{aside}"))?;
         }
         let own = self.at("ringbolt");
+        if own.join(NEXT_LINEAGE).exists() {
+            fs::rename(own.join(NEXT_LINEAGE), own.join(LINEAGE)).map_err(failed)?;
+        }
         fs::rename(own.join(mark), own.join("identity"))
             .and_then(|()| sync_folder(&own))
             .map_err(failed)?;
@@ -60,8 +71,7 @@ impl Folders<'_> {
             return self.remove(&format!("ringbolt/{aside}"));
         }
         notes.push(format!(
-            "this member's own data was set aside in ringbolt/{aside} and ringbolt/wal/{aside}; \
-             remove these folders if it is not needed"
+            "this member's own data was set aside in ringbolt/{aside} and ringbolt/wal/{aside}"
         ));
         Ok(())
     }
@@ -106,7 +116,15 @@ mod tests {
             fs::write(dir.shards().join("0.pages"), "pages").expect("a store");
             fs::write(dir.wal().join("0-1.seg"), "log").expect("a log");
             let peer_urls = vec!["http://a:1".to_owned()];
-            let rejoin = Rejoin { member: MemberId(2), peer_urls, birth: 3, has_data: true };
+            let rejoin = Rejoin {
+                cluster: 8,
+                own: MemberId(7),
+                member: MemberId(2),
+                peer_urls,
+                birth: 3,
+                lineage: None,
+                cause: RejoinCause::RolledBack,
+            };
             mark_rejoin(&dir.root, &rejoin).expect("a mark");
             let (folders, before) = (Folders::new(&dir.root), dir.identity.clone());
             let aside = format!("set-aside-{:08x}", before.data_dir_id >> 96);
@@ -122,10 +140,8 @@ mod tests {
             assert_eq!(read(&format!("{aside}/shards/0.pages")), "pages");
             assert_eq!(read(&format!("wal/{aside}/0-1.seg")), "log");
             assert!(dir.marks(0).lacks_store && !dir.wal().join("0-1.seg").exists());
-            assert_eq!(
-                (dir.identity.member.member_id, dir.identity.birth),
-                (before.member.member_id, 3)
-            );
+            let NewMember { cluster_id, member_id, .. } = dir.identity.member;
+            assert_eq!((cluster_id, member_id, dir.identity.birth), (8, MemberId(7), 3));
             assert_ne!(dir.identity.data_dir_id, before.data_dir_id);
         }
     }

@@ -231,7 +231,7 @@ fn damage_has_a_sentence_that_says_where_and_what_to_do() {
         }
     };
     let plain = known(rig.base, true);
-    let remedy = "move the data directory aside";
+    let remedy = "move this member's data aside";
     let segment = SegmentId { lane: 0, sequence: 1 };
 
     let mut disk = rig.disk.clone();

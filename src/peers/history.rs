@@ -1,0 +1,243 @@
+//! The rule that decides which history a member follows. docs/internals/cluster.md has it as a
+//! table, and `sim/histories/` checks it.
+//!
+//! Invariants:
+//! - A member gives up data only to a later state of its own history, or to a cluster that was
+//!   there before this member bootstrapped. Even then its data is only set aside.
+//! - No other cluster makes a member give up a store that was restored or forced.
+
+use super::{Handshake, Hello, Lineage};
+use crate::base::canary::{Canary, is_planted};
+use crate::base::members::histories_differ;
+use crate::base::{MemberId, Revision};
+use crate::config::Url;
+use crate::node::{Rejoin, RejoinCause, Stop};
+use crate::wire::peer::lineage::Kind;
+
+/// The revision of a store that has never had a key.
+const FIRST_REVISION: Revision = Revision(1);
+
+impl Lineage {
+    /// What follows this lineage after `--force-new-cluster`. `was_alone`: the member had no
+    /// others, so the flag may just have been left on since the last start.
+    #[must_use]
+    pub fn forced(&self, id: u64, now_ms: u64, was_alone: bool) -> Lineage {
+        let is_again = was_alone && self.kind() == Kind::Forced;
+        Lineage {
+            id,
+            kind: Kind::Forced.into(),
+            since_ms: now_ms.max(self.since_ms.saturating_add(1)),
+            replaces: if is_again { self.replaces } else { self.id },
+        }
+    }
+}
+
+impl Hello {
+    /// The sender's lineage. That of an earlier release has the ID 0 and no time.
+    #[must_use]
+    pub fn lineage(&self) -> Lineage {
+        self.lineage.unwrap_or_default()
+    }
+
+    /// Whether the sender's cluster has existed: it has entries, or a restored store.
+    #[must_use]
+    pub fn has_past(&self) -> bool {
+        self.has_entries || self.birth != 0
+    }
+
+    /// Whether a member with an empty directory, whose flags give it this cluster ID and this
+    /// token, may join the sender's cluster. An earlier release does not tell its token, and counts
+    /// as having the default.
+    #[must_use]
+    pub fn welcomes(&self, cluster: u64, token: TokenHash) -> bool {
+        let has_token = self.token == token.hash || self.token == 0 && token.is_default;
+        self.has_past() && (self.cluster == cluster || has_token)
+    }
+
+    /// Which of several clusters a member without data prefers: one that has a leader, and else the
+    /// newest.
+    #[must_use]
+    pub fn rank(&self) -> impl Ord + use<> {
+        (self.has_leader, self.lineage().since_ms)
+    }
+}
+
+/// `--initial-cluster-token`, as members compare it.
+#[derive(Clone, Copy, Debug)]
+pub struct TokenHash {
+    /// Never 0.
+    pub hash: u64,
+    /// The operator has left the flag as it is.
+    pub is_default: bool,
+}
+
+impl Handshake<'_> {
+    /// Whether this member gives way to the history of a member that calls it.
+    pub(super) fn yields_to_caller(&self, theirs: &Hello) -> Option<Stop> {
+        let own = self.fixed;
+        let is_addressed = (theirs.cluster, theirs.to) == (own.cluster, own.from);
+        let has_place = theirs.to != 0 && theirs.receiver_name == own.name;
+        if !is_addressed && !(has_place && theirs.token == own.token) {
+            return None;
+        }
+        if self.is_empty() {
+            return self.prefers(theirs).then(|| rejoin(theirs, RejoinCause::Empty))?;
+        }
+        if is_addressed && self.is_rolled_back(theirs) {
+            return rejoin(theirs, RejoinCause::RolledBack);
+        }
+        let is_on_purpose = own.birth != 0 || own.lineage().kind() != Kind::Bootstrapped;
+        let is_on_purpose = is_on_purpose && !is_planted(Canary::LeftoverStopsRestored);
+        if !self.own.is_lone_founder || is_on_purpose || !theirs.has_leader {
+            return None;
+        }
+        let (own_ms, their_ms) = (own.lineage().since_ms, theirs.lineage().since_ms);
+        let is_later = own_ms > their_ms || is_planted(Canary::OlderStoreYields);
+        if is_later || self.own.revision <= FIRST_REVISION {
+            return rejoin(theirs, RejoinCause::SecondCluster);
+        }
+        // A wrong clock alone does not keep two clusters with one ID serving.
+        let is_earlier = own_ms < their_ms && self.own.revision.0 >= theirs.revision;
+        let cause = "this member serves alone, and a cluster with its ID counts it as a member";
+        (is_addressed && !is_earlier).then(|| Stop::Split(self.two_histories(cause, theirs)))
+    }
+
+    /// The same for any member with the IDs that this one expects. The log of a restored cluster
+    /// does not have what the snapshot held, so an empty member has to copy a store.
+    pub(super) fn yields_to_peer(&self, theirs: &Hello) -> Option<Stop> {
+        if self.is_empty() {
+            return self.prefers(theirs).then(|| rejoin(theirs, RejoinCause::Empty))?;
+        }
+        // The old copy may reach one of its learners before any member calls it.
+        let is_listed = theirs.lineage().id == self.fixed.lineage().id && !theirs.removed;
+        (is_listed && self.is_rolled_back(theirs))
+            .then(|| rejoin(theirs, RejoinCause::RolledBack))?
+    }
+
+    /// Whether this member has neither entries nor a restored store.
+    fn is_empty(&self) -> bool {
+        !self.own.has_entries && (self.own.lacks_store || self.fixed.birth == 0)
+    }
+
+    /// Whether an empty member changes to another member's cluster.
+    fn prefers(&self, theirs: &Hello) -> bool {
+        let own = self.fixed;
+        let is_addressed = (theirs.cluster, theirs.to) == (own.cluster, own.from);
+        if is_addressed && theirs.birth == own.birth || !theirs.has_past() || self.own.has_leader {
+            return false;
+        }
+        // A member that has joined a cluster leaves it only for one that has a leader.
+        let is_newer = theirs.lineage().since_ms > own.lineage().since_ms;
+        !self.own.lacks_store || theirs.has_leader && (is_addressed || is_newer)
+    }
+
+    /// Whether a caller proves that this member's directory is an old copy.
+    fn is_rolled_back(&self, theirs: &Hello) -> bool {
+        let (own, lineage) = (self.fixed.lineage(), theirs.lineage());
+        let has_data = theirs.revision > 0 || theirs.has_leader;
+        let is_related =
+            theirs.birth == self.fixed.birth && !histories_differ(self.own.history, theirs.history);
+        if !has_data || !is_related || own.id == 0 || is_planted(Canary::RollbackUnnoticed) {
+            return false;
+        }
+        // A forced cluster keeps only the member that was forced.
+        if lineage.replaces == own.id {
+            return true;
+        }
+        // While it is the only voter, nothing can have happened that its log lacks.
+        let has_future = self.is_stranger(theirs.sender()) || self.has_other_voters(theirs);
+        self.own.is_sole_voter && lineage.id == own.id && has_future
+    }
+
+    /// Whether this member's log has never had that member.
+    fn is_stranger(&self, member: MemberId) -> bool {
+        self.members.get(member).is_none() && !self.members.is_removed(member)
+    }
+
+    /// Whether this member is the only voter in its store, and the other one has voters that were
+    /// added or promoted later.
+    fn has_other_voters(&self, theirs: &Hello) -> bool {
+        let own = self.fixed.sender();
+        let is_later = |id: &u64| *id != own.0 && !self.members.is_removed(MemberId(*id));
+        self.own.revision.0 > 0
+            && self.members.voters().eq([own])
+            && theirs.voters.iter().any(is_later)
+    }
+
+    /// Refuses a member of another history. Start scripts wait for the words "ID mismatch".
+    pub(super) fn check_history(&self, own: &Hello, theirs: &Hello) -> Result<(), String> {
+        let (lineage, their_lineage) = (own.lineage(), theirs.lineage());
+        let is_older = their_lineage.id != 0 && their_lineage.since_ms < lineage.since_ms;
+        let is_stranger = self.is_stranger(theirs.sender());
+        let is_own_past = own.lineage().replaces == their_lineage.id
+            && self.members.get(theirs.sender()).is_some();
+        let is_restored_again = own.birth != 0 && !own.has_entries && !self.own.lacks_store;
+        let cause = match differing_ids(own, theirs) {
+            Some(cause) => cause,
+            None if lineage.kind() == Kind::Forced && is_older && (is_stranger || is_own_past) => {
+                "the other member is left over from before --force-new-cluster"
+            }
+            None if self.own.is_sole_voter && is_stranger && theirs.has_past() => {
+                "a member of another cluster with the same ID counts this one as a member"
+            }
+            None if self.has_other_voters(theirs) => {
+                "this member is the only voter, and the other member knows more voters"
+            }
+            None if is_restored_again
+                && theirs.knows_receiver
+                && (is_stranger || !theirs.has_leader) =>
+            {
+                "the other member is left over from an earlier restore of the same snapshot"
+            }
+            None => return Ok(()),
+        };
+        Err(format!("history ID mismatch: {}", self.two_histories(cause, theirs)))
+    }
+
+    /// Tells the operator what each side has, and how to choose.
+    pub(super) fn two_histories(&self, cause: &str, theirs: &Hello) -> String {
+        let (own, other) = (contents(&self.hello(theirs.sender())), contents(theirs));
+        format!(
+            "{cause}. Member {own}, and member {other}. Both keep their data. Decide which history \
+             to keep. Stop each member of the other one, move its data aside, and start it again; \
+             on member {:x} the command is `{}`. If the members that you keep are no quorum, start \
+             one of them with --force-new-cluster",
+            self.fixed.from, self.set_aside
+        )
+    }
+}
+
+fn contents(Hello { from, revision, keys, lineage, .. }: &Hello) -> String {
+    match (revision, lineage) {
+        (_, None) => format!("{from:x} runs a release that does not tell its revision"),
+        (0, _) => format!("{from:x} has no store"),
+        _ => format!("{from:x} has revision {revision} with {keys} keys"),
+    }
+}
+
+/// Why the IDs of two members' histories show that they are not the same, if they do.
+pub(super) fn differing_ids(own: &Hello, theirs: &Hello) -> Option<&'static str> {
+    // An empty member of version 1 takes the birth with the store that it copies.
+    if theirs.birth != own.birth && !(theirs.copies_store && !theirs.has_past()) {
+        return Some("two members were not restored from the same snapshot");
+    }
+    histories_differ(own.history, theirs.history)
+        .then_some("the cluster was bootstrapped or restored twice with the same flags")
+}
+
+/// Joins the cluster of another member, if that can be dialed where it says.
+fn rejoin(theirs: &Hello, cause: RejoinCause) -> Option<Stop> {
+    let is_plain = |url: &String| !url.contains([' ', ',', '\n']) && Url::parse(url).is_ok();
+    let has_urls = !theirs.peer_urls.is_empty() && theirs.peer_urls.iter().all(is_plain);
+    (has_urls && ![0, theirs.to].contains(&theirs.from)).then(|| {
+        Stop::Rejoin(Box::new(Rejoin {
+            cluster: theirs.cluster,
+            own: theirs.receiver(),
+            member: theirs.sender(),
+            peer_urls: theirs.peer_urls.clone(),
+            birth: theirs.birth,
+            lineage: theirs.lineage,
+            cause,
+        }))
+    })
+}
