@@ -1,7 +1,8 @@
 //! Simulator: runs the server's cores on one thread with a simulated disk, clock, mail and faults.
 //!
 //! It drives the same objects as `runtime`. `world` compares the answers of one member with a naive
-//! model of the store; `group` has several members that replicate.
+//! model of the store; `group` has several members that replicate; `histories` has
+//! clusters that are restored, forced and rolled back.
 //!
 //! Invariants:
 //! - The seed determines everything.
@@ -16,6 +17,7 @@ pub mod checker;
 pub(crate) mod clock;
 pub mod disk;
 pub mod group;
+pub mod histories;
 pub mod machine;
 pub(crate) mod mail;
 pub mod model;

@@ -2,6 +2,7 @@
 
 mod canaries;
 mod group;
+mod histories;
 mod member;
 mod seeds;
 mod write_path;
