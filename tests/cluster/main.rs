@@ -11,4 +11,5 @@ mod faults;
 mod membership;
 mod peer_tls;
 mod repair;
+mod runbooks;
 mod salvage;

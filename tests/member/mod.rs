@@ -6,6 +6,7 @@ pub mod certificates;
 pub mod cluster;
 pub mod damage;
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -133,6 +134,18 @@ pub fn command(folder: &Path, ports: &Ports, flags: &[&str]) -> (Command, PathBu
     (command, log)
 }
 
+/// etcd's own binary, if there is one.
+pub fn real_etcd() -> Option<PathBuf> {
+    let given = std::env::var_os("ETCD_BIN").map(PathBuf::from);
+    let built = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/go/bin/etcd");
+    let found = given.unwrap_or(built);
+    if found.exists() {
+        return Some(found);
+    }
+    ringbolt::sim::not_checked("there is no real etcd: set ETCD_BIN or build tests/go/bin/etcd");
+    None
+}
+
 /// The backend of the next start in a folder; `None`: the default. `TEST_IO` sets it for all tests.
 /// Without it, tests of faults change the backend with each start.
 fn backend(folder: &Path) -> Option<String> {
@@ -153,6 +166,18 @@ impl Member {
     pub fn launch(folder: &Path, ports: &Ports, flags: &[&str]) -> Member {
         let (mut command, log) = command(folder, ports, flags);
         let child = command.spawn().expect("the binary runs");
+        Member { child, ports: ports.clone(), log }
+    }
+
+    /// Starts a real etcd on the data that `folder` has.
+    pub fn launch_etcd(etcd: &Path, folder: &Path, ports: &Ports, name: &str) -> Member {
+        let (ours, log) = command(folder, ports, &["--name", name]);
+        let is_etcds = |flag: &&OsStr| {
+            !["--io=", "--cores="].iter().any(|own| flag.to_string_lossy().starts_with(own))
+        };
+        let mut command = Command::new(etcd);
+        command.args(ours.get_args().filter(is_etcds)).env_clear();
+        let child = command.stderr(File::create(&log).expect("a log file")).spawn().expect("etcd");
         Member { child, ports: ports.clone(), log }
     }
 

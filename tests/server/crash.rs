@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use crate::member;
 use crate::member::{
     Client, Folder, Member, Ports, STOP_LIMIT, bytes, delete, event_shown, get, list, put,
-    revision, run,
+    real_etcd, revision, run,
 };
 use aws_lc_rs::digest::{Context, SHA256};
 use pb::request_op::Request as Op;
@@ -608,17 +608,6 @@ fn without_io_uring_a_member_serves_on_epoll_unless_the_flag_forbids_it() {
 
 // --- a real etcd ------------------------------------------------------------------------------
 
-fn etcd() -> Option<PathBuf> {
-    let given = std::env::var_os("ETCD_BIN").map(PathBuf::from);
-    let built = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/go/bin/etcd");
-    let found = given.unwrap_or(built);
-    if found.exists() {
-        return Some(found);
-    }
-    ringbolt::sim::not_checked("there is no real etcd: set ETCD_BIN or build tests/go/bin/etcd");
-    None
-}
-
 /// A real etcd over `data`, its output thrown away.
 fn start_etcd(binary: &Path, data: &Path, ports: &Ports) -> std::process::Child {
     let (client, peer) = (format!("http://{}", ports.client), format!("http://{}", ports.peer));
@@ -638,7 +627,7 @@ fn start_etcd(binary: &Path, data: &Path, ports: &Ports) -> std::process::Child 
 
 #[test]
 fn the_directory_of_a_real_etcd_is_refused_and_left_alone() {
-    let Some(binary) = etcd() else { return };
+    let Some(binary) = real_etcd() else { return };
     let folder = Folder::new("theirs");
     let ports = Ports::free();
     let data = folder.path.join("data");
@@ -668,7 +657,7 @@ fn the_directory_of_a_real_etcd_is_refused_and_left_alone() {
 
 #[test]
 fn a_real_etcd_refuses_our_directory_and_leaves_it_alone() {
-    let Some(binary) = etcd() else { return };
+    let Some(binary) = real_etcd() else { return };
     let folder = Folder::new("ours");
     let ports = Ports::free();
     let mut ours = Member::start(&folder.path, &ports, &[SEGMENTS]);
