@@ -16,7 +16,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -69,6 +69,9 @@ pub fn save_mark(root: &Path, own: MemberId, mark: &Mark, now_s: u64) -> Result<
 /// # Errors
 /// The file cannot be written.
 pub fn mark_damaged(root: &Path, damage: Damage) -> Result<(), String> {
+    // Several cores may find damage at once, and they would share the temporary file.
+    static WRITER: Mutex<()> = Mutex::new(());
+    let _turn = WRITER.lock();
     let page =
         damage.page.map(|(shard, page)| format!(" {shard} {}", BASE64.encode(page.encode())));
     Folders::new(root).set_mark(DAMAGED, Some(&format!("damaged{}\n", page.unwrap_or_default())))
