@@ -500,7 +500,7 @@ fn a_client_that_guesses_passwords_keeps_no_other_from_logging_in() {
     let folder = Folder::new("auth-guesses");
     let flags = ["--cores=1", "--bcrypt-cost=6"];
     let member = Member::start(&folder.path, &Ports::free(), &flags);
-    assert_eq!(priorities(&member, "ringbolt-login"), ["10"]);
+    assert_eq!(priorities(&member, "ringbolt-login"), ["3"]);
     run(async {
         let anonymous = Caller::new(&member).await;
         populate(&anonymous).await;

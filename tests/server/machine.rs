@@ -497,6 +497,6 @@ fn no_thread_has_so_low_a_priority_that_a_killed_member_lingers() {
     let threads = threads();
     let inherited = threads[0].1;
     for (name, nice, policy) in threads {
-        assert!(policy != SCHED_IDLE && nice <= inherited.max(10), "{name}: {nice}, {policy}");
+        assert!(policy != SCHED_IDLE && nice <= inherited.max(3), "{name}: {nice}, {policy}");
     }
 }

@@ -276,12 +276,12 @@ pub(in crate::runtime) fn name(signal: i32) -> &'static str {
 
 /// The calling thread comes after those that serve, from now on.
 ///
-/// No thread may have a lower priority than this. A killed process keeps its ports and its lock
-/// until each of its threads has run once more. Beside a dozen busy threads that takes half a
-/// second at this priority, and more than ten with `SCHED_IDLE`.
+/// No thread may have a lower priority than this. The last thread of a killed process frees its
+/// memory, and only then its ports and its lock. Beside a dozen busy threads that takes 4 s at
+/// nice 10, and more than ten with `SCHED_IDLE`.
 pub(in crate::runtime) fn lower_priority() {
-    /// In the kernel's steps.
-    const NICE: i32 = 10;
+    /// Half of the usual share.
+    const NICE: i32 = 3;
     // SAFETY: no memory is handed over; 0 names the calling thread.
     #[expect(unsafe_code, reason = "std knows no priorities")]
     // Refused or not, the work is the same.
