@@ -29,7 +29,7 @@ pub fn name_data_dir(text: &str, root: &Path) -> String {
         .replace(SET_ASIDE, &format!("`{}`", set_aside_command(root)))
 }
 
-fn path_word(path: &Path) -> String {
+pub(super) fn path_word(path: &Path) -> String {
     shell_word(&std::path::absolute(path).as_deref().unwrap_or(path).to_string_lossy())
 }
 

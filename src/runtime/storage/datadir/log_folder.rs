@@ -7,6 +7,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use super::fence::BEFORE;
+use super::rejoin::ASIDE;
 use super::{DataDir, Folders, Identity, failed, make_folder, sync_folder, used_mark};
 
 const LOG: &str = "ringbolt/wal";
@@ -128,7 +129,9 @@ impl Folders<'_> {
 
 fn is_empty(folder: &Path) -> bool {
     let mut names = fs::read_dir(folder).into_iter().flatten().flatten().map(|one| one.file_name());
-    names.all(|name| name == "lost+found" || name == BEFORE)
+    names.all(|name| {
+        name == "lost+found" || name == BEFORE || name.to_string_lossy().starts_with(ASIDE)
+    })
 }
 
 /// Makes a folder and those above it that are missing, each name durably.

@@ -6,9 +6,12 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::symlink;
 use std::path::Path;
 
+use super::advice::path_word;
 use super::identity::{Identity, NewMember};
+use super::layout::STORE;
 use super::lineage::{self, LINEAGE, NEXT_LINEAGE};
 use super::log_folder::LOG_ID;
 use super::marks::{DAMAGED, LOST, PEERS};
@@ -20,6 +23,8 @@ use crate::shard::wal::SegmentId;
 /// The next identity of a member that has data of its own, and of one that has none.
 const REJOIN: &str = "rejoin";
 const REJOIN_EMPTY: &str = "rejoin-empty";
+/// Begins the names of the folders for its old data.
+pub(super) const ASIDE: &str = "set-aside-";
 
 /// Notes, durably, that the next start rejoins.
 ///
@@ -52,7 +57,7 @@ impl Folders<'_> {
             return Ok(());
         };
         // The upper half of the directory's ID names the folder. Clients must not learn all of it.
-        let aside = format!("set-aside-{:08x}", self.read_identity()?.data_dir_id >> 96);
+        let aside = format!("{ASIDE}{:08x}", self.read_identity()?.data_dir_id >> 96);
         let failed = |why| self.failed("set aside the data in", "ringbolt", &why);
         self.set_aside(&aside).map_err(failed)?;
         self.make("ringbolt/shards")?;
@@ -71,7 +76,9 @@ impl Folders<'_> {
             return self.remove(&format!("ringbolt/{aside}"));
         }
         notes.push(format!(
-            "this member's own data was set aside in ringbolt/{aside} and ringbolt/wal/{aside}"
+            "this member's own data was set aside in ringbolt/{aside} and ringbolt/wal/{aside}; \
+             to get it back, run `ringbolt utl snapshot save aside.db --data-dir {}`",
+            path_word(&own.join(&aside))
         ));
         Ok(())
     }
@@ -94,9 +101,18 @@ impl Folders<'_> {
             }
             sync_folder(&aside).and_then(|()| sync_folder(folder))?;
         }
-        let identity = own.join(name).join("identity");
-        fs::copy(own.join("identity"), &identity)?;
-        fs::File::open(identity)?.sync_all()
+        // With these the offline tools read the folder as a data directory.
+        let aside = own.join(name);
+        make_folder(&aside.join("member"))?;
+        for (link, target) in [(STORE, "..".to_owned()), ("wal", format!("../wal/{name}"))] {
+            if !aside.join(link).is_symlink() {
+                symlink(target, aside.join(link))?;
+            }
+        }
+        fs::File::create(aside.join("lock"))?;
+        fs::copy(own.join("identity"), aside.join("identity"))?;
+        fs::File::open(aside.join("identity"))?.sync_all()?;
+        sync_folder(&aside.join("member")).and_then(|()| sync_folder(&aside))
     }
 }
 
@@ -139,6 +155,8 @@ mod tests {
             let read = |path: &str| fs::read_to_string(dir.scratch().join(path)).expect("a file");
             assert_eq!(read(&format!("{aside}/shards/0.pages")), "pages");
             assert_eq!(read(&format!("wal/{aside}/0-1.seg")), "log");
+            let old = DataDir::open_to_read(&dir.scratch().join(&aside)).expect("a directory");
+            assert!(old.wal().join("0-1.seg").exists() && old.identity == before);
             assert!(dir.marks(0).lacks_store && !dir.wal().join("0-1.seg").exists());
             let NewMember { cluster_id, member_id, .. } = dir.identity.member;
             assert_eq!((cluster_id, member_id, dir.identity.birth), (8, MemberId(7), 3));
