@@ -296,6 +296,20 @@ mod tests {
     }
 
     #[test]
+    fn a_lone_founder_keeps_its_data_unless_both_age_and_revision_speak_against_it() {
+        let lone =
+            Introduction { history: 0, is_lone_founder: true, is_sole_voter: true, ..RUNNING };
+        let gives_up = |cluster, since_ms, revision| {
+            let lineage = Some(Lineage { id: 2, since_ms, ..Lineage::default() });
+            let theirs = Hello { cluster, has_leader: true, lineage, revision, ..caller(4) };
+            matches!(judged(lone, &theirs), Verdict::Stop(Stop::Rejoin(_)))
+        };
+        assert!(gives_up(9, 50, 22) && gives_up(8, 50, 22) && gives_up(9, 0, 22));
+        assert!(!gives_up(9, 50, 1), "a slow clock");
+        assert!(!gives_up(8, 0, 22), "another cluster of unknown age");
+    }
+
+    #[test]
     fn an_upgraded_cluster_refuses_a_release_that_does_not_read_its_format() {
         let upgraded = Introduction { format: StorageFormat::Separated, ..RUNNING };
         assert!(is_refused(&judged(upgraded, &caller(2)), "upgrade that member"));

@@ -18,17 +18,12 @@ use crate::wire::peer::lineage::Kind;
 const FIRST_REVISION: Revision = Revision(1);
 
 impl Lineage {
-    /// What follows this lineage after `--force-new-cluster`. `was_alone`: the member had no
-    /// others, so the flag may just have been left on since the last start.
+    /// What follows this lineage after `--force-new-cluster`. It keeps the ID, so that an old copy
+    /// of the forced member is recognised however often the flag was given.
     #[must_use]
-    pub fn forced(&self, id: u64, now_ms: u64, was_alone: bool) -> Lineage {
-        let is_again = was_alone && self.kind() == Kind::Forced;
-        Lineage {
-            id,
-            kind: Kind::Forced.into(),
-            since_ms: now_ms.max(self.since_ms.saturating_add(1)),
-            replaces: if is_again { self.replaces } else { self.id },
-        }
+    pub fn forced(&self, now_ms: u64) -> Lineage {
+        let since_ms = now_ms.max(self.since_ms.saturating_add(1));
+        Lineage { id: self.id, kind: Kind::Forced.into(), since_ms }
     }
 }
 
@@ -77,29 +72,44 @@ impl Handshake<'_> {
         let own = self.fixed;
         let is_addressed = (theirs.cluster, theirs.to) == (own.cluster, own.from);
         let has_place = theirs.to != 0 && theirs.receiver_name == own.name;
-        if !is_addressed && !(has_place && theirs.token == own.token) {
-            return None;
-        }
+        let is_listed = is_addressed || has_place && theirs.token == own.token;
         if self.is_empty() {
-            return self.prefers(theirs).then(|| rejoin(theirs, RejoinCause::Empty))?;
+            let joins = is_listed && self.prefers(theirs);
+            return joins.then(|| rejoin(theirs, RejoinCause::Empty))?;
         }
-        if is_addressed && self.is_rolled_back(theirs) {
-            return rejoin(theirs, RejoinCause::RolledBack);
+        if theirs.cluster == own.cluster && self.is_rolled_back(theirs) {
+            // The cluster may have replaced this member by another one at the same address.
+            let cause = "this member was rolled back, and its cluster has another one in its place";
+            return match is_addressed || has_place {
+                true => rejoin(theirs, RejoinCause::RolledBack),
+                false => Some(Stop::Split(self.two_histories(cause, theirs))),
+            };
         }
         let is_on_purpose = own.birth != 0 || own.lineage().kind() != Kind::Bootstrapped;
         let is_on_purpose = is_on_purpose && !is_planted(Canary::LeftoverStopsRestored);
-        if !self.own.is_lone_founder || is_on_purpose || !theirs.has_leader {
-            return None;
-        }
-        let (own_ms, their_ms) = (own.lineage().since_ms, theirs.lineage().since_ms);
-        let is_later = own_ms > their_ms || is_planted(Canary::OlderStoreYields);
-        if is_later || self.own.revision <= FIRST_REVISION {
+        let may_be_second = self.own.is_lone_founder && !is_on_purpose;
+        (may_be_second && is_listed && theirs.has_leader)
+            .then(|| self.yields_as_lone_founder(theirs, is_addressed))?
+    }
+
+    /// The same for a member that has bootstrapped alone, if a cluster with a leader lists it.
+    /// Neither a wrong clock nor a higher revision alone makes it give up its data.
+    fn yields_as_lone_founder(&self, theirs: &Hello, is_addressed: bool) -> Option<Stop> {
+        let (own_ms, their_ms) = (self.fixed.lineage().since_ms, theirs.lineage().since_ms);
+        // A cluster with this member's ID has grown from an earlier start with the same flags.
+        let is_later = own_ms > their_ms && (their_ms != 0 || is_addressed);
+        // An earlier release does not tell its revision.
+        let has_less = theirs.lineage.is_none() || self.own.revision.0 < theirs.revision;
+        if is_later && has_less
+            || self.own.revision <= FIRST_REVISION
+            || is_planted(Canary::OlderStoreYields)
+        {
             return rejoin(theirs, RejoinCause::SecondCluster);
         }
-        // A wrong clock alone does not keep two clusters with one ID serving.
-        let is_earlier = own_ms < their_ms && self.own.revision.0 >= theirs.revision;
+        // A caller that has no store yet proves nothing.
+        let is_first = !has_less && (own_ms < their_ms || theirs.revision == 0);
         let cause = "this member serves alone, and a cluster with its ID counts it as a member";
-        (is_addressed && !is_earlier).then(|| Stop::Split(self.two_histories(cause, theirs)))
+        (is_addressed && !is_first).then(|| Stop::Split(self.two_histories(cause, theirs)))
     }
 
     /// The same for any member with the IDs that this one expects. The log of a restored cluster
@@ -109,9 +119,8 @@ impl Handshake<'_> {
             return self.prefers(theirs).then(|| rejoin(theirs, RejoinCause::Empty))?;
         }
         // The old copy may reach one of its learners before any member calls it.
-        let is_listed = theirs.lineage().id == self.fixed.lineage().id && !theirs.removed;
-        (is_listed && self.is_rolled_back(theirs))
-            .then(|| rejoin(theirs, RejoinCause::RolledBack))?
+        let is_rolled_back = !theirs.removed && self.is_rolled_back(theirs);
+        is_rolled_back.then(|| rejoin(theirs, RejoinCause::RolledBack))?
     }
 
     /// Whether this member has neither entries nor a restored store.
@@ -131,22 +140,23 @@ impl Handshake<'_> {
         !self.own.lacks_store || theirs.has_leader && (is_addressed || is_newer)
     }
 
-    /// Whether a caller proves that this member's directory is an old copy.
+    /// Whether another member proves that this member's directory is an old copy.
     fn is_rolled_back(&self, theirs: &Hello) -> bool {
         let (own, lineage) = (self.fixed.lineage(), theirs.lineage());
         let has_data = theirs.revision > 0 || theirs.has_leader;
         let is_related =
             theirs.birth == self.fixed.birth && !histories_differ(self.own.history, theirs.history);
-        if !has_data || !is_related || own.id == 0 || is_planted(Canary::RollbackUnnoticed) {
+        let is_later = own.id != 0 && lineage.id == own.id && lineage.since_ms >= own.since_ms;
+        if !has_data || !is_related || !is_later || is_planted(Canary::RollbackUnnoticed) {
             return false;
         }
         // A forced cluster keeps only the member that was forced.
-        if lineage.replaces == own.id {
+        let is_stranger = self.is_stranger(theirs.sender());
+        if lineage.since_ms > own.since_ms && is_stranger && theirs.to == self.fixed.from {
             return true;
         }
         // While it is the only voter, nothing can have happened that its log lacks.
-        let has_future = self.is_stranger(theirs.sender()) || self.has_other_voters(theirs);
-        self.own.is_sole_voter && lineage.id == own.id && has_future
+        self.own.is_sole_voter && (is_stranger || self.has_other_voters(theirs))
     }
 
     /// Whether this member's log has never had that member.
@@ -169,8 +179,8 @@ impl Handshake<'_> {
         let (lineage, their_lineage) = (own.lineage(), theirs.lineage());
         let is_older = their_lineage.id != 0 && their_lineage.since_ms < lineage.since_ms;
         let is_stranger = self.is_stranger(theirs.sender());
-        let is_own_past = own.lineage().replaces == their_lineage.id
-            && self.members.get(theirs.sender()).is_some();
+        let is_own_past =
+            lineage.id == their_lineage.id && self.members.get(theirs.sender()).is_some();
         let is_restored_again = own.birth != 0 && !own.has_entries && !self.own.lacks_store;
         let cause = match differing_ids(own, theirs) {
             Some(cause) => cause,
@@ -218,7 +228,8 @@ fn contents(Hello { from, revision, keys, lineage, .. }: &Hello) -> String {
 /// Why the IDs of two members' histories show that they are not the same, if they do.
 pub(super) fn differing_ids(own: &Hello, theirs: &Hello) -> Option<&'static str> {
     // An empty member of version 1 takes the birth with the store that it copies.
-    if theirs.birth != own.birth && !(theirs.copies_store && !theirs.has_past()) {
+    let takes_birth = theirs.copies_store && !theirs.has_past();
+    if theirs.birth != own.birth && !takes_birth {
         return Some("two members were not restored from the same snapshot");
     }
     histories_differ(own.history, theirs.history)

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::net::TcpListener;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::Command;
@@ -328,6 +329,9 @@ impl Site {
         self.launch(number, &[]);
         self.process(number).wait_logged_after("this member was rolled back", "applied snapshot");
         self.process(number).wait_logged_after("applied snapshot", READY);
+        let log = self.process(number).log_text();
+        let advice = log.split('`').find(|words| words.starts_with("ringbolt utl snapshot save"));
+        self.shell(advice.expect("a command that reads the old data"));
     }
 
     fn upgrade(&mut self) {
@@ -473,4 +477,17 @@ fn the_only_member_with_data_outlives_an_empty_cluster_of_the_others() {
     }
     site.grow();
     site.check();
+}
+
+#[test]
+fn a_forced_start_that_fails_changes_nothing() {
+    let mut site = Site::new(true);
+    site.stop(1);
+    let taken = TcpListener::bind(&site.machines[&1].ports.client).expect("a port");
+    site.launch(1, &["--force-new-cluster"]);
+    assert!(!site.machine(1).process.take().expect("a member").wait(STOP_LIMIT).success());
+    drop(taken);
+    site.start(&[1], &[]);
+    site.check();
+    assert!(!site.all().into_iter().any(|number| site.process(number).has_logged("aside")));
 }

@@ -479,7 +479,10 @@ impl Replica {
         if self.admission.is_silent() {
             Some(self.admission.awaited())
         } else if !self.is_open() && !self.follows() {
-            Some("a leader: most members have to run and to reach each other")
+            Some(
+                "a leader: most members have to run and to reach each other; if most have lost \
+                 their data, start one that has data with --force-new-cluster",
+            )
         } else if !self.has_store() || self.copying.is_active() {
             Some("a copy of another member's store")
         } else if !self.takes_part() {

@@ -24,6 +24,7 @@ use crate::frontend::http::GatewayAccess;
 use crate::frontend::settings::FrontendSettings;
 use crate::log;
 use crate::node::{Boot, NodeConfig, ShardStart, Topology};
+use crate::peers::Lineage;
 use crate::router::Router;
 use crate::runtime::auth::logins::{Logins, PasswordHasher};
 use crate::runtime::auth::tokens::TokenProvider;
@@ -59,6 +60,8 @@ struct ServerContext {
     /// The folder of their page files; `None`: the member has no store.
     shards_dir: Option<PathBuf>,
     data_dir: PathBuf,
+    /// What `--force-new-cluster` begins. It is saved when the member serves.
+    forced_lineage: Option<Lineage>,
     settings: FrontendSettings,
     clock: Clock,
     metrics: Arc<ProcessMetrics>,

@@ -62,6 +62,7 @@ pub(super) fn start(
         starts: boot.starts.clone(),
         shards_dir: (boot.store == StoreState::Whole).then(|| data_dir.shards()),
         data_dir: data_dir.root.clone(),
+        forced_lineage: data_dir.lineage.filter(|_| config.membership.is_forced),
         settings: FrontendSettings {
             tracer: tracer.clone(),
             answers_bytes_max,

@@ -17,7 +17,8 @@ use crate::runtime::net::acceptor::Acceptor;
 use crate::runtime::net::listener::{BoundUrl, is_secure};
 use crate::runtime::process::{notify, signals};
 use crate::runtime::storage::datadir::{
-    mark_damaged, mark_rejoin, mark_switch, mark_used, name_data_dir, set_aside_command,
+    mark_damaged, mark_rejoin, mark_switch, mark_used, name_data_dir, save_lineage,
+    set_aside_command,
 };
 
 /// Exit code of a member that its disk or an invariant stopped.
@@ -150,8 +151,16 @@ fn log_waiting(start: &ServerContext, event_loop: &EventLoop, what: &str) {
 }
 
 async fn note_use(start: &ServerContext) -> std::io::Result<()> {
-    let root = start.data_dir.clone();
-    reactor::blocking(move || mark_used(&root)).await
+    let (root, forced) = (start.data_dir.clone(), start.forced_lineage);
+    reactor::blocking(move || {
+        // The flag may be left on for good, and that must not end a start on a full disk.
+        if let Some(Err(why)) = forced.map(|lineage| save_lineage(&root, &lineage)) {
+            log!(Warn, "cannot note that this member was forced; keep the cluster's earlier \
+                        members stopped", "error" => why);
+        }
+        mark_used(&root)
+    })
+    .await
 }
 
 /// Ends a member that has a fault. If another member's store helps, it starts again to copy one.

@@ -90,14 +90,13 @@ impl ModelDirectory {
     }
 
     /// A start with `--force-new-cluster`.
-    pub(super) fn force(&mut self, history: usize, id: u64, now_ms: u64) {
+    pub(super) fn force(&mut self, history: usize, now_ms: u64) {
         let members = &mut self.store.members;
-        let was_alone = members.voters().eq([self.member]);
         let others = members.iter().map(|(id, _)| id).filter(|id| *id != self.member);
         for id in Vec::from_iter(others) {
             members.apply(&MemberChange { id, member: None });
         }
-        self.lineage = self.lineage.forced(id, now_ms, was_alone);
+        self.lineage = self.lineage.forced(now_ms);
         (self.store.history, self.is_lost) = (Some(history), false);
     }
 }

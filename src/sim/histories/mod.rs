@@ -123,7 +123,13 @@ impl Datacenter {
 
     fn add_learner(&mut self) -> usize {
         let free = Vec::from_iter((0..PLACES).filter(|at| !self.wanted.contains(at)));
-        let (at, leader) = (self.pick(&free), self.leader_of(self.wanted[0]));
+        let at = self.pick(&free);
+        self.add_learner_at(at);
+        at
+    }
+
+    fn add_learner_at(&mut self, at: usize) {
+        let leader = self.leader_of(self.wanted[0]);
         let (id, member) = (MemberId(self.prng.next_u64()), member_at(at, MemberRole::Learner));
         self.change_members(leader, &MemberChange { id, member: Some(member) });
         self.set_aside(at);
@@ -133,7 +139,17 @@ impl Datacenter {
         self.start(at);
         self.wanted.push(at);
         self.settle();
-        at
+    }
+
+    /// Removes a member, and adds another one on its machine.
+    fn replace_member(&mut self, at: usize) {
+        let id = self.hosts[at].open().member;
+        self.stop(at);
+        self.wanted.retain(|other| *other != at);
+        self.settle();
+        self.change_members(self.leader_of(self.wanted[0]), &MemberChange { id, member: None });
+        self.add_learner_at(at);
+        self.promote(at);
     }
 
     fn promote(&mut self, at: usize) {
@@ -234,8 +250,8 @@ impl Datacenter {
         self.stop(at);
         let parent = self.hosts[at].open().store.history;
         let history = self.begin_history(TrueHistory { is_on_purpose: true, parent });
-        let (id, now_ms) = (self.prng.next_u64() | 1, self.tick());
-        self.hosts[at].open_mut().force(history, id, now_ms);
+        let now_ms = self.tick();
+        self.hosts[at].open_mut().force(history, now_ms);
         self.start(at);
         self.wanted = vec![at];
         self.settle();
@@ -247,8 +263,15 @@ impl Datacenter {
         let at = self.shrink();
         let learner = self.prng.percent(30).then(|| self.add_learner());
         let copy = self.hosts[at].open().clone();
+        if learner.is_none() && self.prng.percent(30) {
+            // The flag stays on for more starts.
+            (0..2).for_each(|_| self.force_member(at));
+        }
         learner.into_iter().for_each(|learner| self.promote(learner));
         self.grow();
+        if self.prng.percent(30) {
+            self.replace_member(at);
+        }
         self.stop(at);
         self.settle();
         self.hosts[at].directory = Some(copy);
@@ -351,7 +374,7 @@ impl Datacenter {
 
     fn lineage(&mut self, kind: Kind) -> Lineage {
         let (id, since_ms) = (self.prng.next_u64() | 1, self.tick());
-        Lineage { id, kind: kind.into(), since_ms, replaces: 0 }
+        Lineage { id, kind: kind.into(), since_ms }
     }
 
     fn tick(&mut self) -> u64 {

@@ -1,8 +1,10 @@
 //! The file `lineage`: where the member's history began, and when. Earlier releases ignore it.
 //!
 //! ```text
-//! <bootstrapped|restored|forced> <ID> <ms since 1970, or 0> <ID that it replaces> <CRC-32C>
+//! <bootstrapped|restored|forced> <ID> <ms since 1970, or 0> <CRC-32C>
 //! ```
+
+use std::path::Path;
 
 use super::marks::LOST;
 use super::{DataDir, Folders, random};
@@ -42,38 +44,28 @@ impl DataDir {
             self.identity.birth = inheritance.birth;
             folders.write_atomically("ringbolt", "identity", self.identity.text().as_bytes())?;
         }
-        inheritance.lineage.map_or(Ok(()), |it| folders.set_mark(LINEAGE, Some(&text(&it))))
+        inheritance.lineage.map_or(Ok(()), |it| save_lineage(&self.root, &it))
     }
 
-    /// Reads the member's lineage. A directory without one gets one, and so does a member that
-    /// starts with `--force-new-cluster`.
+    /// Reads the member's lineage. A directory without one gets one. That of a member that starts
+    /// with `--force-new-cluster` is not [saved](save_lineage) yet, since the start may still fail.
     ///
     /// # Errors
-    /// A forced member cannot save its new lineage.
+    /// The system has no random numbers.
     pub fn settle_lineage(&mut self, is_forced: bool, now_ms: u64) -> Result<(), String> {
-        self.lineage = Some(self.lineage(is_forced, now_ms)?);
+        let lineage = self.lineage(now_ms)?;
+        self.lineage = Some(if is_forced { lineage.forced(now_ms) } else { lineage });
         Ok(())
     }
 
-    fn lineage(&self, is_forced: bool, now_ms: u64) -> Result<Lineage, String> {
-        let folders = Folders::new(&self.root);
-        let draw = || random().map(|bytes| u64::from_le_bytes(std::array::from_fn(|at| bytes[at])));
-        let saved = folders.read_mark(LINEAGE).and_then(|text| read(&text));
-        let lineage = match saved {
-            Some(lineage) => lineage,
-            None => self.first_lineage(draw()? | 1, now_ms),
-        };
-        if is_forced {
-            let was_alone = !self.marks(now_ms / 1_000).has_peers;
-            let forced = lineage.forced(draw()? | 1, now_ms, was_alone);
-            let saved = folders.set_mark(LINEAGE, Some(&text(&forced)));
-            // The flag may be left on for good, and that must not end a start on a full disk.
-            return if was_alone { Ok(forced) } else { saved.map(|()| forced) };
+    fn lineage(&self, now_ms: u64) -> Result<Lineage, String> {
+        if let Some(saved) = Folders::new(&self.root).read_mark(LINEAGE).and_then(|it| read(&it)) {
+            return Ok(saved);
         }
-        if saved.is_none() {
-            // Without the file the rule only knows less, so a full disk does not end this start.
-            let _ = folders.set_mark(LINEAGE, Some(&text(&lineage)));
-        }
+        let id = random().map(|bytes| u64::from_le_bytes(std::array::from_fn(|at| bytes[at])))?;
+        let lineage = self.first_lineage(id | 1, now_ms);
+        // Without the file the rule only knows less, so a full disk does not end this start.
+        let _ = save_lineage(&self.root, &lineage);
         Ok(lineage)
     }
 
@@ -83,25 +75,32 @@ impl DataDir {
         let is_restored = self.identity.birth != 0 || is_made_by_tool;
         let kind = if is_restored { Kind::Restored } else { Kind::Bootstrapped };
         let since_ms = if self.is_used() { 0 } else { now_ms };
-        Lineage { id, kind: kind.into(), since_ms, replaces: 0 }
+        Lineage { id, kind: kind.into(), since_ms }
     }
 }
 
+/// Saves a lineage durably.
+///
+/// # Errors
+/// The file cannot be written.
+pub fn save_lineage(root: &Path, lineage: &Lineage) -> Result<(), String> {
+    Folders::new(root).set_mark(LINEAGE, Some(&text(lineage)))
+}
+
 pub(super) fn text(lineage: &Lineage) -> String {
-    let Lineage { id, since_ms, replaces, .. } = lineage;
+    let Lineage { id, since_ms, .. } = lineage;
     let kind = KINDS.iter().find(|(kind, _)| *kind == lineage.kind()).expect("each has a name").1;
-    let line = format!("{kind} {id:016x} {since_ms} {replaces:016x}");
+    let line = format!("{kind} {id:016x} {since_ms}");
     format!("{line} {:08x}\n", crc32c(line.as_bytes()))
 }
 
 fn read(text: &str) -> Option<Lineage> {
     let (line, checksum) = text.trim_end().rsplit_once(' ')?;
-    let [kind, id, since_ms, replaces] = Vec::from_iter(line.split(' ')).try_into().ok()?;
+    let [kind, id, since_ms] = Vec::from_iter(line.split(' ')).try_into().ok()?;
     let lineage = Lineage {
         id: u64::from_str_radix(id, 16).ok()?,
         kind: KINDS.iter().find(|(_, name)| *name == kind)?.0.into(),
         since_ms: since_ms.parse().ok()?,
-        replaces: u64::from_str_radix(replaces, 16).ok()?,
     };
     (u32::from_str_radix(checksum, 16) == Ok(crc32c(line.as_bytes()))).then_some(lineage)
 }
@@ -113,20 +112,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lineage_lasts_until_the_member_is_forced() {
+    fn a_lineage_lasts_until_a_forced_one_is_saved() {
         let scratch = Scratch::new("lineage");
-        let dir = DataDir::open(&scratch.data(), || Ok(member())).expect("a directory");
-        let at = |is_forced, now_ms| dir.lineage(is_forced, now_ms).expect("a lineage");
+        let mut dir = DataDir::open(&scratch.data(), || Ok(member())).expect("a directory");
+        let mut at = |is_forced, now_ms| {
+            dir.settle_lineage(is_forced, now_ms).ok().and(dir.lineage).expect("a lineage")
+        };
         let first = at(false, 500);
         assert_eq!((first.kind(), first.since_ms), (Kind::Bootstrapped, 500));
+        let forced = at(true, 100);
+        assert_eq!((forced.kind(), forced.since_ms, forced.id), (Kind::Forced, 501, first.id));
         assert_eq!(at(false, 600), first);
-        let (forced, again) = (at(true, 100), at(true, 700));
-        assert_eq!(
-            (forced.kind(), forced.since_ms, forced.replaces),
-            (Kind::Forced, 501, first.id)
-        );
-        assert!(again.id != forced.id && again.replaces == first.id);
-        assert_eq!(at(false, 800), again);
+        save_lineage(&scratch.data(), &forced).expect("a file");
+        assert_eq!(at(false, 800), forced);
     }
 
     #[test]
@@ -134,12 +132,12 @@ mod tests {
         let scratch = Scratch::new("lineage-earlier");
         let dir = DataDir::open(&scratch.data(), || Ok(member())).expect("a directory");
         mark_used(&dir.root).expect("a mark");
-        assert_eq!(dir.lineage(false, 500).map(|lineage| lineage.since_ms), Ok(0));
+        assert_eq!(dir.lineage(500).map(|lineage| lineage.since_ms), Ok(0));
     }
 
     #[test]
     fn a_damaged_file_counts_as_missing() {
-        let lineage = Lineage { id: 7, kind: Kind::Forced.into(), since_ms: 9, replaces: 5 };
+        let lineage = Lineage { id: 7, kind: Kind::Forced.into(), since_ms: 9 };
         let text = text(&lineage);
         assert_eq!(read(&text), Some(lineage));
         for len in 0..text.len() - 1 {

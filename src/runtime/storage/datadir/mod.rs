@@ -33,7 +33,7 @@
 //! <data-dir>/ringbolt/copy-*    page files on their way from another member
 //! <data-dir>/ringbolt/switch    names a finished copy, while the member restarts to take it
 //! <data-dir>/ringbolt/rejoin*   the next identity, while the member restarts to rejoin a cluster
-//! <data-dir>/ringbolt/set-aside-*  what the member had before it rejoined
+//! <data-dir>/ringbolt/set-aside-*  what the member had before it rejoined; a --data-dir for tools
 //! ```
 
 mod advice;
@@ -60,7 +60,7 @@ pub use advice::{name_data_dir, set_aside_command};
 pub use copied::{CopyFolder, discard_copy, mark_switch};
 pub use fence::{Fence, FenceStage};
 pub use identity::{Identity, NewMember};
-pub use lineage::Inheritance;
+pub use lineage::{Inheritance, save_lineage};
 pub use log_folder::DataLocation;
 pub use marks::{mark_damaged, save_mark};
 pub use rejoin::mark_rejoin;
