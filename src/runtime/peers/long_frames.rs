@@ -16,6 +16,7 @@ use crate::node::PeerMessage;
 use crate::peers::{PeerFrame, RawFrame, encode};
 use crate::runtime::core::reactor;
 use crate::wire::call::Request;
+use crate::wire::etcdserverpb::{RequestOp, TxnRequest, request_op};
 
 /// Bytes of one connection that wait to be decoded. Beyond that the core decodes a frame itself,
 /// and reads nothing meanwhile.
@@ -32,12 +33,21 @@ pub(super) fn is_long(frame: &PeerFrame) -> bool {
     let items = match frame {
         PeerFrame::Message(PeerMessage::Answer { reply: Ok(answer), .. }) => answer.items(),
         PeerFrame::Message(PeerMessage::Call(call)) => match &call.request {
-            Request::Txn(txn) => txn.compare.len() + txn.success.len() + txn.failure.len(),
+            Request::Txn(txn) => items_of(txn),
             _ => 0,
         },
         _ => 0,
     };
     items > CONVERTED_ON_CORE_ITEMS_MAX
+}
+
+/// The comparisons and operations of a transaction, with the nested ones.
+fn items_of(txn: &TxnRequest) -> usize {
+    let items = |op: &RequestOp| match &op.request {
+        Some(request_op::Request::RequestTxn(nested)) => 1 + items_of(nested),
+        _ => 1,
+    };
+    txn.compare.len() + txn.success.iter().chain(&txn.failure).map(items).sum::<usize>()
 }
 
 /// The conversions of one connection, each with the bytes that have arrived for it.
