@@ -23,6 +23,8 @@ pub struct BufferBudget {
     /// Answers handed to h2 and not written. Each core gets an equal share, and at most half. Above
     /// its share, each of its connections may have one slice under way.
     pub(super) unsent_bytes_per_core: usize,
+    /// Long messages of streams in JSON, with their text.
+    pub(super) text_bytes_per_core: usize,
     pub(super) memory: MemoryBudget,
 }
 
@@ -37,6 +39,7 @@ impl BufferBudget {
             pipelines: AtomicUsize::new(0),
             memory,
             unsent_bytes_per_core: memory.unsent_bytes() / usize::from(cores.max(2)),
+            text_bytes_per_core: memory.answers_bytes() / usize::from(cores.max(1)),
         }
     }
 

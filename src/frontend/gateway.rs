@@ -116,8 +116,8 @@ pub fn refusal(status: &Status, headers: HeaderMap) -> Response<Bytes> {
 /// An answer that is not written as JSON.
 pub(super) const ANSWER_TOO_LARGE: Status = Status::fixed(
     Code::ResourceExhausted,
-    "the answer is too large for JSON: ask for less at once, use gRPC, or raise \
-     --answer-buffer-bytes",
+    "the answer is too large for JSON: ask for less at once or watch with \"fragment\", use gRPC, \
+     or raise --answer-buffer-bytes",
 );
 
 /// How a call in JSON is answered.
@@ -125,7 +125,7 @@ pub(super) const ANSWER_TOO_LARGE: Status = Status::fixed(
 pub(super) struct JsonAnswers {
     mapping: Mapping,
     /// Whether several answers may come, each on a line of its own.
-    is_stream: bool,
+    pub(super) is_stream: bool,
     headers: HeaderMap,
     /// Bytes of the only answer.
     bytes: Option<usize>,

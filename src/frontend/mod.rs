@@ -45,3 +45,4 @@ pub use settings::FrontendSettings;
 
 #[cfg(test)]
 mod tests;
+mod text_room;

@@ -16,6 +16,7 @@ use super::grpc::wakes::Wakes;
 use super::meters::Meters;
 use super::settings::FrontendSettings;
 use super::slow::{LogSampler, SlowCall};
+use super::text_room::TextRoom;
 use crate::base::load::CoreTally;
 use crate::base::shared::Shared;
 use crate::base::{CoreId, Tick};
@@ -144,6 +145,7 @@ pub struct FrontendContext {
     pub(super) flood: Majority,
     /// Bytes of the messages that another thread has yet to convert.
     pub(super) converting_bytes: Rc<Cell<usize>>,
+    pub(super) text_room: TextRoom,
 }
 
 impl std::fmt::Debug for FrontendContext {
@@ -162,6 +164,7 @@ impl FrontendContext {
     ) -> FrontendContext {
         FrontendContext {
             load: port.shared().load.add_core(),
+            text_room: TextRoom::new(settings.budget.text_bytes_per_core),
             port,
             settings,
             meters,

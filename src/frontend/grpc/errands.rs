@@ -27,9 +27,19 @@ impl Connection {
         work: impl FnOnce() -> T + Send + 'static,
         then: impl FnOnce(&mut Connection, T) + 'static,
     ) {
+        self.await_errand(index, self.ctx.convert(bytes, work), then);
+    }
+
+    /// The same for anything else that a conversion has to wait for.
+    pub(in crate::frontend) fn await_errand<T: 'static>(
+        &mut self,
+        index: usize,
+        awaited: impl Future<Output = T> + 'static,
+        then: impl FnOnce(&mut Connection, T) + 'static,
+    ) {
         assert!(!self.has_errand(index), "a stream has two errands");
         let continuation = |result| -> Continuation { Box::new(|this| then(this, result)) };
-        let ended = self.ctx.convert(bytes, work).map(continuation).boxed_local();
+        let ended = awaited.map(continuation).boxed_local();
         self.errands.push(Errand { slot: index, ended });
         self.finish_errand(index);
     }

@@ -110,6 +110,12 @@ impl Decoder {
         self.partial.len() + self.expansion.as_ref().map_or(0, |it| it.expanded())
     }
 
+    /// The length of the message that has begun to arrive; 0: none has.
+    #[must_use]
+    pub fn announced(&self) -> usize {
+        if self.prefix_len == PREFIX_BYTES { self.body_len } else { 0 }
+    }
+
     /// Whether the stream could end here without cutting a message.
     #[must_use]
     pub fn is_between_messages(&self) -> bool {

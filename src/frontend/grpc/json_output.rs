@@ -1,8 +1,8 @@
 //! Writes the answers of a JSON call. A long one waits in its stream's queue as a gRPC message, and
-//! an errand converts it when it is the next to leave.
+//! an errand converts it when it is the next to leave and has room.
 
 use super::connection::Connection;
-use super::streams::{Ending, QueuedMessage};
+use super::streams::{Ending, QueuedMessage, StreamSlot};
 use crate::base::answers::Reservation;
 use crate::frontend::gateway::JSON_ON_CORE_BYTES_MAX;
 use crate::frontend::message::GrpcMessage;
@@ -28,6 +28,21 @@ impl Connection {
         if self.has_errand(index) {
             return;
         }
+        let Some(StreamSlot { stream: Some(stream), queue, .. }) = self.slots.slot(index) else {
+            return;
+        };
+        if !stream.json.as_ref().is_some_and(|json| json.is_stream) {
+            return self.convert_now(index);
+        }
+        let room = self.ctx.text_room.enter(queue[0].message.remaining());
+        self.await_errand(index, room, move |this, permit| {
+            let Some(stream) = this.slots.stream(index) else { return };
+            stream.text_permit = Some(permit);
+            this.convert_now(index);
+        });
+    }
+
+    fn convert_now(&mut self, index: usize) {
         let json = self.slots.stream(index).and_then(|stream| stream.json.clone());
         let mut json = json.expect("only the answers of a JSON call wait to be converted");
         let message = self.slots.take_first(index);
@@ -46,11 +61,12 @@ impl Connection {
         });
     }
 
-    /// Text is no reference to shared records, so the core's account holds it: all of a single
-    /// answer, the newest of a stream, whose machine bounds what waits.
+    /// Text is no reference to shared records, so the core's account holds that of a single answer.
+    /// A stream's machine bounds the short ones that wait, and a long one has its room.
     fn hold_text(&mut self, index: usize, text: GrpcMessage) -> Result<GrpcMessage, Status> {
         let stream = self.slots.stream(index).ok_or(Status::CANCELED)?;
-        let fits = self.ctx.hold_request_bytes(&mut stream.request_bytes, text.remaining());
+        let fits = stream.json.as_ref().is_some_and(|json| json.is_stream)
+            || self.ctx.hold_request_bytes(&mut stream.request_bytes, text.remaining());
         if fits { Ok(text) } else { Err(Status::TOO_MANY_BYTES) }
     }
 

@@ -162,7 +162,10 @@ impl Connection {
         let Some(slot) = self.slots.slot(index) else {
             return;
         };
-        if let Some(Stream { kind: StreamKind::Grpc(method, _), .. }) = &slot.stream {
+        if let Some(Stream { kind: StreamKind::Grpc(method, _), text_permit, .. }) =
+            &mut slot.stream
+        {
+            *text_permit = None;
             self.ctx.meters.methods[*method].sent.add(count);
         }
         if slot.queue.is_empty() {

@@ -26,6 +26,7 @@ use crate::frontend::methods::{Flow, METHODS, SNAPSHOT};
 use crate::frontend::slow::RequestSummary;
 use crate::frontend::spans::CallSpan;
 use crate::frontend::status::Status;
+use crate::frontend::text_room::TextPermit;
 use crate::wire::auth::Credentials;
 use crate::wire::call::Request;
 use crate::wire::etcdserverpb::RangeRequest;
@@ -47,6 +48,8 @@ pub(in crate::frontend) struct Stream {
     pub(in crate::frontend) send: SendHalf,
     /// How answers are written for a client that speaks JSON.
     pub(in crate::frontend) json: Option<Box<JsonAnswers>>,
+    /// The room for the text of the first message in its queue.
+    pub(in crate::frontend) text_permit: Option<TextPermit>,
     /// How it ends, once its queue is empty.
     pub(in crate::frontend) ending: Option<Ending>,
     pub(in crate::frontend) listed: Listed,
@@ -162,6 +165,7 @@ impl Stream {
             unfinished_since: None,
             send: SendHalf::Fresh(send),
             json: None,
+            text_permit: None,
             ending: None,
             listed: Listed::No,
             moved: Tick(0),
@@ -270,6 +274,7 @@ impl Slots {
     /// Whether all streams can go on at another core.
     pub(in crate::frontend) fn may_move(&self) -> bool {
         self.iter().all(|(_, stream)| match &stream.kind {
+            _ if stream.text_permit.is_some() => false,
             StreamKind::Grpc(_, CallRole::Machine(machine)) => machine.may_move(),
             _ => true,
         })

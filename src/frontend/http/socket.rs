@@ -7,6 +7,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use futures_util::FutureExt as _;
+use futures_util::future::{LocalBoxFuture, MaybeDone, maybe_done};
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use http::header::{self, HeaderMap, HeaderValue};
@@ -20,6 +22,7 @@ use super::super::message::PREFIX_BYTES;
 use super::super::methods::Flow;
 use super::super::settings::FrontendSettings;
 use super::super::status::Status;
+use super::super::text_room::{TextPermit, TextRoom};
 use super::bridge::Http2Bridge;
 use super::upgrade::Upgrade;
 use super::websocket::{CloseCode, FrameReader, Opcode, SocketEvent, close, frame};
@@ -62,10 +65,12 @@ struct SocketAnswers {
     decoder: Decoder,
     /// A larger answer ends the call.
     bytes_max: usize,
+    /// The room for a long answer. Its rest is not read until it has that.
+    room: Option<MaybeDone<LocalBoxFuture<'static, TextPermit>>>,
 }
 
 impl SocketAnswers {
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<SocketStep> {
+    fn poll(&mut self, room: &TextRoom, cx: &mut Context<'_>) -> Poll<SocketStep> {
         let ended = |status: Status| Poll::Ready(SocketStep::End(status.into()));
         if let Some(response) = &mut self.response {
             let response = ready!(Pin::new(response).poll(cx));
@@ -82,6 +87,10 @@ impl SocketAnswers {
                 Ok(None) => {}
                 Ok(Some(message)) => return Poll::Ready(SocketStep::Answer(message)),
                 Err(_) => return ended(gateway::ANSWER_TOO_LARGE),
+            }
+            if self.decoder.announced() > JSON_ON_CORE_BYTES_MAX {
+                let enter = || maybe_done(room.enter(self.decoder.announced()).boxed_local());
+                ready!(self.room.get_or_insert_with(enter).poll_unpin(cx));
             }
             match ready!(body.poll_data(cx)) {
                 None => break,
@@ -113,7 +122,7 @@ struct Talk<'c, 'a, P> {
     /// Requests for which the call has no room yet. The client is not read meanwhile.
     queued: BytesMut,
     answers: SocketAnswers,
-    /// Bytes of both sides' messages that the core's account holds.
+    /// Bytes of the client's messages that the core's account holds.
     held: usize,
 }
 
@@ -160,6 +169,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Http2Bridge<'_, P> {
                 body: None,
                 decoder: Decoder::default(),
                 bytes_max,
+                room: None,
             },
             held: 0,
         };
@@ -181,6 +191,7 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Talk<'_, '_, P> {
                 break end;
             }
         };
+        self.answers.room = None;
         let code = match end {
             SocketEnd::Gone => return,
             SocketEnd::Refused(code) => code,
@@ -200,10 +211,8 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Talk<'_, '_, P> {
     async fn take(&mut self, next: SocketStep) -> Result<(), SocketEnd> {
         match next {
             SocketStep::Answer(answer) => {
+                let _room = self.answers.room.take();
                 let text = self.convert(answer.len(), |json, _| json.text(answer)).await?;
-                if !self.hold(text.len()) {
-                    return Err(Status::TOO_MANY_BYTES.into());
-                }
                 self.say(Opcode::Text, &text).await
             }
             SocketStep::Client(SocketEvent::Message(message)) => {
@@ -251,13 +260,14 @@ impl<P: AsyncRead + AsyncWrite + Unpin> Talk<'_, '_, P> {
         poll_fn(|cx| {
             self.is_clients_turn = !self.is_clients_turn;
             for is_clients in [self.is_clients_turn, !self.is_clients_turn] {
-                let next = if is_clients { self.hear(cx) } else { self.answers.poll(cx) };
+                let room = &self.carrier.ctx.text_room;
+                let next = if is_clients { self.hear(cx) } else { self.answers.poll(room, cx) };
                 if next.is_ready() {
                     return next;
                 }
             }
             let own = self.carrier.input.len() + self.frames.held() + self.queued.len();
-            match self.hold(own + self.answers.decoder.held()) {
+            match self.hold(own) {
                 true => Poll::Pending,
                 false => Poll::Ready(SocketStep::End(Status::TOO_MANY_BYTES.into())),
             }

@@ -8,6 +8,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use super::*;
 use crate::base::MemberId;
 use crate::base::limits::JSON_REQUESTS_MAX;
+use crate::base::memory::MemoryBudget;
+use crate::frontend::budget::BufferBudget;
 use crate::frontend::http::websocket::{self, Opcode};
 use crate::frontend::http::{GatewayAccess, Scope, Site, conn};
 use crate::frontend::http_call::HttpHandler;
@@ -277,6 +279,44 @@ fn long_messages_of_a_websocket_are_converted_off_the_core() {
         rig.deliver(Delivery::Watch(rig.calls()[0], long_events()));
         errands::finish_jobs(&rig, 1).await;
         assert!(read_frame(&mut pipe).await.1.contains("\"events\""));
+    });
+}
+
+#[test]
+fn watchers_take_turns_with_a_long_event_and_hold_nothing_afterwards() {
+    run(async {
+        // So many cores leave each with room for one such event.
+        let budget = Arc::new(BufferBudget::new(4_096, MemoryBudget::AMPLE));
+        let settings = FrontendSettings { budget, ..FrontendSettings::default() };
+        let rig = Rig::with_http(settings, silent_node, Some(site()));
+        rig.port.held_jobs.replace(Some(Vec::new()));
+        let (request, mut pipes) = (r#"{"create_request":{"key":"YQ=="}}"#, Vec::new());
+        for is_socket in [true, false, true] {
+            let (mut pipe, _task) = connect(&rig);
+            let mut words = post("/v3/watch", request).into_bytes();
+            if is_socket {
+                pipe.write_all(upgrade("/v3/watch", "").as_bytes()).await.expect("written");
+                read_until(&mut pipe, "\r\n\r\n").await;
+                words = masked(Opcode::Text, request);
+            }
+            pipe.write_all(&words).await.expect("written");
+            settle().await;
+            pipes.push((is_socket, pipe));
+        }
+        for call in rig.calls() {
+            rig.deliver(Delivery::Watch(call, long_events()));
+            settle().await;
+        }
+        for (is_socket, pipe) in &mut pipes {
+            errands::finish_jobs(&rig, 1).await;
+            let text = match is_socket {
+                true => read_frame(pipe).await.1,
+                false => read_until(pipe, "}\n\r\n").await,
+            };
+            assert!(text.contains("\"events\""), "{text}");
+        }
+        let all = rig.ctx.settings.core_request_bytes_max();
+        assert!(rig.ctx.hold_request_bytes(&mut 0, all), "idle watchers hold memory");
     });
 }
 
