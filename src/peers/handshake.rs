@@ -310,6 +310,18 @@ mod tests {
     }
 
     #[test]
+    fn a_sole_voter_rejoins_only_if_the_caller_has_a_store_and_another_voter() {
+        let sole = Introduction { is_sole_voter: true, ..RUNNING };
+        let lineage = Some(Lineage { id: 1, since_ms: 100, ..Lineage::default() });
+        let later =
+            Hello { lineage, has_leader: true, revision: 30, voters: vec![1, 4], ..caller(4) };
+        assert!(matches!(judged(sole, &later), Verdict::Stop(Stop::Rejoin(_))));
+        let learner = Hello { voters: vec![1], ..later.clone() };
+        assert!(matches!(judged(sole, &learner), Verdict::Stop(Stop::Split(_))));
+        assert!(is_refused(&judged(sole, &Hello { revision: 0, ..later }), "has no store"));
+    }
+
+    #[test]
     fn an_upgraded_cluster_refuses_a_release_that_does_not_read_its_format() {
         let upgraded = Introduction { format: StorageFormat::Separated, ..RUNNING };
         assert!(is_refused(&judged(upgraded, &caller(2)), "upgrade that member"));

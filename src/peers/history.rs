@@ -79,11 +79,7 @@ impl Handshake<'_> {
         }
         if theirs.cluster == own.cluster && self.is_rolled_back(theirs) {
             // The cluster may have replaced this member by another one at the same address.
-            let cause = "this member was rolled back, and its cluster has another one in its place";
-            return match is_addressed || has_place {
-                true => rejoin(theirs, RejoinCause::RolledBack),
-                false => Some(Stop::Split(self.two_histories(cause, theirs))),
-            };
+            return self.gives_way(theirs, is_addressed || has_place);
         }
         let is_on_purpose = own.birth != 0 || own.lineage().kind() != Kind::Bootstrapped;
         let is_on_purpose = is_on_purpose && !is_planted(Canary::LeftoverStopsRestored);
@@ -120,7 +116,19 @@ impl Handshake<'_> {
         }
         // The old copy may reach one of its learners before any member calls it.
         let is_rolled_back = !theirs.removed && self.is_rolled_back(theirs);
-        is_rolled_back.then(|| rejoin(theirs, RejoinCause::RolledBack))?
+        is_rolled_back.then(|| self.gives_way(theirs, true))?
+    }
+
+    /// What a member does that was rolled back. It rejoins only if that can succeed.
+    fn gives_way(&self, theirs: &Hello, is_listed: bool) -> Option<Stop> {
+        let cause = if !is_listed {
+            "this member was rolled back, and its cluster has another one in its place"
+        } else if theirs.voters.iter().all(|id| *id == theirs.to) {
+            "this member was rolled back, and is the only voter of its cluster"
+        } else {
+            return rejoin(theirs, RejoinCause::RolledBack);
+        };
+        Some(Stop::Split(self.two_histories(cause, theirs)))
     }
 
     /// Whether this member has neither entries nor a restored store.
@@ -143,7 +151,8 @@ impl Handshake<'_> {
     /// Whether another member proves that this member's directory is an old copy.
     fn is_rolled_back(&self, theirs: &Hello) -> bool {
         let (own, lineage) = (self.fixed.lineage(), theirs.lineage());
-        let has_data = theirs.revision > 0 || theirs.has_leader;
+        // A member without a store may be joining a copy of this one that was forced elsewhere.
+        let has_data = theirs.revision > 0;
         let is_related =
             theirs.birth == self.fixed.birth && !histories_differ(self.own.history, theirs.history);
         let is_later = own.id != 0 && lineage.id == own.id && lineage.since_ms >= own.since_ms;
@@ -179,12 +188,15 @@ impl Handshake<'_> {
         let (lineage, their_lineage) = (own.lineage(), theirs.lineage());
         let is_older = their_lineage.id != 0 && their_lineage.since_ms < lineage.since_ms;
         let is_stranger = self.is_stranger(theirs.sender());
+        // A member that has joined under an earlier release has no age, and passes that on.
+        let is_fellow = |id: &u64| *id != own.from && self.members.get(MemberId(*id)).is_some();
+        let is_leftover = is_stranger && !theirs.voters.iter().any(is_fellow);
         let is_own_past =
             lineage.id == their_lineage.id && self.members.get(theirs.sender()).is_some();
         let is_restored_again = own.birth != 0 && !own.has_entries && !self.own.lacks_store;
         let cause = match differing_ids(own, theirs) {
             Some(cause) => cause,
-            None if lineage.kind() == Kind::Forced && is_older && (is_stranger || is_own_past) => {
+            None if lineage.kind() == Kind::Forced && is_older && (is_leftover || is_own_past) => {
                 "the other member is left over from before --force-new-cluster"
             }
             None if self.own.is_sole_voter && is_stranger && theirs.has_past() => {

@@ -98,7 +98,8 @@ impl Admission {
         match self.is_empty {
             true => {
                 "a quorum of the other members, since it may have had data before; if it has never \
-                 run and that quorum will not return, start it once with --first-start"
+                 run and that quorum will not return, start it once with --first-start; if it has \
+                 run, start a member that has data with --force-new-cluster"
             }
             false => "a quorum of the other members, since its own log is incomplete",
         }
