@@ -319,6 +319,17 @@ func (f *fleet) wipe(m *machine) {
 	must(f.t, os.RemoveAll(filepath.Join(m.dir, "data")))
 }
 
+// awaitIdentities waits until every member knows its cluster. Like etcd, one that joins with an empty
+// directory exits if it reaches no other member.
+func (f *fleet) awaitIdentities() {
+	for _, m := range f.machines {
+		f.until(m.name+" has joined", func(context.Context) error {
+			_, err := os.Stat(m.file("identity"))
+			return err
+		})
+	}
+}
+
 // awaitServing waits until every member answers a linearizable read and has its vote.
 func (f *fleet) awaitServing() {
 	for _, m := range f.machines {

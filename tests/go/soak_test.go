@@ -124,6 +124,7 @@ func (s *soak) run() {
 		s.sleep(time.Second + timeBelow(first, time.Second))
 		s.inflict(s.faults[deck[0]], first, "")
 		if candidates := s.secondFaults(); len(candidates) > 0 && second.IntN(2) == 0 {
+			s.awaitIdentities()
 			s.sleep(timeBelow(second, s.settings.election/2))
 			s.inflict(candidates[second.IntN(len(candidates))], second, "  during the recovery: ")
 		}
