@@ -151,6 +151,9 @@ pub struct Replica {
     next_tick: Option<Tick>,
     /// Before then this member asks for no votes.
     campaigns_at: Tick,
+    /// It was the only voter before its start. Until this entry is applied again, its list may
+    /// still have members that were removed.
+    alone_from: RaftIndex,
     /// From then on it may warn that the storage format is too old. `None`: it has checked that.
     checks_format_at: Option<Tick>,
     /// When the last step began.
@@ -178,6 +181,8 @@ impl Replica {
         let (store, roster) = (boot.store, boot.marks.roster.clone());
         let (admission, copying) = (Admission::new(&boot, config.membership), Copying::new(&boot));
         let is_new = boot.recovered.last().index == RaftIndex(0);
+        let was_alone = !boot.marks.has_peers && store == StoreState::Whole;
+        let alone_from = if was_alone { boot.recovered.hard_state.commit } else { RaftIndex(0) };
         let may_upgrade = is_new && config.initial_format == StorageFormat::NEWEST;
         let format_ms = if may_upgrade { NEW_CLUSTER_FORMAT_MS } else { 0 };
         let log = MemberLog::new(boot, wal, &state.members, config, topology);
@@ -213,6 +218,7 @@ impl Replica {
             is_stopping: false,
             next_tick: None,
             campaigns_at: now.plus_ms(wait_ms),
+            alone_from,
             checks_format_at: Some(now.plus_ms(format_ms)),
             stepped: now,
         })
@@ -502,7 +508,8 @@ impl Replica {
     pub(super) fn introduction(&self, shared: &Shared) -> Introduction {
         let members = &self.state.members;
         let is_steady = self.role.leadership().is_some_and(|term| !term.changes_members());
-        let is_current = self.is_open() || self.takes_part();
+        let is_replaying_alone = shared.ring.visible().index < self.alone_from;
+        let is_current = self.is_open() || self.takes_part() || is_replaying_alone;
         let is_sole_voter = members.voters().eq([self.state.own]) && !self.state.has_leavers();
         Introduction {
             has_entries: self.log.last() > RaftIndex(0),
