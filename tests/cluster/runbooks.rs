@@ -383,6 +383,7 @@ impl Site {
             let Machine { process, folder, ports, .. } = self.machine(number);
             *process = Some(Member::launch_etcd(&etcd, &folder.path, ports, &format!("m{number}")));
         }
+        self.all().into_iter().for_each(|number| self.process(number).wait_logged(READY));
         self.check();
         self.type_in("## Take over from etcd", self.all()[0], 0);
         self.stop_all();
