@@ -310,13 +310,23 @@ impl Store {
         let state = Separation { has_large_writes, ..self.trees.separation.unwrap_or(first) };
         let state = Some(state).filter(|_| frozen.format >= StorageFormat::Separated);
         let large_bytes = state.map_or(0, |_| frozen.large_bytes);
-        checkpoint.progress = CheckpointProgress::of_layer(&frozen.table, large_bytes);
+        let cleaned_bytes = self.cleaned_bytes_max(checkpoint.cut, large_bytes);
+        checkpoint.progress =
+            CheckpointProgress::of_layer(&frozen.table, large_bytes + cleaned_bytes);
         checkpoint.separator = Separator::new(state, self.settings.sizes.separated_bytes_min);
         checkpoint.conversion = Conversion::after(self.converted.clone());
         match state.is_some_and(|state| !state.is_converted) && !self.is_tight {
             true => checkpoint.stage = CheckpointStage::Converting,
             false => self.merge_next(checkpoint, TreeKind::Current),
         }
+    }
+
+    /// The most that a checkpoint with so many bytes of new values will clean.
+    fn cleaned_bytes_max(&self, cut: Revision, new_bytes: u64) -> u64 {
+        let has_garbage = (self.has_garbage || cut > self.tree_cut) && !self.is_tight;
+        let marked = self.trees.values.filter(|root| has_garbage && root.total.newest.0 > 0);
+        let allowed = self.settings.sizes.sweep_bytes as u64 + 2 * new_bytes;
+        marked.map_or(0, |root| allowed.min(2 * root.total.bytes))
     }
 
     fn merge_step(
@@ -343,7 +353,9 @@ impl Store {
                 }
             }
         };
+        let allowed_bytes = merge.cleans_bytes();
         let step = merge.step(&mut self.file, &mut take, budget);
+        progress.count_cleaned(allowed_bytes - merge.cleans_bytes());
         if let Some(what) = gathered.take_wrong().or(wrong) {
             return Err(self.damaged(TreeKind::Current, what));
         }
@@ -353,7 +365,7 @@ impl Store {
             tree::MergeStep::Done(root) => {
                 assert!(kind != TreeKind::Undo || gathered.is_undo_taken(), "history was left out");
                 if kind == TreeKind::Values {
-                    checkpoint.has_garbage = root.is_some() && merge.is_sweep_cut_short();
+                    checkpoint.has_garbage = root.is_some() && merge.cleans_bytes() == 0;
                 }
                 *checkpoint.trees.at(kind) = root;
                 match next_of(kind) {

@@ -43,23 +43,34 @@ const CHECKPOINT_STEP_BYTES: u64 = 256;
 /// How far a checkpoint has come: steps made, of how many. A step is a change of which a delta was
 /// tried, or one that went into `undo`. A key that went into `current` is several: where keys are
 /// far apart a leaf is read and written for each.
+///
+/// After a compaction, cleaning old leaves of `values` can be most of the work. If it did not
+/// count, the checkpoint would rest first, and writers would then wait for all of it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CheckpointProgress {
     merged: u64,
     due: u64,
+    /// Bytes of the large values that are not merged yet.
+    value_bytes: u64,
 }
 
 impl CheckpointProgress {
-    /// Of a layer of which nothing is merged yet, with so many bytes of values to separate.
+    /// Of a layer of which nothing is merged yet, with so many bytes of values to separate or to
+    /// clean.
     pub(super) fn of_layer(table: &Memtable, large_bytes: u64) -> CheckpointProgress {
         let keys = table.key_count() * CHECKPOINT_KEY_STEPS;
-        let due = keys + 2 * table.version_count();
-        CheckpointProgress { merged: 0, due: due as u64 + large_bytes / CHECKPOINT_STEP_BYTES }
+        let due = (keys + 2 * table.version_count()) as u64 + large_bytes / CHECKPOINT_STEP_BYTES;
+        CheckpointProgress { merged: 0, due, value_bytes: 0 }
     }
 
-    /// Only so many bytes of large values are left to merge.
+    /// The merge of `values` begins, with so many bytes to append.
     pub(super) fn begin_values(&mut self, bytes: u64) {
-        self.merged = self.merged.max(self.due.saturating_sub(bytes / CHECKPOINT_STEP_BYTES));
+        self.value_bytes = bytes;
+    }
+
+    /// So many bytes of old leaves were cleaned.
+    pub(super) fn count_cleaned(&mut self, bytes: usize) {
+        self.merged += bytes as u64 / CHECKPOINT_STEP_BYTES;
     }
 
     /// A change went into a tree. What `leased` and `meta` take is little.
@@ -68,8 +79,11 @@ impl CheckpointProgress {
             TreeKind::Current => self.merged += CHECKPOINT_KEY_STEPS as u64,
             TreeKind::Undo => self.merged += 1,
             TreeKind::Values => {
+                // New values come last, so nothing else is left.
                 let bytes = change.value.as_ref().map_or(0, LeafValue::len);
-                self.merged += bytes as u64 / CHECKPOINT_STEP_BYTES;
+                self.value_bytes = self.value_bytes.saturating_sub(bytes as u64);
+                let left = self.value_bytes / CHECKPOINT_STEP_BYTES;
+                self.merged = self.merged.max(self.due.saturating_sub(left));
             }
             TreeKind::Leased | TreeKind::Meta => self.merged = self.due,
         }

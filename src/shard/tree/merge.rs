@@ -169,10 +169,10 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
         self.sweep = sweep;
     }
 
-    /// Whether the sweep may have left leaves that it had no budget to clean.
+    /// Bytes of the leaves that the sweep may still clean. At 0 it may have left some.
     #[must_use]
-    pub fn is_sweep_cut_short(&self) -> bool {
-        self.sweep.cleans_bytes == 0
+    pub fn cleans_bytes(&self) -> usize {
+        self.sweep.cleans_bytes
     }
 
     /// Goes on until about `budget` bytes were moved or written; at least a little.

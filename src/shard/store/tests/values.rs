@@ -164,6 +164,26 @@ fn space_stays_level_under_updates_and_history_stays_readable() {
 }
 
 #[test]
+fn writers_get_their_room_in_step_with_the_cleaning_after_a_compaction() {
+    const LAYER: u64 = 100 << 20;
+    let mut pods = Pods::new(StorageFormat::Separated);
+    (0..KEYS).filter(|number| number % 3 > 0).for_each(|number| pods.delete(number));
+    pods.checkpoint();
+    pods.compact(pods.revision);
+    pods.put(0);
+    pods.shard.store.settings.memtable_bytes = 3 * LAYER;
+    pods.shard.begin(pods.revision);
+    let mut rooms = Vec::new();
+    while pods.shard.store.has_checkpoint() {
+        let store = &pods.shard.store;
+        rooms.push((0..100).take_while(|percent| store.has_room(LAYER / 100 * percent)).count());
+        pods.shard.work(&mut pods.prng);
+    }
+    rooms.dedup();
+    assert!(rooms.is_sorted() && rooms.len() > 15, "{rooms:?}");
+}
+
+#[test]
 fn a_defragmentation_frees_what_a_compaction_leaves_in_full_leaves() {
     let mut pods = Pods::new(StorageFormat::Separated);
     (0..KEYS).step_by(3).for_each(|number| pods.delete(number));
