@@ -24,6 +24,8 @@ pub mod node;
 pub mod peers;
 
 pub mod runtime;
+
+pub mod client;
 pub mod sim;
 
 pub mod cli;

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io::IsTerminal;
 use std::path::Path;
 
-use ringbolt::{cli, log, runtime};
+use ringbolt::{cli, client, log, runtime};
 
 /// A request allocates a handful of small things on one core and frees them there: what mimalloc
 /// is made for.
@@ -17,8 +17,8 @@ fn main() {
     let streams: (&mut dyn std::io::Write, &mut dyn std::io::Write) =
         (&mut std::io::stdout(), &mut std::io::stderr());
     let serve = |mut start: cli::Start| {
-        match runtime::serve::serve(start.config, &mut start.data_dir, &start.grant, start.clients)
-        {
+        let (data_dir, export) = (&mut start.data_dir, client::traces::export);
+        match runtime::serve::serve(start.config, data_dir, &start.grant, start.clients, export) {
             Ok(end) => {
                 // The lock goes before the process does, so that a restart finds it free.
                 drop(start.data_dir);

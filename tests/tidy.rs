@@ -25,7 +25,7 @@ const LONG_FUNCTIONS: [(&str, &str, &str); 1] =
     [("src/config/validate.rs", "config", "one line for each field of the configuration")];
 
 /// Folders of `src/` by rank: a folder imports only from those on earlier lines.
-const RANKS: [&[&str]; 7] = [
+const RANKS: [&[&str]; 9] = [
     &["base"],
     &["wire"],
     &[
@@ -42,7 +42,9 @@ const RANKS: [&[&str]; 7] = [
     ],
     &["node"],
     &["peers", "backup"],
-    &["runtime", "sim"],
+    &["runtime"],
+    &["client"],
+    &["sim"],
     &["cli"],
 ];
 
@@ -53,30 +55,30 @@ const IMPORTS_ALLOWED: [(&str, &str, &str); 1] =
 /// What only some files may name: word, where, and exceptions with the reason for each.
 struct Reserved {
     word: &'static str,
-    home: &'static str,
+    homes: &'static [&'static str],
     except: &'static [(&'static str, &'static str)],
 }
 
 const RESERVED: [Reserved; 9] = [
-    Reserved { word: "raft::", home: "src/orderer/driver.rs", except: &[] },
-    Reserved { word: "glommio", home: "src/runtime/", except: &[] },
-    Reserved { word: "io_uring", home: "src/runtime/", except: &[] },
-    Reserved { word: "libc", home: "src/runtime/", except: &[] },
-    Reserved { word: "std::os", home: "src/runtime/", except: &[] },
-    Reserved { word: "unsafe", home: "src/runtime/", except: &[] },
+    Reserved { word: "raft::", homes: &["src/orderer/driver.rs"], except: &[] },
+    Reserved { word: "glommio", homes: &["src/runtime/"], except: &[] },
+    Reserved { word: "io_uring", homes: &["src/runtime/"], except: &[] },
+    Reserved { word: "libc", homes: &["src/runtime/"], except: &[] },
+    Reserved { word: "std::os", homes: &["src/runtime/"], except: &[] },
+    Reserved { word: "unsafe", homes: &["src/runtime/"], except: &[] },
     Reserved {
         word: "std::fs",
-        home: "src/runtime/",
+        homes: &["src/runtime/"],
         except: &[("src/cli/mod.rs", "reads the configuration file, before there is a runtime")],
     },
     Reserved {
         word: "std::net",
-        home: "src/runtime/",
+        homes: &["src/runtime/", "src/client/"],
         except: &[("src/config/url.rs", "an address as a value; nothing is resolved or opened")],
     },
     Reserved {
         word: "std::process",
-        home: "src/runtime/",
+        homes: &["src/runtime/"],
         except: &[("src/main.rs", "hands the exit code to the system")],
     },
 ];
@@ -326,13 +328,13 @@ fn some_words_have_a_home() {
         if source.is_test() {
             continue;
         }
-        for Reserved { word, home, except } in &RESERVED {
-            let is_home = source.path.starts_with(home);
+        for Reserved { word, homes, except } in &RESERVED {
+            let is_home = homes.iter().any(|home| source.path.starts_with(home));
             if is_home || except.iter().any(|(path, _)| *path == source.path) {
                 continue;
             }
             for line in lines_with(source.shipped(), word) {
-                found.push(format!("{}:{line}: {word} belongs to {home}", source.path));
+                found.push(format!("{}:{line}: {word} belongs to {homes:?}", source.path));
             }
         }
     }

@@ -6,11 +6,11 @@ use std::time::Duration;
 use prost::Message as _;
 use rustls::ClientConfig;
 
-use super::login::UserCredentials;
+use crate::client::UserCredentials;
+use crate::client::{Client, Patience, SILENCE_MIN};
 use crate::config::discovery::{Discovery, FoundingState, Registration, Service};
 use crate::config::{Config, InitialCluster};
 use crate::log;
-use crate::runtime::client::{Client, Patience, SILENCE_MIN};
 use crate::runtime::clock::pause;
 use crate::runtime::endpoint::Endpoint;
 use crate::runtime::names;

@@ -107,7 +107,7 @@ impl Endpoint {
     }
 
     /// Connects to the first address that answers, each within this time.
-    pub(in crate::runtime) fn connect(&self, patience: Duration) -> Result<TcpStream, String> {
+    pub(crate) fn connect(&self, patience: Duration) -> Result<TcpStream, String> {
         let mut why = String::new();
         for address in self.resolve()? {
             match address.connect(patience) {

@@ -11,7 +11,6 @@
 
 pub(crate) mod archive;
 mod auth;
-pub mod client;
 pub(crate) mod clock;
 mod core;
 pub mod endpoint;
@@ -25,4 +24,4 @@ pub mod process;
 pub(crate) mod routes;
 pub mod serve;
 pub(crate) mod storage;
-mod traces;
+pub(crate) mod tools;

@@ -19,7 +19,7 @@ use crate::member::{Client, Folder, Member, Ports, list, put, revision, run};
 use bytes::Bytes;
 use futures_util::future::{join_all, select};
 use ringbolt::base::prng::Prng;
-use ringbolt::runtime::client::scrape;
+use ringbolt::client::scrape;
 use ringbolt::runtime::endpoint::Endpoint;
 use ringbolt::wire::etcdserverpb as pb;
 

@@ -7,12 +7,13 @@ use rustls::ClientConfig;
 
 use super::endpoint::Endpoint;
 use super::engine::{LoadSource, Pace, Phase};
-use super::login::{SECRET, UserCredentials};
+use super::login::{self, SECRET};
 use super::recorder::SeriesId;
 use super::schedule::{Arrivals, Schedule, Share};
 use crate::cli::args::Flags;
 use crate::cli::flag::wrap;
 pub use crate::cli::flag::{ToolFlag, flag};
+use crate::client::UserCredentials;
 use crate::config::go;
 use crate::runtime::net::tls::client::Files;
 use crate::runtime::process::signals::random_seed;
@@ -238,7 +239,7 @@ impl Common {
         let common = Common {
             endpoints,
             tls,
-            login: UserCredentials::read(&args.0),
+            login: login::credentials(&args.0),
             connections: args.count("connections")?,
             streams: args.count("streams")?,
             threads: args.count("threads")?,

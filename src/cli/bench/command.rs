@@ -10,7 +10,7 @@ use super::run;
 use super::scenarios::{self, BenchPlan, Scenario};
 use super::{hdrlog, html, json, saved, search, table};
 use crate::cli::args::{self as line, Invocation};
-use crate::cli::login::UserCredentials;
+use crate::cli::login;
 use crate::cli::program::{Program, Verb};
 use crate::cli::progress::ProgressLine;
 use crate::runtime::storage::file;
@@ -99,7 +99,7 @@ fn scenario_args(scenario: &Scenario, mut args: line::Args) -> Result<BenchArgs,
         let word = String::from_utf8_lossy(word);
         return Err(format!("{word:?} is no flag; flags begin with --"));
     }
-    UserCredentials::ask_password(&mut args.flags)?;
+    login::ask_password(&mut args.flags)?;
     Ok(BenchArgs::new(args.flags, (scenario.defaults, scenario.short)))
 }
 

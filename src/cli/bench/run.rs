@@ -17,11 +17,11 @@ use super::schedule::Share;
 use super::{tokens, verdict};
 use crate::base::Tick;
 use crate::cli::progress::ProgressLine;
-use crate::runtime::client::client_poller::{ClientPoller, ServerAddress};
-use crate::runtime::client::scrape;
+use crate::client::scrape;
 use crate::runtime::clock::Clock;
 use crate::runtime::endpoint::Endpoint;
 use crate::runtime::process::procfs::{self, ProcSample};
+use crate::runtime::tools::client_poller::{ClientPoller, ServerAddress};
 
 /// After the last answer, for events that are still under way to watchers.
 const LINGER_MS: u64 = 300;

@@ -9,8 +9,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use super::args::Common;
 use super::engine::shared::PhaseBoard;
 use crate::base::secret::Secret;
-use crate::cli::login::UserCredentials;
-use crate::runtime::client::{Client, Patience};
+use crate::client::UserCredentials;
+use crate::client::{Client, Patience};
 use crate::runtime::clock::Clock;
 
 /// Longest time between two tokens. A simple token lives as long as it is used.

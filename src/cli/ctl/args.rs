@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{BAD_ARGS, CtlCommand, CtlError, GLOBAL, program};
 use crate::cli::args::{self, Flags};
-use crate::cli::login::UserCredentials;
+use crate::cli::login;
 use crate::log;
 
 /// What `watch` has from the environment alone.
@@ -95,7 +95,7 @@ impl CtlArgs {
 
     /// Asks for the password of a user who is named without one, so that it is asked for once.
     pub(super) fn ask_password(&mut self) -> Result<(), CtlError> {
-        UserCredentials::ask_password(&mut self.flags).map_err(wrong)
+        login::ask_password(&mut self.flags).map_err(wrong)
     }
 
     /// The flags of all commands as variables, without what is secret.

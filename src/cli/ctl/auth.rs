@@ -9,7 +9,8 @@ use super::kv::prefix_end;
 use super::print::simple::line;
 use super::{BAD_ARGS, Ctl, CtlCommand, CtlError};
 use crate::cli::flag::{ToolFlag, flag};
-use crate::runtime::client::terminal;
+use crate::client::CallFailure;
+use crate::runtime::tools::terminal;
 use crate::wire::authpb::{Permission, UserAddOptions, permission};
 use crate::wire::etcdserverpb as pb;
 
@@ -110,7 +111,7 @@ fn enable(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
         || api.ask::<pb::AuthEnableResponse>(auth!("AuthEnable"), &pb::AuthEnableRequest {});
     match enable() {
         // An operator who made a user root meant it to have that role.
-        Err(why) if why.text == "etcdserver: root user does not have root role" => {
+        Err(why) if why.failure == CallFailure::RootWithoutRole => {
             let (name, role) = ("root".to_owned(), "root".to_owned());
             let request = pb::AuthRoleAddRequest { name: name.clone() };
             api.ask::<pb::AuthRoleAddResponse>(auth!("RoleAdd"), &request)?;

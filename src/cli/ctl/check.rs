@@ -1,7 +1,7 @@
 //! `check`: whether a server keeps up with a load, and what memory its keys take. The load is that
 //! of `ringbolt bench put`.
 
-use super::api::{Api, endpoints, metrics};
+use super::connect::{endpoints, metrics};
 use super::kv::prefix_end;
 use super::{BAD_FEATURE, Ctl, CtlCommand, CtlError, ERROR};
 use crate::cli::bench::cost::metric;
@@ -10,6 +10,7 @@ use crate::cli::bench::result::{BenchRun, Series};
 use crate::cli::flag::{ToolFlag, flag};
 use crate::cli::login::SECRET;
 use crate::cli::progress::ProgressLine;
+use crate::client::Api;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 

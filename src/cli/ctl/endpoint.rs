@@ -2,8 +2,8 @@
 
 use std::thread;
 
-use super::api::{Api, endpoints};
 use super::args::CtlArgs;
+use super::connect::endpoints;
 use super::member::all_endpoints;
 use super::print::OutputFormat;
 use super::print::fields::FieldLines;
@@ -12,9 +12,9 @@ use super::print::simple::line;
 use super::print::table::{self, status_row};
 use super::{Ctl, CtlCommand, CtlError, ERROR};
 use crate::cli::flag::{ToolFlag, flag};
+use crate::client::{Api, CallFailure, ClientError};
 use crate::config::go;
 use crate::runtime::clock::Clock;
-use crate::runtime::storage::file::TempFile;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
@@ -78,11 +78,7 @@ pub(super) const COMMANDS: [CtlCommand; 7] = [
     },
 ];
 
-pub(super) const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
 const DEFRAGMENT: &str = "/etcdserverpb.Maintenance/Defragment";
-pub(super) const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
-const SHA256_BYTES: u64 = 32;
-const DISK_BLOCK_BYTES: u64 = 512;
 
 /// The servers that the command is about.
 fn asked(args: &CtlArgs) -> Result<Vec<String>, CtlError> {
@@ -90,7 +86,7 @@ fn asked(args: &CtlArgs) -> Result<Vec<String>, CtlError> {
 }
 
 fn connect(args: &CtlArgs, endpoint: &str) -> Result<Api, CtlError> {
-    Api::connect_to(args, &[endpoint.to_owned()])
+    args.connect_to(&[endpoint.to_owned()])
 }
 
 /// What is known of a list of servers, in all formats.
@@ -137,20 +133,21 @@ impl EndpointHealth {
             let request = pb::RangeRequest { key: "health".into(), ..Default::default() };
             match api.ask::<pb::RangeResponse>(path::RANGE, &request) {
                 // A user who may not read the key was refused by a cluster that works.
-                Err(why) if why.text != "etcdserver: permission denied" => Err(why),
+                Err(why) if why.failure != CallFailure::PermissionDenied => Err(why.into()),
                 _ => Ok(api),
             }
         });
         let took = go::print_duration(clock.now().0 as i64);
-        let error = match asked.map(|api| api.ask::<pb::AlarmResponse>(ALARM, &alarms_request())) {
-            Err(why) => why.text,
-            Ok(Err(_)) => "Unable to fetch the alarm list".to_owned(),
-            Ok(Ok(answer)) if answer.alarms.is_empty() => String::new(),
-            Ok(Ok(answer)) => {
-                let names = answer.alarms.iter().map(|alarm| alarm.alarm().as_str_name());
-                names.fold("Active Alarm(s): ".to_owned(), |text, name| text + name + " ")
-            }
-        };
+        let error =
+            match asked.map(|api| api.ask::<pb::AlarmResponse>(path::ALARM, &alarms_request())) {
+                Err(why) => why.text,
+                Ok(Err(_)) => "Unable to fetch the alarm list".to_owned(),
+                Ok(Ok(answer)) if answer.alarms.is_empty() => String::new(),
+                Ok(Ok(answer)) => {
+                    let names = answer.alarms.iter().map(|alarm| alarm.alarm().as_str_name());
+                    names.fold("Active Alarm(s): ".to_owned(), |text, name| text + name + " ")
+                }
+            };
         EndpointHealth { took, error }
     }
 }
@@ -203,12 +200,12 @@ fn health(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
 fn ask_each<A: prost::Message + Default>(
     ctl: &mut Ctl<'_>,
     what: &str,
-    ask: impl Fn(&Api) -> Result<A, CtlError>,
+    ask: impl Fn(&Api) -> Result<A, ClientError>,
     mut told: impl FnMut(&str, &A),
 ) -> Result<Option<CtlError>, CtlError> {
     let mut failed = None;
     for endpoint in asked(&ctl.args)? {
-        match connect(&ctl.args, &endpoint).and_then(|api| ask(&api)) {
+        match connect(&ctl.args, &endpoint).and_then(|api| Ok(ask(&api)?)) {
             Ok(answer) => told(&endpoint, &answer),
             Err(why) => {
                 ctl.warn(&format!(
@@ -264,13 +261,13 @@ fn alarm(ctl: &mut Ctl<'_>, action: AlarmAction) -> Result<(), CtlError> {
     let what = format!("{} command accepts no arguments", ctl.args.command.name);
     let [] = ctl.args.expect::<0>(&what)?;
     let api = ctl.connect()?;
-    let mut answer: pb::AlarmResponse = api.ask(ALARM, &alarms_request())?;
+    let mut answer: pb::AlarmResponse = api.ask(path::ALARM, &alarms_request())?;
     if action == AlarmAction::Deactivate {
         let raised = std::mem::take(&mut answer).alarms;
         for alarm in raised {
             let (member_id, alarm) = (alarm.member_id, alarm.alarm);
             let request = pb::AlarmRequest { action: action.into(), member_id, alarm };
-            let one: pb::AlarmResponse = api.ask(ALARM, &request)?;
+            let one: pb::AlarmResponse = api.ask(path::ALARM, &request)?;
             answer.alarms.extend(one.alarms);
         }
     }
@@ -288,7 +285,7 @@ pub(super) fn defragment(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
         let clock = Clock::new();
         let request = pb::DefragmentRequest {};
         let done = connect(&ctl.args, &endpoint)
-            .and_then(|api| api.ask::<pb::DefragmentResponse>(DEFRAGMENT, &request));
+            .and_then(|api| Ok(api.ask::<pb::DefragmentResponse>(DEFRAGMENT, &request)?));
         let took = go::print_duration(clock.now().0 as i64);
         match done {
             Ok(_) => {
@@ -315,34 +312,8 @@ fn save(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
         return Err(CtlError::new(FAILED, format!("{text} [{}]", endpoints.join(" "))));
     }
     let is_short = ctl.args.is_given("command-timeout");
-    let saved = ctl.connect().and_then(|api| download(&api, &file, is_short, |_, _| {}));
+    let saved = ctl.connect().and_then(|api| Ok(api.save_snapshot(&file, is_short, |_, _| {})?));
     let version = saved.map_err(|why| why.with_code(FAILED))?;
     ctl.say(format!("Snapshot saved at {file}\n"))?;
     if version.is_empty() { Ok(()) } else { ctl.say(format!("Server version {version}\n")) }
-}
-
-/// Saves a snapshot, and returns the server's version. `told` gets the bytes that have come, and
-/// those that are left. If `is_short`, each piece has the time limit of a short command.
-pub(super) fn download(
-    api: &Api,
-    file: &str,
-    is_short: bool,
-    mut told: impl FnMut(u64, u64),
-) -> Result<String, CtlError> {
-    let failed = |why: String| CtlError::new(ERROR, why);
-    let mut draft = TempFile::create(file).map_err(failed)?;
-    let pieces = api.stream::<pb::SnapshotResponse>(SNAPSHOT, &pb::SnapshotRequest {}, true)?;
-    let (mut bytes, mut version) = (0, String::new());
-    while let Some(piece) = if is_short { pieces.next_soon() } else { pieces.next() }? {
-        draft.write(&piece.blob).map_err(failed)?;
-        bytes += piece.blob.len() as u64;
-        told(bytes, piece.remaining_bytes);
-        version = piece.version;
-    }
-    // A store is whole blocks, with its checksum at the end.
-    if bytes % DISK_BLOCK_BYTES != SHA256_BYTES {
-        return Err(failed(format!("sha256 checksum not found [bytes: {bytes}]")));
-    }
-    draft.finish().map_err(failed)?;
-    Ok(version)
 }

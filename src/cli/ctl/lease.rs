@@ -3,7 +3,6 @@
 use std::io::Write as _;
 use std::time::Duration;
 
-use super::api::Api;
 use super::args::CtlArgs;
 use super::kv::lease_id;
 use super::print::OutputFormat;
@@ -11,6 +10,7 @@ use super::print::simple::line;
 use super::{BAD_ARGS, BAD_CONNECTION, Ctl, CtlCommand, CtlError, ERROR};
 use crate::base::Tick;
 use crate::cli::flag::flag;
+use crate::client::Api;
 use crate::runtime::clock::{Clock, pause};
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
@@ -61,7 +61,7 @@ fn grant(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let wrong = |why| CtlError::new(BAD_ARGS, format!("bad TTL {ttl:?} ({why})"));
     let request = pb::LeaseGrantRequest { ttl: ttl.parse().map_err(wrong)?, id: 0 };
     let answer = ctl.connect()?.ask::<pb::LeaseGrantResponse>(path::LEASE_GRANT, &request);
-    let answer = answer.map_err(|why| why.within("failed to grant lease"))?;
+    let answer = answer.map_err(|why| CtlError::from(why).within("failed to grant lease"))?;
     ctl.show(&answer, |out| {
         line!(out, "lease {:016x} granted with TTL({}s)", answer.id, answer.ttl);
     })
@@ -71,7 +71,7 @@ fn revoke(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let id = lease(&ctl.args, "revoke")?;
     let request = pb::LeaseRevokeRequest { id };
     let answer = ctl.connect()?.ask::<pb::LeaseRevokeResponse>(path::LEASE_REVOKE, &request);
-    let answer = answer.map_err(|why| why.within("failed to revoke lease"))?;
+    let answer = answer.map_err(|why| CtlError::from(why).within("failed to revoke lease"))?;
     ctl.show(&answer, |out| line!(out, "lease {id:016x} revoked"))
 }
 
@@ -79,7 +79,7 @@ fn time_to_live(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let (id, keys) = (lease(&ctl.args, "timetolive")?, ctl.args.is_on("keys"));
     let request = pb::LeaseTimeToLiveRequest { id, keys };
     let answer = ctl.connect()?.ask::<pb::LeaseTimeToLiveResponse>(TIME_TO_LIVE, &request);
-    let answer = answer.map_err(|why| why.with_code(BAD_CONNECTION))?;
+    let answer = answer.map_err(|why| CtlError::from(why).with_code(BAD_CONNECTION))?;
     ctl.show(&answer, |out| {
         let pb::LeaseTimeToLiveResponse { granted_ttl, ttl, .. } = answer;
         if granted_ttl == 0 && ttl == -1 {
@@ -98,7 +98,7 @@ fn list(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let answer = ctl
         .connect()?
         .ask::<pb::LeaseLeasesResponse>(path::LEASE_LEASES, &pb::LeaseLeasesRequest {});
-    let answer = answer.map_err(|why| why.with_code(BAD_CONNECTION))?;
+    let answer = answer.map_err(|why| CtlError::from(why).with_code(BAD_CONNECTION))?;
     ctl.show(&answer, |out| {
         line!(out, "found {} leases", answer.leases.len());
         answer.leases.iter().for_each(|lease| line!(out, "{:016x}", lease.id));
@@ -114,8 +114,7 @@ fn keep_alive(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
         })
     };
     if is_once {
-        let answer =
-            renew(&Api::connect(&args)?, id).map_err(|why| why.with_code(BAD_CONNECTION))?;
+        let answer = renew(&args.connect()?, id).map_err(|why| why.with_code(BAD_CONNECTION))?;
         if answer.ttl > 0 {
             return show(&answer);
         }
@@ -145,7 +144,7 @@ pub(super) fn keep(
     let mut lives_until: Option<Tick> = None;
     let mut connection: Option<Api> = None;
     loop {
-        let api = connection.take().map_or_else(|| Api::connect(args), Ok);
+        let api = connection.take().map_or_else(|| args.connect(), Ok);
         match api.and_then(|api| renew(&api, id).map(|answer| (api, answer))) {
             Ok((_, answer)) if answer.ttl <= 0 => return Ok(()),
             Ok((api, answer)) => {

@@ -3,10 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::api::Api;
 use super::args::{CtlArgs, CtlInvocation};
 use super::commands;
-use super::endpoint::download;
+use crate::client::Api;
 use crate::config::{Config, Pair, Tls, Url};
 use crate::runtime::moving::EtcdApi;
 
@@ -27,7 +26,7 @@ pub fn connect_to_local_etcd(config: &Config, time: Duration) -> Result<Box<dyn 
     args.read_env(std::env::vars_os().filter_map(texts)).map_err(|why| why.text)?;
     args.flags.set("command-timeout", format!("{}ms", time.as_millis()));
     fill_in(&mut args, config);
-    Ok(Box::new(LocalEtcd(Api::connect(&args).map_err(|why| why.text)?)))
+    Ok(Box::new(LocalEtcd(args.connect().map_err(|why| why.text)?)))
 }
 
 fn fill_in(args: &mut CtlArgs, config: &Config) {
@@ -65,7 +64,7 @@ impl EtcdApi for LocalEtcd {
     }
 
     fn save_snapshot(&self, file: &str, told: &mut dyn FnMut(u64, u64)) -> Result<(), String> {
-        download(&self.0, file, true, told).map(drop).map_err(|why| why.text)
+        self.0.save_snapshot(file, true, told).map(drop).map_err(|why| why.text)
     }
 }
 

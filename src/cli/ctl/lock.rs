@@ -3,14 +3,15 @@
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 
-use super::api::Api;
 use super::args::CtlArgs;
 use super::kv::prefix_end;
 use super::lease::keep;
 use super::{BAD_ARGS, Ctl, CtlCommand, CtlError, ERROR};
 use crate::cli::flag::flag;
-use crate::runtime::client::child;
+use crate::client::Api;
+use crate::client::CallFailure;
 use crate::runtime::process::signals;
+use crate::runtime::tools::child;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 use crate::wire::mvccpb::{KeyValue, event::EventType};
@@ -113,7 +114,7 @@ impl LockClaim {
     /// for.
     fn make(args: &CtlArgs, name: &[u8], value: &[u8], ttl: i64) -> Result<LockClaim, CtlError> {
         let (told, heard) = listen()?;
-        let api = Api::connect(args)?;
+        let api = args.connect()?;
         let request = pb::LeaseGrantRequest { ttl, id: 0 };
         let lease = api.ask::<pb::LeaseGrantResponse>(path::LEASE_GRANT, &request)?.id;
         let (own, expired) = (args.clone(), told.clone());
@@ -155,7 +156,7 @@ impl LockClaim {
     /// Shows the key and waits for a signal.
     fn hold(&self, ctl: &mut Ctl<'_>, expired: &str) -> Result<(), CtlError> {
         let request = pb::RangeRequest { key: self.key.clone().into(), ..Default::default() };
-        let answer: pb::RangeResponse = Api::connect(&self.args)?.ask(path::RANGE, &request)?;
+        let answer: pb::RangeResponse = self.args.connect()?.ask(path::RANGE, &request)?;
         if answer.kvs.is_empty() {
             return Err(CtlError::new(ERROR, "lock lost on init"));
         }
@@ -170,13 +171,13 @@ impl LockClaim {
     /// The key goes with its lease. A connection from before may be gone by now.
     fn release(&self) -> Result<(), CtlError> {
         let request = pb::LeaseRevokeRequest { id: self.lease };
-        let api = Api::connect(&self.args)?;
+        let api = self.args.connect()?;
         match api.ask::<pb::LeaseRevokeResponse>(path::LEASE_REVOKE, &request) {
-            Err(why) if why.text == "etcdserver: requested lease not found" => {
+            Err(why) if why.failure == CallFailure::LeaseNotFound => {
                 let text = "the lease expired before the end: another client may have had its turn";
                 Err(CtlError::new(ERROR, text))
             }
-            done => done.map(drop),
+            done => Ok(done.map(drop)?),
         }
     }
 }
@@ -191,7 +192,7 @@ fn wait_for_older(
 ) -> Result<(), CtlError> {
     loop {
         match wait_on(&api, prefix, revision) {
-            Err(why) if why.is_lost => api = Api::reconnect(args)?,
+            Err(why) if why.failure.is_lost() => api = args.reconnect()?,
             done => return done,
         }
     }
@@ -259,13 +260,15 @@ fn watch(
 /// Shows who leads, again and again.
 fn observe(ctl: &mut Ctl<'_>, name: &[u8]) -> Result<(), CtlError> {
     let (told, heard) = listen()?;
-    let (mut api, prefix) = (Api::connect(&ctl.args)?, [name, b"/"].concat());
+    let (mut api, prefix) = (ctl.args.connect()?, [name, b"/"].concat());
     let args = ctl.args.clone();
     spawn(move || {
         let mut shown = 0;
         let lost = loop {
             let lost = match follow(&api, &prefix, &mut shown, &told) {
-                Err(why) if why.is_lost => Api::reconnect(&args).map(|again| api = again).err(),
+                Err(why) if why.failure.is_lost() => {
+                    args.reconnect().map(|again| api = again).err()
+                }
                 ended => Some(ended.err().unwrap_or(CtlError::new(ERROR, ""))),
             };
             if let Some(lost) = lost {

@@ -1,7 +1,7 @@
 //! `member`, `move-leader` and `downgrade`: who is in the cluster, who leads it, and its version.
 
-use super::api::{Api, endpoints};
 use super::args::CtlArgs;
+use super::connect::endpoints;
 use super::kv::is_serializable;
 use super::print::simple::line;
 use super::print::table::member_rows;
@@ -9,6 +9,7 @@ use super::print::{OutputFormat, table};
 use super::quote::quoted;
 use super::{BAD_ARGS, Ctl, CtlCommand, CtlError, ERROR};
 use crate::cli::flag::flag;
+use crate::client::Api;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 use pb::downgrade_request::DowngradeAction;
@@ -86,7 +87,6 @@ pub(super) const COMMANDS: [CtlCommand; 9] = [
 const MEMBER_ADD: &str = "/etcdserverpb.Cluster/MemberAdd";
 const MEMBER_REMOVE: &str = "/etcdserverpb.Cluster/MemberRemove";
 const MEMBER_UPDATE: &str = "/etcdserverpb.Cluster/MemberUpdate";
-pub(super) const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
 const MEMBER_PROMOTE: &str = "/etcdserverpb.Cluster/MemberPromote";
 const MOVE_LEADER: &str = "/etcdserverpb.Maintenance/MoveLeader";
 const DOWNGRADE: &str = "/etcdserverpb.Maintenance/Downgrade";
@@ -108,7 +108,7 @@ fn peer_urls(args: &CtlArgs) -> Result<Vec<String>, CtlError> {
 }
 
 pub(super) fn ask_list(api: &Api, linearizable: bool) -> Result<pb::MemberListResponse, CtlError> {
-    api.ask(MEMBER_LIST, &pb::MemberListRequest { linearizable })
+    Ok(api.ask(path::MEMBER_LIST, &pb::MemberListRequest { linearizable })?)
 }
 
 fn list(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
@@ -176,7 +176,7 @@ fn move_leader(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let target_id = member_id(&ctl.args)?;
     let endpoints = endpoints(&ctl.args)?;
     for endpoint in &endpoints {
-        let api = Api::connect_to(&ctl.args, std::slice::from_ref(endpoint))?;
+        let api = ctl.args.connect_to(std::slice::from_ref(endpoint))?;
         let status: pb::StatusResponse = api.ask(path::STATUS, &pb::StatusRequest {})?;
         let leader = status.leader;
         if status.header.is_none_or(|header| header.member_id != leader) {
@@ -211,7 +211,7 @@ pub(super) fn all_endpoints(
     args: &CtlArgs,
     is_linearizable: bool,
 ) -> Result<Vec<String>, CtlError> {
-    let answer = Api::connect(args).and_then(|api| ask_list(&api, is_linearizable));
+    let answer = args.connect().and_then(|api| ask_list(&api, is_linearizable));
     let what = "failed to fetch endpoints from etcd cluster member list:";
     let wrong = |why: CtlError| CtlError::new(ERROR, format!("{what} {}", why.text));
     let members = answer.map_err(wrong)?.members;

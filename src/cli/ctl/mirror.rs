@@ -4,10 +4,10 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-use super::api::{Api, CtlStream};
 use super::kv::prefix_end;
 use super::{BAD_ARGS, Ctl, CtlCommand, CtlError, ERROR};
 use crate::cli::flag::flag;
+use crate::client::{Api, ApiStream};
 use crate::runtime::clock::Clock;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
@@ -67,7 +67,7 @@ fn make_mirror(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let mut mirror = Mirror {
         prefix: prefix.as_bytes().to_vec(),
         there: there.as_bytes().to_vec(),
-        api: Api::connect_to(&destination, &[to])?,
+        api: destination.connect_to(&[to])?,
         ops_max,
         ops: Vec::new(),
         bytes: 0,
@@ -142,10 +142,10 @@ impl Mirror {
                 Ok(heard) => self.listen(ctl, &heard, &mut from)?,
                 Err(why) => why,
             };
-            if !lost.is_lost {
+            if !lost.failure.is_lost() {
                 return Err(lost);
             }
-            api = Api::reconnect(&ctl.args)?;
+            api = ctl.args.reconnect()?;
         }
     }
 
@@ -160,12 +160,13 @@ impl Mirror {
         };
         let create = pb::watch_request::RequestUnion::CreateRequest(create);
         let request = pb::WatchRequest { request_union: Some(create) };
-        let stream: CtlStream<pb::WatchResponse> = api.stream(path::WATCH, &request, false)?;
+        let stream: ApiStream<pb::WatchResponse> = api.stream(path::WATCH, &request, false)?;
         let (tell, heard) = sync_channel(HEARD_MAX);
         let started = thread::Builder::new().spawn(move || {
             loop {
                 let ended = || CtlError::new(ERROR, "the server ended the watch");
-                let answer = stream.next().and_then(|answer| answer.ok_or_else(ended));
+                let answer =
+                    stream.next().map_err(CtlError::from).and_then(|it| it.ok_or_else(ended));
                 let is_last = answer.is_err();
                 if tell.send(answer).is_err() || is_last {
                     return;

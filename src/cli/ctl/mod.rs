@@ -11,12 +11,11 @@
 //! Tests: here; tests/go/ctl_test.go compares with etcd's own etcdctl on both servers.
 
 mod about;
-mod api;
 mod args;
 mod auth;
 mod backup;
 mod check;
-mod dial;
+mod connect;
 mod endpoint;
 mod insight;
 mod kv;
@@ -37,11 +36,11 @@ use std::io::Write;
 
 use crate::cli::flag::{ToolFlag, flag};
 use crate::cli::program::{self, Program};
+use crate::client::{Api, CallFailure, ClientError};
 use crate::log;
 
 pub(super) use local_etcd::connect_to_local_etcd;
 
-use api::Api;
 use args::{CtlArgs, CtlInvocation};
 use print::Format;
 
@@ -143,23 +142,23 @@ struct CtlError {
     code: i32,
     /// Empty if all was said already.
     text: String,
-    /// The connection is gone; another one may do.
-    is_lost: bool,
+    failure: CallFailure,
+}
+
+impl From<ClientError> for CtlError {
+    fn from(ClientError { failure, is_login, text }: ClientError) -> CtlError {
+        CtlError { code: if is_login { BAD_CONNECTION } else { ERROR }, text, failure }
+    }
 }
 
 impl CtlError {
     fn new(code: i32, text: impl Into<String>) -> CtlError {
-        CtlError { code, text: text.into(), is_lost: false }
+        CtlError { code, text: text.into(), failure: CallFailure::Other }
     }
 
     /// A connection has to be given up.
     fn lost(text: &str) -> CtlError {
-        CtlError { is_lost: true, ..CtlError::new(ERROR, text) }
-    }
-
-    /// Whether the cluster is away or busy, and has not refused anything.
-    fn is_passing(&self) -> bool {
-        self.is_lost || self.text.starts_with("context deadline exceeded")
+        CtlError { failure: CallFailure::Unavailable, ..CtlError::new(ERROR, text) }
     }
 
     /// The same, and what it made impossible.
@@ -193,7 +192,7 @@ impl Ctl<'_> {
     }
 
     fn connect(&mut self) -> Result<Api, CtlError> {
-        Api::connect(&self.args)
+        self.args.connect()
     }
 }
 

@@ -5,9 +5,7 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 
-use super::api::{Api, endpoints};
-use super::endpoint::{ALARM, download};
-use super::member::MEMBER_LIST;
+use super::connect::endpoints;
 use super::storage::FORMAT;
 use super::{BAD_ARGS, Ctl, CtlCommand, CtlError, ERROR};
 use crate::base::effect::MOVE_BACK_ALARM;
@@ -15,6 +13,7 @@ use crate::base::format::StorageFormat;
 use crate::base::shell::shell_word;
 use crate::cli::flag::flag;
 use crate::cli::units;
+use crate::client::Api;
 use crate::runtime::clock::Clock;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
@@ -83,11 +82,11 @@ fn stop_and_save(
     alarm(api, AlarmAction::Activate)?;
     let revision = newest_revision(api)?;
     let list: pb::MemberListResponse =
-        api.ask(MEMBER_LIST, &pb::MemberListRequest { linearizable: true })?;
+        api.ask(path::MEMBER_LIST, &pb::MemberListRequest { linearizable: true })?;
     ctl.warn(&format!("Writes are stopped at revision {revision}. Saving {file}"));
     let clock = Clock::new();
     let mut due = clock.now().plus_ms(PROGRESS_EVERY_MS);
-    download(api, file, false, |bytes, left| {
+    api.save_snapshot(file, false, |bytes, left| {
         if clock.now() >= due {
             due = clock.now().plus_ms(PROGRESS_EVERY_MS);
             let [bytes, all] = [bytes, bytes + left].map(|bytes| units::bytes(bytes as f64));
@@ -124,7 +123,9 @@ fn cancel(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
 
 fn format_of(api: &Api) -> Result<FormatResponse, CtlError> {
     let format = api.ask(FORMAT, &FormatRequest {});
-    format.map_err(|why| why.within("move-back needs an endpoint that runs this Ringbolt"))
+    format.map_err(|why| {
+        CtlError::from(why).within("move-back needs an endpoint that runs this Ringbolt")
+    })
 }
 
 /// Refuses, without `--force`, while a member is not connected or runs an earlier release.
@@ -141,7 +142,7 @@ fn require_all(ctl: &Ctl<'_>, format: &FormatResponse, remedy: &str) -> Result<(
 fn alarm(api: &Api, action: AlarmAction) -> Result<Vec<pb::AlarmMember>, CtlError> {
     let (member_id, alarm) = (MOVE_BACK_ALARM.0.0, pb::AlarmType::Corrupt.into());
     let request = pb::AlarmRequest { action: action.into(), member_id, alarm };
-    let mut answer: pb::AlarmResponse = api.ask(ALARM, &request)?;
+    let mut answer: pb::AlarmResponse = api.ask(path::ALARM, &request)?;
     answer.alarms.retain(|one| one.member_id == member_id);
     Ok(answer.alarms)
 }

@@ -4,14 +4,15 @@ use std::io::BufRead as _;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 
-use super::api::{Api, CtlStream, NO_LEADER, Sender, endpoints};
 use super::args::{CtlArgs, CtlInvocation};
+use super::connect::endpoints;
 use super::kv::prefix_end;
 use super::print::OutputFormat;
 use super::quote::{quoted, words};
 use super::{BAD_ARGS, Ctl, CtlCommand, CtlError, ERROR};
 use crate::cli::flag::flag;
-use crate::runtime::client::child;
+use crate::client::{Api, ApiSender, ApiStream, CallFailure};
+use crate::runtime::tools::child;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
@@ -63,7 +64,7 @@ fn watch(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     } else {
         watching.watchers.push(CtlWatcher::read(&ctl.args, 1)?);
     }
-    watching.connect(Api::connect(&ctl.args)?)?;
+    watching.connect(ctl.args.connect()?)?;
     loop {
         match watching.heard.1.recv() {
             Ok(WatchInput::Line(line)) => watching.line(ctl, line)?,
@@ -93,14 +94,14 @@ fn read_lines(heard: SyncSender<WatchInput>) -> Result<(), CtlError> {
 
 struct WatchCommand {
     watchers: Vec<CtlWatcher>,
-    sender: Option<Sender>,
+    sender: Option<ApiSender>,
     heard: (SyncSender<WatchInput>, Receiver<WatchInput>),
 }
 
 impl WatchCommand {
     /// Begins all watches on a new connection.
     fn connect(&mut self, api: Api) -> Result<(), CtlError> {
-        let stream: CtlStream<pb::WatchResponse> = api.open(path::WATCH)?;
+        let stream: ApiStream<pb::WatchResponse> = api.open(path::WATCH)?;
         let sender = stream.sender();
         for watcher in &self.watchers {
             sender.send(&create(watcher))?;
@@ -114,7 +115,7 @@ impl WatchCommand {
                     Ok(None) => {
                         WatchInput::Lost(CtlError::new(ERROR, "the server ended the stream"))
                     }
-                    Err(why) => WatchInput::Lost(why),
+                    Err(why) => WatchInput::Lost(why.into()),
                 };
                 let is_last = matches!(told, WatchInput::Lost(_));
                 if heard.send(told).is_err() || is_last {
@@ -129,10 +130,12 @@ impl WatchCommand {
     /// A watch outlives its connection, and goes on where it was.
     fn reconnect(&mut self, ctl: &mut Ctl<'_>, why: &CtlError) -> Result<(), CtlError> {
         // As in etcd, a watch does not wait in silence at a member without a leader.
-        if !why.is_lost || why.text == NO_LEADER && endpoints(&ctl.args)?.len() == 1 {
+        if !why.failure.is_lost()
+            || why.failure == CallFailure::NoLeader && endpoints(&ctl.args)?.len() == 1
+        {
             return Err(why.clone());
         }
-        self.connect(Api::reconnect(&ctl.args)?)
+        self.connect(ctl.args.reconnect()?)
     }
 
     /// A line of an interactive watch.
@@ -145,7 +148,7 @@ impl WatchCommand {
         match words.first().map(Vec::as_slice) {
             Some(b"progress") => {
                 let request = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
-                sender.send(&pb::WatchRequest { request_union: Some(request) })
+                Ok(sender.send(&pb::WatchRequest { request_union: Some(request) })?)
             }
             Some(b"watch") => {
                 let id = self.watchers.last().map_or(0, |last| last.request.watch_id) + 1;

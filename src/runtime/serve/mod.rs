@@ -19,9 +19,10 @@ use self::settings::start;
 use self::supervise::{Ports, announce_url};
 use crate::base::CoreId;
 use crate::base::shared::Shared;
-use crate::config::Config;
+use crate::config::{Config, Tracing};
 use crate::frontend::http::GatewayAccess;
 use crate::frontend::settings::FrontendSettings;
+use crate::frontend::spans::Tracer;
 use crate::log;
 use crate::node::{Boot, NodeConfig, ShardStart, Topology};
 use crate::peers::Lineage;
@@ -42,7 +43,6 @@ use crate::runtime::process::{memory, rlimits, signals};
 use crate::runtime::storage::datadir::DataDir;
 use crate::runtime::storage::mark_writer::MarkWriter;
 use crate::runtime::storage::snapshot_writer::SnapshotWriter;
-use crate::runtime::traces;
 
 /// Handshakes under way for each core. One more: the oldest is hung up on.
 const HANDSHAKES_PER_CORE: usize = 256;
@@ -83,6 +83,9 @@ struct OrdererStart {
     peers: Option<PeerPort>,
 }
 
+/// Starts the thread that sends the spans of traced calls to a collector.
+pub type ExportSpans = fn(&Tracing, Arc<Tracer>, Clock) -> Result<(), String>;
+
 /// Serves until told to stop. The exit code, or the signal to end with. A live move has bound the
 /// ports of `clients` already.
 ///
@@ -93,6 +96,7 @@ pub fn serve(
     data_dir: &mut DataDir,
     grant: &Grant,
     clients: Option<ClientPorts>,
+    export_spans: ExportSpans,
 ) -> Result<signals::ProcessEnd, String> {
     let cores = grant.cores;
     let processors = match &config.processors[..] {
@@ -127,7 +131,7 @@ pub fn serve(
         .map_err(|error| format!("cannot start the thread that gives memory back: {error}"))?;
     let (snapshot_writer, mark_writer) = writers(&start, data_dir)?;
     if let (Some(tracing), Some(tracer)) = (&config.tracing, &start.settings.tracer) {
-        traces::export(tracing, Arc::clone(tracer), clock)?;
+        export_spans(tracing, Arc::clone(tracer), clock)?;
     }
     let [client_tls, metrics_tls, peer_tls] = credentials;
     let bound = metrics.iter().chain(&clients).flat_map(Listener::bound).collect();

@@ -31,6 +31,12 @@ pub mod path {
     pub const HASH_KV: &str = "/etcdserverpb.Maintenance/HashKV";
     /// Maintenance
     pub const STATUS: &str = "/etcdserverpb.Maintenance/Status";
+    /// Maintenance
+    pub const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
+    /// Maintenance, an answer in pieces
+    pub const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
+    /// Cluster
+    pub const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
 }
 
 // --- writing ----------------------------------------------------------------------------------

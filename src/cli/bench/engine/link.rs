@@ -5,8 +5,8 @@ use std::mem;
 
 use crate::base::Tick;
 use crate::base::secret::Secret;
-use crate::runtime::client::client_poller::ServerAddress;
 use crate::runtime::endpoint::Endpoint;
+use crate::runtime::tools::client_poller::ServerAddress;
 use crate::wire::client::{ClientHttp2, FlowWindows};
 
 const BACKOFF_MS_MIN: u64 = 50;

@@ -10,8 +10,8 @@ use crate::base::Tick;
 use crate::cli::bench::recorder::{Collector, SeriesId};
 use crate::cli::bench::result::Series;
 use crate::cli::bench::schedule::{Arrivals, Schedule, Share};
-use crate::runtime::client::client_poller::{Handler, PollActions, ServerAddress};
 use crate::runtime::endpoint::Endpoint;
+use crate::runtime::tools::client_poller::{Handler, PollActions, ServerAddress};
 use crate::wire::client::CallStatus;
 use crate::wire::client::message::path;
 

@@ -9,7 +9,7 @@ use super::shared::{PhaseBoard, Tell, WorkerReport};
 use crate::base::Tick;
 use crate::cli::bench::recorder::{self, Recorder};
 use crate::cli::bench::schedule::{Schedule, Share};
-use crate::runtime::client::client_poller::{Handler, PollActions};
+use crate::runtime::tools::client_poller::{Handler, PollActions};
 use crate::wire::client::{CallStatus, ClientEvent};
 
 /// Operations of one source that are due and not started. Above it what is due stays on the

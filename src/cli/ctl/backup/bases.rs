@@ -15,8 +15,8 @@ use crate::backup::{
     TimeMark, Timeline, end_of_snapshot, seal,
 };
 use crate::base::Tick;
-use crate::cli::ctl::api::{Api, endpoints};
-use crate::cli::ctl::endpoint::SNAPSHOT;
+use crate::cli::ctl::connect::endpoints;
+use crate::client::Api;
 use crate::log;
 use crate::runtime::archive::random;
 use crate::runtime::clock::{Clock, pause};
@@ -147,7 +147,7 @@ impl Keeper {
         // A clock that has jumped back counts as well.
         let (age_ms, now) = (Clock::unix_ms().abs_diff(base.mark.time_ms), self.runner.clock.now());
         if now >= self.auth.1 && age_ms >= AUTH_BASE_EVERY_MS {
-            let revision = Api::connect(&self.runner.args).ok().and_then(|api| {
+            let revision = self.runner.args.connect().ok().and_then(|api| {
                 let revision = auth_revision(&api).ok();
                 api.close();
                 revision
@@ -205,7 +205,7 @@ impl Keeper {
     fn connect_to_follower(&self, cluster: u64) -> Result<Api, String> {
         let args = &self.runner.args;
         for endpoint in endpoints(args).map_err(|why| why.text)? {
-            let Ok(api) = Api::connect_to(args, &[endpoint]) else { continue };
+            let Ok(api) = args.connect_to(&[endpoint]) else { continue };
             let status = api
                 .ask::<pb::StatusResponse>(path::STATUS, &pb::StatusRequest {})
                 .unwrap_or_default();
@@ -216,7 +216,7 @@ impl Keeper {
             }
             api.close();
         }
-        Api::connect(args).map_err(|why| why.text)
+        args.connect().map_err(|why| why.text)
     }
 
     /// Waits until the archive has a later mark than the snapshot. Then the snapshot is known to be
@@ -309,7 +309,7 @@ fn download(
     let newest =
         api.ask::<pb::RangeResponse>(path::RANGE, &newest_request()).map_err(|why| why.text)?;
     api.allow(SNAPSHOT_TIME);
-    let pieces = api.stream::<pb::SnapshotResponse>(SNAPSHOT, &pb::SnapshotRequest {}, true);
+    let pieces = api.stream::<pb::SnapshotResponse>(path::SNAPSHOT, &pb::SnapshotRequest {}, true);
     let pieces = pieces.map_err(|why| why.text)?;
     let (mut file, mut hash, mut tail, mut snapshot_bytes) =
         (None, Context::new(&SHA256), Vec::new(), 0);

@@ -8,9 +8,9 @@ use super::run::{LastingTrouble, RETRY, Runner};
 use crate::backup::{Head, Segmenter, TimeMark, Timeline, seal};
 use crate::base::Tick;
 use crate::cli::ctl::CtlError;
-use crate::cli::ctl::api::{Api, CtlStream};
 use crate::cli::ctl::kv::prefix_range;
 use crate::cli::ctl::lease::TIME_TO_LIVE;
+use crate::client::{Api, ApiStream, ClientError};
 use crate::log;
 use crate::runtime::archive::random;
 use crate::runtime::clock::{Clock, pause};
@@ -36,6 +36,12 @@ enum End {
     Lost(CtlError),
     /// The cluster with this ID does not continue the timeline.
     Break(u64, String),
+}
+
+impl From<ClientError> for End {
+    fn from(why: ClientError) -> End {
+        End::Lost(why.into())
+    }
 }
 
 impl From<CtlError> for End {
@@ -79,7 +85,7 @@ impl ClusterFollower {
     /// Returns only with an error that the operator has to see to.
     pub(super) fn run(mut self) -> CtlError {
         loop {
-            let end = Api::connect(&self.runner.args).map_or_else(End::Lost, |api| {
+            let end = self.runner.args.connect().map_or_else(End::Lost, |api| {
                 let Err(end) = self.follow(&api);
                 api.close();
                 end
@@ -88,7 +94,7 @@ impl ClusterFollower {
             self.close_segment(true);
             match end {
                 // A wrong certificate or password shows at the start.
-                End::Lost(why) if !self.has_followed && !why.is_passing() => return why,
+                End::Lost(why) if !self.has_followed && !why.failure.is_transient() => return why,
                 End::Lost(why) => {
                     self.trouble.warn(
                         self.runner.clock.now(),
@@ -148,7 +154,7 @@ impl ClusterFollower {
         let create =
             pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
         let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
-        let watch: CtlStream<pb::WatchResponse> =
+        let watch: ApiStream<pb::WatchResponse> =
             api.stream(path::WATCH, &pb::WatchRequest { request_union }, false)?;
         let mut marker = Marker { asked: None, due: Tick(0), newest: revision };
         let (mut heard, mut patience) = (clock.now(), self.patience);
@@ -217,7 +223,7 @@ impl ClusterFollower {
         }
         let api = match &mut self.lease_api {
             Some(api) => api,
-            none => none.insert(Api::connect(&self.runner.args)?),
+            none => none.insert(self.runner.args.connect()?),
         };
         let lease: pb::LeaseTimeToLiveResponse =
             api.ask(TIME_TO_LIVE, &pb::LeaseTimeToLiveRequest { id, keys: false })?;
@@ -260,7 +266,7 @@ impl ClusterFollower {
 /// Reads the newest revision each second, on the connection of the watch and without waiting.
 struct Marker {
     /// The read under way, its earliest deadline, and the revision that the watch had before it.
-    asked: Option<(CtlStream<pb::RangeResponse>, Tick, i64)>,
+    asked: Option<(ApiStream<pb::RangeResponse>, Tick, i64)>,
     due: Tick,
     newest: i64,
 }

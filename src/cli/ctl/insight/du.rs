@@ -8,11 +8,11 @@ use serde_json::json;
 
 use super::{columns, escaped, is_unimplemented, positive, wants_json};
 use crate::base::usage::{Usage, UsageQuery, UsageTable};
-use crate::cli::ctl::api::Api;
 use crate::cli::ctl::kv::prefix_range;
 use crate::cli::ctl::{BAD_ARGS, Ctl, CtlCommand, CtlError};
 use crate::cli::flag::flag;
 use crate::cli::units;
+use crate::client::Api;
 use crate::runtime::clock::Clock;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
@@ -61,7 +61,7 @@ fn run(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let request = UsageRequest { prefix: query.prefix.clone(), depth };
     let mut usage =
         match (!ctl.args.is_on("scan")).then(|| api.ask::<UsageResponse>(USAGE, &request)) {
-            Some(Err(why)) if !is_unimplemented(&why) => return Err(why),
+            Some(Err(why)) if !is_unimplemented(why.failure) => return Err(why.into()),
             Some(Ok(usage)) => usage,
             _ => scan(ctl, &api, &query)?,
         };

@@ -10,11 +10,12 @@ mod sampler;
 mod slow;
 mod top;
 
-use super::api::endpoints;
 use super::args::CtlArgs;
+use super::connect::endpoints;
 use super::member::all_endpoints;
 use super::print::OutputFormat;
 use super::{BAD_ARGS, Ctl, CtlCommand, CtlError};
+use crate::client::CallFailure;
 
 pub(super) const COMMANDS: [CtlCommand; 3] = [top::COMMAND, du::COMMAND, slow::COMMAND];
 
@@ -33,8 +34,8 @@ fn asked(args: &CtlArgs) -> Result<Vec<String>, CtlError> {
 }
 
 /// Whether the server is one without the service, such as etcd.
-fn is_unimplemented(why: &CtlError) -> bool {
-    why.text.starts_with("rpc error: code = Unimplemented")
+fn is_unimplemented(failure: CallFailure) -> bool {
+    failure == CallFailure::Unimplemented
 }
 
 /// Whether the output is JSON. Otherwise it is text.

@@ -11,10 +11,10 @@ use super::{asked, is_unimplemented};
 use crate::base::Tick;
 use crate::base::kube_key::KUBERNETES_PREFIX;
 use crate::base::load::{LoadFigure, LoadFigures, Subject, TopBy, TopQuery, TopTable};
-use crate::cli::ctl::api::Api;
 use crate::cli::ctl::args::CtlArgs;
 use crate::cli::ctl::kv::prefix_range;
 use crate::cli::ctl::{CtlError, ERROR};
+use crate::client::Api;
 use crate::runtime::clock::Clock;
 use crate::runtime::process::signals::random_seed;
 use crate::wire::client::message::path;
@@ -97,7 +97,9 @@ impl Sampler {
             let mut failures = answers.into_iter().filter_map(Result::err);
             let none = || CtlError::new(ERROR, "no member names a client URL: leave out --cluster");
             let first = failures.next().ok_or_else(none)?;
-            if !is_unimplemented(&first) && !failures.any(|why| is_unimplemented(&why)) {
+            if !is_unimplemented(first.failure)
+                && !failures.any(|why| is_unimplemented(why.failure))
+            {
                 return Err(first);
             }
             sampler.watch()?;
@@ -193,7 +195,7 @@ impl Sampler {
             if !is_alone && !args.is_given("command-timeout") {
                 args.flags.set("command-timeout", DIAL_TIME.to_owned());
             }
-            let connect = || Api::connect_to(&args, std::slice::from_ref(endpoint));
+            let connect = || args.connect_to(std::slice::from_ref(endpoint));
             let api = known.take().map_or_else(connect, Ok)?;
             let answer = api.ask(TOP, &request).inspect_err(|_| api.close())?;
             *known = Some(api);
@@ -216,7 +218,7 @@ impl Sampler {
         let (key, range_end) = prefix_range(&self.query.prefix);
         let create = pb::WatchCreateRequest { key, range_end, ..Default::default() };
         let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
-        let (api, request) = (Api::connect(&self.args)?, pb::WatchRequest { request_union });
+        let (api, request) = (self.args.connect()?, pb::WatchRequest { request_union });
         let stream = api.stream::<pb::WatchResponse>(path::WATCH, &request, false)?;
         let watched: WatchedWrites =
             Arc::new(Mutex::new((TopTable::new(self.query.clone()), None)));
@@ -232,7 +234,7 @@ impl Sampler {
                         return *end =
                             Some(CtlError::new(ERROR, format!("the watch has ended: {why}")));
                     }
-                    Err(why) => return *end = Some(why),
+                    Err(why) => return *end = Some(why.into()),
                 };
                 for event in events {
                     let is_delete = event.r#type() == EventType::Delete;

@@ -6,12 +6,11 @@ use serde_json::json;
 
 use super::{asked, columns, escaped, is_unimplemented, positive, shorten, wants_json};
 use crate::base::MemberId;
-use crate::cli::ctl::api::Api;
 use crate::cli::ctl::endpoint::CLUSTER;
 use crate::cli::ctl::{BAD_ARGS, Ctl, CtlCommand, CtlError, ERROR};
 use crate::cli::flag::flag;
 use crate::cli::units;
-use crate::runtime::client::screen::terminal_width;
+use crate::runtime::tools::screen::terminal_width;
 use crate::wire::ringbolt::{SlowRequest, SlowResponse, SlowRow};
 
 pub(super) const COMMAND: CtlCommand = CtlCommand {
@@ -58,8 +57,8 @@ fn run(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     };
     let (mut calls, mut result) = (Vec::new(), Ok(()));
     for endpoint in asked(&ctl.args)? {
-        let api = Api::connect_to(&ctl.args, std::slice::from_ref(&endpoint));
-        match api.and_then(|api| api.ask::<SlowResponse>(SLOW, &SlowRequest {})) {
+        let api = ctl.args.connect_to(std::slice::from_ref(&endpoint));
+        match api.and_then(|api| Ok(api.ask::<SlowResponse>(SLOW, &SlowRequest {})?)) {
             Ok(answer) => {
                 let member = MemberId(answer.header.unwrap_or_default().member_id);
                 calls.retain(|(known, _)| *known != member);
@@ -67,7 +66,7 @@ fn run(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
             }
             Err(why) => {
                 let etcd = "it keeps no slow calls: search its log for \"took too long\"";
-                let why = if is_unimplemented(&why) { etcd } else { &why.text };
+                let why = if is_unimplemented(why.failure) { etcd } else { &why.text };
                 ctl.warn(&escaped(format!("{endpoint}: {why}").as_bytes()));
                 result = Err(CtlError::new(ERROR, ""));
             }

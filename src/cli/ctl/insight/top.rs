@@ -12,8 +12,8 @@ use crate::cli::ctl::endpoint::CLUSTER;
 use crate::cli::ctl::{BAD_ARGS, Ctl, CtlCommand, CtlError, ERROR};
 use crate::cli::flag::flag;
 use crate::cli::units;
-use crate::runtime::client::screen::{Gesture, Screen};
 use crate::runtime::clock::{Clock, pause};
+use crate::runtime::tools::screen::{Gesture, Screen};
 
 pub(super) const COMMAND: CtlCommand = CtlCommand {
     name: "top",

@@ -145,14 +145,14 @@ fn domain_name(domain: &str) -> Result<ServerName<'static>, String> {
 }
 
 /// Whom a connection is made to, as certificates name it: the host of `host:port`.
-pub(in crate::runtime) fn server_name(authority: &str) -> io::Result<ServerName<'static>> {
+pub(crate) fn server_name(authority: &str) -> io::Result<ServerName<'static>> {
     let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
     let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
     name.map_err(|error| io::Error::other(format!("{host:?} is no name of a server: {error}")))
 }
 
 /// Adds to `plain` what the server said in `bytes`.
-pub(in crate::runtime) fn decrypt(
+pub(crate) fn decrypt(
     tls: &mut ClientConnection,
     mut bytes: &[u8],
     plain: &mut Vec<u8>,

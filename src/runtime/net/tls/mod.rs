@@ -33,7 +33,7 @@ use crate::log;
 use crate::runtime::clock::Clock;
 pub(in crate::runtime) use files::read as read_file;
 use files::{Stamp, stamps};
-pub(in crate::runtime) use reason::{TlsSide, reason, reason_of_io};
+pub(crate) use reason::{TlsSide, reason, reason_of_io};
 pub(in crate::runtime) use session::{Secure, Session};
 use trust::{Certificate, TrustAnchors};
 use verifier::{ClientVerifier, Rules};

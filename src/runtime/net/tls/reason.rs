@@ -8,7 +8,7 @@ use crate::runtime::log::put_time;
 
 /// The other end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::runtime) enum TlsSide {
+pub(crate) enum TlsSide {
     Client,
     Server,
     /// Another member, whichever of the two has called.
@@ -28,7 +28,7 @@ impl std::fmt::Display for Date {
 }
 
 /// Explains a failed handshake with `peer`.
-pub(in crate::runtime) fn reason(error: &Error, peer: TlsSide) -> String {
+pub(crate) fn reason(error: &Error, peer: TlsSide) -> String {
     match (error, peer) {
         (Error::InvalidCertificate(why), TlsSide::Member) => member_refusal(why),
         (Error::AlertReceived(alert), TlsSide::Member) => member_alert(*alert),
@@ -49,7 +49,7 @@ pub(in crate::runtime) fn reason(error: &Error, peer: TlsSide) -> String {
 }
 
 /// Explains an error of a socket with TLS.
-pub(in crate::runtime) fn reason_of_io(error: &io::Error, peer: TlsSide) -> String {
+pub(crate) fn reason_of_io(error: &io::Error, peer: TlsSide) -> String {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     match (inner, error.kind()) {
         (Some(error), _) => reason(error, peer),

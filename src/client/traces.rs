@@ -15,13 +15,13 @@ use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
 use prost::Message as _;
 
+use super::{Client, Patience, SILENCE_MIN};
 use crate::base::Tick;
 use crate::config::Tracing;
 use crate::frontend::methods::METHODS;
 use crate::frontend::spans::{Attribute, EndedSpan, Tracer};
 use crate::frontend::status::{CODE_NAMES, Code};
 use crate::log;
-use crate::runtime::client::{Client, Patience, SILENCE_MIN};
 use crate::runtime::clock::{Clock, pause};
 use crate::runtime::endpoint::Endpoint;
 
@@ -42,11 +42,10 @@ struct Exporter {
 }
 
 /// Starts the thread, which ends with the process.
-pub(in crate::runtime) fn export(
-    config: &Tracing,
-    tracer: Arc<Tracer>,
-    clock: Clock,
-) -> Result<(), String> {
+///
+/// # Errors
+/// The system starts no more threads.
+pub fn export(config: &Tracing, tracer: Arc<Tracer>, clock: Clock) -> Result<(), String> {
     // gRPC also takes the name of a resolver first.
     let address = config.address.split_once(":///").filter(|it| it.0 != "unix");
     let address = address.map_or(&config.address[..], |(_, address)| address);

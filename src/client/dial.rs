@@ -8,26 +8,18 @@ use std::time::Duration;
 use prost::Message as _;
 use rustls::ClientConfig;
 
-use super::{CtlError, ERROR};
-use crate::runtime::client::{Client, Patience, Unreached};
+use super::connection::Unreached;
+use super::{ApiSettings, CallFailure, Client, ClientError, Patience};
 use crate::runtime::clock::{Clock, pause};
 use crate::runtime::endpoint::Endpoint;
 use crate::wire::client::CallStatus;
+use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 
-const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 /// Between two rounds of endpoints that cannot be reached.
 const RETRY: Duration = Duration::from_millis(100);
 /// Time for one endpoint to answer before the next one is asked too.
 const HEAD_START: Duration = Duration::from_millis(250);
-
-/// The endpoints of a command, each with its TLS.
-pub(super) struct EndpointDialer {
-    pub(super) endpoints: Vec<(Endpoint, Option<Arc<ClientConfig>>)>,
-    pub(super) patience: Patience,
-    /// Time to find one.
-    pub(super) time: Duration,
-}
 
 /// A connection, and the place of its endpoint.
 pub(super) type Dialed = (usize, Client);
@@ -41,10 +33,10 @@ enum Fitness {
     Learner,
 }
 
-impl EndpointDialer {
+impl ApiSettings {
     /// Connects to the best endpoint, and prefers them in turn from `first` on. It tries until the
     /// time for a command is over: a server may be about to start.
-    pub(super) fn dial(&self, first: usize) -> Result<Dialed, CtlError> {
+    pub(super) fn dial(&self, first: usize) -> Result<Dialed, ClientError> {
         let clock = Clock::new();
         let left = || self.time.saturating_sub(Duration::from_nanos(clock.now().0));
         loop {
@@ -56,11 +48,11 @@ impl EndpointDialer {
             let all =
                 failed.into_iter().map(|unreached| unreached.why).collect::<Vec<_>>().join("; ");
             if is_refused {
-                return Err(CtlError::new(ERROR, all));
+                return Err(ClientError::new(CallFailure::TlsRefused, all));
             }
             if left().is_zero() {
                 let text = format!("context deadline exceeded: {all}");
-                return Err(CtlError { is_lost: true, ..CtlError::new(ERROR, text) });
+                return Err(ClientError::new(CallFailure::Unavailable, text));
             }
             pause(RETRY.min(left()));
         }
@@ -116,7 +108,7 @@ fn examine(
     patience: Patience,
 ) -> Result<(Fitness, Client), Unreached> {
     let client = Client::connect(endpoint, tls, patience)?;
-    let answer = client.unary(STATUS, &[], &[], Some(patience.dial));
+    let answer = client.unary(path::STATUS, &[], &[], Some(patience.dial));
     let is_silent = |code| [CallStatus::UNAVAILABLE, CallStatus::DEADLINE_EXCEEDED].contains(&code);
     let fitness = match answer.map(|bytes| pb::StatusResponse::decode(&bytes[..])) {
         Ok(Ok(status)) if status.is_learner => Fitness::Learner,

@@ -1,18 +1,4 @@
-//! The command lines' side of a connection: a gRPC client, the sockets of the load generator, a
-//! scrape, the terminal, and commands that `lock` runs.
-//!
-//! Invariants:
-//! - Only the calls that the caller names are sent; nothing is retried.
-//!
-//! Tests: tests.rs, and in its files; tests/server/bench.rs.
-
-pub(crate) mod child;
-pub(crate) mod client_poller;
-pub mod scrape;
-pub(crate) mod screen;
-pub(crate) mod terminal;
-#[cfg(test)]
-mod tests;
+//! One gRPC connection, with a thread that reads it. Nothing is retried.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -464,3 +450,6 @@ fn dial(endpoint: &Endpoint, patience: Duration) -> Result<TcpStream, String> {
     let _ = socket.set_write_timeout(Some(patience.max(Duration::from_secs(10))));
     Ok(socket)
 }
+
+#[cfg(test)]
+mod tests;
