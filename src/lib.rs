@@ -26,6 +26,7 @@ pub mod peers;
 pub mod runtime;
 
 pub mod client;
+pub mod migrate;
 pub mod sim;
 
 pub mod cli;

@@ -17,8 +17,9 @@ fn main() {
     let streams: (&mut dyn std::io::Write, &mut dyn std::io::Write) =
         (&mut std::io::stdout(), &mut std::io::stderr());
     let serve = |mut start: cli::Start| {
+        let clients = start.handover.clients.take();
         let (data_dir, export) = (&mut start.data_dir, client::traces::export);
-        match runtime::serve::serve(start.config, data_dir, &start.grant, start.clients, export) {
+        match runtime::serve::serve(start.config, data_dir, &start.grant, clients, export) {
             Ok(end) => {
                 // The lock goes before the process does, so that a restart finds it free.
                 drop(start.data_dir);

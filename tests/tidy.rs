@@ -25,7 +25,7 @@ const LONG_FUNCTIONS: [(&str, &str, &str); 1] =
     [("src/config/validate.rs", "config", "one line for each field of the configuration")];
 
 /// Folders of `src/` by rank: a folder imports only from those on earlier lines.
-const RANKS: [&[&str]; 9] = [
+const RANKS: [&[&str]; 10] = [
     &["base"],
     &["wire"],
     &[
@@ -44,6 +44,7 @@ const RANKS: [&[&str]; 9] = [
     &["peers", "backup"],
     &["runtime"],
     &["client"],
+    &["migrate"],
     &["sim"],
     &["cli"],
 ];
@@ -64,11 +65,11 @@ const RESERVED: [Reserved; 9] = [
     Reserved { word: "glommio", homes: &["src/runtime/"], except: &[] },
     Reserved { word: "io_uring", homes: &["src/runtime/"], except: &[] },
     Reserved { word: "libc", homes: &["src/runtime/"], except: &[] },
-    Reserved { word: "std::os", homes: &["src/runtime/"], except: &[] },
+    Reserved { word: "std::os", homes: &["src/runtime/", "src/migrate/shell/"], except: &[] },
     Reserved { word: "unsafe", homes: &["src/runtime/"], except: &[] },
     Reserved {
         word: "std::fs",
-        homes: &["src/runtime/"],
+        homes: &["src/runtime/", "src/migrate/shell/"],
         except: &[("src/cli/mod.rs", "reads the configuration file, before there is a runtime")],
     },
     Reserved {
@@ -78,7 +79,7 @@ const RESERVED: [Reserved; 9] = [
     },
     Reserved {
         word: "std::process",
-        homes: &["src/runtime/"],
+        homes: &["src/runtime/", "src/migrate/shell/"],
         except: &[("src/main.rs", "hands the exit code to the system")],
     },
 ];
@@ -106,10 +107,6 @@ const BANNED: [Banned; 17] = [
             ("src/runtime/storage/disk.rs", "paces the filling of a segment on a blocking thread"),
             ("src/runtime/storage/file.rs", "paces the emptying of a file on a thread of its own"),
             ("src/runtime/peers/dialer.rs", "waits before it dials again, on a thread of its own"),
-            (
-                "src/runtime/peers/rendezvous.rs",
-                "asks the other members again, before anything runs",
-            ),
             ("src/runtime/process/locked.rs", "asks the kernel again, before anything runs"),
             ("src/runtime/process/memory.rs", "paces what is given back, on a thread of its own"),
         ],

@@ -92,6 +92,10 @@ pub enum Canary {
     ReadWithoutFence,
     /// A core goes to sleep although it was notified after its last look for input.
     SleepsThoughNotified,
+    /// A switch is ordered although the operator has withdrawn the request.
+    WithdrawnSwitchGoesOn,
+    /// After a failed switch the new store is discarded, even if etcd is fenced already.
+    FencedStoreDiscarded,
 }
 
 thread_local! {

@@ -26,14 +26,12 @@ use std::io::{self, Read as _, Write};
 
 use crate::config::{self, Config, CoreChoice, CoreCount, Exit, LogLevel, StdStream};
 use crate::log;
+use crate::migrate::shell::{self as migrate, Handover};
 use crate::runtime::log::{self as logger, LogField};
-use crate::runtime::moving;
-use crate::runtime::offline::takeover::take_over;
 use crate::runtime::process::machine;
 use crate::runtime::process::probe::{self, Cores, Grant};
 use crate::runtime::process::rlimits::{check_threads, connections_max};
 use crate::runtime::routes::default_host;
-use crate::runtime::serve::ClientPorts;
 use crate::runtime::storage::datadir::{DataDir, DataLocation};
 
 /// Largest configuration file.
@@ -48,8 +46,8 @@ pub struct Start {
     pub data_dir: DataDir,
     /// What the kernel grants.
     pub grant: Grant,
-    /// The ports that a live move has bound.
-    pub clients: Option<ClientPorts>,
+    /// What a move from etcd has left.
+    pub handover: Handover,
 }
 
 /// Runs a server: reads the configuration, asks the kernel, opens the data directory and hands
@@ -95,7 +93,7 @@ fn prepare(
     });
     let (mut config, warnings) = config::load(&args, env, &read_config)?;
     logger::init(&config.log).map_err(refuse)?;
-    moving::translate_if_assigned(&config, &|time| ctl::connect_to_local_etcd(&config, time));
+    migrate::translate_if_assigned(&config);
     for warning in &warnings {
         let fields: Vec<(&str, LogField<'_>)> =
             warning.fields.iter().map(|(name, value)| (*name, LogField::Text(value))).collect();
@@ -118,8 +116,7 @@ fn prepare(
     connections_max(grant.cores).map_err(refuse)?;
     check_threads(grant.cores).map_err(refuse)?;
     let shards = config.shards.unwrap_or_else(|| config::shards_by_rule(grant.cores));
-    let clients = moving::supervise(&mut config, &args, shards).map_err(refuse)?;
-    take_over(&config, shards).map_err(refuse)?;
+    let handover = migrate::before_start(&mut config, &args, shards).map_err(refuse)?;
     let location = DataLocation { root: &config.data_dir, wal_dir: config.wal_dir.as_deref() };
     let data_dir = new_member::open(&config, location, grant.cores).map_err(refuse)?;
     settle(&config, &data_dir).map_err(refuse)?;
@@ -133,7 +130,7 @@ fn prepare(
         "shards" => member.shards,
     );
     log_defragmentation(&config);
-    Ok(Start { config, data_dir, grant, clients })
+    Ok(Start { config, data_dir, grant, handover })
 }
 
 /// Checks an open directory against the flags, and brings it to the present layout.

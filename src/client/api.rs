@@ -100,7 +100,7 @@ impl Api {
     }
 
     /// A short call, with messages as bytes.
-    pub fn call(&self, path: &'static str, request: &[u8]) -> Result<Vec<u8>, ClientError> {
+    fn call(&self, path: &'static str, request: &[u8]) -> Result<Vec<u8>, ClientError> {
         let is_read = [path::RANGE, path::MEMBER_LIST].contains(&path);
         let (mut others, mut may_log_in) = (self.settings.endpoints.len() - 1, true);
         loop {

@@ -22,6 +22,8 @@ pub enum CallFailure {
     LeaseNotFound,
     /// Access control cannot be enabled, since the user root lacks the role root.
     RootWithoutRole,
+    /// The revision is compacted, or not reached yet.
+    OutOfRange,
     /// The server does not have the method.
     Unimplemented,
     /// Anything else. Another try would fail too.
@@ -50,6 +52,7 @@ impl CallFailure {
             (_, Some("root user does not have root role")) => CallFailure::RootWithoutRole,
             (CallStatus::UNAVAILABLE, _) => CallFailure::Unavailable,
             (CallStatus::DEADLINE_EXCEEDED, _) => CallFailure::TimedOut,
+            (CallStatus::OUT_OF_RANGE, _) => CallFailure::OutOfRange,
             (CallStatus::UNIMPLEMENTED, _) => CallFailure::Unimplemented,
             _ => CallFailure::Other,
         }

@@ -84,7 +84,7 @@ impl FlagTarget {
         table::find(rest).map(|flag| (FlagTarget::Flag(flag), true))
     }
 
-    fn is_own(self) -> bool {
+    pub(super) fn is_own(self) -> bool {
         let FlagTarget::Flag(flag) = self else { return false };
         matches!(flag.support, Support::Own | Support::Hidden)
     }
@@ -184,20 +184,55 @@ pub(super) fn read(
     Ok(())
 }
 
+/// One flag of a command line.
+struct TypedFlag<'a> {
+    name: &'a str,
+    value: &'a str,
+    target: Option<FlagTarget>,
+    /// Its one or two arguments.
+    words: &'a [String],
+}
+
+/// An unknown flag takes the next argument for its value, unless that looks like a flag.
+fn flags_of(mut args: &[String]) -> impl Iterator<Item = TypedFlag<'_>> {
+    std::iter::from_fn(move || {
+        let body = args.first()?.trim_start_matches('-');
+        let (name, inline) = body.split_once('=').map_or((body, None), |it| (it.0, Some(it.1)));
+        let target = FlagTarget::find(name).map(|found| found.0);
+        let is_value = |next: &&String| target.map_or(!next.starts_with('-'), |it| !it.is_switch());
+        let next = args.get(1).filter(|_| inline.is_none()).filter(is_value);
+        let words = args.split_off(..1 + usize::from(next.is_some()))?;
+        let value = inline.or(next.map(String::as_str)).unwrap_or_default();
+        Some(TypedFlag { name, value, target, words })
+    })
+}
+
 /// The arguments of a command line that was read, without the flags that only Ringbolt has.
 #[must_use]
 pub fn args_of_etcd(args: &[String]) -> Vec<&String> {
-    let (mut rest, mut kept) = (args.iter(), Vec::new());
-    while let Some(arg) = rest.next() {
-        let body = arg.trim_start_matches('-');
-        let target = FlagTarget::find(body.split('=').next().unwrap_or(body)).map(|found| found.0);
-        let has_value = !body.contains('=') && target.is_some_and(|target| !target.is_switch());
-        let value = has_value.then(|| rest.next()).flatten();
-        if !target.is_some_and(FlagTarget::is_own) {
-            kept.extend([arg].into_iter().chain(value));
-        }
+    let kept = flags_of(args).filter(|flag| !flag.target.is_some_and(FlagTarget::is_own));
+    kept.flat_map(|flag| flag.words).collect()
+}
+
+/// The arguments of etcd without the flags that Ringbolt lacks, and the names of those.
+#[must_use]
+pub fn split_unknown_flags(args: &[String]) -> (Vec<String>, Vec<&str>) {
+    let (known, unknown): (Vec<_>, Vec<_>) =
+        flags_of(args).partition(|flag| flag.target.is_some() || flag.name.is_empty());
+    let known = known.iter().flat_map(|flag| flag.words).cloned();
+    (known.collect(), unknown.iter().map(|flag| flag.name).collect())
+}
+
+/// See `Config::typed_flags`. No other value is kept, since some are secret.
+pub(super) fn typed_flags(args: &[String]) -> Vec<String> {
+    let mut names = Vec::new();
+    for flag in flags_of(args).filter(|flag| flag.target.is_some()) {
+        names.push(flag.name.to_owned());
+        let gates = flag.value.split(',').filter(|_| flag.name == "feature-gates");
+        let gates = gates.filter_map(|gate| gate.split_once('='));
+        names.extend(gates.map(|(gate, _)| format!("feature-gates={}", gate.trim())));
     }
-    kept
+    names
 }
 
 /// Whether a variable of the environment stands for a flag that only Ringbolt has.

@@ -16,6 +16,7 @@ mod cores;
 mod describe;
 pub(crate) mod discovery;
 mod document;
+mod etcd_release;
 mod flag;
 mod gates;
 pub(crate) mod go;
@@ -36,9 +37,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
-pub use args::{args_of_etcd, is_own_variable};
+pub use args::{args_of_etcd, is_own_variable, split_unknown_flags};
 pub use cores::{CoreChoice, CoreCount, MachineSize};
 pub use describe::DescribedValue;
+pub use etcd_release::EtcdRelease;
 pub use gates::Gates;
 pub use group::{Founder, InitialCluster};
 pub use tls::{Pair, Tls, TlsVersion};
@@ -214,6 +216,9 @@ impl Default for Membership {
 pub struct Config {
     /// The given flags, for the log.
     settings: GivenSettings,
+    /// The names of the flags on the command line as they were typed, and `feature-gates=NAME` for
+    /// each gate. `force-new-cluster` is among them however it was given.
+    pub typed_flags: Vec<String>,
     /// The member's name.
     pub name: String,
     /// Where the data lives.
@@ -469,7 +474,10 @@ pub fn load(
         args::read_env(&env, &mut settings, &mut warnings)?;
     }
     args::check_support(&settings, &mut warnings);
-    let config = validate::config(&settings, from_file, &mut warnings).map_err(Exit::refuse)?;
+    let mut config = validate::config(&settings, from_file, &mut warnings).map_err(Exit::refuse)?;
+    config.typed_flags = args::typed_flags(args);
+    config.typed_flags.retain(|name| name != "force-new-cluster");
+    config.typed_flags.extend(config.membership.is_forced.then(|| "force-new-cluster".to_owned()));
     Ok((config, warnings))
 }
 

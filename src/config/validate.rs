@@ -103,6 +103,7 @@ pub(super) fn config(
         processors::cores(core_count(settings)?, &list_of(settings, "processors"))?;
     Ok(Config {
         settings: settings.clone(),
+        typed_flags: Vec::new(),
         name,
         data_dir,
         wal_dir: path_of(settings, "wal-dir"),

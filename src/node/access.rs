@@ -194,7 +194,7 @@ enum LoginStep {
 }
 
 /// Whether rights cover keys, one by one.
-pub(super) fn cover_keys(
+pub(crate) fn cover_keys(
     rights: &crate::auth::Rights,
     right: crate::auth::Right,
     keys: &[bytes::Bytes],

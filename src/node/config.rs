@@ -66,6 +66,8 @@ pub struct NodeConfig {
     pub snapshots_max: usize,
     /// What the keys of Kubernetes begin with.
     pub kubernetes_prefix: String,
+    /// What `move-back` needs to know of this member.
+    pub settings: std::sync::Arc<crate::wire::ringbolt::MemberSettings>,
     /// Bytes of the writes that are in flight at a time, of all shards; 0: no limit.
     pub write_window_bytes: u64,
     /// Writes that wait in the fair queues, of all shards.

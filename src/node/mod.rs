@@ -12,7 +12,7 @@
 //!
 //! Tests: tests/sim/member.rs; tests/sim/write_path.rs (interleavings chosen by hand).
 
-mod access;
+pub(crate) mod access;
 mod applier;
 mod boot;
 mod buckets;
@@ -32,7 +32,6 @@ mod marks;
 mod member_metrics;
 mod member_state;
 mod members;
-pub(crate) mod moving;
 mod node_metrics;
 mod notice;
 pub mod offline;

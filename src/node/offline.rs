@@ -1,5 +1,6 @@
 //! A store that no member runs: what commands on files have in common.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
@@ -8,10 +9,12 @@ use bytes::Bytes;
 
 use crate::base::effect::Effect;
 use crate::base::limits::CACHE_PAGES_MIN;
-use crate::base::{ShardId, Tick};
+use crate::base::{Revision, ShardId, Tick};
 use crate::node::Input;
+use crate::node::view::{Blocked, EvalView, Overlay, ReadCache};
 use crate::shard::PageSizes;
 use crate::shard::disk::{DiskFault, Token};
+use crate::shard::eval::{ReadKey, ReadValue};
 use crate::shard::pages::{FileId, PageFault, PageOp, PageRef, ReadOutcome};
 use crate::shard::reshard::{ReshardError, ReshardOp, Side};
 use crate::shard::store::{CheckpointEnd, ScrubSettings, Store, StoreSettings, WorkError};
@@ -71,26 +74,49 @@ pub trait OfflineWork {
 
 /// One shard: what is applied to it goes into its pages.
 #[derive(Debug)]
-pub(super) struct OfflineShard {
-    pub(super) id: ShardId,
-    pub(super) store: Store,
+pub(crate) struct OfflineShard {
+    pub(crate) id: ShardId,
+    pub(crate) store: Store,
     side: Side,
     in_flight: usize,
     /// The page that its work waits for; `None` within: any read that ends.
     awaits: Option<Option<PageRef>>,
+    /// What the evaluation under way has read.
+    read_cache: RefCell<ReadCache>,
 }
 
 impl OfflineShard {
-    pub(super) fn new(id: ShardId, side: Side, store: Store) -> OfflineShard {
-        OfflineShard { id, store, side, in_flight: 0, awaits: None }
+    pub(crate) fn new(id: ShardId, side: Side, store: Store) -> OfflineShard {
+        OfflineShard { id, store, side, in_flight: 0, awaits: None, read_cache: RefCell::default() }
     }
 
     /// Whether a checkpoint or an operation is under way.
-    pub(super) fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         self.store.has_checkpoint() || self.in_flight > 0
     }
 
-    pub(super) fn apply(&mut self, effect: &Effect) {
+    /// Whether an input is to come.
+    pub(crate) fn has_operations(&self) -> bool {
+        self.in_flight > 0
+    }
+
+    /// Answers one read of an evaluation. A large value is read only if the request needs it.
+    pub(crate) fn give(&self, ask: &ReadKey, applied: Revision) -> Result<ReadValue, ReadStop> {
+        let overlay = Overlay::default();
+        let mut view = EvalView::new(&self.store, &overlay, applied, &self.read_cache);
+        view.omit_values(true);
+        view.give(ask).map_err(|_| match view.blocked() {
+            Blocked::Pages(stop) => stop,
+            Blocked::Applied(_) => unreachable!("nothing is in flight"),
+            Blocked::Slice => unreachable!("the view has no limit"),
+        })
+    }
+
+    pub(crate) fn end_evaluation(&mut self) {
+        self.read_cache.get_mut().clear();
+    }
+
+    pub(crate) fn apply(&mut self, effect: &Effect) {
         match effect {
             Effect::Record(record) => self.store.apply(Arc::clone(record)),
             Effect::Grant { id, ttl_s } => self.store.grant(*id, *ttl_s),
@@ -104,7 +130,7 @@ impl OfflineShard {
     }
 
     /// A slice of its work on pages. True if there is more of it now.
-    pub(super) fn work(&mut self, out: &mut Vec<ReshardOp>) -> Result<bool, ReshardError> {
+    pub(crate) fn work(&mut self, out: &mut Vec<ReshardOp>) -> Result<bool, ReshardError> {
         if self.awaits.is_some() {
             return Ok(false);
         }
@@ -127,7 +153,7 @@ impl OfflineShard {
     }
 
     /// Asks for the pages that a read lacks. The shard is busy until they have come.
-    pub(super) fn request(
+    pub(crate) fn request(
         &mut self,
         stop: ReadStop,
         out: &mut Vec<ReshardOp>,
@@ -144,7 +170,7 @@ impl OfflineShard {
         Ok(())
     }
 
-    pub(super) fn on_read(
+    pub(crate) fn on_read(
         &mut self,
         token: Token,
         result: Result<Bytes, DiskFault>,
@@ -160,7 +186,7 @@ impl OfflineShard {
         Ok(())
     }
 
-    pub(super) fn on_done(
+    pub(crate) fn on_done(
         &mut self,
         token: Token,
         result: Result<(), DiskFault>,

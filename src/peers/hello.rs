@@ -63,13 +63,19 @@ impl Preamble {
         out.freeze()
     }
 
+    /// Whether these bytes are the answer of an HTTP server instead.
+    #[must_use]
+    pub fn is_http(bytes: &[u8; Preamble::BYTES]) -> bool {
+        bytes.starts_with(b"HTTP/")
+    }
+
     /// Reads a preamble.
     ///
     /// # Errors
     /// [`Malformed`]: it is none, or of a member that speaks no version of this one's.
     pub fn decode(bytes: &[u8; Preamble::BYTES]) -> Result<Preamble, Malformed> {
         let (magic, mut rest) = bytes.split_at(MEMBER.len());
-        if magic.starts_with(b"HTTP/") {
+        if Preamble::is_http(bytes) {
             return Err(Malformed(SPEAKS_HTTP));
         }
         if magic != MEMBER {

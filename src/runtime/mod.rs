@@ -15,7 +15,6 @@ pub(crate) mod clock;
 mod core;
 pub mod endpoint;
 pub mod log;
-pub(crate) mod moving;
 pub(crate) mod names;
 pub(crate) mod net;
 pub(crate) mod offline;

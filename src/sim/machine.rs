@@ -99,6 +99,7 @@ impl MachinePlan {
                 snapshots_max: 2,
                 request_bytes_max: limits::REQUEST_BYTES_MAX,
                 kubernetes_prefix: KUBERNETES_PREFIX.to_owned(),
+                settings: Arc::default(),
                 write_window_bytes: 0,
                 writes_waiting_max: limits::WRITES_WAITING_MAX,
                 seed,

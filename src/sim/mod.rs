@@ -2,7 +2,7 @@
 //!
 //! It drives the same objects as `runtime`. `world` compares the answers of one member with a naive
 //! model of the store; `group` has several members that replicate; `histories` has
-//! clusters that are restored, forced and rolled back.
+//! clusters that are restored, forced and rolled back; `migration` moves a cluster from etcd.
 //!
 //! Invariants:
 //! - The seed determines everything.

@@ -317,6 +317,8 @@ pub struct FormatAnswer {
     pub format: StorageFormat,
     /// Members that keep the cluster from an upgrade.
     pub unready: Vec<MemberId>,
+    /// What `move-back` needs to know of this member.
+    pub settings: Arc<super::ringbolt::MemberSettings>,
 }
 
 /// A part of a snapshot: of the file, or at last its digest.

@@ -52,6 +52,9 @@ func TestMoveGuide(t *testing.T) {
 				must(t, err)
 				before := contents(t, first.server)
 
+				for _, n := range nodes {
+					n.follow("Check each node")
+				}
 				first.follow("1. Save a snapshot")
 				// A second run must not lose the way back.
 				first.follow("With " + kind)

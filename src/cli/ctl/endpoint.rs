@@ -5,6 +5,7 @@ use std::thread;
 use super::args::CtlArgs;
 use super::connect::endpoints;
 use super::member::all_endpoints;
+use super::move_back::CANCEL;
 use super::print::OutputFormat;
 use super::print::fields::FieldLines;
 use super::print::json::Json;
@@ -14,6 +15,7 @@ use super::{Ctl, CtlCommand, CtlError, ERROR};
 use crate::cli::flag::{ToolFlag, flag};
 use crate::client::{Api, CallFailure, ClientError};
 use crate::config::go;
+use crate::migrate::shell::back::stop_alarm;
 use crate::runtime::clock::Clock;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
@@ -262,6 +264,11 @@ fn alarm(ctl: &mut Ctl<'_>, action: AlarmAction) -> Result<(), CtlError> {
     let [] = ctl.args.expect::<0>(&what)?;
     let api = ctl.connect()?;
     let mut answer: pb::AlarmResponse = api.ask(path::ALARM, &alarms_request())?;
+    if stop_alarm(&api, AlarmAction::Get) == Ok(true) {
+        ctl.warn(&format!(
+            "A move back to etcd has stopped all writes; {CANCEL} lets them in again"
+        ));
+    }
     if action == AlarmAction::Deactivate {
         let raised = std::mem::take(&mut answer).alarms;
         for alarm in raised {

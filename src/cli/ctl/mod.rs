@@ -20,7 +20,6 @@ mod endpoint;
 mod insight;
 mod kv;
 mod lease;
-mod local_etcd;
 mod lock;
 mod member;
 mod mirror;
@@ -38,8 +37,6 @@ use crate::cli::flag::{ToolFlag, flag};
 use crate::cli::program::{self, Program};
 use crate::client::{Api, CallFailure, ClientError};
 use crate::log;
-
-pub(super) use local_etcd::connect_to_local_etcd;
 
 use args::{CtlArgs, CtlInvocation};
 use print::Format;

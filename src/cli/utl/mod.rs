@@ -30,6 +30,8 @@ const BAD_ARGS: i32 = 128;
 
 /// Where a command says how far it is.
 struct UtlOutput<'s> {
+    /// For results that come with a failure.
+    out: &'s mut dyn Write,
     err: &'s mut dyn Write,
     /// Whether a person watches it.
     is_terminal: bool,
@@ -113,7 +115,7 @@ pub fn main(
         match program.parse(words) {
             Ok(Invocation::Help(verbs, path)) => Ok(program.help(&verbs, &path)),
             Ok(Invocation::Run(place, args)) => {
-                run(place, &args, &mut UtlOutput { err, is_terminal })
+                run(place, &args, &mut UtlOutput { out, err, is_terminal })
             }
             Err(why) => Err(why.into()),
         }

@@ -28,5 +28,6 @@ pub(in crate::frontend) fn format_response(header: &Header, answer: FormatAnswer
         format: answer.format as u32,
         newest: StorageFormat::NEWEST as u32,
         unready: answer.unready.iter().map(|member| member.0).collect(),
+        settings: Some((*answer.settings).clone()),
     })
 }

@@ -17,9 +17,9 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{EtcdFile, ImportError};
-use crate::base::MemberId;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::members::{Member, MemberChange, MemberRole, Members};
+use crate::base::{MemberId, RaftIndex, Term};
 use crate::bolt::read::{BoltEntry, BoltSource};
 
 /// Members of a file, and bytes of each one's entry.
@@ -79,12 +79,19 @@ struct RaftSnapshot {
 struct SnapshotMetadata {
     #[prost(message, optional, tag = "1")]
     members: Option<ConfState>,
+    #[prost(uint64, tag = "2")]
+    index: u64,
+    #[prost(uint64, tag = "3")]
+    term: u64,
 }
 
 /// What a file `*.snap` says.
 #[derive(Debug, Default)]
 pub struct EtcdSnap {
-    has_v2_keys: bool,
+    /// The last entry that it covers.
+    pub last: (RaftIndex, Term),
+    /// The v2 store as JSON.
+    pub v2_store: Bytes,
     members: Option<ConfState>,
 }
 
@@ -93,13 +100,8 @@ impl EtcdSnap {
     #[must_use]
     pub fn read(file: Bytes) -> Option<EtcdSnap> {
         let RaftSnapshot { v2_store, metadata } = SnapFile::decode(file).ok()?.snapshot?;
-        let store = match v2_store.is_empty() {
-            true => Value::Null,
-            false => serde_json::from_slice(&v2_store).ok()?,
-        };
-        let keys = store["Root"]["Children"]["1"]["Children"].as_object();
-        let has_v2_keys = keys.is_some_and(|keys| !keys.is_empty());
-        Some(EtcdSnap { has_v2_keys, members: metadata.and_then(|metadata| metadata.members) })
+        let SnapshotMetadata { members, index, term } = metadata.unwrap_or_default();
+        Some(EtcdSnap { last: (RaftIndex(index), Term(term)), v2_store, members })
     }
 }
 
@@ -132,7 +134,8 @@ impl<S: BoltSource> EtcdFile<S> {
         Ok(version.trim_end_matches(|it: char| it.is_ascii_digit()).to_owned())
     }
 
-    /// Why Ringbolt cannot go on in this cluster, with the remedy.
+    /// Why Ringbolt cannot go on in this cluster, with the remedy. `logged` are the members by
+    /// etcd's log, if the file may be older than `members`.
     ///
     /// # Errors
     /// [`ImportError`]: the file is damaged.
@@ -140,12 +143,16 @@ impl<S: BoltSource> EtcdFile<S> {
         &self,
         members: &Members,
         snap: &EtcdSnap,
+        logged: Option<&Members>,
     ) -> Result<Option<&'static str>, ImportError> {
         let version = self.minor_version()?;
         let downgrade = serde_json::from_slice::<Value>(&self.value("cluster", b"downgrade")?);
         let raft = serde_json::from_slice::<ConfState>(&self.value("meta", b"confState")?);
         // The store has raft's members only after a change. A restore leaves those of the backup.
-        let agrees = raft.iter().chain(&snap.members).any(|raft| raft.names(members));
+        let agrees = raft.iter().chain(&snap.members).any(|raft| raft.names(members))
+            || logged.is_some_and(|it| {
+                it.voters().eq(members.voters()) && it.learners().eq(members.learners())
+            });
         let is_corrupt = |it: &Effect| matches!(it, Effect::Alarm { kind: AlarmKind::Corrupt, .. });
         Ok(if !VERSIONS.contains(&&version[..]) {
             Some("its cluster is not at version 3.5, 3.6 or 3.7: run all members with one of these")
@@ -154,9 +161,10 @@ impl<S: BoltSource> EtcdFile<S> {
         } else if self.alarms()?.iter().any(is_corrupt) {
             Some("it has the alarm CORRUPT: replace the damaged member, and disarm the alarm")
         } else if !agrees {
-            Some("its list of members is not that of raft: run it with the newest patch release")
-        } else if snap.has_v2_keys {
-            Some("it has keys of the v2 API: delete them, or restore a snapshot instead")
+            Some(
+                "its list of members is not that of raft: upgrade it to etcd 3.5.26 or later, \
+                  or restore a snapshot",
+            )
         } else {
             None
         })
@@ -184,16 +192,20 @@ impl<S: BoltSource> EtcdFile<S> {
     }
 }
 
-/// `None` also for texts that a line of the identity file could not hold.
-fn member_of(json: &[u8]) -> Option<MemberChange> {
+/// Reads a member from etcd's JSON.
+pub(crate) fn member_of(json: &[u8]) -> Option<MemberChange> {
     let EtcdMember { id, peer_urls, client_urls, is_learner, name } =
         serde_json::from_slice(json).ok()?;
-    let is_url = |url: &String| !url.contains(|it: char| it <= ' ' || it == ',') && !url.is_empty();
-    let has_urls = !peer_urls.is_empty() && peer_urls.iter().all(is_url);
-    let is_valid = id != 0 && has_urls && !name.contains(char::is_control);
     let role = if is_learner { MemberRole::Learner } else { MemberRole::Voter };
-    let member = Some(Member { role, name, peer_urls, client_urls });
-    is_valid.then_some(MemberChange { id: MemberId(id), member })
+    checked_member(MemberId(id), Member { role, name, peer_urls, client_urls })
+}
+
+/// `None` for texts that a line of the identity file could not hold.
+pub(crate) fn checked_member(id: MemberId, member: Member) -> Option<MemberChange> {
+    let is_url = |url: &String| !url.contains(|it: char| it <= ' ' || it == ',') && !url.is_empty();
+    let has_urls = !member.peer_urls.is_empty() && member.peer_urls.iter().all(is_url);
+    let is_valid = id.0 != 0 && has_urls && !member.name.contains(char::is_control);
+    is_valid.then_some(MemberChange { id, member: Some(member) })
 }
 
 #[cfg(test)]
@@ -202,19 +214,20 @@ mod tests {
 
     fn snap(v2_store: &'static str) -> Vec<u8> {
         let members = Some(ConfState { voters: vec![9, 7], learners: Vec::new() });
-        let (v2_store, metadata) = (v2_store.into(), Some(SnapshotMetadata { members }));
+        let (v2_store, metadata) =
+            (v2_store.into(), Some(SnapshotMetadata { members, index: 8, term: 2 }));
         SnapFile { snapshot: Some(RaftSnapshot { v2_store, metadata }) }.encode_to_vec()
     }
 
     #[test]
-    fn a_snap_file_shows_its_members_and_keys_of_the_v2_api() {
+    fn a_snap_file_shows_its_members_and_its_last_entry() {
         let read = |bytes: &[u8]| EtcdSnap::read(Bytes::copy_from_slice(bytes));
-        let empty = read(&snap(r#"{"Root":{"Children":{"1":{"Children":{}}}}}"#)).expect("a file");
-        let filled = snap(r#"{"Root":{"Children":{"1":{"Children":{"key":{}}}}}}"#);
-        assert!(!empty.has_v2_keys && read(&filled).expect("a file").has_v2_keys);
+        let filled = snap("{}");
+        let found = read(&filled).expect("a file");
+        assert_eq!((found.last, &found.v2_store[..]), ((RaftIndex(8), Term(2)), &b"{}"[..]));
         let members =
             |ids: [u64; 2]| Members::founding(ids.map(|id| (MemberId(id), Member::default())));
-        let raft = empty.members.expect("members");
+        let raft = found.members.expect("members");
         assert!(raft.names(&members([7, 9])) && !raft.names(&members([7, 8])));
         assert!((0..filled.len()).all(|len| read(&filled[..len]).is_none()));
     }

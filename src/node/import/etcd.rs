@@ -186,7 +186,7 @@ impl<S: BoltSource> EtcdFile<S> {
     }
 
     /// Users and roles.
-    pub(super) fn access(&self) -> Result<Vec<Effect>, ImportError> {
+    pub(crate) fn access(&self) -> Result<Vec<Effect>, ImportError> {
         let mut found = Vec::new();
         let kinds = [
             (etcd_access::ROLES, etcd_access::role_of as fn(&[u8], &[u8]) -> _),
@@ -204,7 +204,7 @@ impl<S: BoltSource> EtcdFile<S> {
     }
 
     /// Alarms in force. There are two kinds, and one of each for a member at most.
-    pub(super) fn alarms(&self) -> Result<Vec<Effect>, ImportError> {
+    pub(crate) fn alarms(&self) -> Result<Vec<Effect>, ImportError> {
         let Some(mut alarms) = self.reader.bucket(b"alarm")? else { return Ok(Vec::new()) };
         let mut found = Vec::new();
         while let Some(entry) = self.reader.next(&mut alarms)? {
@@ -316,7 +316,7 @@ fn number_of(value: &[u8]) -> Result<u64, ImportError> {
 }
 
 /// Refuses a key and a value that are longer than Ringbolt holds.
-pub(super) fn check_size(key: &[u8], value: &[u8]) -> Result<(), ImportError> {
+pub(crate) fn check_size(key: &[u8], value: &[u8]) -> Result<(), ImportError> {
     let bytes = key.len() + value.len();
     if bytes <= PAIR_BYTES_MAX {
         return Ok(());

@@ -83,8 +83,10 @@ pub struct EtcdEntry {
     pub index: RaftIndex,
     /// Its term.
     pub term: Term,
-    /// Its request. `None`: it changes the members.
-    pub request: Option<Bytes>,
+    /// Whether its data is a change of members, and not a request.
+    pub changes_members: bool,
+    /// Its data.
+    pub data: Bytes,
 }
 
 /// What raft knows beyond etcd's store.
@@ -141,6 +143,12 @@ impl EtcdLog {
     #[must_use]
     pub fn new(held: u64) -> EtcdLog {
         EtcdLog { held, ..EtcdLog::default() }
+    }
+
+    /// For `take_committed`, after a raft snapshot or from the beginning.
+    #[must_use]
+    pub fn after((index, term): (RaftIndex, Term)) -> EtcdLog {
+        EtcdLog { followed_term: term, ..EtcdLog::new(index.0) }
     }
 
     /// How many files at the start of a sorted list need not be read.
@@ -227,7 +235,7 @@ impl EtcdLog {
             ENTRY => {
                 let WalNumbers { first, second, third, request } = numbers()?;
                 let (index, term) = (RaftIndex(count(third)?), Term(count(second)?));
-                self.add(EtcdEntry { index, term, request: (first == 0).then_some(request) });
+                self.add(EtcdEntry { index, term, changes_members: first != 0, data: request });
             }
             STATE => {
                 let WalNumbers { first, second: vote, third, .. } = numbers()?;
@@ -371,7 +379,7 @@ impl EtcdLog {
 
 /// What an entry takes of `TAIL_BYTES_MAX`.
 fn cost(entry: &EtcdEntry) -> usize {
-    ENTRY_COST_BYTES + entry.request.as_ref().map_or(0, Bytes::len)
+    ENTRY_COST_BYTES + entry.data.len()
 }
 
 /// The sequence number and the first index in the name of a file.

@@ -3,7 +3,7 @@
 //! The file holds, in the order of revisions, the versions that a compaction at revision C kept,
 //! and all later changes. The import applies them like any change, with a checkpoint whenever the
 //! layer in memory is full. What the versions up to C replaced is unknown, and no client can ask
-//! for it. For a takeover, `translate` goes on with the entries of etcd's log that the file lacks.
+//! for it. For a takeover, `migrate/` goes on with the entries of etcd's log that the file lacks.
 //!
 //! Invariants:
 //! - Every version is byte for byte what etcd hashes.
@@ -14,16 +14,14 @@
 //!
 //! Tests: node/import/tests.rs; tests/go uses files of a real etcd.
 
-mod apply;
 mod cluster;
 mod etcd;
 mod hash;
 mod log;
-mod request;
 mod status;
 #[cfg(test)]
-mod tests;
-mod translate;
+pub(crate) mod tests;
+mod value_hashes;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
@@ -46,12 +44,13 @@ use crate::shard::store::Store;
 use crate::shard::wal::ChainPoint;
 
 pub use cluster::EtcdSnap;
+pub(crate) use cluster::{checked_member, member_of};
+pub(crate) use etcd::check_size;
 pub use etcd::{EtcdFile, Facts, record_of_event};
 pub use hash::{FileHash, hash_kv};
 pub use log::{EtcdEntry, EtcdLog, EtcdTail, LogFileState};
-pub use request::note_of;
 pub use status::{FileStatus, status};
-pub use translate::{LogWriter, TranslatedLog, Translator};
+pub(crate) use value_hashes::ValueHashes;
 
 /// Changes of a foreign file that are applied before other work gets its turn.
 const IMPORT_SLICE_CHANGES: usize = 1_000;
@@ -81,13 +80,6 @@ pub enum ImportError {
     Compacted,
     /// What is asked for is above the last revision.
     Future,
-    /// An entry of etcd's log is not translated.
-    Untranslatable {
-        /// Its index.
-        index: RaftIndex,
-        /// What it is.
-        what: &'static str,
-    },
     /// The new store cannot be written.
     Store(ReshardError),
 }
@@ -111,29 +103,10 @@ impl fmt::Display for ImportError {
             // As etcd says it.
             ImportError::Compacted => write!(f, "mvcc: required revision has been compacted"),
             ImportError::Future => write!(f, "mvcc: required revision is a future revision"),
-            ImportError::Untranslatable { index, what } => write!(
-                f,
-                "entry {index} of its log is {what}, and its store does not hold that yet: start \
-                 etcd, wait until it answers, and stop it with SIGTERM; if the other members run \
-                 Ringbolt already, move member/ away instead"
-            ),
             ImportError::Store(ReshardError::Tree { what, .. }) => {
                 write!(f, "its history contradicts itself, or a new page file is damaged: {what}")
             }
             ImportError::Store(failed) => failed.fmt(f),
-        }
-    }
-}
-
-impl ImportError {
-    /// The sentence for a live move, whose next snapshot will hold an entry that is not translated.
-    #[must_use]
-    pub fn while_following(&self) -> String {
-        match self {
-            ImportError::Untranslatable { index, what } => {
-                format!("entry {index} of etcd's log is {what}, so the move needs a newer snapshot")
-            }
-            other => other.to_string(),
         }
     }
 }
@@ -188,6 +161,22 @@ pub struct Import<S> {
     /// A hash of all that was applied so far.
     digest: u64,
     imported: Imported,
+    /// Kept only for a translation.
+    large: Option<ValueHashes>,
+    restore_marks: Vec<ChangeId>,
+}
+
+/// What a translation goes on from.
+pub(crate) struct ImportedStore<S> {
+    pub(crate) file: EtcdFile<S>,
+    pub(crate) shards: Vec<OfflineShard>,
+    pub(crate) router: Router,
+    pub(crate) start: ChainPoint,
+    pub(crate) data_dir: u128,
+    pub(crate) imported: Imported,
+    pub(crate) large: ValueHashes,
+    /// The marks of `etcdutl snapshot restore --bump-revision`, which the store leaves out.
+    pub(crate) restore_marks: Vec<ChangeId>,
 }
 
 impl<S: BoltSource> Import<S> {
@@ -235,6 +224,8 @@ impl<S: BoltSource> Import<S> {
                 versions: 0,
                 leases: 0,
             },
+            large: None,
+            restore_marks: Vec::new(),
             file,
         };
         import.take_member_state()?;
@@ -246,7 +237,15 @@ impl<S: BoltSource> Import<S> {
     pub fn continuing(mut self, (index, term): (RaftIndex, Term), members: &Members) -> Import<S> {
         self.start = ChainPoint::made(self.data_dir, index, term, 0);
         members.changes().for_each(|change| self.apply_to_all(&Effect::Member(Arc::new(change))));
+        self.large = Some(ValueHashes::default());
         self
+    }
+
+    pub(crate) fn into_store(self) -> ImportedStore<S> {
+        assert!(self.stage == ImportStage::Done, "an import is continued before its end");
+        let Import { file, shards, router, start, data_dir, imported, restore_marks, .. } = self;
+        let large = self.large.expect("the import was told to continue");
+        ImportedStore { file, shards, router, start, data_dir, imported, large, restore_marks }
     }
 
     /// What it came to, once it is done.
@@ -292,7 +291,10 @@ impl<S: BoltSource> Import<S> {
             self.imported.revision = self.imported.revision.max(change.at.0);
             // A deletion may stand beside a version of the same place.
             let is_next = std::mem::replace(&mut self.last, change.at) < change.at;
-            let Some(record) = change.record else { continue };
+            let Some(record) = change.record else {
+                self.restore_marks.extend(self.large.is_some().then_some(change.at));
+                continue;
+            };
             let shard = &mut self.shards[usize::from(self.router.shard_of(record.key()).0)];
             if !is_next || !shard.store.accepts(&record) {
                 let what = "a version that does not follow the one before it";
@@ -300,6 +302,9 @@ impl<S: BoltSource> Import<S> {
             }
             self.imported.versions += 1;
             self.digest = xxh3_64_with_seed(record.log(), self.digest);
+            if let Some(large) = &mut self.large {
+                large.replace(&record, ValueHashes::hash(&record));
+            }
             shard.apply(&Effect::Record(record));
             if shard.store.wants_checkpoint() {
                 self.begin_checkpoint();
@@ -364,7 +369,7 @@ impl<S: BoltSource> OfflineWork for Import<S> {
 }
 
 /// Gives the shards what the disk has done, and a slice of work. True if they have more of it now.
-fn take_inputs(
+pub(crate) fn take_inputs(
     shards: &mut [OfflineShard],
     inputs: &mut VecDeque<(Side, Input)>,
     out: &mut Vec<ReshardOp>,

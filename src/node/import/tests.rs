@@ -1,7 +1,5 @@
 //! A member's store, written as an etcd would keep it, and made a store again.
 
-mod translation;
-
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
@@ -26,7 +24,7 @@ type Entries = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// The file of an etcd, bucket by bucket.
 #[derive(Clone, Debug, Default)]
-struct Etcd {
+pub(crate) struct Etcd {
     alarm: Entries,
     auth: Entries,
     key: Entries,
@@ -35,13 +33,13 @@ struct Etcd {
 }
 
 impl Etcd {
-    fn file(&self) -> File {
+    pub(crate) fn file(&self) -> File {
         let Etcd { alarm, auth, key, lease, meta } = self.clone();
         file_of(&[("alarm", alarm), ("auth", auth), ("key", key), ("lease", lease), ("meta", meta)])
     }
 
     /// One version of a key.
-    fn push(&mut self, at: (i64, u32), is_gone: bool, kv: &KeyValue) {
+    pub(crate) fn push(&mut self, at: (i64, u32), is_gone: bool, kv: &KeyValue) {
         let (key, len) = bucket_key((Revision(at.0), Sub(at.1)), is_gone);
         self.key.push((key[..len].to_vec(), kv.encode_to_vec()));
     }
@@ -130,7 +128,10 @@ fn imported(
     Ok((pages, work.imported()))
 }
 
-fn finished<W: OfflineWork>(mut work: W, pages: &mut SimPageDisk) -> Result<W, W::Failed> {
+pub(crate) fn finished<W: OfflineWork>(
+    mut work: W,
+    pages: &mut SimPageDisk,
+) -> Result<W, W::Failed> {
     let (mut inputs, mut out) = (VecDeque::new(), Vec::new());
     while !work.is_done() {
         let more = work.step(&mut inputs, &mut out)?;

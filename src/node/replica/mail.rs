@@ -133,6 +133,7 @@ impl Replica {
                 revision: ctx.shared.ring.visible().revision,
                 format: self.state.format,
                 unready: self.state.unready_for(StorageFormat::NEWEST).collect(),
+                settings: ctx.config.settings.clone(),
             }),
             Request::MoveLeader(target) => return self.move_leader(ctx, origin, *target, out),
             other => unreachable!("{other:?} is a matter of the leader"),

@@ -11,7 +11,7 @@
 
 mod settle;
 #[cfg(test)]
-pub(super) mod tests;
+pub(crate) mod tests;
 
 use std::collections::VecDeque;
 

@@ -30,7 +30,7 @@ use crate::wire::mvccpb;
 
 const KINDS: [TreeKind; 4] = [TreeKind::Current, TreeKind::Undo, TreeKind::Leased, TreeKind::Meta];
 
-pub(in crate::node) fn plan(shards: u16) -> MachinePlan {
+pub(crate) fn plan(shards: u16) -> MachinePlan {
     let mut plan = MachinePlan::new(2, shards, 1);
     plan.node.page_cache_bytes = (8 << 20) * usize::from(shards);
     plan.node.checkpoint_behind = (700, u64::MAX);
@@ -40,7 +40,7 @@ pub(in crate::node) fn plan(shards: u16) -> MachinePlan {
     plan
 }
 
-pub(in crate::node) fn put(key: String, value: Vec<u8>, lease: i64) -> pb::PutRequest {
+pub(crate) fn put(key: String, value: Vec<u8>, lease: i64) -> pb::PutRequest {
     let (key, value) = (Bytes::from(key), Bytes::from(value));
     pb::PutRequest { key, value, lease, ..pb::PutRequest::default() }
 }

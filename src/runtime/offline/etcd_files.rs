@@ -5,14 +5,10 @@ use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 
 use super::import::{Bytes, open};
-use crate::node::import::{EtcdFile, EtcdLog, EtcdSnap};
-use crate::runtime::storage::datadir::{Fence, FenceStage};
-
-/// A file `*.snap` holds only members. A longer one is refused.
-const SNAP_BYTES_MAX: u64 = 16 << 20;
+use crate::node::import::{EtcdFile, EtcdLog};
 
 /// Takes the lock that an etcd holds on its store while it runs, for as long as the result lives.
-pub(in crate::runtime) fn lock(path: &Path, root: &Path) -> Result<File, String> {
+pub(crate) fn lock(path: &Path, root: &Path) -> Result<File, String> {
     let (file, _) = open(path)?;
     match file.try_lock() {
         Ok(()) => Ok(file),
@@ -26,29 +22,13 @@ pub(in crate::runtime) fn lock(path: &Path, root: &Path) -> Result<File, String>
 }
 
 /// Opens etcd's store, or a snapshot of it.
-pub(in crate::runtime) fn read_bolt(path: &Path) -> Result<EtcdFile<Bytes>, String> {
+pub(crate) fn read_bolt(path: &Path) -> Result<EtcdFile<Bytes>, String> {
     let (file, len) = open(path)?;
     EtcdFile::open(Bytes(file), len).map_err(|why| format!("{}: {why}", path.display()))
 }
 
-/// etcd's newest store, and its log from there on.
-pub(super) fn read_store(fence: &Fence<'_>) -> Result<(EtcdFile<Bytes>, EtcdLog), String> {
-    let folder = fence.log_folder();
-    let read = |path: PathBuf| {
-        let file = read_bolt(&path)?;
-        let log = read_log(&[&folder], file.facts().consistent_index)?;
-        let missing = || format!("{} holds no log: check --wal-dir", folder.display());
-        Ok::<_, String>((file, log.ok_or_else(missing)?))
-    };
-    let (file, log) = read(fence.bolt_file(FenceStage::Open))?;
-    match log.newer_snapshot() {
-        Some(index) => read(fence.snapshot_folder().join(format!("{index:016x}.snap.db"))),
-        None => Ok((file, log)),
-    }
-}
-
 /// Reads a log whose files are in these folders, from the entry `held` on. `None`: it has no files.
-pub(super) fn read_log(folders: &[&Path], held: u64) -> Result<Option<EtcdLog>, String> {
+pub(crate) fn read_log(folders: &[&Path], held: u64) -> Result<Option<EtcdLog>, String> {
     let files = files_of(folders, ".wal")?;
     let names: Vec<&str> = files.keys().map(String::as_str).collect();
     let mut log = EtcdLog::new(held);
@@ -62,20 +42,8 @@ pub(super) fn read_log(folders: &[&Path], held: u64) -> Result<Option<EtcdLog>, 
     Ok((!files.is_empty()).then_some(log))
 }
 
-/// What the newest file `*.snap` says, if there is one.
-pub(super) fn read_snap(folder: &Path) -> Result<EtcdSnap, String> {
-    let Some((_, path)) = files_of(&[folder], ".snap")?.pop_last() else {
-        return Ok(EtcdSnap::default());
-    };
-    let bytes = (open(&path)?.1 <= SNAP_BYTES_MAX).then(|| fs::read(&path).ok()).flatten();
-    bytes.and_then(|bytes| EtcdSnap::read(bytes.into())).ok_or_else(|| {
-        let why = "is damaged, or full of keys of the v2 API: restore a snapshot instead";
-        format!("{} {why}", path.display())
-    })
-}
-
 /// The files with this ending, by name.
-pub(in crate::runtime) fn files_of(
+pub(crate) fn files_of(
     folders: &[&Path],
     ending: &str,
 ) -> Result<BTreeMap<String, PathBuf>, String> {

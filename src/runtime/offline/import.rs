@@ -58,7 +58,7 @@ pub struct ImportReport {
 
 /// An open file.
 #[derive(Debug)]
-pub(in crate::runtime) struct Bytes(pub(in crate::runtime) File);
+pub(crate) struct Bytes(pub(crate) File);
 
 impl BoltSource for Bytes {
     fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, String> {
@@ -147,7 +147,7 @@ pub fn import(
 
 /// Writes the page files, durably, and looks at them as a start will. Also returns the digest of
 /// their contents.
-pub(super) fn fill(
+pub(crate) fn fill(
     data_dir: &DataDir,
     file: EtcdFile<Bytes>,
     bump: Option<u64>,
@@ -173,7 +173,7 @@ pub(super) fn fill(
 }
 
 /// What each of so many shards may take during an import.
-pub(in crate::runtime) fn memory_of_shard(shards: u16) -> Memory {
+pub(crate) fn memory_of_shard(shards: u16) -> Memory {
     let memtable_bytes = offline_memtable_by_rule(memory::allowed_bytes()) / u64::from(shards);
     Memory { cache_bytes: IMPORT_CACHE_BYTES, memtable_bytes }
 }

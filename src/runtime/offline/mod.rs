@@ -1,4 +1,4 @@
-//! Work on the page files of a store that no member runs: import, takeover, reshard, save and
+//! Work on the page files of a store that no member runs: import, reshard, save and
 //! salvage.
 //!
 //! Invariants:
@@ -6,12 +6,11 @@
 //!
 //! Tests: tests/server/reshard.rs.
 
-pub(in crate::runtime) mod etcd_files;
+pub(crate) mod etcd_files;
 pub(crate) mod import;
 pub(crate) mod reshard;
 pub(crate) mod salvage;
 pub(crate) mod save;
-pub(crate) mod takeover;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -26,10 +25,13 @@ use crate::base::{ShardId, Tick};
 use crate::node::offline::{OfflineProgress, OfflineWork};
 use crate::runtime::clock::Clock;
 use crate::runtime::core::executor;
-use crate::runtime::core::reactor::Reactor;
+use crate::runtime::core::reactor::{self, Reactor};
 use crate::runtime::process::probe;
 use crate::runtime::storage::page_disk::{PageDisk, PageMetrics};
 use crate::shard::reshard::{ReshardOp, Side};
+
+/// Time that work may keep the reactor waiting.
+const YIELD_EVERY_NS: u64 = 500_000;
 
 /// What is told on the way.
 #[derive(Debug)]
@@ -41,13 +43,13 @@ pub enum OfflineEvent<'a> {
 }
 
 /// A folder of page files, and how many there are.
-pub(in crate::runtime) type Folder<'f> = (&'f Path, u16);
+pub(crate) type Folder<'f> = (&'f Path, u16);
 
 /// Does work to its end, on an executor of its own.
 ///
 /// # Errors
 /// A sentence.
-pub(in crate::runtime) fn run<W: OfflineWork>(
+pub(crate) fn run<W: OfflineWork>(
     work: W,
     (old, new): (Option<Folder<'_>>, Folder<'_>),
 
@@ -67,7 +69,7 @@ async fn drive<W: OfflineWork>(
     Reactor::current().set_driver(Rc::new(move || woken.ring()));
     let mut old = old.map(|old| disk(old, pace.clock)).transpose().map_err(failed)?;
     let mut new = disk(new, pace.clock).map_err(failed)?;
-    let (mut inputs, mut out) = (VecDeque::new(), Vec::new());
+    let (mut inputs, mut out, mut yield_at) = (VecDeque::new(), Vec::new(), Tick(0));
     loop {
         let more = work.step(&mut inputs, &mut out).map_err(|failed| failed.to_string())?;
         for ReshardOp { side, shard, op } in out.drain(..) {
@@ -82,6 +84,10 @@ async fn drive<W: OfflineWork>(
         pace.tell(work.progress());
         if !more {
             bell.rung().await;
+        } else if pace.clock.now() >= yield_at {
+            // Operations begin and end only while the reactor runs.
+            reactor::others_first().await;
+            yield_at = pace.clock.now().plus_ns(YIELD_EVERY_NS);
         }
         if let Some(old) = &mut old {
             old.take_done(|input| inputs.push_back((Side::Old, input)));
@@ -119,7 +125,7 @@ impl OfflineBell {
 }
 
 /// When progress is told, and to whom.
-pub(in crate::runtime) struct ProgressReporter<'p> {
+pub(crate) struct ProgressReporter<'p> {
     clock: Clock,
     start: Tick,
     interval_ms: u64,
@@ -129,7 +135,7 @@ pub(in crate::runtime) struct ProgressReporter<'p> {
 
 impl<'p> ProgressReporter<'p> {
     /// Tells about every `interval_ms`, from now on.
-    pub(in crate::runtime) fn new(
+    pub(crate) fn new(
         interval_ms: u64,
         told: &'p mut dyn FnMut(OfflineEvent<'_>),
     ) -> ProgressReporter<'p> {
@@ -143,7 +149,7 @@ impl<'p> ProgressReporter<'p> {
     }
 
     /// Nanoseconds since the beginning.
-    pub(in crate::runtime) fn ns(&self) -> u64 {
+    pub(crate) fn ns(&self) -> u64 {
         self.clock.now().since(self.start)
     }
 

@@ -10,7 +10,7 @@ use rustls::{Connection, StreamOwned};
 use super::dialer::PeerAddress;
 use super::greeting::failed;
 use crate::base::limits::PEER_GREETING_MS;
-use crate::peers::{Hello, Preamble};
+use crate::peers::{Hello, Preamble, SPEAKS_HTTP};
 use crate::runtime::net::tls::Secure;
 
 /// Silence after which the other member is given up. It may make a checkpoint first.
@@ -20,16 +20,36 @@ const SILENCE_MS: u64 = 120_000;
 pub(super) trait BlockingPipe: Read + Write {}
 impl<T: Read + Write> BlockingPipe for T {}
 
+/// Why no hello has come.
+#[derive(Debug)]
+pub(crate) enum HelloError {
+    /// An HTTP server has answered, such as etcd.
+    SpeaksHttp,
+    Other(String),
+}
+
+impl From<String> for HelloError {
+    fn from(why: String) -> HelloError {
+        HelloError::Other(why)
+    }
+}
+
+impl From<HelloError> for String {
+    fn from(why: HelloError) -> String {
+        match why {
+            HelloError::SpeaksHttp => SPEAKS_HTTP.to_owned(),
+            HelloError::Other(why) => why,
+        }
+    }
+}
+
 /// Dials a member and says who calls. The member's answer, and the connection. `on_dialed` gets
 /// the socket before anything is sent.
-///
-/// # Errors
-/// A sentence.
 pub(super) fn call(
     address: &PeerAddress,
     own: &Hello,
     on_dialed: impl FnOnce(&TcpStream),
-) -> Result<(Hello, Box<dyn BlockingPipe>), String> {
+) -> Result<(Hello, Box<dyn BlockingPipe>), HelloError> {
     let (stream, secure) = address.dial()?;
     let socket = stream.try_clone().map_err(failed)?;
     on_dialed(&socket);
@@ -59,11 +79,14 @@ pub(super) fn blocking(
     })
 }
 
-pub(super) fn read_hello(pipe: &mut dyn BlockingPipe) -> Result<Hello, String> {
+pub(super) fn read_hello(pipe: &mut dyn BlockingPipe) -> Result<Hello, HelloError> {
     let mut head = [0; Preamble::BYTES];
     pipe.read_exact(&mut head).map_err(failed)?;
+    if Preamble::is_http(&head) {
+        return Err(HelloError::SpeaksHttp);
+    }
     let preamble = Preamble::decode(&head).map_err(|malformed| malformed.0.to_owned())?;
     let mut hello = vec![0; preamble.hello_len];
     pipe.read_exact(&mut hello).map_err(failed)?;
-    Hello::decode(&hello[..]).map_err(|error| error.to_string())
+    Hello::decode(&hello[..]).map_err(|error| error.to_string().into())
 }

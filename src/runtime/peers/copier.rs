@@ -150,7 +150,8 @@ impl CopyWorker {
             wanted if wanted.number == Some(number) => wanted.socket = socket.try_clone().ok(),
             _ => drop(socket.shutdown(Shutdown::Both)),
         };
-        let (hello, pipe) = call(&address, &own_hello, note_socket).map_err(theirs)?;
+        let (hello, pipe) =
+            call(&address, &own_hello, note_socket).map_err(|why| theirs(String::from(why)))?;
         check_source(&own_hello, &hello).map_err(theirs)?;
         let mut files = PassFiles {
             worker: self,

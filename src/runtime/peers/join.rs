@@ -102,7 +102,7 @@ pub fn recall(config: &Config, cluster_id: u64) -> Option<Newcomer> {
         && let Some(left) = until.0.checked_sub(clock.now().0).map(Duration::from_nanos)
         && let Ok(Arrival { stream, secure, .. }) = arrivals.recv_timeout(left)
     {
-        let hello = blocking(stream, secure).and_then(|mut pipe| read_hello(&mut pipe));
+        let hello = blocking(stream, secure).and_then(|mut pipe| Ok(read_hello(&mut pipe)?));
         let is_meant = |hello: &Hello| hello.to != 0 && hello.welcomes(cluster_id, token(config));
         callers.extend(hello.ok().filter(is_meant));
     }
@@ -187,7 +187,7 @@ fn ask_members(
     let (tls, data_dir) = (config.peer_dial_tls.clone(), config.data_dir.clone());
     let address =
         PeerAddress { member: MemberId(0), urls, tls, data_dir, local: local_address(config) };
-    move || call(&address, &hello, |_| ()).map(|(answer, _)| answer)
+    move || call(&address, &hello, |_| ()).map(|(answer, _)| answer).map_err(String::from)
 }
 
 fn founder(member: &Member) -> Founder {

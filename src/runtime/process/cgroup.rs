@@ -19,8 +19,27 @@ pub(in crate::runtime) fn processors_max() -> Option<u64> {
 }
 
 fn folders(controller: &str) -> Vec<PathBuf> {
-    let read = |file| fs::read_to_string(file).unwrap_or_default();
-    folders_of(controller, &read("/proc/self/cgroup"), &read("/proc/self/mountinfo"))
+    folders_of_process(controller, "self")
+}
+
+/// `process` is a name in `/proc`.
+pub(super) fn folders_of_process(controller: &str, process: &str) -> Vec<PathBuf> {
+    let read = |file: &str| fs::read_to_string(file).unwrap_or_default();
+    folders_of(controller, &read(&format!("/proc/{process}/cgroup")), &read("/proc/self/mountinfo"))
+}
+
+/// A group's limit on memory, and what its processes use that the kernel cannot drop.
+pub(super) fn memory_use(folder: &PathBuf) -> Option<(u64, u64)> {
+    let limit = least_memory(std::slice::from_ref(folder))?;
+    let stat = read(folder, "memory.stat")?;
+    let bytes = |name: &str| {
+        let line = stat.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        line?.parse::<u64>().ok()
+    };
+    // Version 1 has the first names.
+    let [own, shared] = [["total_rss", "anon"], ["total_shmem", "shmem"]]
+        .map(|names| names.into_iter().find_map(bytes).unwrap_or(0));
+    Some((limit, own.saturating_add(shared)))
 }
 
 /// The folders of the process's groups, and of those above them, in which a controller's files

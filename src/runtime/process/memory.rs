@@ -1,5 +1,6 @@
 //! Memory that the process may use, and what becomes of it when it is free.
 
+use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, io, thread};
 
@@ -7,6 +8,7 @@ use crate::base::memory::MemoryBudget;
 use crate::runtime::process::cgroup;
 use crate::runtime::process::signals::lower_priority;
 
+const TOTAL: &str = "MemTotal:";
 const GIVE_BACK_EVERY: Duration = Duration::from_millis(500);
 /// A busy server leaves out so many turns. It would take the memory again at once, and the kernel's
 /// work for that was a tenth of an update's cost.
@@ -19,9 +21,42 @@ const ALLOCATOR_DELAY_MS: libc::c_long = 60_000;
 /// Bytes of the machine's memory, or what the process's control groups allow if that is less.
 #[must_use]
 pub(in crate::runtime) fn allowed_bytes() -> u64 {
-    let machine = fs::read_to_string("/proc/meminfo").ok().and_then(|text| total_of(&text));
+    let machine = fs::read_to_string("/proc/meminfo").ok().and_then(|text| bytes_of(&text, TOTAL));
     // A machine that does not say is taken for a small one.
     machine.unwrap_or(1 << 30).min(cgroup::memory_max().unwrap_or(u64::MAX))
+}
+
+/// The memory of a process's machine or cgroup, whichever is less.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FreeMemory {
+    pub(crate) allowed_bytes: u64,
+    /// What is unused, or holds only the contents of files.
+    pub(crate) free_bytes: u64,
+}
+
+/// The cgroups of a process.
+#[derive(Debug)]
+pub(crate) struct MemoryGauge(Vec<PathBuf>);
+
+impl MemoryGauge {
+    pub(crate) fn own() -> MemoryGauge {
+        MemoryGauge(cgroup::folders_of_process("memory", "self"))
+    }
+
+    pub(crate) fn of(pid: u32) -> MemoryGauge {
+        MemoryGauge(cgroup::folders_of_process("memory", &pid.to_string()))
+    }
+
+    pub(crate) fn read(&self) -> FreeMemory {
+        let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+        let [mut allowed_bytes, mut free_bytes] =
+            [TOTAL, "MemAvailable:"].map(|name| bytes_of(&meminfo, name).unwrap_or(1 << 30));
+        for (limit, used) in self.0.iter().filter_map(cgroup::memory_use) {
+            allowed_bytes = allowed_bytes.min(limit);
+            free_bytes = free_bytes.min(limit.saturating_sub(used));
+        }
+        FreeMemory { allowed_bytes, free_bytes }
+    }
 }
 
 /// Bytes of a page of memory: 4 KiB on x86-64, up to 64 KiB elsewhere.
@@ -95,8 +130,8 @@ fn cpu_time() -> Duration {
         + Duration::from_nanos(time.tv_nsec.unsigned_abs())
 }
 
-fn total_of(meminfo: &str) -> Option<u64> {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+fn bytes_of(meminfo: &str, name: &str) -> Option<u64> {
+    let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
     let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     kib.checked_mul(1024)
 }
@@ -107,8 +142,11 @@ mod tests {
 
     #[test]
     fn the_machine_says_how_much_it_has() {
-        assert_eq!(total_of("MemTotal:       24576 kB\nMemFree: 1 kB\n"), Some(24576 * 1024));
-        assert_eq!(total_of("MemFree: 1 kB\n"), None);
+        assert_eq!(
+            bytes_of("MemTotal:       24576 kB\nMemFree: 1 kB\n", TOTAL),
+            Some(24576 * 1024)
+        );
+        assert_eq!(bytes_of("MemFree: 1 kB\n", TOTAL), None);
         assert!(allowed_bytes() >= 64 << 20);
     }
 }

@@ -15,7 +15,7 @@ pub fn ready(notify_socket: Option<&OsStr>) -> io::Result<()> {
 }
 
 /// Says what the start waits for, and asks for three more minutes. An empty text clears the status.
-pub(in crate::runtime) fn waiting(what: &str) {
+pub(crate) fn waiting(what: &str) {
     let text = format!("STATUS={what}\nEXTEND_TIMEOUT_USEC=180000000");
     // The log says the same.
     let _ = send(std::env::var_os("NOTIFY_SOCKET").as_deref(), &text);

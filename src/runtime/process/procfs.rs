@@ -48,11 +48,6 @@ pub fn sample(pid: u32) -> Result<ProcSample, String> {
     })
 }
 
-/// The memory of a process that the kernel cannot take back by dropping pages of files.
-pub(in crate::runtime) fn anonymous_bytes(pid: u32) -> Option<u64> {
-    kilobytes(&fs::read_to_string(format!("/proc/{pid}/status")).ok()?, "RssAnon:")
-}
-
 /// Looks at this process.
 ///
 /// # Errors

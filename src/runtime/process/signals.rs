@@ -77,7 +77,7 @@ impl ProcessEnd {
 }
 
 /// After a restart in place the kernel calls the process "exe". Tools go by its name.
-pub(in crate::runtime) fn restore_name() {
+pub(crate) fn restore_name() {
     let called = std::env::args_os().next().unwrap_or_default();
     if let Some(name) = std::path::Path::new(&called).file_name() {
         let _ = fs::write("/proc/self/comm", name.as_encoded_bytes());
@@ -171,6 +171,21 @@ pub fn on_stop(told: impl FnOnce() + Send + 'static) -> io::Result<()> {
 pub(in crate::runtime) fn on_end(told: impl FnOnce(i32) + Send + 'static) -> io::Result<()> {
     use Signal::{SIGALRM, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
     let set = SigSet::from_iter([SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGALRM]);
+    on_first_of(set, told)
+}
+
+/// Has `told` called at the first Ctrl-C, hangup or request to stop, which then does not end the
+/// process. What `nohup` or a shell has the process ignore stays ignored. Before any other thread
+/// is started.
+pub(crate) fn on_interrupt(told: impl FnOnce(i32) + Send + 'static) -> io::Result<()> {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
+    let signals = [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM].into_iter();
+    on_first_of(signals.filter(|signal| ignored >> (*signal as i32 - 1) & 1 == 0).collect(), told)
+}
+
+fn on_first_of(set: SigSet, told: impl FnOnce(i32) + Send + 'static) -> io::Result<()> {
     set.thread_block()?;
     let wait = move || set.wait().map(|signal| told(signal as i32));
     std::thread::Builder::new().name("signals".to_owned()).spawn(wait).map(drop)
@@ -197,7 +212,7 @@ fn on_signal(told: impl FnOnce(i32) + Send + 'static) -> io::Result<()> {
 }
 
 /// Has a program start without what `block` changed, which it would inherit.
-pub(in crate::runtime) fn restore_for(program: &mut Command) {
+pub(crate) fn restore_for(program: &mut Command) {
     let restore = || {
         // SAFETY: the set lives through the calls, each of which is async-signal-safe.
         #[expect(unsafe_code, reason = "std leaves a blocked signal blocked")]
@@ -216,7 +231,7 @@ pub(in crate::runtime) fn restore_for(program: &mut Command) {
 }
 
 /// Has the kernel kill a program when the thread ends that starts it.
-pub(in crate::runtime) fn tie_to_this_thread(program: &mut Command) {
+pub(crate) fn tie_to_this_thread(program: &mut Command) {
     let parent = Pid::this();
     let tie = move || {
         nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
@@ -231,29 +246,29 @@ pub(in crate::runtime) fn tie_to_this_thread(program: &mut Command) {
 }
 
 /// The signals that tell the process to stop, for one that has no other thread.
-pub(in crate::runtime) struct StopSignals(SignalFd);
+pub(crate) struct StopSignals(SignalFd);
 
 impl StopSignals {
     /// From now on they wait until they are taken.
-    pub(in crate::runtime) fn open() -> io::Result<StopSignals> {
+    pub(crate) fn open() -> io::Result<StopSignals> {
         block()?;
         let set: SigSet =
             STOP_SIGNALS.into_iter().filter_map(|it| Signal::try_from(it).ok()).collect();
         Ok(StopSignals(SignalFd::with_flags(&set, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?))
     }
 
-    pub(in crate::runtime) fn take(&self) -> Option<i32> {
+    pub(crate) fn take(&self) -> Option<i32> {
         self.0.read_signal().ok()?.map(|it| it.ssi_signo.cast_signed())
     }
 }
 
 /// Whether a signal tells a process to stop.
-pub(in crate::runtime) fn is_stop(signal: i32) -> bool {
+pub(crate) fn is_stop(signal: i32) -> bool {
     STOP_SIGNALS.contains(&signal)
 }
 
 /// Sends a signal to a child that was not waited for.
-pub(in crate::runtime) fn send(child: &Child, signal: i32) {
+pub(crate) fn send(child: &Child, signal: i32) {
     let pid = Pid::from_raw(child.id().cast_signed());
     // A child that has ended needs none.
     let _ = Signal::try_from(signal).and_then(|signal| nix::sys::signal::kill(pid, signal));

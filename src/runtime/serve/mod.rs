@@ -99,10 +99,7 @@ pub fn serve(
     export_spans: ExportSpans,
 ) -> Result<signals::ProcessEnd, String> {
     let cores = grant.cores;
-    let processors = match &config.processors[..] {
-        [] => Processors::new(cores, config.cores),
-        named => Processors::named(named)?,
-    };
+    let processors = processors(&config, cores)?;
     let connections = rlimits::connections_max(cores)?.min(config.limits.connections);
     // The operator meant the flag for one start. The cluster may have grown since.
     let is_restarted = std::env::var_os(signals::RESTARTED).is_some();
@@ -161,6 +158,13 @@ pub fn serve(
     }
     drop(idle);
     Ok(end)
+}
+
+fn processors(config: &Config, cores: u16) -> Result<Processors, String> {
+    match &config.processors[..] {
+        [] => Ok(Processors::new(cores, config.cores)),
+        named => Processors::named(named),
+    }
 }
 
 /// Starts the threads that work on the data directory. A thread of a core's thread would stay on
@@ -248,7 +252,7 @@ impl std::fmt::Debug for ClientPorts {
 }
 
 impl ClientPorts {
-    pub(super) fn bind(config: &Config) -> Result<ClientPorts, String> {
+    pub(crate) fn bind(config: &Config) -> Result<ClientPorts, String> {
         let has_http = !config.listen_client_http.is_empty();
         let clients = if has_http { Serves::Grpc } else { Serves::Clients };
         let open =

@@ -1,5 +1,6 @@
 //! What a configuration means for the parts of a member.
 
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use super::ServerContext;
@@ -29,6 +30,7 @@ use crate::runtime::process::{memory, signals};
 use crate::runtime::storage::datadir::DataDir;
 use crate::runtime::storage::disk::DiskMetrics;
 use crate::shard::store::ScrubSettings;
+use crate::wire::ringbolt::MemberSettings;
 
 /// The most that a checkpoint rests between two slices, with one shard. More shards each rest
 /// longer, so that together they load the disk no more than one does.
@@ -122,6 +124,18 @@ fn share_memory(config: &Config, cores: u16) -> (MemoryBudget, u64, u64) {
     (budget.beside_caches(page_cache, memtable), page_cache, memtable)
 }
 
+fn member_settings(config: &Config) -> MemberSettings {
+    let absolute = |path: &Path| {
+        std::path::absolute(path).as_deref().unwrap_or(path).to_string_lossy().into_owned()
+    };
+    MemberSettings {
+        data_dir: absolute(&config.data_dir),
+        wal_dir: config.wal_dir.as_deref().map(absolute).unwrap_or_default(),
+        quota_bytes: config.quota_bytes.unwrap_or(0),
+        flags: config.typed_flags.clone(),
+    }
+}
+
 fn node_config(config: &Config, data_dir: &DataDir, cores: u16) -> NodeConfig {
     let member = &data_dir.identity.member;
     let own = Member {
@@ -180,6 +194,7 @@ fn node_config(config: &Config, data_dir: &DataDir, cores: u16) -> NodeConfig {
         snapshots_max: config.limits.snapshots,
         request_bytes_max: config.max_request_bytes,
         kubernetes_prefix: config.kubernetes_prefix.clone(),
+        settings: Arc::new(member_settings(config)),
         write_window_bytes: config.write_window_bytes,
         writes_waiting_max: WRITES_WAITING_MAX,
         seed: signals::random_seed(),

@@ -17,7 +17,7 @@ use crate::runtime::net::acceptor::Acceptor;
 use crate::runtime::net::listener::{BoundUrl, is_secure};
 use crate::runtime::process::{notify, signals};
 use crate::runtime::storage::datadir::{
-    mark_damaged, mark_rejoin, mark_switch, mark_used, name_data_dir, save_lineage,
+    end_move, mark_damaged, mark_rejoin, mark_switch, mark_used, name_data_dir, save_lineage,
     set_aside_command,
 };
 
@@ -158,7 +158,7 @@ async fn note_use(start: &ServerContext) -> std::io::Result<()> {
             log!(Warn, "cannot note that this member was forced; keep the cluster's earlier \
                         members stopped", "error" => why);
         }
-        mark_used(&root)
+        mark_used(&root).map(|()| end_move(&root))
     })
     .await
 }

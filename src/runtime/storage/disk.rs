@@ -235,7 +235,7 @@ impl Drop for LogDisk {
 }
 
 /// Carries out an operation of a new log in the folder `dir`, and waits for its end.
-pub(in crate::runtime) fn carry_out(dir: &std::path::Path, op: LogOp) -> io::Result<()> {
+pub(crate) fn carry_out(dir: &std::path::Path, op: LogOp) -> io::Result<()> {
     let path = dir.join(op.segment.file_name());
     match op.action {
         LogAction::Create { len } => create(&path, len),

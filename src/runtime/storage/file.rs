@@ -53,7 +53,7 @@ pub fn check_writable(path: &str) -> Result<(), String> {
 
 /// Closes a file that has no name any more, on a thread of its own, since it takes its time. If
 /// that fails the file goes at once.
-pub(in crate::runtime) fn let_go(file: File) {
+pub(crate) fn let_go(file: File) {
     let _ = thread::Builder::new().spawn(move || empty(&file));
 }
 

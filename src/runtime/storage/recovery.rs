@@ -9,7 +9,7 @@ use crate::runtime::storage::segments::SegmentDir;
 use crate::shard::wal::Layout;
 
 /// Whose its files have to be.
-pub(in crate::runtime) fn whose(data_dir: &DataDir) -> Ownership {
+pub(crate) fn whose(data_dir: &DataDir) -> Ownership {
     let identity = &data_dir.identity;
     Ownership {
         data_dir: identity.data_dir_id,
@@ -23,7 +23,7 @@ pub(in crate::runtime) fn whose(data_dir: &DataDir) -> Ownership {
 }
 
 /// Reads the log, and the superblocks of page files in `shards`.
-pub(in crate::runtime) fn recover(
+pub(crate) fn recover(
     data_dir: &DataDir,
     shards: PathBuf,
     whose: &Ownership,

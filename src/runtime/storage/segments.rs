@@ -107,7 +107,7 @@ pub(in crate::runtime) fn sync_dir(path: &Path) -> io::Result<()> {
 }
 
 /// What an operation's failure means to the log.
-pub(in crate::runtime) fn fault(error: io::Error) -> DiskFault {
+pub(crate) fn fault(error: io::Error) -> DiskFault {
     errno_fault(error.raw_os_error().unwrap_or(libc::EIO))
 }
 

@@ -2,7 +2,7 @@
 //! new log with the entries and the vote of the old one. The member itself stands in for etcd.
 
 use super::Script;
-use crate::node::import::{LogWriter, TranslatedLog};
+use crate::migrate::translate::{LogWriter, TranslatedLog};
 use crate::shard::pages::{Extent, FileId, PageMedium, Superblock};
 use crate::shard::wal::ChainPoint;
 use crate::sim::disk::SimLogDisk;

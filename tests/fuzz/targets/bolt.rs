@@ -86,7 +86,9 @@ fn take(file: &File) -> bool {
         }
     };
     let told = status(&opened);
-    drop(opened.members().and_then(|members| opened.obstacle(&members, &EtcdSnap::default())));
+    drop(
+        opened.members().and_then(|members| opened.obstacle(&members, &EtcdSnap::default(), None)),
+    );
     let (data_dir, store) = (5, 5);
     let whose = Ownership {
         data_dir,

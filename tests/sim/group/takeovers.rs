@@ -3,7 +3,7 @@
 use std::panic::catch_unwind;
 
 use ringbolt::base::prng::Prng;
-use ringbolt::node::import::TranslatedLog;
+use ringbolt::migrate::translate::TranslatedLog;
 use ringbolt::sim::group::Script;
 use ringbolt::wire::auth::Caller;
 use ringbolt::wire::call::Request;

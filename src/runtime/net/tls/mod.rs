@@ -24,9 +24,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
+use rustls::server::danger::ClientCertVerifier as _;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ServerConfig, ServerConnection, SupportedProtocolVersion, version};
+use rustls::{Error, ServerConfig, ServerConnection, SupportedProtocolVersion, version};
 
 use crate::config::{Pair, Tls, TlsVersion};
 use crate::log;
@@ -151,7 +154,7 @@ fn load(tls: &Tls) -> Result<Loaded, String> {
     if let Some((cert, key)) = &tls.calling {
         own_pair(tls, ("client-cert-file", cert), ("client-key-file", key), &provider)?;
     }
-    let broken = |error: rustls::Error| format!("TLS cannot be set up: {error}");
+    let broken = |error: Error| format!("TLS cannot be set up: {error}");
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&versions(tls))
         .map_err(broken)?;
@@ -234,6 +237,23 @@ fn verifier(tls: &Tls, provider: &CryptoProvider) -> Result<Option<ClientVerifie
         algorithms: provider.signature_verification_algorithms,
         rules: Rules::load(tls)?,
     }))
+}
+
+/// Why the certificate of a client is refused.
+pub(crate) struct CertificateRefusal {
+    pub(crate) why: String,
+    /// Whether that is for a rule that etcd does not have.
+    pub(crate) is_stricter: bool,
+}
+
+/// Verifies a chain in PEM as a port with these settings would. `None` also if it is no chain.
+pub(crate) fn refuse_client(tls: &Tls, pem: &[u8]) -> Option<CertificateRefusal> {
+    let chain: Vec<_> = CertificateDer::pem_slice_iter(pem).map_while(Result::ok).collect();
+    let (leaf, others) = chain.split_first()?;
+    let verifier = verifier(tls, &aws_lc_rs::default_provider()).ok()??;
+    let error = verifier.verify_client_cert(leaf, others, UnixTime::now()).err()?;
+    let is_stricter = matches!(&error, Error::InvalidCertificate(why) if trust::is_stricter(why));
+    Some(CertificateRefusal { why: reason(&error, TlsSide::Client), is_stricter })
 }
 
 fn trust_anchors(tls: &Tls) -> Result<TrustAnchors, String> {

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use super::{DataDir, Folders, is_decoy, sync_folder};
 
-pub(super) const STORE: &str = "member/ringbolt";
+pub(crate) const STORE: &str = "member/ringbolt";
 /// The link, or the store of an earlier release.
 const LINK: &str = "ringbolt";
 

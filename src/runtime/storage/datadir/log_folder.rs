@@ -6,8 +6,8 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use super::fence::BEFORE;
 use super::rejoin::ASIDE;
+use super::takeover::BEFORE;
 use super::{DataDir, Folders, Identity, failed, make_folder, sync_folder, used_mark};
 
 const LOG: &str = "ringbolt/wal";

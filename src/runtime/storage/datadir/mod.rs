@@ -14,8 +14,8 @@
 //! <data-dir>/member/wal/        empty; process supervisors look for it
 //! <data-dir>/member/snap/db     not a bolt file, so that a real etcd refuses to start here
 //! <data-dir>/member/ringbolt/   the store; `ringbolt` is a link to it, see layout.rs
-//! <data-dir>/member/etcd-before/  etcd's files after a takeover, see fence.rs
-//! <data-dir>/member/ringbolt.move/  exists during a live move, see runtime/moving/folder.rs
+//! <data-dir>/member/etcd-before/  etcd's files after a takeover, see migrate/shell/fence.rs
+//! <data-dir>/member/ringbolt.move/  exists during a move, see migrate/shell/folder.rs
 //! <data-dir>/ringbolt/identity  IDs of cluster and member, number of shards
 //! <data-dir>/ringbolt/lineage   where the history began: bootstrapped, restored or forced
 //! <data-dir>/ringbolt/lock      locked while a process runs; holds its process ID for operators
@@ -38,7 +38,6 @@
 
 mod advice;
 mod copied;
-mod fence;
 mod filesystem;
 mod identity;
 mod layout;
@@ -48,6 +47,7 @@ mod marks;
 mod refusals;
 mod rejoin;
 mod staging;
+mod takeover;
 #[cfg(test)]
 mod tests;
 
@@ -58,13 +58,14 @@ use std::path::{Path, PathBuf};
 
 pub use advice::{name_data_dir, set_aside_command};
 pub use copied::{CopyFolder, discard_copy, mark_switch};
-pub use fence::{Fence, FenceStage};
 pub use identity::{Identity, NewMember};
+pub(crate) use layout::STORE;
 pub use lineage::{Inheritance, save_lineage};
 pub use log_folder::DataLocation;
 pub use marks::{mark_damaged, save_mark};
 pub use rejoin::mark_rejoin;
 pub use staging::Staged;
+pub use takeover::{BEFORE, BOLT, MOVE_FOLDER, end_move};
 
 use crate::base::ShardId;
 use crate::peers::Lineage;
@@ -337,7 +338,7 @@ struct Folders<'a> {
 }
 
 /// A sentence about something that could not be done, with the remedy where one is known.
-fn failed(what: &str, path: &Path, why: &io::Error) -> String {
+pub(crate) fn failed(what: &str, path: &Path, why: &io::Error) -> String {
     let remedy = match why.kind() {
         io::ErrorKind::NotADirectory => ": --data-dir must name a folder, or a place for one",
         io::ErrorKind::PermissionDenied => {
@@ -539,7 +540,7 @@ fn page_files(folder: &str, shards: u16) -> Vec<String> {
 }
 
 /// Makes a folder that only its owner may enter, and makes its name durable.
-fn make_folder(path: &Path) -> io::Result<()> {
+pub(crate) fn make_folder(path: &Path) -> io::Result<()> {
     let made = DirBuilder::new().mode(0o700).create(path);
     // A folder that was there, such as an empty disk, needs it as well. Where it is refused, a full
     // disk stops the member, as the documentation says.
@@ -576,7 +577,7 @@ fn keep_owner(path: &Path, of: &Metadata) -> io::Result<()> {
 }
 
 /// Makes the names in a folder durable.
-fn sync_folder(path: &Path) -> io::Result<()> {
+pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 

@@ -72,3 +72,12 @@ impl std::error::Error for ChainError {}
 fn chain_error(error: ChainError) -> CertificateError {
     CertificateError::Other(OtherError(Arc::new(error)))
 }
+
+/// Whether Go accepts a chain that has only this fault.
+pub(super) fn is_stricter(error: &CertificateError) -> bool {
+    let CertificateError::Other(OtherError(error)) = error else { return false };
+    matches!(
+        error.downcast_ref(),
+        Some(ChainError::KeyType | ChainError::ShortKey | ChainError::Policies)
+    )
+}
