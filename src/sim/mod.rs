@@ -20,6 +20,7 @@ pub mod group;
 pub mod histories;
 pub mod machine;
 pub(crate) mod mail;
+pub mod migration;
 pub mod model;
 pub mod page_disk;
 pub mod requests;

@@ -4,5 +4,6 @@ mod canaries;
 mod group;
 mod histories;
 mod member;
+mod migration;
 mod seeds;
 mod write_path;
