@@ -205,6 +205,24 @@ func TestMoveRightAfterPromotion(t *testing.T) {
 	})
 }
 
+// Another member may have moved with the previous release, which reads only format 2.
+func TestMoveTakesTheOldestFormatThatFits(t *testing.T) {
+	eachEtcd(t, func(t *testing.T, folder, version string) {
+		for format, flag := range map[string]string{"2": "--max-request-bytes=3000000", "3": "--max-request-bytes=4000000"} {
+			t.Run(format, func(t *testing.T) {
+				s := servingEtcds(t, folder, version, 1, flag)[0]
+				s.kill()
+				s.path, s.flags = executable, append(s.flags, "--take-over")
+				s.run()
+				said, err := exec.Command(executable, "ctl", "--endpoints", s.address, "storage", "status").Output()
+				if err != nil || !strings.HasPrefix(string(said), "Storage format "+format) {
+					t.Errorf("%v: %s", err, said)
+				}
+			})
+		}
+	})
+}
+
 func TestMoveRefusesV2Keys(t *testing.T) {
 	eachEtcd(t, func(t *testing.T, folder, version string) {
 		if version != "3.5" {

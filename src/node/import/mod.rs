@@ -153,6 +153,8 @@ pub struct Import<S> {
     start: ChainPoint,
     data_dir: u128,
     stage: ImportStage,
+    /// That of the next checkpoint.
+    format: StorageFormat,
     /// Added to the last revision, and all up to there compacted.
     bump: Option<u64>,
     bytes: u64,
@@ -201,7 +203,7 @@ impl<S: BoltSource> Import<S> {
             let settings = memory.settings(hash_seed);
             let store = Store::open(fresh, HEAD_BYTES as u64, BTreeSet::new(), settings);
             let mut store = store.expect("a superblock without trees");
-            store.upgrade(StorageFormat::NEWEST);
+            store.upgrade(StorageFormat::Separated);
             store.compact(compact);
             store.cut(compact);
             OfflineShard::new(shard, Side::New, store)
@@ -213,6 +215,7 @@ impl<S: BoltSource> Import<S> {
             start: ChainPoint::start(data_dir),
             data_dir,
             stage: ImportStage::Reading,
+            format: StorageFormat::NEWEST,
             bump,
             bytes: 0,
             last: (Revision(0), Sub(0)),
@@ -238,6 +241,16 @@ impl<S: BoltSource> Import<S> {
         self.start = ChainPoint::made(self.data_dir, index, term, 0);
         members.changes().for_each(|change| self.apply_to_all(&Effect::Member(Arc::new(change))));
         self.large = Some(ValueHashes::default());
+        self
+    }
+
+    /// Keeps the store readable by the previous release, unless a key or a write of so many bytes
+    /// is too large for that. Other members of the same etcd cluster may run that release.
+    #[must_use]
+    pub fn compatible(mut self, request_bytes_max: usize) -> Import<S> {
+        if request_bytes_max <= StorageFormat::Separated.request_bytes_max() {
+            self.format = StorageFormat::Separated;
+        }
         self
     }
 
@@ -301,6 +314,9 @@ impl<S: BoltSource> Import<S> {
                 return Err(ImportError::Entry { bucket: "key", what });
             }
             self.imported.versions += 1;
+            if record.key().len() + record.value().len() > self.format.request_bytes_max() {
+                self.format = StorageFormat::NEWEST;
+            }
             self.digest = xxh3_64_with_seed(record.log(), self.digest);
             if let Some(large) = &mut self.large {
                 large.replace(&record, ValueHashes::hash(&record));
@@ -332,6 +348,7 @@ impl<S: BoltSource> Import<S> {
     }
 
     fn begin_checkpoint(&mut self) {
+        self.shards.iter_mut().for_each(|shard| shard.store.upgrade(self.format));
         for shard in &mut self.shards {
             shard.store.freeze(self.imported.revision);
             shard.store.begin_checkpoint(self.start);
