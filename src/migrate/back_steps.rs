@@ -91,7 +91,9 @@ impl WayBack {
         let cluster = shell_word(&named_urls.collect::<Vec<_>>().join(","));
         let mut text = format!(
             "Copy the snapshot to each machine. Restore it there with the etcdutl of etcd {}, as \
-             the user that runs etcd:\n\n",
+             the user that runs etcd. etcdutl refuses a directory that exists: for a mount point, \
+             set DATA_DIR or WAL_DIR to a new folder within it, and move the contents of that \
+             folder up afterwards.\n\n",
             self.release
         );
         for (member, settings) in self.restored() {

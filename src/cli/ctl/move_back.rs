@@ -139,6 +139,6 @@ fn require_all(ctl: &Ctl<'_>, format: &FormatResponse, remedy: &str) -> Result<(
         return Ok(());
     }
     let ids: Vec<String> = format.unready.iter().map(|id| format!("{id:x}")).collect();
-    let what = "these members do not answer, or run an earlier release";
+    let what = "these members do not answer, or run etcd or an earlier release";
     Err(CtlError::new(ERROR, format!("{what}: {}; {remedy}", ids.join(", "))))
 }

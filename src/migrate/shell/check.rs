@@ -16,12 +16,13 @@ use super::log_files::LogFiles;
 use super::{gauges, rendezvous};
 use crate::base::MemberId;
 use crate::base::members::Members;
-use crate::client::{ApiSettings, CallFailure, scrape};
+use crate::client::{ApiSettings, CallFailure, Client, scrape};
 use crate::config::{self, Config, EtcdRelease, Exit, Pair, Tls};
 use crate::migrate::crossing::PeerStage;
 use crate::migrate::findings::{Findings, Severity};
 use crate::node::import::EtcdFile;
 use crate::runtime::clock::pause;
+use crate::runtime::endpoint::Endpoint;
 use crate::runtime::net::tls::{CertificateRefusal, refuse_client};
 use crate::runtime::offline::etcd_files::read_bolt;
 use crate::runtime::offline::import::Bytes;
@@ -33,6 +34,7 @@ use crate::wire::etcdserverpb as pb;
 
 /// The oldest release of 3.5 with which the move is tested.
 const OLDEST_PATCH: u32 = 16;
+const FILE_VARIABLES: [&str; 3] = ["ETCDCTL_CACERT", "ETCDCTL_CERT", "ETCDCTL_KEY"];
 
 /// Checks the etcd of this data directory, or the only one. `client_files` hold certificates of
 /// its clients. Afterwards this process sees the files that etcd sees.
@@ -40,7 +42,10 @@ pub(crate) fn check(data_dir: Option<&Path>, client_files: &[String]) -> Result<
     if data_dir.is_some_and(|dir| Fence(dir.into()).has_decoy()) {
         return Err("this is a data directory of Ringbolt, so there is nothing to move".to_owned());
     }
-    let (process, own_env) = (EtcdProcess::find(data_dir)?, local_etcd::own_environment());
+    let (process, mut own_env) = (EtcdProcess::find(data_dir)?, local_etcd::own_environment());
+    for (_, file) in own_env.iter_mut().filter(|(name, _)| FILE_VARIABLES.contains(&&name[..])) {
+        *file = std::path::absolute(&file).unwrap_or_default().display().to_string();
+    }
     let mut clients = api_server_certificates();
     for file in client_files.iter().chain(own_env.get("ETCDCTL_CERT")).filter(|it| !it.is_empty()) {
         let pem = read_certificate(Path::new(file));
@@ -139,10 +144,13 @@ impl MoveCheck<'_> {
             };
             self.findings.add(Severity::Problem, "disks", why);
         }
-        let store = fs::canonicalize(fence.snapshot_folder()).unwrap_or_default().join("db");
-        if self.process.mounts.contains(&store) {
-            let why = format!("{} is a mount point: mount its folder instead", store.display());
-            self.findings.add(Severity::Problem, "disks", why);
+        let folders =
+            [fence.snapshot_folder(), fence.log_folder()].map(|it| fs::canonicalize(it).ok());
+        for mount in self.process.mounts.iter().filter(|mount| mount.is_file()) {
+            if folders.contains(&mount.parent().map(Path::to_owned)) {
+                let why = format!("{} is a mount point: mount its folder instead", mount.display());
+                self.findings.add(Severity::Problem, "disks", why);
+            }
         }
         self.findings.require("disks", fence.refuse_obstacles(user));
         let disk_of = |folder: &Path| fs::metadata(folder).ok().map(|found| found.dev());
@@ -239,7 +247,15 @@ impl MoveCheck<'_> {
 
     fn connect(&self, env: &Environment) -> Result<(ApiSettings, LocalEtcd), String> {
         let settings = local_etcd::settings(self.config, env)?;
+        for file in FILE_VARIABLES.iter().filter_map(|name| env.get(*name)) {
+            if fs::metadata(file).is_ok_and(|found| !self.process.may_read(&found)) {
+                return Err(format!("etcd's user may not read {file}"));
+            }
+        }
         let etcd = LocalEtcd::connect(&settings, self.ids)?;
+        if etcd.status().is_ok_and(|status| status.is_learner) {
+            return Ok((settings, etcd));
+        }
         // Only root gets as far as the revision, and no hash is computed.
         let request = pb::HashKvRequest { revision: i64::MAX };
         match etcd.0.ask::<pb::HashKvResponse>(path::HASH_KV, &request) {
@@ -269,9 +285,15 @@ impl MoveCheck<'_> {
 
     fn members(&mut self, members: &Members) {
         let makes_pair = self.config.peer_dial_tls.as_ref().is_ok_and(is_made);
-        for (id, member) in members.iter().filter(|(id, _)| *id != self.ids.1 && !makes_pair) {
+        for (id, member) in members.iter().filter(|(id, _)| *id != self.ids.1) {
             let (name, urls) = (&member.name, &member.peer_urls);
-            if let PeerStage::Absent(why) = rendezvous::probe(self.config, self.ids, id, urls) {
+            // To load the certificates of --peer-auto-tls could write new ones.
+            let stage = if makes_pair {
+                knock(urls)
+            } else {
+                rendezvous::probe(self.config, self.ids, id, urls)
+            };
+            if let PeerStage::Absent(why) = stage {
                 let text = format!(
                     "Ringbolt cannot reach {name} ({id:x}): {why}; all members have to run for a \
                      move, so start it or remove it"
@@ -289,6 +311,21 @@ impl MoveCheck<'_> {
             let text = "etcd serves the v2 API, which ends with the switch: make sure that no \
                         client uses it";
             self.findings.add(Severity::Warning, "v2 data", text);
+        }
+    }
+}
+
+/// Whether anything listens at one of these URLs.
+fn knock(urls: &[String]) -> PeerStage {
+    let patience = ApiSettings::new(Duration::ZERO).patience;
+    let dial = |url: &String| {
+        Client::connect(&Endpoint::parse(url, None)?, None, patience).map_err(|it| it.why)
+    };
+    match urls.iter().map(dial).reduce(Result::or) {
+        Some(Err(why)) => PeerStage::Absent(why),
+        connected => {
+            connected.into_iter().flatten().for_each(Client::close);
+            PeerStage::Etcd
         }
     }
 }

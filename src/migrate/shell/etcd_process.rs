@@ -75,13 +75,21 @@ impl EtcdProcess {
 
     /// Whether the mode of a folder lets etcd's user make files in it.
     pub(super) fn may_write(&self, folder: &Metadata) -> bool {
+        self.rights(folder) == 0o7
+    }
+
+    pub(super) fn may_read(&self, file: &Metadata) -> bool {
+        self.rights(file) & 0o4 != 0
+    }
+
+    fn rights(&self, file: &Metadata) -> u32 {
         let shift = match self.user {
-            0 => return true,
-            user if user == folder.uid() => 6,
-            _ if self.groups.contains(&folder.gid()) => 3,
+            0 => return 0o7,
+            user if user == file.uid() => 6,
+            _ if self.groups.contains(&file.gid()) => 3,
             _ => 0,
         };
-        folder.mode() >> shift & 0o7 == 0o7
+        file.mode() >> shift & 0o7
     }
 }
 

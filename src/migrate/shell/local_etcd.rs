@@ -114,10 +114,16 @@ impl LocalEtcd {
 
     /// The members that etcd works with. Its bolt file may have others.
     pub(super) fn members(&self) -> Result<Members, String> {
+        if self.status().is_ok_and(|status| status.is_learner) {
+            return Err(
+                "a learner cannot move: run `etcdctl member promote`, or remove it".to_owned()
+            );
+        }
         let request = pb::MemberListRequest { linearizable: true };
         let list = self.0.ask::<pb::MemberListResponse>(path::MEMBER_LIST, &request);
         let mut members = Members::default();
-        for listed in list.map_err(|why| format!("cannot list the members: {why}"))?.members {
+        let failed = |why| format!("cannot list the members: {why}; all of them have to run");
+        for listed in list.map_err(failed)?.members {
             let role = if listed.is_learner { MemberRole::Learner } else { MemberRole::Voter };
             let (peer_urls, client_urls) = (listed.peer_ur_ls, listed.client_ur_ls);
             let member = Member { role, name: listed.name, peer_urls, client_urls };

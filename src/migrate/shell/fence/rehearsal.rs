@@ -78,11 +78,7 @@ impl Fence<'_> {
         keep(&self.kept_folders(folder).map(stand_in), &|to| {
             fs::write(&twin, "")?;
             fs::rename(&twin, to.join(TRIAL))?;
-            // A file that is immutable, or a mount point, gets no second name either.
-            etcd_files(folder)?.iter().try_for_each(|file| match link(file, &to.join(TRIAL)) {
-                Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(()),
-                linked => linked,
-            })
+            etcd_files(folder)?.iter().try_for_each(|file| try_to_move(file, &to.join(TRIAL)))
         })?;
         remove(&folder.join(TRIAL))?;
         sync_folder(folder)
@@ -98,6 +94,28 @@ impl Fence<'_> {
                 let _ = remove(&folder.join(format!("{TRIAL}{ending}")));
             }
         }
+    }
+}
+
+/// A file that is immutable, or a mount point, gets no second name either. Nor does that of another
+/// user, though it can be moved.
+fn try_to_move(file: &Path, to: &Path) -> io::Result<()> {
+    let owner_of = |path: &Path| fs::symlink_metadata(path).ok().map(|found| found.uid());
+    let user = owner_of(Path::new("/proc/self/"));
+    match link(file, to) {
+        Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(why)
+            if why.kind() == io::ErrorKind::PermissionDenied
+                && user != Some(0)
+                && owner_of(file) != user =>
+        {
+            Ok(())
+        }
+        Err(why) => Err(io::Error::other(format!(
+            "{}: {why}; it must be neither immutable nor a mount point, so move it away",
+            file.display()
+        ))),
+        Ok(()) => Ok(()),
     }
 }
 
