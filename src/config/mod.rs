@@ -331,6 +331,8 @@ pub struct Config {
     pub write_window_bytes: u64,
     /// The storage format of a cluster that this member founds.
     pub initial_format: crate::base::format::StorageFormat,
+    /// This process has taken over from etcd. No flag sets it.
+    pub has_moved: bool,
     /// Rest between two passes over all pages; 0: there are none.
     pub page_scrub_interval_ms: u64,
     /// Changes after which a checkpoint is due.

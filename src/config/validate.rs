@@ -160,6 +160,7 @@ pub(super) fn config(
         memtable_bytes: memory_of(settings, "memtable-bytes")?,
         log_retention_bytes: uint_of(settings, "log-retention-bytes"),
         initial_format: initial_format(settings),
+        has_moved: false,
         page_scrub_interval_ms: ms_of(settings, "page-scrub-interval"),
         checkpoint_records: uint_of(settings, "checkpoint-records").max(1),
     })

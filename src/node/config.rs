@@ -60,6 +60,8 @@ pub struct NodeConfig {
     pub page_sizes: crate::shard::PageSizes,
     /// The storage format of a cluster that this member founds.
     pub initial_format: StorageFormat,
+    /// This process has taken over from etcd, so the cluster counts as new.
+    pub has_moved: bool,
     /// Bytes of the largest write that this member takes from its clients.
     pub request_bytes_max: usize,
     /// Snapshots under way at a time. One more is refused.

@@ -56,7 +56,8 @@ pub(super) struct MemberState {
     pub(super) format: StorageFormat,
     /// The newest storage format that the release of each other member reads.
     pub(super) readable: BTreeMap<MemberId, StorageFormat>,
-    /// The first entry of the log is of a term of this process, so the cluster is new.
+    /// The cluster is new: the first entry of the log is of a term of this process, or this process
+    /// has taken over from etcd.
     pub(super) has_founded: bool,
     /// The newest format of the earliest release that has greeted this process. That release has to
     /// be able to come back.
@@ -123,7 +124,7 @@ impl MemberState {
             metrics,
             format,
             readable: BTreeMap::new(),
-            has_founded: false,
+            has_founded: config.has_moved,
             oldest_met: StorageFormat::NEWEST,
             alarms,
             directory: Arc::new(first.directory()),

@@ -96,6 +96,7 @@ impl MachinePlan {
                 scrub: ScrubSettings { bytes_per_s: 1 << 20, ..ScrubSettings::OFF },
                 page_sizes: PageSizes::default(),
                 initial_format: StorageFormat::Inline,
+                has_moved: false,
                 snapshots_max: 2,
                 request_bytes_max: limits::REQUEST_BYTES_MAX,
                 kubernetes_prefix: KUBERNETES_PREFIX.to_owned(),

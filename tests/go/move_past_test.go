@@ -205,19 +205,20 @@ func TestMoveRightAfterPromotion(t *testing.T) {
 	})
 }
 
-// Another member may have moved with the previous release, which reads only format 2.
-func TestMoveTakesTheOldestFormatThatFits(t *testing.T) {
+// The import makes format 2, for the previous release's sake. The leader raises it for all.
+func TestMoveEndsInOneFormat(t *testing.T) {
 	eachEtcd(t, func(t *testing.T, folder, version string) {
-		for format, flag := range map[string]string{"2": "--max-request-bytes=3000000", "3": "--max-request-bytes=4000000"} {
-			t.Run(format, func(t *testing.T) {
-				s := servingEtcds(t, folder, version, 1, flag)[0]
-				s.kill()
-				s.path, s.flags = executable, append(s.flags, "--take-over")
-				s.run()
+		members := servingEtcds(t, folder, version, 2)
+		swapOne(members[0], "--max-request-bytes=9000000")
+		swapOne(members[1])
+		switchAll(t, members[0])
+		for _, s := range members {
+			eventually(t, func() error {
 				said, err := exec.Command(executable, "ctl", "--endpoints", s.address, "storage", "status").Output()
-				if err != nil || !strings.HasPrefix(string(said), "Storage format "+format) {
-					t.Errorf("%v: %s", err, said)
+				if err != nil || !strings.HasPrefix(string(said), "Storage format 3") {
+					return fmt.Errorf("%v: %s", err, said)
 				}
+				return nil
 			})
 		}
 	})

@@ -65,6 +65,7 @@ pub(crate) fn before_start(
     shards: u16,
 ) -> Result<Handover, String> {
     let mut handover = Handover::default();
+    config.has_moved = Fence::of(config).stage()?.is_some();
     if supervisor::supervise(config, args, shards, &mut handover)? {
         config.take_over = Some(TakeOver::All);
         config.gates.skip_initial_check();

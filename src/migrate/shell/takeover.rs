@@ -220,8 +220,7 @@ impl<'a> Takeover<'a> {
         memory: Memory,
     ) -> Result<Translator, String> {
         let import = Import::new(file, &recovery::whose(&self.data_dir), memory, None);
-        let import = import.map_err(of_store)?.compatible(self.config.max_request_bytes);
-        let import = self.run(import.continuing(tail.base, members))?;
+        let import = self.run(import.map_err(of_store)?.continuing(tail.base, members))?;
         let Config { election_ms, heartbeat_ms, .. } = *self.config;
         let lease_ttl_min_s = min_ttl_s((election_ms / heartbeat_ms) as usize, heartbeat_ms);
         let translator = Translator::new(import, tail, (members, lease_ttl_min_s));

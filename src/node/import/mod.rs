@@ -235,22 +235,13 @@ impl<S: BoltSource> Import<S> {
         Ok(import)
     }
 
-    /// Makes the store that of a member whose log goes on after `base`.
+    /// Makes the store that of a member whose log goes on after `base`. Another member may run the
+    /// previous release, so the store has format 2 until a leader knows better.
     #[must_use]
     pub fn continuing(mut self, (index, term): (RaftIndex, Term), members: &Members) -> Import<S> {
         self.start = ChainPoint::made(self.data_dir, index, term, 0);
         members.changes().for_each(|change| self.apply_to_all(&Effect::Member(Arc::new(change))));
-        self.large = Some(ValueHashes::default());
-        self
-    }
-
-    /// Keeps the store readable by the previous release, unless a key or a write of so many bytes
-    /// is too large for that. Other members of the same etcd cluster may run that release.
-    #[must_use]
-    pub fn compatible(mut self, request_bytes_max: usize) -> Import<S> {
-        if request_bytes_max <= StorageFormat::Separated.request_bytes_max() {
-            self.format = StorageFormat::Separated;
-        }
+        (self.large, self.format) = (Some(ValueHashes::default()), StorageFormat::Separated);
         self
     }
 
@@ -314,9 +305,6 @@ impl<S: BoltSource> Import<S> {
                 return Err(ImportError::Entry { bucket: "key", what });
             }
             self.imported.versions += 1;
-            if record.key().len() + record.value().len() > self.format.request_bytes_max() {
-                self.format = StorageFormat::NEWEST;
-            }
             self.digest = xxh3_64_with_seed(record.log(), self.digest);
             if let Some(large) = &mut self.large {
                 large.replace(&record, ValueHashes::hash(&record));

@@ -183,7 +183,8 @@ impl Replica {
         let is_new = boot.recovered.last().index == RaftIndex(0);
         let was_alone = !boot.marks.has_peers && store == StoreState::Whole;
         let alone_from = if was_alone { boot.recovered.hard_state.commit } else { RaftIndex(0) };
-        let may_upgrade = is_new && config.initial_format == StorageFormat::NEWEST;
+        let may_upgrade =
+            (is_new || config.has_moved) && config.initial_format == StorageFormat::NEWEST;
         let format_ms = if may_upgrade { NEW_CLUSTER_FORMAT_MS } else { 0 };
         let log = MemberLog::new(boot, wal, &state.members, config, topology);
         let wait_ms = if store == StoreState::Whole { 0 } else { config.election_ms() };

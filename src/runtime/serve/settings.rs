@@ -191,6 +191,7 @@ fn node_config(config: &Config, data_dir: &DataDir, cores: u16) -> NodeConfig {
         },
         page_sizes: crate::shard::PageSizes::default(),
         initial_format: config.initial_format,
+        has_moved: config.has_moved,
         snapshots_max: config.limits.snapshots,
         request_bytes_max: config.max_request_bytes,
         kubernetes_prefix: config.kubernetes_prefix.clone(),
