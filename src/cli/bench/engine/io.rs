@@ -145,10 +145,10 @@ impl Io {
         self.links.len()
     }
 
-    /// Whether a connection takes calls.
+    /// Whether a connection takes calls. One that is about to be closed does not.
     #[must_use]
     pub fn is_link_ready(&self, link: usize) -> bool {
-        self.links.get(link).is_some_and(BenchLink::is_ready)
+        self.links.get(link).is_some_and(BenchLink::is_ready) && !self.reconnects.contains(&link)
     }
 
     /// When the server of a connection last sent something on it.
