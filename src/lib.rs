@@ -19,12 +19,12 @@ mod compactor;
 pub mod config;
 mod lease;
 
-mod backup;
 pub mod node;
 pub mod peers;
 
 pub mod runtime;
 
+mod backup;
 pub mod client;
 pub mod migrate;
 pub mod sim;

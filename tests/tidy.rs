@@ -41,10 +41,10 @@ const RANKS: [&[&str]; 10] = [
         "compactor",
     ],
     &["node"],
-    &["peers", "backup"],
+    &["peers"],
     &["runtime"],
     &["client"],
-    &["migrate"],
+    &["migrate", "backup"],
     &["sim"],
     &["cli"],
 ];
@@ -65,11 +65,15 @@ const RESERVED: [Reserved; 9] = [
     Reserved { word: "glommio", homes: &["src/runtime/"], except: &[] },
     Reserved { word: "io_uring", homes: &["src/runtime/"], except: &[] },
     Reserved { word: "libc", homes: &["src/runtime/"], except: &[] },
-    Reserved { word: "std::os", homes: &["src/runtime/", "src/migrate/shell/"], except: &[] },
+    Reserved {
+        word: "std::os",
+        homes: &["src/runtime/", "src/migrate/shell/", "src/backup/shell/"],
+        except: &[],
+    },
     Reserved { word: "unsafe", homes: &["src/runtime/"], except: &[] },
     Reserved {
         word: "std::fs",
-        homes: &["src/runtime/", "src/migrate/shell/"],
+        homes: &["src/runtime/", "src/migrate/shell/", "src/backup/shell/"],
         except: &[("src/cli/mod.rs", "reads the configuration file, before there is a runtime")],
     },
     Reserved {

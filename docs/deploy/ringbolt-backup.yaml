@@ -19,12 +19,15 @@ spec:
         - --cacert=/etc/kubernetes/pki/etcd/ca.crt
         - --cert=/etc/kubernetes/pki/etcd/healthcheck-client.crt
         - --key=/etc/kubernetes/pki/etcd/healthcheck-client.key
-        # Mount another machine's disk there. Or name s3://BUCKET/PREFIX, and set the AWS_ variables.
+        # Mount another machine's disk there. Or name s3://BUCKET/PREFIX: see the variable below.
         - --archive=/backup/archive
         - --key-file=/etc/ringbolt/backup.key
         - --keep=7d
         - --scratch-dir=/scratch
         - --listen-metrics=127.0.0.1:2382
+      env:
+        # For S3, put its keys into this file on the node. Whoever can read pods sees a variable.
+        - { name: AWS_SHARED_CREDENTIALS_FILE, value: /etc/ringbolt/s3-credentials }
       resources:
         requests: { cpu: 100m, memory: 256Mi }
       securityContext:
@@ -33,11 +36,11 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       volumeMounts:
         - { name: certificates, mountPath: /etc/kubernetes/pki/etcd, readOnly: true }
-        - { name: key, mountPath: /etc/ringbolt/backup.key, readOnly: true }
+        - { name: key, mountPath: /etc/ringbolt, readOnly: true }
         - { name: backup, mountPath: /backup }
         - { name: scratch, mountPath: /scratch }
   volumes:
     - { name: certificates, hostPath: { path: /etc/kubernetes/pki/etcd, type: Directory } }
-    - { name: key, hostPath: { path: /etc/ringbolt/backup.key, type: File } }
+    - { name: key, hostPath: { path: /etc/ringbolt, type: Directory } }
     - { name: backup, hostPath: { path: /backup, type: Directory } }
     - { name: scratch, emptyDir: {} }

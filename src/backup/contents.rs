@@ -6,17 +6,19 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::io::{self, Read};
+use std::io::Read;
 
 use prost::Message;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::segmenter::Head;
+use super::{ArchiveError, ArchiveFault, Object};
 use crate::base::Sub;
 use crate::base::record::Record;
 use crate::node::import::record_of_event;
 use crate::wire::mvccpb::Event;
 
-const BASE_HEAD_BYTES_MAX: usize = 4 << 10;
+const BASE_HEAD_BYTES_MAX: u32 = 4 << 10;
 /// A segment ends at 16 MiB, but never within a revision. A longer one than this is refused.
 pub(super) const SEGMENT_BYTES_MAX: u64 = 2 << 30;
 
@@ -35,9 +37,23 @@ pub struct BaseHead {
     /// Bytes of the snapshot.
     #[prost(uint64, tag = "4")]
     pub snapshot_bytes: u64,
-    /// The auth revision before it.
+    /// Its auth revision.
     #[prost(uint64, tag = "5")]
     pub auth_revision: u64,
+    /// Whether access control is on. The first release does not say.
+    #[prost(bool, tag = "6")]
+    pub is_auth_enabled: bool,
+}
+
+/// What `AuthStatus` tells.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AccessState {
+    /// Whether access control is on.
+    #[prost(bool, tag = "1")]
+    pub is_enabled: bool,
+    /// It rises with each change of users and roles.
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
 }
 
 impl BaseHead {
@@ -47,12 +63,12 @@ impl BaseHead {
         [&(self.encoded_len() as u32).to_le_bytes()[..], &self.encode_to_vec()].concat()
     }
 
-    pub(super) fn read(source: &mut dyn Read) -> io::Result<BaseHead> {
-        let mut len = [0; 4];
-        source.read_exact(&mut len)?;
-        let mut head = vec![0; (u32::from_le_bytes(len) as usize).min(BASE_HEAD_BYTES_MAX)];
-        source.read_exact(&mut head)?;
-        BaseHead::decode(&head[..]).map_err(io::Error::other)
+    pub(super) fn read(source: &mut dyn Read) -> Result<BaseHead, ArchiveError> {
+        let (mut len, mut head) = (Vec::new(), Vec::new());
+        source.take(4).read_to_end(&mut len)?;
+        let len = len.try_into().map_or(0, u32::from_le_bytes);
+        source.take(len.min(BASE_HEAD_BYTES_MAX).into()).read_to_end(&mut head)?;
+        BaseHead::decode(&head[..]).map_err(|why| ArchiveFault::Damaged.because(why))
     }
 }
 
@@ -70,6 +86,37 @@ pub(super) struct Segment {
     pub(super) leases: BTreeMap<i64, i64>,
     #[prost(message, repeated, tag = "5")]
     pub(super) events: Vec<Event>,
+    /// As the runner has last seen it.
+    #[prost(message, optional, tag = "6")]
+    pub(super) access: Option<AccessState>,
+    /// Leases that have appeared in the cluster's list, with their TTLs.
+    #[prost(btree_map = "int64, int64", tag = "7")]
+    pub(super) granted: BTreeMap<i64, i64>,
+    /// Leases that have left it.
+    #[prost(int64, repeated, tag = "8")]
+    pub(super) ended: Vec<i64>,
+    /// There are no leases but `granted`.
+    #[prost(bool, tag = "9")]
+    pub(super) lists_all_leases: bool,
+    /// The digest of the revision before the first.
+    #[prost(fixed64, optional, tag = "10")]
+    pub(super) previous: Option<u64>,
+    #[prost(message, optional, tag = "11")]
+    pub(super) recent: Option<RecentChanges>,
+    /// The first revision of the earlier segments that were still on their way to the archive.
+    #[prost(int64, optional, tag = "12")]
+    pub(super) unstored_from: Option<i64>,
+}
+
+/// The last revisions of a timeline, by which a runner recognizes its history.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct RecentChanges {
+    /// The first of them.
+    #[prost(int64, tag = "1")]
+    pub(super) first: i64,
+    /// Of their digests.
+    #[prost(fixed64, tag = "2")]
+    pub(super) digest: u64,
 }
 
 /// The tag of `Segment::events`.
@@ -90,4 +137,21 @@ pub(super) fn records_of(events: &[Event]) -> Option<(Vec<Record>, u64)> {
 
 pub(super) fn add_to_digest(digest: u64, record: &Record) -> u64 {
     xxh3_64_with_seed(record.hashed_value(), digest)
+}
+
+impl BaseHead {
+    /// The end of a timeline whose last object is this base.
+    pub(super) fn end(&self, base: &Object) -> Head {
+        let BaseHead { cluster, digest, changed_bytes, .. } = *self;
+        Segment { cluster, digest, changed_bytes, ..Segment::default() }.end(base)
+    }
+}
+
+impl Segment {
+    /// The end of a timeline whose last object is this segment.
+    pub(super) fn end(&self, object: &Object) -> Head {
+        let Segment { cluster, digest, changed_bytes, recent, .. } = *self;
+        let (Object { timeline, mark, .. }, revision) = (*object, object.revisions().1);
+        Head { timeline, cluster, revision, digest, recent, refill_from: None, changed_bytes, mark }
+    }
 }

@@ -3,14 +3,18 @@
 //! ```text
 //! TIMELINE/bases/REVISION-TIME-WRITER.base
 //! TIMELINE/bases/REVISION-TIME-WRITER.verified        empty; that base was verified at TIME
+//! TIMELINE/bases/REVISION-TIME-WRITER.newest          empty; the timeline is later than TIME
 //! TIMELINE/HOUR/FIRST-LAST-MARK-TIME-WRITER.segment   MARK was the newest revision at TIME
+//! TIMELINE/merged/FIRST-LAST-MARK-TIME-MERGER-MARK-TIME-WRITER.merged
 //! ```
 
 use std::fmt;
 
 use crate::base::limits::COUNT_MAX;
 
-const HOUR_MS: u64 = 3_600_000;
+pub(super) const HOUR_MS: u64 = 3_600_000;
+/// The name of the object that allows merged segments to replace their originals.
+pub(super) const FORMAT_2: &str = "format-2";
 
 /// An unbroken history. A gap or a restore begins another one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,12 +50,25 @@ pub enum ObjectKind {
     Base,
     /// Nothing. The base at the revision of its mark was verified at that time.
     Verified,
+    /// Nothing. The timeline is newer than those that end by that time, whatever its own times say.
+    Newest,
     /// The changes from the first revision to the last. With none, `first` is `last + 1`.
     Segment {
         /// The first revision.
         first: i64,
         /// The last one.
         last: i64,
+    },
+    /// A run of segments. The object has their writer, and the mark of the last one.
+    Merged {
+        /// The first revision.
+        first: i64,
+        /// The last one.
+        last: i64,
+        /// The mark of the first segment.
+        from: TimeMark,
+        /// The random number of the process that has merged them.
+        merger: u32,
     },
 }
 
@@ -82,6 +99,14 @@ impl Object {
         let (kind, revision, time) = match (ending, &numbers.collect::<Option<Vec<_>>>()?[..]) {
             ("base", &[revision, time]) => (ObjectKind::Base, revision, time),
             ("verified", &[revision, time]) => (ObjectKind::Verified, revision, time),
+            ("newest", &[revision, time]) => (ObjectKind::Newest, revision, time),
+            ("merged", &[first, last, revision, since, merger, mark, time])
+                if first - 1 <= last && revision <= mark && mark <= last && since <= time =>
+            {
+                let from = TimeMark { revision, time_ms: since.cast_unsigned() };
+                let merger = merger.try_into().ok()?;
+                (ObjectKind::Merged { first, last, from, merger }, mark, time)
+            }
             ("segment", &[first, last, mark, time]) if first - 1 <= last && mark <= last => {
                 (ObjectKind::Segment { first, last }, mark, time)
             }
@@ -97,9 +122,20 @@ impl Object {
     #[must_use]
     pub fn revisions(&self) -> (i64, i64) {
         match self.kind {
-            ObjectKind::Segment { first, last } => (first, last),
-            ObjectKind::Base | ObjectKind::Verified => (self.mark.revision, self.mark.revision),
+            ObjectKind::Segment { first, last } | ObjectKind::Merged { first, last, .. } => {
+                (first, last)
+            }
+            _ => (self.mark.revision, self.mark.revision),
         }
+    }
+
+    pub(super) fn is_segment(&self) -> bool {
+        matches!(self.kind, ObjectKind::Segment { .. })
+    }
+
+    /// Hours since 1970.
+    pub(super) fn hour(&self) -> u64 {
+        self.mark.time_ms / HOUR_MS
     }
 
     /// Its last revision, with its time.
@@ -116,8 +152,13 @@ impl fmt::Display for Object {
         match kind {
             ObjectKind::Base => write!(f, "{timeline}/bases/{end}.base"),
             ObjectKind::Verified => write!(f, "{timeline}/bases/{end}.verified"),
+            ObjectKind::Newest => write!(f, "{timeline}/bases/{end}.newest"),
             ObjectKind::Segment { first, last } => {
-                write!(f, "{timeline}/{}/{first:013}-{last:013}-{end}.segment", time_ms / HOUR_MS)
+                write!(f, "{timeline}/{}/{first:013}-{last:013}-{end}.segment", self.hour())
+            }
+            ObjectKind::Merged { first, last, from, merger } => {
+                let from = format_args!("{:013}-{}-{merger}", from.revision, from.time_ms);
+                write!(f, "{timeline}/merged/{first:013}-{last:013}-{from}-{end}.merged")
             }
         }
     }

@@ -16,6 +16,7 @@ use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
 use xxhash_rust::xxh3::Xxh3;
 use zstd_safe::{CCtx, DCtx};
 
+use super::ArchiveFault;
 use super::keys::{KeyId, Keys};
 
 const MAGIC: &[u8; 8] = b"RBBACKUP";
@@ -168,7 +169,7 @@ pub(super) struct ObjectReader<R> {
 }
 
 fn damaged(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
+    io::Error::other(ArchiveFault::Damaged.because(what))
 }
 
 fn fill(source: &mut impl Read, bytes: &mut [u8]) -> io::Result<()> {
@@ -189,7 +190,8 @@ impl<R: Read> ObjectReader<R> {
             }
             None => return Err(damaged("it is no object of a backup")),
         }
-        let sealer = Sealer::new(keys, &header, name).map_err(io::Error::other)?;
+        let no_key = |why| io::Error::other(ArchiveFault::NoKey.because(why));
+        let sealer = Sealer::new(keys, &header, name).map_err(no_key)?;
         let (expander, plain) = (DCtx::create(), io::Cursor::default());
         Ok(ObjectReader { source, sealer, expander, plain, has_ended: false })
     }

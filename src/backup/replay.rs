@@ -1,263 +1,302 @@
-//! Reads states from an archive. No server takes part: its leases would expire and shift revisions.
+//! Replays the changes after a base. No server takes part: its leases would expire and shift the
+//! revisions. Where a segment is damaged or gone, any other copy of its revisions serves.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
-use std::io::{self, Read};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
-use bytes::Bytes;
-use prost::Message as _;
-
-use super::catalog::Plan;
-use super::contents::{
-    BaseHead, SEGMENT_BYTES_MAX, Segment, add_to_digest, records_of, revision_of,
-};
+use super::ArchiveError;
+use super::ArchiveFault::{Damaged, Missing};
+use super::catalog::Catalog;
+use super::contents::{Segment, records_of, revision_of};
 use super::last_changes::LastChanges;
-use super::name::{Object, ObjectKind};
-use super::object::ObjectReader;
-use super::segmenter::Head;
-use super::{Archive, Keys, Scratch, ScratchFile, Sequential};
+use super::name::Object;
+use super::reader::{ArchiveReader, OpenBase, StoredSegment};
+use super::run::SegmentRun;
+use crate::base::ChangeId;
 use crate::base::record::Record;
-use crate::base::{ChangeId, LeaseId, Revision};
-use crate::bolt::read::BoltSource;
-use crate::node::import::{EtcdFile, ImportError};
-use crate::node::{Bucket, Contents};
 
-/// Bytes that are fetched at a time, of one object or of several.
-const FETCH_BYTES: u64 = 8 << 20;
-/// Segments that are fetched at the same time.
-const FETCHES_MAX: usize = 16;
-/// The TTL of a lease that was gone before anyone asked for it.
-pub(super) const UNKNOWN_TTL_S: i64 = 60;
-/// Bytes of the checksum after a snapshot's pages.
-const TRAILER_BYTES: u64 = 32;
+pub(super) type RecordVisit<'v> = dyn FnMut(&Record) -> Result<(), String> + 'v;
 
-type RecordVisit<'v> = dyn FnMut(&Record) -> Result<(), String> + 'v;
-type OpenBase = EtcdFile<Box<dyn ScratchFile>>;
-
-/// An archive, and what it takes to read it. All errors are sentences that name the object.
-#[derive(Clone, Copy)]
-pub struct Replayer<'a> {
-    /// The archive.
-    pub archive: &'a dyn Archive,
-    /// Its keys.
-    pub keys: &'a Keys,
-    /// For bases.
-    pub scratch: &'a dyn Scratch,
-    /// Hears of bytes that were fetched.
-    pub progress: &'a (dyn Fn(u64) + Sync),
+/// The way from a base to a later revision of its timeline.
+#[derive(Clone, Debug)]
+pub(super) struct ReplayRoute {
+    pub(super) base: Object,
+    pub(super) revision: i64,
+    /// The runs that touch those revisions, in their order.
+    runs: Vec<SegmentRun>,
+    now_ms: u64,
 }
 
-fn of(object: &Object, why: impl Display) -> String {
-    format!("{object}: {why}")
+impl ReplayRoute {
+    /// Bytes of its segments, or more.
+    pub(super) fn bytes(&self) -> u64 {
+        self.runs.iter().fold(0, |sum, run| run.bytes.saturating_add(sum))
+    }
 }
 
-/// The revision of a snapshot, and the digest of the changes of that revision if it has them.
-///
-/// # Errors
-/// The snapshot is damaged.
-pub fn end_of_snapshot(
-    source: impl BoltSource,
-    bytes: u64,
-) -> Result<(i64, Option<u64>), ImportError> {
-    let file = EtcdFile::open(source, bytes.saturating_sub(TRAILER_BYTES))?;
-    let (mut records, compact) = (file.records()?, file.facts().compact);
-    let mut end = (Revision::EMPTY, None);
-    while let Some((revision, record)) = records.next_record()? {
-        let digest = end.1.filter(|_| revision == end.0).unwrap_or(0);
-        end = (revision, record.map(|record| add_to_digest(digest, &record)));
-    }
-    // A compaction may have taken a part of its own revision.
-    Ok((end.0.max(compact).0, end.1.filter(|_| end.0 > compact)))
+/// What a replay reads, and whom it tells.
+pub(super) struct ReplayVisitor<'v> {
+    /// Whether a segment with changes is read. Others count as replayed.
+    pub(super) is_wanted: &'v dyn Fn(&Object) -> bool,
+    /// The times of which segments without changes are read.
+    pub(super) idle_ms: Range<u64>,
+    /// Gets each segment that was read, without its events.
+    pub(super) segment: &'v mut dyn FnMut(&Object, Segment),
+    pub(super) record: &'v mut RecordVisit<'v>,
 }
 
-impl Replayer<'_> {
-    fn open(&self, object: &Object) -> io::Result<ObjectReader<impl Read>> {
-        let (name, this) = (object.to_string(), *self);
-        let source = Sequential::new(0..object.bytes, FETCH_BYTES, move |span| {
-            this.archive.get(&name, span).inspect(|bytes| (this.progress)(bytes.len() as u64))
-        });
-        ObjectReader::new(self.keys, &object.to_string(), source)
-    }
+/// How far a replay is.
+struct ReplayCursor {
+    reached: i64,
+    /// The digests of the revisions in the last segment, and that segment.
+    digests: BTreeMap<i64, u64>,
+    last: Object,
+    /// Why the next revision could not be read.
+    obstacle: Option<ArchiveError>,
+}
 
-    /// What a base says of itself.
-    pub fn base_head(&self, base: &Object) -> Result<BaseHead, String> {
-        self.open(base).and_then(|mut it| BaseHead::read(&mut it)).map_err(|why| of(base, why))
-    }
-
-    /// The end of a timeline whose last object this is.
-    pub fn head(&self, last: &Object) -> Result<Head, String> {
-        let (cluster, digest, changed_bytes) = match last.kind {
-            ObjectKind::Base => {
-                self.base_head(last).map(|it| (it.cluster, it.digest, it.changed_bytes))?
-            }
-            _ => self
-                .segment(last, self.open(last))
-                .map(|it| (it.cluster, it.digest, it.changed_bytes))?,
-        };
-        let Object { timeline, mark, .. } = *last;
-        Ok(Head { timeline, cluster, revision: last.revisions().1, digest, changed_bytes, mark })
-    }
-
-    /// Reads all of an object, to see that it is intact.
-    pub fn check(&self, object: &Object) -> Result<(), String> {
-        let read = self.open(object).and_then(|mut it| io::copy(&mut it, &mut io::sink()));
-        read.map(drop).map_err(|why| of(object, why))
-    }
-
-    fn base(&self, base: &Object) -> Result<OpenBase, String> {
-        let mut reader = self.open(base).map_err(|why| of(base, why))?;
-        let bytes = BaseHead::read(&mut reader).map_err(|why| of(base, why))?.snapshot_bytes;
-        let mut file = io::BufWriter::with_capacity(1 << 20, self.scratch.file(bytes)?);
-        let copied = io::copy(&mut reader.take(bytes.saturating_add(1)), &mut file);
-        if copied.map_err(|why| of(base, why))? != bytes {
-            return Err(of(base, "its snapshot has another length than its head says"));
-        }
-        let file = file.into_inner().map_err(|why| of(base, why.into_error()))?;
-        EtcdFile::open(file, bytes.saturating_sub(TRAILER_BYTES)).map_err(|why| of(base, why))
-    }
-
-    fn segment(&self, object: &Object, reader: io::Result<impl Read>) -> Result<Segment, String> {
-        let mut plain = Vec::new();
-        let read = reader.and_then(|it| it.take(SEGMENT_BYTES_MAX).read_to_end(&mut plain));
-        if read.map_err(|why| of(object, why))? as u64 == SEGMENT_BYTES_MAX {
-            return Err(of(object, "it holds 2 GiB or more"));
-        }
-        Segment::decode(Bytes::from(plain)).map_err(|why| of(object, why))
-    }
-
-    /// Visits segments in their order. An archive may be far away, so several are fetched at once.
-    fn each_segment(
+impl ArchiveReader<'_> {
+    /// Lists what the way needs. That is the hours up to `until_ms`, unless a clock has jumped.
+    pub(super) fn route(
         &self,
-        mut left: &[Object],
-        visit: &mut dyn FnMut(&Object, Segment) -> Result<(), String>,
-    ) -> Result<(), String> {
-        while !left.is_empty() {
-            let sums = left.iter().scan(0, |sum, object| {
-                *sum += object.bytes;
-                Some(*sum)
-            });
-            let count = sums.take(FETCHES_MAX).take_while(|sum| *sum <= FETCH_BYTES).count().max(1);
-            let (batch, rest) = left.split_at(count);
-            let readers: Vec<_> = std::thread::scope(|scope| {
-                let opened: Vec<_> = batch.iter().map(|it| scope.spawn(|| self.open(it))).collect();
-                opened.into_iter().map(|it| it.join().expect("a panic ends the process")).collect()
-            });
-            for (object, reader) in batch.iter().zip(readers) {
-                visit(object, self.segment(object, reader)?)?;
+        catalog: &mut Catalog,
+        base: &Object,
+        revision: i64,
+        until_ms: u64,
+    ) -> Result<ReplayRoute, ArchiveError> {
+        let is_own =
+            |bases: &[Object]| bases.first().is_some_and(|it| it.timeline == base.timeline);
+        let (from_ms, now_ms) = (base.mark.time_ms, catalog.now_ms);
+        catalog.list_hours(self.archive, |it, hours| {
+            is_own(&it.bases) && hours.meets(from_ms, until_ms.max(from_ms))
+        })?;
+        loop {
+            let gone = || Missing.because("it is missing").of(base);
+            let objects = catalog.timelines.get(&base.timeline).ok_or_else(gone)?;
+            let end = objects.reach(base);
+            if end.before.revisions().1 >= revision {
+                let mut runs = objects.runs.clone();
+                runs.retain(|run| run.last() >= base.mark.revision && run.first() <= revision + 1);
+                return Ok(ReplayRoute { base: *base, revision, runs, now_ms });
+            } else if !catalog.list_hours(self.archive, |it, _| is_own(&it.bases))? {
+                return Err(Missing.because(end));
             }
-            left = rest;
         }
-        Ok(())
     }
 
-    /// Visits each record of a base, and then each change up to the plan's revision once.
-    fn each_record(
+    /// Visits each record of the base, and then each change up to the route's revision once.
+    pub(super) fn replay(
         &self,
-        (plan, segments): (&Plan, &[Object]),
+        route: &ReplayRoute,
         base: &OpenBase,
-        leases: &mut dyn FnMut(BTreeMap<i64, i64>),
-        visit: &mut RecordVisit<'_>,
-    ) -> Result<(), String> {
-        let mut records = base.records().map_err(|why| of(&plan.base, why))?;
-        let mut reached = plan.base.mark.revision;
-        while let Some((revision, record)) =
-            records.next_record().map_err(|why| of(&plan.base, why))?
-        {
+        visitor: &mut ReplayVisitor<'_>,
+    ) -> Result<(), ArchiveError> {
+        let damaged = |why| Damaged.because(why).of(&route.base);
+        let (mut records, reached) = (base.records().map_err(damaged)?, route.base.mark.revision);
+        while let Some((revision, record)) = records.next_record().map_err(damaged)? {
             if revision.0 > reached {
-                return Err(of(&plan.base, "it holds later revisions than its name says"));
+                return Err(Damaged
+                    .because("it has later revisions than its name")
+                    .of(&route.base));
             }
-            record.iter().try_for_each(|record| visit(record))?;
+            record.iter().try_for_each(|record| (visitor.record)(record))?;
         }
-        // The digests of revisions that a later segment may repeat, and where they stand.
-        let mut seen = BTreeMap::<i64, (u64, Object)>::new();
-        self.each_segment(segments, &mut |object, segment| {
-            let (first, last) = object.revisions();
-            seen = seen.split_off(&first);
-            let mut expected = first..=last;
-            let odd = || of(object, "it holds other revisions than its name says");
-            for events in segment.events.chunk_by(|one, next| revision_of(one) == revision_of(next))
-            {
-                let revision =
-                    expected.next().filter(|it| *it == revision_of(&events[0])).ok_or_else(odd)?;
-                let (records, digest) =
-                    records_of(events).ok_or_else(|| of(object, "it holds a malformed change"))?;
-                let (known, other) = *seen.entry(revision).or_insert((digest, *object));
-                if known != digest {
-                    return Err(of(
-                        object,
-                        format!("{other} has other changes at revision {revision}"),
-                    ));
-                }
-                if reached < revision && revision <= plan.revision {
-                    records.iter().try_for_each(&mut *visit)?;
-                    reached = revision;
-                }
-            }
-            leases(segment.leases);
-            expected.next().map_or(Ok(()), |_| Err(odd()))
-        })
+        self.replay_after(reached, route, visitor)
     }
 
-    fn each_live(
+    /// Reads the changes of a route that follow a revision, to see that they are intact.
+    pub(super) fn check_after(
         &self,
-        plan: &Plan,
-        base: &OpenBase,
-        visit: &mut dyn FnMut(ChangeId, u64),
-    ) -> Result<(), String> {
-        let mut changes = LastChanges::new(self.scratch)?;
-        self.each_record((plan, &plan.segments), base, &mut drop, &mut |it| changes.add(it))?;
-        changes.each_live(visit)
+        revision: i64,
+        route: &ReplayRoute,
+    ) -> Result<(), ArchiveError> {
+        let (segment, record) = (&mut |_: &Object, _| (), &mut |_: &Record| Ok(()));
+        let visitor = &mut ReplayVisitor { is_wanted: &|_| true, idle_ms: 0..0, segment, record };
+        self.replay_after(revision.max(route.base.mark.revision), route, visitor)
     }
 
-    /// The number of keys of a state, and a sum over all of their fields.
-    pub fn digest(&self, plan: &Plan) -> Result<(u64, u64), String> {
+    fn replay_after(
+        &self,
+        reached: i64,
+        route: &ReplayRoute,
+        visitor: &mut ReplayVisitor<'_>,
+    ) -> Result<(), ArchiveError> {
+        if reached > route.revision {
+            return Ok(());
+        }
+        let (digests, last) = (BTreeMap::new(), route.base);
+        let mut cursor = ReplayCursor { reached, digests, last, obstacle: None };
+        let (mut route, mut listed_at) = (route.clone(), None);
+        loop {
+            let has_lost = self.follow(&route, &mut cursor, visitor)?;
+            if cursor.reached >= route.revision {
+                return Ok(());
+            } else if !has_lost || listed_at.replace(cursor.reached) == Some(cursor.reached) {
+                let lost = || Missing.because("the next segment is missing").of(&cursor.last);
+                return Err(cursor.obstacle.take().unwrap_or_else(lost));
+            }
+            // The segments may have been merged since the listing.
+            let mut catalog = Catalog::outline(self.archive, route.now_ms)?;
+            let until_ms = route.runs.iter().map(|run| run.to().time_ms).max().unwrap_or(0);
+            route = self.route(&mut catalog, &route.base, route.revision, until_ms)?;
+        }
+    }
+
+    /// Goes as far as the runs lead. True if an object has gone since the listing.
+    fn follow(
+        &self,
+        route: &ReplayRoute,
+        cursor: &mut ReplayCursor,
+        visitor: &mut ReplayVisitor<'_>,
+    ) -> Result<bool, ArchiveError> {
+        let (mut runs, mut has_lost) = (route.runs.iter().peekable(), false);
+        let mut open: Vec<VecDeque<StoredSegment>> = Vec::new();
+        loop {
+            let next = cursor.reached + 1;
+            let begins = |segments: &&mut VecDeque<StoredSegment>| {
+                segments.front().is_some_and(|it| it.segment.revisions().0 <= next)
+            };
+            let outcome = if let Some(segments) = open.iter_mut().find(begins) {
+                self.take_batch(segments, route.revision, cursor, visitor)?
+            } else if let Some(run) = runs.next_if(|run| run.first() <= next) {
+                let Range { start, end } = visitor.idle_ms;
+                let is_needed =
+                    run.last() >= next || run.from().time_ms < end && start <= run.to().time_ms;
+                let segments = if is_needed { self.segments(run) } else { Ok(Vec::new()) };
+                open.retain(|segments| !segments.is_empty());
+                segments.map(|segments| open.push(segments.into()))
+            } else {
+                return Ok(has_lost);
+            };
+            if let Err(why) = outcome {
+                has_lost |= why.fault == Missing;
+                cursor.obstacle =
+                    Some(Some(why.clone()).filter(|it| it.is_of_object()).ok_or(why)?);
+            }
+        }
+    }
+
+    /// Replays the next segments of a run. After the inner error another copy may do.
+    fn take_batch(
+        &self,
+        segments: &mut VecDeque<StoredSegment>,
+        until: i64,
+        cursor: &mut ReplayCursor,
+        visitor: &mut ReplayVisitor<'_>,
+    ) -> Result<Result<(), ArchiveError>, ArchiveError> {
+        let reached = cursor.reached;
+        let is_read = |StoredSegment { segment, .. }: &StoredSegment| match segment.revisions() {
+            (first, last) if first > last => {
+                (reached..=until).contains(&last) && visitor.idle_ms.contains(&segment.mark.time_ms)
+            }
+            (first, last) => last > reached && first <= until && (visitor.is_wanted)(segment),
+        };
+        let wanted: Vec<_> = segments.iter().copied().filter(is_read).take(4_096).collect();
+        let mut fetched =
+            if wanted.is_empty() { Vec::new() } else { self.fetch(&wanted) }.into_iter();
+        while let Some(stored) = segments.front().copied() {
+            let (first, last) = stored.segment.revisions();
+            if !is_read(&stored) {
+                cursor.reached = cursor.reached.max(last.min(until));
+                segments.pop_front();
+                continue;
+            }
+            let Some(sealed) = fetched.next() else { break };
+            segments.pop_front();
+            let read = sealed.and_then(|sealed| self.unseal(&stored, &sealed));
+            match read.and_then(|it| changes_of(it).map_err(|why| stored.blame(why))) {
+                Ok((segment, changes)) => {
+                    cursor.take(&stored, segment.previous, &changes, until, visitor.record)?;
+                    (visitor.segment)(&stored.segment, segment);
+                }
+                Err(why) if first > last && why.is_of_object() => {}
+                Err(why) => return Ok(Err(why)),
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    /// Visits the place and the hash of each version that is live at the end of a route.
+    pub(super) fn each_live(
+        &self,
+        route: &ReplayRoute,
+        base: &OpenBase,
+        idle_ms: Range<u64>,
+        segment: &mut dyn FnMut(&Object, Segment),
+        visit: &mut dyn FnMut(ChangeId, u64),
+    ) -> Result<(), ArchiveError> {
+        let mut changes = LastChanges::new(self.scratch)?;
+        let record = &mut |record: &Record| changes.add(record);
+        let segment = &mut |object: &Object, notes| segment(object, notes);
+        self.replay(
+            route,
+            base,
+            &mut ReplayVisitor { is_wanted: &|_| true, idle_ms, segment, record },
+        )?;
+        Ok(changes.each_live(visit)?)
+    }
+
+    /// The number of keys at the end of a route, and a sum over all of their fields.
+    pub(super) fn digest(&self, route: &ReplayRoute) -> Result<(u64, u64), ArchiveError> {
         let (mut keys, mut sum) = (0, 0_u64);
         let mut add = |_, version| (keys, sum) = (keys + 1, sum.wrapping_add(version));
-        self.each_live(plan, &self.base(&plan.base)?, &mut add)?;
+        let base = self.base(&route.base)?;
+        self.each_live(route, &base, 0..0, &mut |_, _| (), &mut add)?;
         Ok((keys, sum))
     }
+}
 
-    /// Visits the live records of a state. Returns the other buckets of a snapshot that is
-    /// compacted at `compact`: the users and roles of the base, and the leases that the records
-    /// name.
-    pub fn restore(
-        &self,
-        plan: &Plan,
-        compact: Revision,
+/// The records of one revision, and their digest.
+struct RevisionChanges {
+    revision: i64,
+    records: Vec<Record>,
+    digest: u64,
+}
+
+/// Takes the events out of a segment.
+fn changes_of(mut segment: Segment) -> Result<(Segment, Vec<RevisionChanges>), ArchiveError> {
+    let events = std::mem::take(&mut segment.events);
+    let revisions = events.chunk_by(|one, next| revision_of(one) == revision_of(next));
+    let changes = revisions.map(|events| {
+        let (records, digest) = records_of(events)?;
+        Some(RevisionChanges { revision: revision_of(&events[0]), records, digest })
+    });
+    let malformed = || Damaged.because("it holds a malformed change");
+    Ok((segment, changes.collect::<Option<_>>().ok_or_else(malformed)?))
+}
+
+impl ReplayCursor {
+    /// Visits what is new in a segment. `previous` is its digest of the revision before it.
+    fn take(
+        &mut self,
+        stored: &StoredSegment,
+        previous: Option<u64>,
+        changes: &[RevisionChanges],
+        until: i64,
         visit: &mut RecordVisit<'_>,
-    ) -> Result<Vec<Bucket>, String> {
-        let (base, mut live) = (self.base(&plan.base)?, Vec::new());
-        self.each_live(plan, &base, &mut |place, _| live.push(place))?;
-        live.sort_unstable();
-        let is_needed = |segment: &&Object| {
-            let (first, last) = segment.revisions();
-            let is_needed = live
-                .get(live.partition_point(|it| it.0.0 < first))
-                .is_some_and(|it| it.0.0 <= last);
-            (self.progress)(if is_needed { 0 } else { segment.bytes });
-            is_needed
-        };
-        let segments: Vec<Object> = plan.segments.iter().filter(is_needed).copied().collect();
-        let (mut ttls, mut named) =
-            (base.lease_ttls().map_err(|why| of(&plan.base, why))?, BTreeSet::new());
-        let mut note = |leases: BTreeMap<i64, i64>| {
-            ttls.extend(
-                leases
-                    .into_iter()
-                    .filter(|(_, ttl_s)| *ttl_s > 0)
-                    .map(|(id, it)| (LeaseId(id), it)),
+    ) -> Result<(), ArchiveError> {
+        let (first, last) = stored.segment.revisions();
+        assert!(first <= self.reached + 1, "a replay skips revisions");
+        if !changes.iter().map(|it| it.revision).eq(first..=last) {
+            return Err(
+                stored.blame(Damaged.because("it holds other revisions than its name says"))
             );
-        };
-        self.each_record((plan, &segments), &base, &mut note, &mut |record| {
-            if live.binary_search(&record.at()).is_err() {
-                return Ok(());
-            }
-            named.extend(Some(record.lease).filter(|id| *id != LeaseId::NONE));
-            visit(record)
-        })?;
-        let leases =
-            named.into_iter().map(|id| (id, ttls.get(&id).copied().unwrap_or(UNKNOWN_TTL_S)));
-        let contents = Contents::of_file(&base, leases.collect(), compact);
-        Ok(contents.map_err(|why| of(&plan.base, why))?.buckets())
+        } else if changes.is_empty() {
+            return Ok(());
+        }
+        let digests = changes.iter().map(|it| (it.revision, it.digest));
+        let digests: BTreeMap<_, _> = digests.chain(previous.map(|it| (first - 1, it))).collect();
+        let differs = |(at, own): &(&i64, &u64)| self.digests.get(at).is_some_and(|it| it != *own);
+        if let Some((revision, _)) = digests.iter().find(differs) {
+            let why = format!("{} has other changes at revision {revision}", self.last);
+            return Err(stored.blame(Damaged.because(why)));
+        }
+        for changes in changes.iter().filter(|it| (self.reached + 1..=until).contains(&it.revision))
+        {
+            changes.records.iter().try_for_each(&mut *visit)?;
+        }
+        (self.reached, self.digests, self.last) = (last.min(until), digests, stored.segment);
+        self.obstacle = None;
+        Ok(())
     }
 }

@@ -1,11 +1,13 @@
 //! Makes segments of the revisions that a watch yields, and notices when they do not continue.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use prost::Message as _;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::contents::{EVENTS, Segment, records_of, revision_of};
+use super::contents::{AccessState, EVENTS, RecentChanges, Segment, records_of, revision_of};
 use super::name::{Object, ObjectKind, TimeMark, Timeline};
+use crate::base::canary::{Canary, is_planted};
 use crate::base::{Revision, Tick};
 use crate::wire::mvccpb::Event;
 
@@ -16,6 +18,8 @@ const SEGMENT_MS: u64 = 1_500;
 const IDLE_SEGMENT_MS: u64 = 10_000;
 /// Marks that wait for their revisions. With more, the oldest one is dropped.
 const MARKS_MAX: usize = 4_096;
+/// Revisions that a new watch repeats, to show that this is still the same history.
+const RECENT_REVISIONS: usize = 64;
 
 /// The end of a timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,10 +32,47 @@ pub struct Head {
     pub revision: i64,
     /// Of its changes, if they are known.
     pub digest: Option<u64>,
+    /// The revisions up to it.
+    pub recent: Option<RecentChanges>,
+    /// The first revision of a segment that a runner died before it stored, while a later one was.
+    pub refill_from: Option<i64>,
     /// Bytes of all changes of the timeline.
     pub changed_bytes: u64,
     /// The newest mark up to that revision.
     pub mark: TimeMark,
+}
+
+/// What a watch does not show.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Observation {
+    /// The cluster's revision at about that time.
+    pub revision: i64,
+    /// Users and roles.
+    pub access: AccessState,
+    /// The granted TTL of each lease.
+    pub leases: BTreeMap<i64, i64>,
+}
+
+/// Changes on their way into a segment.
+#[derive(Debug, Default)]
+struct OpenChanges {
+    events: Vec<u8>,
+    leases: BTreeMap<i64, i64>,
+}
+
+impl OpenChanges {
+    fn add(&mut self, events: &[Event], leases: BTreeMap<i64, i64>) {
+        events.iter().for_each(|it| prost::encoding::message::encode(EVENTS, it, &mut self.events));
+        self.leases.extend(leases);
+    }
+}
+
+/// A watch that repeats the last revisions.
+#[derive(Debug)]
+struct Repetition {
+    from: i64,
+    digests: Vec<u64>,
+    refill: OpenChanges,
 }
 
 /// The open segment.
@@ -39,22 +80,46 @@ pub struct Head {
 pub struct Segmenter {
     head: Head,
     writer: u32,
-    /// The revision and the mark with which the last segment has ended, and when.
-    closed: (i64, TimeMark, Tick),
-    events: Vec<u8>,
-    leases: BTreeMap<i64, i64>,
-    marks: VecDeque<TimeMark>,
-    /// The watch has yet to repeat the last revision.
-    is_unconfirmed: bool,
+    /// The head with which the last segment has ended, and when.
+    closed: (Head, Tick),
+    changes: OpenChanges,
+    /// What else the open segment has to say.
+    notes: Segment,
+    /// Of the last revisions.
+    digests: VecDeque<u64>,
+    /// Each with the time at which it was asked for.
+    marks: VecDeque<(TimeMark, Tick)>,
+    marked_at: Option<Tick>,
+    observation: Option<Observation>,
+    access: Option<AccessState>,
+    leases: Option<BTreeSet<i64>>,
+    repetition: Option<Repetition>,
+}
+
+fn recent_of<'d>(last: i64, digests: impl ExactSizeIterator<Item = &'d u64>) -> RecentChanges {
+    let first = last + 1 - digests.len() as i64;
+    let digest = digests.fold(0, |sum, digest| xxh3_64_with_seed(&digest.to_le_bytes(), sum));
+    RecentChanges { first, digest }
 }
 
 impl Segmenter {
     /// Goes on after a head.
     #[must_use]
     pub fn new(head: Head, writer: u32, now: Tick) -> Segmenter {
-        let (events, leases, marks) = Default::default();
-        let closed = (head.revision, head.mark, now);
-        Segmenter { head, writer, closed, events, leases, marks, is_unconfirmed: false }
+        Segmenter {
+            head,
+            writer,
+            closed: (head, now),
+            changes: OpenChanges::default(),
+            notes: Segment::default(),
+            digests: VecDeque::new(),
+            marks: VecDeque::new(),
+            marked_at: None,
+            observation: None,
+            access: None,
+            leases: None,
+            repetition: None,
+        }
     }
 
     /// The end of what it has taken.
@@ -63,124 +128,204 @@ impl Segmenter {
         self.head
     }
 
+    /// When the newest mark was asked for, if this process has done that.
+    #[must_use]
+    pub fn marked_at(&self) -> Option<Tick> {
+        self.marked_at
+    }
+
     /// Whether the cluster is known to have this history.
     #[must_use]
     pub fn is_confirmed(&self) -> bool {
-        !self.is_unconfirmed
+        self.repetition.is_none()
     }
 
-    /// A base of this timeline may know the changes of a revision that no watch has shown.
+    /// A base may know the changes of a revision that no watch has shown. And what is said of users
+    /// and leases after it must not depend on what was said before.
     pub fn learn(&mut self, base: &Object, digest: Option<u64>) {
-        if (base.timeline, base.mark.revision) == (self.head.timeline, self.head.revision) {
+        if base.mark.revision == self.head.revision {
             self.head.digest = self.head.digest.or(digest);
         }
+        (self.observation, self.access, self.leases) = (None, None, None);
     }
 
     /// The revision at which a new watch begins. A restore keeps the ID of a cluster, so the watch
-    /// repeats the last revision to show that this is still the same history.
+    /// repeats the last revisions, as far as they are later than `compact`.
     ///
     /// # Errors
     /// Why the timeline ends.
-    pub fn resume(&mut self, cluster: u64, newest: i64) -> Result<i64, String> {
-        if newest < self.head.revision {
+    pub fn resume(&mut self, cluster: u64, newest: i64, compact: i64) -> Result<i64, String> {
+        let Head { revision, recent, refill_from, .. } = self.head;
+        if newest < revision {
             return Err(format!("the cluster is back at revision {newest}"));
         }
+        (self.observation, self.repetition) = (None, None);
         self.marks.clear();
-        self.is_unconfirmed = self.head.digest.is_some();
-        if !self.is_unconfirmed && cluster != self.head.cluster {
-            return Err("the cluster has another ID".to_owned());
+        if self.head.digest.is_none() {
+            return match (cluster == self.head.cluster, revision > Revision::EMPTY.0) {
+                (false, _) => Err("the cluster has another ID".to_owned()),
+                (true, true) => Err("no change is known by which to recognize the history".into()),
+                // All histories begin alike.
+                (true, false) => Ok(revision + 1),
+            };
         }
-        // All histories begin alike.
-        if !self.is_unconfirmed && self.head.revision > Revision::EMPTY.0 {
-            return Err("no change is known by which to recognise the history".to_owned());
-        }
-        Ok(self.head.revision + i64::from(!self.is_unconfirmed))
+        // A compaction may have taken a part of its own revision. The watch shows whether there
+        // was one by beginning a revision earlier.
+        let firsts = recent.map(|it| it.first).into_iter().chain(refill_from);
+        let from = firsts.filter(|first| (compact.max(1) + 1..=revision).contains(first)).min();
+        let (digests, refill) = Default::default();
+        self.repetition = Some(Repetition { from: from.unwrap_or(revision), digests, refill });
+        Ok(from.map_or(revision, |from| from - 1))
     }
 
-    /// Takes the events of one revision from this cluster, and the TTLs of their leases.
+    /// Takes the events of one revision, and the TTLs of their leases.
     ///
     /// # Errors
     /// Why the timeline ends.
-    pub fn add(
-        &mut self,
-        cluster: u64,
-        events: &[Event],
-        leases: BTreeMap<i64, i64>,
-    ) -> Result<(), String> {
+    pub fn add(&mut self, events: &[Event], leases: BTreeMap<i64, i64>) -> Result<(), String> {
         let revision = events.first().map_or(0, revision_of);
         let (_, digest) = records_of(events).ok_or(format!("revision {revision} is malformed"))?;
-        let last = self.head.revision;
-        if self.is_unconfirmed {
-            if (revision, Some(digest)) != (last, self.head.digest) {
-                return Err(format!("revision {last} has other changes now"));
+        let expected = match &self.repetition {
+            Some(repetition) if revision < repetition.from => return Ok(()),
+            Some(repetition) => repetition.from + repetition.digests.len() as i64,
+            None => self.head.revision + 1,
+        };
+        if revision != expected {
+            return Err(format!("revision {revision} follows revision {}", expected - 1));
+        }
+        if let Some(repetition) = &mut self.repetition {
+            repetition.digests.push(digest);
+            if self
+                .head
+                .refill_from
+                .is_some_and(|first| (repetition.from..=revision).contains(&first))
+            {
+                repetition.refill.add(events, leases);
             }
-            (self.is_unconfirmed, self.head.cluster) = (false, cluster);
-            return Ok(());
+            return if revision == self.head.revision { self.confirm() } else { Ok(()) };
         }
-        if revision != last + 1 {
-            return Err(format!("revision {revision} follows revision {last}"));
+        let before = self.changes.events.len();
+        self.changes.add(events, leases);
+        self.head.changed_bytes += (self.changes.events.len() - before) as u64;
+        (self.head.revision, self.head.digest, self.head.recent) = (revision, Some(digest), None);
+        self.digests.push_back(digest);
+        self.digests.drain(..self.digests.len().saturating_sub(RECENT_REVISIONS));
+        self.pass_marks();
+        Ok(())
+    }
+
+    fn confirm(&mut self) -> Result<(), String> {
+        let repetition = self.repetition.as_ref().expect("it is unconfirmed");
+        let (Head { revision, digest, recent, .. }, from) = (self.head, repetition.from);
+        let since = |first: i64| repetition.digests.get(usize::try_from(first - from).ok()?..);
+        let is_same = repetition.digests.last() == digest.as_ref()
+            && recent.is_none_or(|known| {
+                since(known.first).is_none_or(|seen| recent_of(revision, seen.iter()) == known)
+            });
+        if !is_same && !is_planted(Canary::ForkUnnoticed) {
+            return Err(format!("the revisions up to {revision} have other changes now"));
         }
-        let before = self.events.len();
-        events.iter().for_each(|it| prost::encoding::message::encode(EVENTS, it, &mut self.events));
-        self.leases.extend(leases);
-        self.head.changed_bytes += (self.events.len() - before) as u64;
-        (self.head.revision, self.head.digest) = (revision, Some(digest));
+        let Repetition { digests, refill, .. } = self.repetition.take().expect("it was looked at");
+        self.digests = digests[digests.len().saturating_sub(RECENT_REVISIONS)..].to_vec().into();
+        if let Some(first) = self.head.refill_from.take().filter(|_| !refill.events.is_empty()) {
+            (self.closed.0.revision, self.closed.0.digest) = (first - 1, None);
+            self.changes = refill;
+        }
         self.pass_marks();
         Ok(())
     }
 
     /// Takes the answer to a linearizable read on the connection of the watch.
-    pub fn mark(&mut self, mark: TimeMark) {
+    pub fn mark(&mut self, mark: TimeMark, asked_at: Tick) {
         if self.marks.len() == MARKS_MAX {
             self.marks.pop_front();
         }
-        self.marks.push_back(mark);
+        self.marks.push_back((mark, asked_at));
+        self.pass_marks();
+    }
+
+    /// Takes what goes into the segment that reaches its revision.
+    pub fn observe(&mut self, observation: Observation) {
+        // While the watch is behind, a later one would always be out of reach.
+        self.observation.get_or_insert(observation);
         self.pass_marks();
     }
 
     fn pass_marks(&mut self) {
-        while self
-            .marks
-            .front()
-            .is_some_and(|it| it.revision <= self.head.revision && !self.is_unconfirmed)
-        {
-            self.head.mark = self.marks.pop_front().expect("it was looked at");
+        let reached = if self.is_confirmed() { self.head.revision } else { return };
+        while let Some(&(mark, at)) = self.marks.front().filter(|(it, _)| it.revision <= reached) {
+            self.marks.pop_front();
+            (self.head.mark, self.marked_at) = (mark, Some(at));
         }
+        let Some(Observation { access, mut leases, .. }) =
+            self.observation.take_if(|it| it.revision <= reached)
+        else {
+            return;
+        };
+        let (notes, alive) = (&mut self.notes, BTreeSet::from_iter(leases.keys().copied()));
+        notes.access = notes.access.or((self.access != Some(access)).then_some(access));
+        match self.leases.replace(alive.clone()) {
+            None => {
+                (notes.lists_all_leases, notes.granted, notes.ended) = (true, leases, Vec::new())
+            }
+            Some(known) => {
+                leases.retain(|id, _| !known.contains(id));
+                notes.ended.retain(|id| !alive.contains(id));
+                notes.ended.extend(known.difference(&alive));
+                notes.granted.append(&mut leases);
+            }
+        }
+        self.access = Some(access);
+    }
+
+    /// The mark of the last segment.
+    #[must_use]
+    pub fn closed_mark(&self) -> TimeMark {
+        self.closed.0.mark
     }
 
     /// Whether the segments so far hold all that the newest mark names.
     #[must_use]
     pub fn is_closed(&self) -> bool {
-        self.head.mark.revision <= self.closed.0
+        self.head.mark.revision <= self.closed.0.revision
     }
 
     /// The name and the contents of the open segment, if it is due. With `is_urgent` it is due as
-    /// soon as it has anything new.
-    pub fn close(&mut self, now: Tick, is_urgent: bool) -> Option<(Object, Vec<u8>)> {
-        let (before, mark_before, since) = self.closed;
-        let Head { timeline, cluster, revision, digest, changed_bytes, mark } = self.head;
-        let is_due = match (revision > before, mark != mark_before) {
+    /// soon as it has anything new. `unstored_from` is the first revision that is not stored yet.
+    pub fn close(
+        &mut self,
+        now: Tick,
+        is_urgent: bool,
+        unstored_from: Option<i64>,
+    ) -> Option<(Object, Vec<u8>)> {
+        let (before, since) = self.closed;
+        let Head { timeline, cluster, revision, digest, changed_bytes, mark, .. } = self.head;
+        let is_due = match (revision > before.revision, mark != before.mark) {
             (false, false) => false,
             (true, true) => true,
             (true, false) => {
-                self.events.len() >= SEGMENT_BYTES || now >= since.plus_ms(SEGMENT_MS) || is_urgent
+                let is_full = self.changes.events.len() >= SEGMENT_BYTES;
+                is_urgent || is_full || now >= since.plus_ms(SEGMENT_MS)
             }
             (false, true) => {
-                is_urgent
-                    || mark.revision > mark_before.revision
-                    || now >= since.plus_ms(IDLE_SEGMENT_MS)
+                let has_news =
+                    mark.revision > before.mark.revision || self.notes != Segment::default();
+                is_urgent || has_news || now >= since.plus_ms(IDLE_SEGMENT_MS)
             }
         };
         if !is_due {
             return None;
         }
-        self.closed = (revision, mark, now);
-        let (leases, mut contents) =
-            (std::mem::take(&mut self.leases), std::mem::take(&mut self.events));
-        contents.extend(
-            Segment { cluster, digest, changed_bytes, leases, events: Vec::new() }.encode_to_vec(),
-        );
-        let kind = ObjectKind::Segment { first: before + 1, last: revision };
+        let recent =
+            Some(recent_of(revision, self.digests.iter())).filter(|it| it.first <= revision);
+        self.head.recent = recent;
+        self.closed = (self.head, now);
+        let OpenChanges { events: mut contents, leases } = std::mem::take(&mut self.changes);
+        let (access, previous) = (self.access, before.digest);
+        let notes = std::mem::take(&mut self.notes);
+        let segment = Segment { cluster, digest, changed_bytes, leases, access, previous, ..notes };
+        contents.extend(Segment { recent, unstored_from, ..segment }.encode_to_vec());
+        let kind = ObjectKind::Segment { first: before.revision + 1, last: revision };
         Some((Object { timeline, kind, mark, writer: self.writer, bytes: 0 }, contents))
     }
 }

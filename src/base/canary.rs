@@ -96,6 +96,10 @@ pub enum Canary {
     WithdrawnSwitchGoesOn,
     /// After a failed switch the new store is discarded, even if etcd is fenced already.
     FencedStoreDiscarded,
+    /// A backup continues its timeline although the cluster has other changes at its end.
+    ForkUnnoticed,
+    /// A backup deletes what is old by the wall clock alone.
+    RetentionTrustsTheClock,
 }
 
 thread_local! {

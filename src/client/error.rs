@@ -77,7 +77,7 @@ pub struct ClientError {
 }
 
 impl ClientError {
-    pub(super) fn new(failure: CallFailure, text: impl Into<String>) -> ClientError {
+    pub(crate) fn new(failure: CallFailure, text: impl Into<String>) -> ClientError {
         ClientError { failure, is_login: false, text: text.into() }
     }
 }

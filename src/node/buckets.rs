@@ -11,9 +11,7 @@ use serde::Serialize;
 use crate::base::access::Directory;
 use crate::base::effect::{AlarmKind, MOVE_BACK_ALARM};
 use crate::base::{LeaseId, MemberId, RaftIndex, Revision, Sub, Term};
-use crate::bolt::read::BoltSource;
 use crate::node::etcd_access;
-use crate::node::import::{EtcdFile, ImportError};
 use crate::node::member_state::SnapshotMeta;
 use crate::shard::mvcc::hash::bucket_key;
 use crate::wire::etcdserverpb as pb;
@@ -58,22 +56,20 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// With the users and roles of a file, these leases, and no alarm. A restore names the members.
-    ///
-    /// # Errors
-    /// [`ImportError`]: the file is damaged.
-    pub fn of_file<S: BoltSource>(
-        file: &EtcdFile<S>,
+    /// As of an entry, with these users and leases, and no alarm. A restore names the members.
+    #[must_use]
+    pub fn of_backup(
+        applied: (RaftIndex, Term),
+        directory: Directory,
         leases: BTreeMap<LeaseId, i64>,
         compact: Revision,
-    ) -> Result<Contents, ImportError> {
-        let applied = (RaftIndex(file.facts().consistent_index), file.facts().term);
+    ) -> Contents {
         let kept = SnapshotMeta {
             applied,
             leases: leases.into_iter().collect(),
             alarms: Default::default(),
         };
-        Ok(Contents { kept, directory: Arc::new(file.directory()?), members: Vec::new(), compact })
+        Contents { kept, directory: Arc::new(directory), members: Vec::new(), compact }
     }
 
     /// The last entry that it is as of, and the compact revision there.

@@ -9,12 +9,12 @@
 //!
 //! Tests: in its folders.
 
-pub(crate) mod archive;
 mod auth;
 pub(crate) mod clock;
 mod core;
 pub mod endpoint;
 pub mod log;
+pub(crate) mod metrics_port;
 pub(crate) mod names;
 pub(crate) mod net;
 pub(crate) mod offline;

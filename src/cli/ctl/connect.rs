@@ -26,6 +26,10 @@ impl CtlArgs {
     }
 
     pub(super) fn connect_to(&self, endpoints: &[String]) -> Result<Api, CtlError> {
+        Ok(Api::connect(self.api_settings(endpoints)?)?)
+    }
+
+    pub(super) fn api_settings(&self, endpoints: &[String]) -> Result<ApiSettings, CtlError> {
         let bytes = |name| {
             let bytes = usize::try_from(self.number(name)?).ok();
             Ok::<_, CtlError>(bytes.filter(|bytes| *bytes > 0))
@@ -45,7 +49,7 @@ impl CtlArgs {
         settings.endpoints =
             endpoints.iter().map(|one| (one.clone(), tls.of(one).cloned())).collect();
         settings.login = login::credentials(&self.flags);
-        Ok(Api::connect(settings)?)
+        Ok(settings)
     }
 
     /// Connects again, for a command that outlives its connections: a server that is gone may come

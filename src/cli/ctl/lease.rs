@@ -47,8 +47,6 @@ pub(super) const COMMANDS: [CtlCommand; 5] = [
     },
 ];
 
-pub(super) const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";
-
 /// The one lease that the words name.
 fn lease(args: &CtlArgs, command: &str) -> Result<i64, CtlError> {
     let what = format!("lease {command} command needs lease ID as argument");
@@ -78,7 +76,8 @@ fn revoke(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
 fn time_to_live(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let (id, keys) = (lease(&ctl.args, "timetolive")?, ctl.args.is_on("keys"));
     let request = pb::LeaseTimeToLiveRequest { id, keys };
-    let answer = ctl.connect()?.ask::<pb::LeaseTimeToLiveResponse>(TIME_TO_LIVE, &request);
+    let answer =
+        ctl.connect()?.ask::<pb::LeaseTimeToLiveResponse>(path::LEASE_TIME_TO_LIVE, &request);
     let answer = answer.map_err(|why| CtlError::from(why).with_code(BAD_CONNECTION))?;
     ctl.show(&answer, |out| {
         let pb::LeaseTimeToLiveResponse { granted_ttl, ttl, .. } = answer;

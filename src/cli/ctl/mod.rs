@@ -153,11 +153,6 @@ impl CtlError {
         CtlError { code, text: text.into(), failure: CallFailure::Other }
     }
 
-    /// A connection has to be given up.
-    fn lost(text: &str) -> CtlError {
-        CtlError { failure: CallFailure::Unavailable, ..CtlError::new(ERROR, text) }
-    }
-
     /// The same, and what it made impossible.
     fn within(self, what: &str) -> CtlError {
         CtlError { text: format!("{what} ({})", self.text), ..self }

@@ -5,7 +5,6 @@ use std::thread;
 
 use super::args::CtlArgs;
 use super::connect::endpoints;
-use super::storage::FORMAT;
 use super::{BAD_ARGS, Ctl, CtlCommand, CtlError, ERROR};
 use crate::base::format::StorageFormat;
 use crate::cli::flag::flag;
@@ -127,7 +126,7 @@ fn cancel(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
 }
 
 fn format_of(api: &Api) -> Result<FormatResponse, CtlError> {
-    let format = api.ask(FORMAT, &FormatRequest {});
+    let format = api.ask(path::STORAGE_FORMAT, &FormatRequest {});
     format.map_err(|why| {
         CtlError::from(why).within("move-back needs an endpoint that runs this Ringbolt")
     })

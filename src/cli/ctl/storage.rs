@@ -4,9 +4,9 @@ use super::print::Printable;
 use super::print::fields::FieldLines;
 use super::print::simple::line;
 use super::{Ctl, CtlCommand, CtlError};
+use crate::wire::client::message::path;
 use crate::wire::ringbolt as pb;
 
-pub(super) const FORMAT: &str = "/ringbolt.Storage/Format";
 const UPGRADE: &str = "/ringbolt.Storage/Upgrade";
 
 pub(super) const COMMANDS: [CtlCommand; 2] = [
@@ -36,7 +36,8 @@ impl Printable for pb::FormatResponse {
 }
 
 fn status(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
-    let answer: pb::FormatResponse = ctl.connect()?.ask(FORMAT, &pb::FormatRequest {})?;
+    let answer: pb::FormatResponse =
+        ctl.connect()?.ask(path::STORAGE_FORMAT, &pb::FormatRequest {})?;
     ctl.show(&answer, |out| {
         let pb::FormatResponse { format, newest, unready, .. } = &answer;
         if format >= newest {

@@ -19,6 +19,6 @@ pub(in crate::runtime) mod page_files;
 pub(in crate::runtime) mod queue;
 pub(crate) mod recovery;
 pub(crate) mod segments;
-pub(in crate::runtime) mod snapshot_writer;
-pub(in crate::runtime) mod write_back;
+pub(crate) mod snapshot_writer;
+pub(crate) mod write_back;
 pub(in crate::runtime) mod write_permits;

@@ -102,7 +102,7 @@ pub(super) fn read_span(dir: &Path, span: LogSpan) -> Result<Bytes, DiskFault> {
 }
 
 /// Makes a directory's entries durable.
-pub(in crate::runtime) fn sync_dir(path: &Path) -> io::Result<()> {
+pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 

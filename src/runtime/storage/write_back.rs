@@ -12,7 +12,7 @@ const PIECE_BYTES: u64 = 256 << 10;
 
 /// How far a file that only grows is on the disk. This makes nothing durable.
 #[derive(Debug, Default)]
-pub(in crate::runtime) struct WriteBack {
+pub(crate) struct WriteBack {
     len: u64,
     /// The end of the last piece that the kernel was told to write.
     begun: u64,
@@ -23,7 +23,7 @@ impl WriteBack {
     ///
     /// # Errors
     /// A write has failed. The kernel reports that once, so a later sync would not.
-    pub(in crate::runtime) fn appended(&mut self, file: &File, bytes: usize) -> io::Result<()> {
+    pub(crate) fn appended(&mut self, file: &File, bytes: usize) -> io::Result<()> {
         self.len += bytes as u64;
         while self.len - self.begun >= PIECE_BYTES {
             match sync_piece(file, self.begun, libc::SYNC_FILE_RANGE_WRITE) {

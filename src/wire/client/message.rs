@@ -37,6 +37,10 @@ pub mod path {
     pub const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
     /// Cluster
     pub const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
+    /// `Lease.LeaseTimeToLive`.
+    pub const LEASE_TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";
+    /// `Storage.Format`, which only Ringbolt has.
+    pub const STORAGE_FORMAT: &str = "/ringbolt.Storage/Format";
 }
 
 // --- writing ----------------------------------------------------------------------------------

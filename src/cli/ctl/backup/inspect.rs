@@ -1,25 +1,34 @@
 //! `backup status` and `backup verify`: what an archive can restore, by its names and by its bytes.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde_json::json;
 
 use super::{
-    ARCHIVE, KEY_FILE, NO_ENCRYPTION, S3_ENDPOINT, S3_ROLE, SCRATCH, StageProgress, Storage,
-    exact_time, open_archive,
+    ARCHIVE, KEY_FILE, NO_ENCRYPTION, S3_ENDPOINT, S3_ROLE, SCRATCH, StageProgress, open_archive,
+    open_storage,
 };
-use crate::backup::{Catalog, Object, ObjectKind, Replayer, Span};
+use crate::backup::{Archive, ArchiveError, ArchiveFault, Catalog, Span, exact_time, rough_time};
 use crate::cli::ctl::insight::{columns, escaped, wants_json};
 use crate::cli::ctl::{Ctl, CtlCommand, CtlError, ERROR};
+use crate::cli::flag::flag;
 use crate::cli::units;
-use crate::runtime::clock::Clock;
+use crate::runtime::clock::{Clock, pause};
 
 pub(super) const STATUS: CtlCommand = CtlCommand {
     name: "backup status",
     words: "",
     about: "Shows which revisions and times the archive holds, and its gaps. It reads only names, \
             and so needs no key.",
-    flags: &[ARCHIVE, KEY_FILE, NO_ENCRYPTION, S3_ENDPOINT, S3_ROLE],
+    flags: &[
+        ARCHIVE,
+        KEY_FILE,
+        NO_ENCRYPTION,
+        flag("all", "false", "list all segments, however long that takes"),
+        S3_ENDPOINT,
+        S3_ROLE,
+    ],
     run: status,
 };
 
@@ -32,16 +41,28 @@ pub(super) const VERIFY: CtlCommand = CtlCommand {
     run: verify,
 };
 
-const NO_BASE: &str = "the archive has no base yet: check --archive, and the log of `backup run`";
+/// After this time `status` lists no older segments.
+const STATUS_MS: u64 = 4_000;
+/// Time for a segment to arrive that a later one has overtaken.
+const UPLOAD_TIME: Duration = Duration::from_secs(3);
+/// An archive that has ended for longer gets a warning.
+const FRESH_MS: u64 = 60_000;
 
 fn status(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let [] = ctl.args.expect::<0>("backup status accepts no arguments")?;
-    let (is_json, catalog) = (wants_json(ctl)?, Catalog::read(&*open_archive(&ctl.args, false)?)?);
-    let (spans, now_ms) = (catalog.spans(), Clock::unix_ms());
-    let (gaps, holes) = (gaps(&catalog, &spans), catalog.holes());
+    let (is_json, (archive, place)) = (wants_json(ctl)?, open_archive(&ctl.args, false)?);
+    let (clock, now_ms) = (Clock::new(), Clock::unix_ms());
+    let mut catalog = Catalog::recent(&*archive, now_ms)?;
+    let has_time = || ctl.args.is_on("all") || clock.now().0 / 1_000_000 < STATUS_MS;
+    while has_time() && catalog.list_older(&*archive)? {}
+    let holes = lasting_holes(&*archive, &mut catalog)?;
+    let (spans, gaps, untimed) = (catalog.spans(), gaps(&catalog), untimed(&catalog));
+    let unlisted = catalog.unlisted_before_ms().map(exact_time);
     if is_json {
         let spans: Vec<_> = spans.iter().map(json_of).collect();
-        ctl.say(format!("{}\n", json!({"spans": spans, "gaps": gaps, "missing": holes})))?;
+        let all = json!({"archive": place, "spans": spans, "gaps": gaps, "missing": holes,
+                         "untimed": untimed, "unlisted_before": unlisted});
+        ctl.say(format!("{all}\n"))?;
     } else if !spans.is_empty() {
         let head =
             ["TIMELINE", "REVISIONS", "FROM", "TO", "SIZE", "VERIFIED"].map(String::from).into();
@@ -49,58 +70,84 @@ fn status(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
             [head].into_iter().chain(spans.iter().map(|it| cells(it, now_ms))).collect();
         let mut lines = columns(&rows, &|_| true);
         lines.extend(gaps.iter().map(|gap| format!("Gap: {gap}")));
+        lines.extend(untimed.iter().map(|stretch| format!("No times: {stretch}")));
         lines.extend(holes.iter().map(|hole| format!("Damage: {hole}")));
         ctl.say(lines.join("\n") + "\n")?;
     }
-    warn_of_foreign(ctl, &catalog);
+    if let Some(time) = unlisted {
+        ctl.warn(&format!(
+            "The segments before {time} were not listed, and count as complete: give --all to list \
+             them"
+        ));
+    }
+    warn(ctl, &catalog, now_ms);
     match (spans.is_empty(), holes.is_empty()) {
-        (true, _) => Err(NO_BASE.to_owned().into()),
+        (true, _) => Err(no_base(&place)),
         (false, false) => Err(CtlError::new(ERROR, "")),
         (false, true) => Ok(()),
     }
 }
 
-fn warn_of_foreign(ctl: &mut Ctl<'_>, catalog: &Catalog) {
+fn no_base(place: &str) -> CtlError {
+    let remedy = format!("check --archive, which is {place}, and the log of `backup run`");
+    format!("the archive has no base yet: {remedy}").into()
+}
+
+/// The holes that a second listing shows too. Segments arrive out of order, and are deleted or
+/// merged during a listing. The catalog becomes that listing.
+fn lasting_holes(
+    archive: &dyn Archive,
+    catalog: &mut Catalog,
+) -> Result<Vec<String>, ArchiveError> {
+    let seen = catalog.holes();
+    if seen.is_empty() {
+        return Ok(Vec::new());
+    }
+    let is_written = Clock::unix_ms().saturating_sub(catalog.end().time_ms) < FRESH_MS;
+    pause(if is_written { UPLOAD_TIME } else { Duration::ZERO });
+    *catalog = catalog.list_again(archive, Clock::unix_ms())?;
+    let lasting =
+        catalog.holes().into_iter().filter(|hole| seen.iter().any(|it| it.before == hole.before));
+    Ok(lasting.map(|hole| hole.to_string()).collect())
+}
+
+fn warn(ctl: &mut Ctl<'_>, catalog: &Catalog, now_ms: u64) {
     if let Some((count, name)) = &catalog.foreign {
         let name = escaped(name.as_bytes());
         ctl.warn(&format!("Names that are no part of the backup: {count}, such as {name}"));
     }
-}
-
-/// From when to when no state can be restored.
-pub(super) fn gaps_between(spans: &[Span]) -> Vec<(u64, u64)> {
-    let (mut gaps, mut reached_ms) = (Vec::new(), None);
-    for Span { from, to, .. } in spans {
-        gaps.extend(reached_ms.map(|since_ms| (since_ms, from.time_ms)).filter(|it| it.0 < it.1));
-        reached_ms = reached_ms.max(Some(to.time_ms));
+    let age_ms = catalog.spans().last().map(|span| now_ms.saturating_sub(span.to.time_ms));
+    if let Some(age) = age_ms.filter(|age_ms| *age_ms > FRESH_MS).map(rough_time) {
+        ctl.warn(&format!(
+            "Warning: the newest state is {age} old: see whether `backup run` runs."
+        ));
     }
-    gaps
 }
 
 /// A sentence for each gap, also for one that has not ended.
-fn gaps(catalog: &Catalog, spans: &[Span]) -> Vec<String> {
+fn gaps(catalog: &Catalog) -> Vec<String> {
     let tell = |(from, to)| format!("nothing between {} and {}", exact_time(from), exact_time(to));
-    let mut gaps: Vec<String> = gaps_between(spans).into_iter().map(tell).collect();
-    let reached_ms = spans.iter().map(|span| span.to.time_ms).max();
-    let newest =
-        catalog.newest().filter(|last| catalog.bases(last.timeline).is_empty()).zip(reached_ms);
-    gaps.extend(newest.map(|(last, since_ms)| {
-        format!(
-            "nothing after {}: timeline {} has no base yet",
-            exact_time(since_ms),
-            last.timeline
-        )
+    let mut gaps: Vec<String> = catalog.gaps().into_iter().map(tell).collect();
+    let reached_ms = catalog.spans().last().map(|span| span.to.time_ms);
+    gaps.extend(catalog.unbased().zip(reached_ms).map(|(timeline, since_ms)| {
+        format!("nothing after {}: timeline {timeline} has no base yet", exact_time(since_ms))
     }));
     gaps
 }
 
-fn cells(span: &Span, now_ms: u64) -> Vec<String> {
-    let ago = |time_ms: u64| match now_ms.saturating_sub(time_ms) / 1_000 {
-        seconds @ ..120 => format!("{seconds} s ago"),
-        seconds @ ..7_200 => format!("{} minutes ago", seconds / 60),
-        seconds @ ..172_800 => format!("{} hours ago", seconds / 3_600),
-        seconds => format!("{} days ago", seconds / 86_400),
+/// A sentence for each stretch that only `--revision` can restore.
+fn untimed(catalog: &Catalog) -> Vec<String> {
+    let stretches = catalog.spans().into_iter().flat_map(|span| catalog.untimed(&span));
+    let tell = |[from, to]: [crate::backup::TimeMark; 2]| {
+        let [since, until] = [from, to].map(|mark| exact_time(mark.time_ms));
+        let (first, last) = (from.revision + 1, to.revision);
+        format!("between {since} and {until} only --revision works, with {first} to {last}")
     };
+    stretches.map(tell).collect()
+}
+
+fn cells(span: &Span, now_ms: u64) -> Vec<String> {
+    let ago = |time_ms: u64| format!("{} ago", rough_time(now_ms.saturating_sub(time_ms)));
     let [from, to] = [span.from, span.to].map(|mark| units::count(mark.revision.cast_unsigned()));
     vec![
         span.timeline.to_string(),
@@ -124,58 +171,35 @@ fn json_of(span: &Span) -> serde_json::Value {
     })
 }
 
-/// Reads a base, and compares it with the one before it and the changes between them.
-pub(super) fn verify_base(
-    replayer: &Replayer<'_>,
-    catalog: &Catalog,
-    base: &Object,
-) -> Result<(), String> {
-    let (bases, revision) = (catalog.bases(base.timeline), base.mark.revision);
-    let place =
-        bases.iter().position(|it| it == base).ok_or_else(|| format!("{base} is missing"))?;
-    let own = replayer.digest(&catalog.plan_from(base, revision)?)?;
-    let Some(before) = bases[..place].last() else { return Ok(()) };
-    match replayer.digest(&catalog.plan_from(before, revision)?)? {
-        replayed if replayed == own => Ok(()),
-        (keys, _) => Err(format!(
-            "{base} has {} keys, and {before} with its changes gives {keys} others",
-            own.0
-        )),
-    }
-}
-
 fn verify(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let [] = ctl.args.expect::<0>("backup verify accepts no arguments")?;
-    let (storage, progress) = (Storage::open(&ctl.args, false)?, StageProgress::new());
-    let (catalog, add) = (storage.catalog()?, |bytes| progress.add(bytes));
-    let (spans, replayer) = (catalog.spans(), storage.replayer(&add));
-    let mut problems: BTreeSet<String> = catalog.holes().into_iter().collect();
-    let bases = || catalog.objects().filter(|object| object.kind == ObjectKind::Base);
-    let bytes =
-        |objects: &mut dyn Iterator<Item = &Object>| objects.map(|it| it.bytes).sum::<u64>();
+    let (storage, progress) = (open_storage(&ctl.args, false)?, StageProgress::new());
+    let (now_ms, add) = (Clock::unix_ms(), |bytes| progress.add(bytes));
+    let (mut catalog, reader) = (Catalog::whole(&*storage.archive, now_ms)?, storage.reader(&add));
+    let holes = lasting_holes(&*storage.archive, &mut catalog)?;
+    let ((objects, bytes), unfinished) = (catalog.size(), |why| format!("cannot finish: {why}"));
     // A replay ends at its first problem. This pass finds them all.
-    progress.begin("reading all objects", bytes(&mut catalog.objects()));
-    problems.extend(catalog.objects().filter_map(|object| replayer.check(object).err()));
-    progress.begin("replaying the changes", bytes(&mut catalog.objects().chain(bases())));
-    problems.extend(bases().filter_map(|base| verify_base(&replayer, &catalog, base).err()));
-    for Span { timeline, to, .. } in &spans {
-        let last = catalog.bases(*timeline).iter().rfind(|base| base.mark.revision <= to.revision);
-        let plan = catalog.plan_from(last.expect("a span has a base"), to.revision);
-        problems.extend(plan.and_then(|plan| replayer.digest(&plan)).err());
-    }
+    progress.begin("reading all objects", bytes);
+    let mut found = reader.check_objects(&catalog).map_err(unfinished)?;
+    progress.begin("replaying the changes", bytes.saturating_mul(2));
+    found.extend(reader.check_replays(&catalog).map_err(unfinished)?);
     progress.with_line(|line| line.end());
-    warn_of_foreign(ctl, &catalog);
-    if spans.is_empty() {
-        return Err(NO_BASE.to_owned().into());
+    warn(ctl, &catalog, now_ms);
+    if catalog.spans().is_empty() {
+        return Err(no_base(&storage.place));
     }
-    let gaps = gaps(&catalog, &spans).into_iter().map(|gap| format!("Gap: {gap}\n"));
-    ctl.say(gaps.chain(problems.iter().map(|it| format!("Damage: {it}\n"))).collect::<String>())?;
+    let tell = |why: &ArchiveError| match why.fault {
+        ArchiveFault::NoKey => format!("Not read: {why}\n"),
+        _ => format!("Damage: {why}\n"),
+    };
+    let holes = holes.iter().map(|hole| format!("Damage: {hole}\n"));
+    let problems: BTreeSet<String> = found.iter().map(tell).chain(holes).collect();
+    let gaps = gaps(&catalog).into_iter().map(|gap| format!("Gap: {gap}\n"));
+    ctl.say(gaps.chain(problems.iter().cloned()).collect::<String>())?;
     if !problems.is_empty() {
-        return Err("the revisions from each damaged place up to the next base cannot be restored"
-            .to_owned()
-            .into());
+        let why = "from each of these places up to the next base, a restore needs another copy";
+        return Err(why.to_owned().into());
     }
-    let (objects, bytes) = (catalog.objects().count() as u64, bytes(&mut catalog.objects()));
     ctl.say(format!(
         "{} objects of {} are intact\n",
         units::count(objects),

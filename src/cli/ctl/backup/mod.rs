@@ -8,24 +8,21 @@
 //!
 //! Tests: tests/go/backup_test.go.
 
-mod bases;
-mod follow;
 mod inspect;
 mod restore;
 mod run;
 
 use std::sync::Mutex;
-use std::time::Duration;
 
 use super::args::CtlArgs;
 use super::{BAD_ARGS, Ctl, CtlCommand, CtlError, ERROR};
-use crate::backup::{Archive, Catalog, Keys, Replayer};
+use crate::backup::shell::{self, BackupStorage, S3Settings, ScratchDir};
+use crate::backup::{Archive, ArchiveError, Keys};
 use crate::base::Tick;
 use crate::cli::flag::{ToolFlag, flag};
 use crate::cli::progress::ProgressLine;
 use crate::cli::units;
 use crate::config::go;
-use crate::runtime::archive::{self, S3Settings, ScratchDir};
 use crate::runtime::clock::Clock;
 use crate::runtime::storage::file::{self, TempFile};
 
@@ -59,6 +56,12 @@ impl From<String> for CtlError {
     }
 }
 
+impl From<ArchiveError> for CtlError {
+    fn from(why: ArchiveError) -> CtlError {
+        why.text.into()
+    }
+}
+
 /// A flag's value, or else that of its variable.
 fn setting(args: &CtlArgs, name: &str) -> Option<String> {
     let variable =
@@ -75,7 +78,7 @@ fn keygen(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let path = path.ok_or_else(|| CtlError::new(BAD_ARGS, "name the file in --key-file"))?;
     let mut draft = TempFile::create(&path)?;
     let old = if std::path::Path::new(&path).exists() { file::read(&path)? } else { String::new() };
-    let key: String = archive::random::<32>()?.iter().map(|byte| format!("{byte:02x}")).collect();
+    let key: String = shell::random::<32>()?.iter().map(|byte| format!("{byte:02x}")).collect();
     let text = format!(
         "{old}{}# {}\n{key}\n",
         if old.is_empty() || old.ends_with('\n') { "" } else { "\n" },
@@ -88,7 +91,11 @@ fn keygen(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     ))
 }
 
-fn open_archive(args: &CtlArgs, is_written: bool) -> Result<Box<dyn Archive + Send>, CtlError> {
+/// The archive, and where it is.
+fn open_archive(
+    args: &CtlArgs,
+    is_written: bool,
+) -> Result<(Box<dyn Archive + Send>, String), CtlError> {
     let place = setting(args, "archive");
     let place = place
         .ok_or_else(|| CtlError::new(BAD_ARGS, "name a directory or a bucket in --archive"))?;
@@ -99,38 +106,21 @@ fn open_archive(args: &CtlArgs, is_written: bool) -> Result<Box<dyn Archive + Se
         endpoint: args.text("s3-endpoint").to_owned(),
         may_ask_metadata: args.is_on("s3-instance-role"),
     };
-    Ok(archive::open(&place, &s3, is_written)?)
+    Ok(shell::open(&place, &s3, is_written)?)
 }
 
-/// An archive, with its keys and scratch space.
-struct Storage {
-    archive: Box<dyn Archive + Send>,
-    keys: Keys,
-    scratch: ScratchDir,
-}
-
-impl Storage {
-    fn open(args: &CtlArgs, is_written: bool) -> Result<Storage, CtlError> {
-        let read =
-            |path: String| Keys::parse(&file::read(&path)?).map_err(|why| format!("{path}: {why}"));
-        let mut keys = setting(args, "key-file").map(read).transpose()?.unwrap_or_default();
-        keys.is_plain = args.is_on("no-encryption");
-        if keys.count() == 0 && !keys.is_plain {
-            let text = "there is no key: make one with `ringbolt backup keygen` and name its file \
-                        in --key-file, or give --no-encryption";
-            return Err(CtlError::new(BAD_ARGS, text));
-        }
-        let scratch = ScratchDir(args.text("scratch-dir").into());
-        Ok(Storage { archive: open_archive(args, is_written)?, keys, scratch })
+fn open_storage(args: &CtlArgs, is_written: bool) -> Result<BackupStorage, CtlError> {
+    let read =
+        |path: String| Keys::parse(&file::read(&path)?).map_err(|why| format!("{path}: {why}"));
+    let mut keys = setting(args, "key-file").map(read).transpose()?.unwrap_or_default();
+    keys.is_plain = args.is_on("no-encryption");
+    if keys.count() == 0 && !keys.is_plain {
+        let text = "there is no key: make one with `ringbolt backup keygen` and name its file in \
+                    --key-file, or give --no-encryption";
+        return Err(CtlError::new(BAD_ARGS, text));
     }
-
-    fn catalog(&self) -> Result<Catalog, String> {
-        Catalog::read(&*self.archive)
-    }
-
-    fn replayer<'a>(&'a self, progress: &'a (dyn Fn(u64) + Sync)) -> Replayer<'a> {
-        Replayer { archive: &*self.archive, keys: &self.keys, scratch: &self.scratch, progress }
-    }
+    let (archive, place) = open_archive(args, is_written)?;
+    Ok(BackupStorage { archive, place, keys, scratch: ScratchDir(args.text("scratch-dir").into()) })
 }
 
 /// A flag's length of time in milliseconds. It may begin with days: `7d`, `1d12h`.
@@ -143,13 +133,6 @@ fn length_ms(args: &CtlArgs, name: &str) -> Result<u64, CtlError> {
     let wrong =
         || CtlError::new(BAD_ARGS, format!("--{name} is a length of time, such as 20m or 7d"));
     length.map(|(days, ns)| u64::from(days) * 86_400_000 + ns / 1_000_000).ok_or_else(wrong)
-}
-
-/// A time as `--time` takes it.
-fn exact_time(unix_ms: u64) -> String {
-    let mut text = String::new();
-    crate::runtime::log::put_time(&mut text, Duration::from_millis(unix_ms));
-    text
 }
 
 /// Shows on standard error how far a command is. Several threads may add to it.

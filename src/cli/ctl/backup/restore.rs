@@ -4,16 +4,17 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::{
-    ARCHIVE, KEY_FILE, NO_ENCRYPTION, S3_ENDPOINT, S3_ROLE, StageProgress, Storage, exact_time,
-    length_ms,
+    ARCHIVE, KEY_FILE, NO_ENCRYPTION, S3_ENDPOINT, S3_ROLE, StageProgress, length_ms, open_storage,
 };
-use crate::backup::{Catalog, Outside, Scratch, Target, Timeline};
+use crate::backup::shell::ScratchDir;
+use crate::backup::{
+    ArchiveError, ArchiveFault, Catalog, Plan, Scratch, Target, Timeline, exact_time, rough_time,
+};
 use crate::base::Revision;
 use crate::cli::ctl::args::CtlArgs;
 use crate::cli::ctl::{BAD_ARGS, Ctl, CtlCommand, CtlError};
 use crate::cli::flag::flag;
 use crate::cli::units;
-use crate::runtime::archive::ScratchDir;
 use crate::runtime::clock::Clock;
 use crate::runtime::offline::save::SnapshotFile;
 
@@ -49,60 +50,99 @@ fn run(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     if std::path::Path::new(&path).exists() {
         return Err(CtlError::new(BAD_ARGS, format!("{path} exists: name a new file")));
     }
-    let mut storage = Storage::open(&ctl.args, false)?;
+    let mut storage = open_storage(&ctl.args, false)?;
     if ctl.args.text("scratch-dir").is_empty() {
         storage.scratch = ScratchDir(std::path::Path::new(&path).with_file_name("."));
     }
-    let catalog = storage.catalog()?;
-    let plan = catalog.plan(target, timeline).map_err(describe)?;
-    let next = if ctl.args.is_on("keep-revision") {
-        plan.revision
-    } else {
-        bumped(&catalog, Clock::unix_ms())
-    };
+    let (progress, now_ms) = (StageProgress::new(), Clock::unix_ms());
+    let add = |bytes| progress.add(bytes);
+    let (reader, mut catalog) = (storage.reader(&add), Catalog::recent(&*storage.archive, now_ms)?);
+    let plan = reader.plan(&mut catalog, target, timeline).map_err(|why| why.to_string())?;
+    let next =
+        if ctl.args.is_on("keep-revision") { plan.revision } else { bumped(&catalog, now_ms) };
     // The base, the sorted records and the file may all be on this disk.
-    let base_bytes = storage.replayer(&|_| ()).base_head(&plan.base)?.snapshot_bytes;
-    storage.scratch.file(base_bytes.saturating_mul(if ctl.args.is_given("scratch-dir") {
-        1
-    } else {
-        2
-    }))?;
-
-    let (mut file, progress, mut keys) = (SnapshotFile::create(&path)?, StageProgress::new(), 0);
-    let changes: u64 = plan.segments.iter().map(|segment| segment.bytes).sum();
-    progress.begin("reading the archive", plan.base.bytes + 2 * changes);
-    let buckets = storage.replayer(&|bytes| progress.add(bytes)).restore(
-        &plan,
-        Revision(next),
-        &mut |record| {
-            keys += 1;
-            progress.add(0);
-            file.add(record)
-        },
-    )?;
+    let copies = if ctl.args.is_given("scratch-dir") { 1 } else { 2 };
+    let mut begin = |bytes, snapshot_bytes: u64| {
+        progress.begin("reading the base", bytes);
+        storage.scratch.file(snapshot_bytes.saturating_mul(copies)).map(drop)
+    };
+    let mut restore = reader.begin_restore(&mut catalog, &plan, &mut begin).map_err(with_remedy)?;
+    let (mut file, mut keys) = (SnapshotFile::create(&path)?, 0);
+    progress.begin("reading the changes", restore.bytes());
+    let buckets = restore.finish(Revision(next), &mut |record| {
+        keys += 1;
+        progress.add(0);
+        file.add(record)
+    });
     let mut before = None;
-    file.finish(buckets, &mut |bytes, all| {
+    file.finish(buckets.map_err(with_remedy)?, &mut |bytes, all| {
         if before.is_none() {
             progress.begin("writing the snapshot", all);
         }
         progress.add(bytes - before.replace(bytes).unwrap_or(0));
     })?;
-    drop(progress);
-    let time =
-        plan.time_ms.map(|time_ms| format!(" at {}", exact_time(time_ms))).unwrap_or_default();
+    progress.with_line(|line| line.end());
     let [revision, next] = [plan.revision, next].map(|it| units::count(it.cast_unsigned()));
     ctl.say(format!(
-        "Wrote the state of revision {revision}{time} to {path}, a snapshot with {} keys. It \
+        "Wrote the state of revision {revision} {} to {path}, a snapshot with {} keys. It \
          continues at revision {next}.\n",
+        time_of(&plan, now_ms),
         units::count(keys)
-    ))
+    ))?;
+    plan.warnings
+        .iter()
+        .chain(&restore.warnings)
+        .for_each(|it| ctl.warn(&format!("Warning: {it}.")));
+    Ok(())
+}
+
+fn time_of(Plan { between_ms: (from_ms, until_ms), .. }: &Plan, now_ms: u64) -> String {
+    match until_ms - from_ms {
+        ..=15_000 => {
+            format!(
+                "at {} ({} ago)",
+                exact_time(*until_ms),
+                rough_time(now_ms.saturating_sub(*until_ms))
+            )
+        }
+        _ => format!("at a time between {} and {}", exact_time(*from_ms), exact_time(*until_ms)),
+    }
+}
+
+fn with_remedy(why: ArchiveError) -> String {
+    match why.fault {
+        ArchiveFault::Missing => format!("{why}: `backup status` shows what can be restored"),
+        ArchiveFault::Damaged => format!(
+            "{why}. The archive has no other copy. A name begins with its first revision: ask for \
+             an earlier one with --revision, or for one after the next base"
+        ),
+        ArchiveFault::NoKey | ArchiveFault::Unavailable => why.text,
+    }
 }
 
 /// A revision above all that the cluster can have reached, if it writes a billion a day.
 fn bumped(catalog: &Catalog, now_ms: u64) -> i64 {
-    let unseen_ms =
-        now_ms.saturating_sub(catalog.newest().map_or(now_ms, |last| last.mark.time_ms));
-    catalog.highest_revision() + BUMP * (1 + (unseen_ms / HALF_DAY_MS).cast_signed())
+    let end = catalog.end();
+    end.revision + BUMP * (1 + (now_ms.saturating_sub(end.time_ms) / HALF_DAY_MS).cast_signed())
+}
+
+/// RFC 3339, and what `date` and `kubectl` print: a space before the time, and a zone without a
+/// colon.
+fn parse_time(text: &str) -> Option<u64> {
+    let text = text.trim().trim_end_matches(" UTC").to_owned()
+        + if text.trim().ends_with(" UTC") { " Z" } else { "" };
+    let mut text = text.replace("+0000 Z", "Z").replace("+00:00 Z", "Z");
+    if text.get(10..11) == Some(" ") {
+        text.replace_range(10..11, "T");
+    }
+    let mut text = text.replace(' ', "");
+    match text.rfind(['+', '-']).filter(|at| *at > 10).map(|at| (at, text.len() - at)) {
+        Some((at, 5)) if text.is_ascii() => text.insert(at + 3, ':'),
+        Some((_, 3)) => text.push_str(":00"),
+        _ => {}
+    }
+    let time = OffsetDateTime::parse(&text, &Rfc3339).ok()?;
+    u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok()
 }
 
 fn target_of(args: &CtlArgs) -> Result<(Target, Option<Timeline>), CtlError> {
@@ -114,10 +154,7 @@ fn target_of(args: &CtlArgs) -> Result<(Target, Option<Timeline>), CtlError> {
                 Target::Time(Clock::unix_ms().saturating_sub(length_ms(args, "ago")?))
             }
             [false, true, false] => {
-                let text = args.text("time").replace(" UTC", "Z").replacen(' ', "T", 1);
-                let time = OffsetDateTime::parse(&text, &Rfc3339).ok();
-                let time_ms =
-                    time.and_then(|it| u64::try_from(it.unix_timestamp_nanos() / 1_000_000).ok());
+                let time_ms = parse_time(args.text("time"));
                 Target::Time(time_ms.ok_or_else(|| {
                     wrong("--time needs seconds and a zone: 2030-01-31T14:05:00Z")
                 })?)
@@ -135,24 +172,26 @@ fn target_of(args: &CtlArgs) -> Result<(Target, Option<Timeline>), CtlError> {
     Ok((target, timeline.transpose()?))
 }
 
-fn describe(why: Outside) -> String {
-    match why {
-        Outside::Missing(what) => format!("{what}: `backup status` shows what can be restored"),
-        Outside::Beyond(None) => {
-            "the archive has no base: check --archive and --timeline".to_owned()
+#[cfg(test)]
+mod tests {
+    use super::parse_time;
+
+    #[test]
+    fn a_time_is_taken_as_tools_print_it() {
+        for text in [
+            "1970-01-01T01:00:00Z",
+            "1970-01-01 01:00:00 UTC",
+            "1970-01-01T01:00:00+0000",
+            "1970-01-01 01:00:00.000 +0000 UTC",
+            "1970-01-01 03:30:00 +0230",
+            "1970-01-01T00:00:00-01",
+            "1970-01-01 02:00:00+01:00",
+        ] {
+            assert_eq!(parse_time(text), Some(3_600_000), "{text}");
         }
-        Outside::Beyond(Some((timeline, mark))) => format!(
-            "the archive does not have that state; the nearest one is --timeline={timeline} \
-             --revision={}, of {}",
-            mark.revision,
-            exact_time(mark.time_ms)
-        ),
-        Outside::Ambiguous(timelines) => {
-            let names: Vec<String> = timelines.iter().map(Timeline::to_string).collect();
-            format!(
-                "several timelines have that state: name one of {} in --timeline",
-                names.join(", ")
-            )
-        }
+        assert_eq!(
+            ["1970-01-01T01:00:00", "", "1970-01-01T01:00:00+0é0"].map(parse_time),
+            [None; 3]
+        );
     }
 }

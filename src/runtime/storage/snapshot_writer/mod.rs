@@ -136,7 +136,7 @@ pub(in crate::runtime) fn sort_beside(path: &Path) -> io::Result<ExternalSort> {
 }
 
 /// A file that has no name any more: it goes when it is closed, by whom or what ever.
-pub(in crate::runtime) fn nameless(path: &Path) -> io::Result<File> {
+pub(crate) fn nameless(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     let file = options.read(true).write(true).create(true).truncate(true).mode(0o600).open(path)?;
     fs::remove_file(path)?;
@@ -144,7 +144,7 @@ pub(in crate::runtime) fn nameless(path: &Path) -> io::Result<File> {
 }
 
 /// Bytes that the file's disk has left for this process.
-pub(in crate::runtime) fn free_bytes(file: &File) -> io::Result<u64> {
+pub(crate) fn free_bytes(file: &File) -> io::Result<u64> {
     // SAFETY: all zeros are a value of this struct of numbers; the call fills it and keeps nothing.
     #[expect(unsafe_code, reason = "std does not ask for free space")]
     let (result, found) = unsafe {

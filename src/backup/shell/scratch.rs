@@ -1,11 +1,13 @@
 //! Files without a name, which go with the process: for bases, and for segments that wait.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
 
 use crate::backup::{Object, Scratch, ScratchFile};
 use crate::bolt::read::BoltSource;
@@ -18,8 +20,8 @@ use crate::runtime::storage::write_back::WriteBack;
 const RESERVE_BYTES: u64 = 256 << 20;
 /// After so many bytes a file looks at the free space.
 const CHECK_EVERY_BYTES: u64 = 16 << 20;
-/// With so many bytes of segments waiting, the next one waits until all are stored.
-const SPOOL_BYTES_MAX: u64 = 4 << 30;
+/// Bytes of waiting segments that stay in memory, and that go to a file beyond those.
+const SPOOL_BYTES_MAX: (u64, u64) = (32 << 20, 4 << 30);
 
 /// The folder of scratch files.
 #[derive(Debug)]
@@ -88,71 +90,72 @@ impl BoltSource for Nameless {
     }
 }
 
-/// Sealed segments on their way to the archive, in their order. Kubernetes keeps only minutes of
-/// history, so the runner goes on reading while the archive is down.
+/// Sealed segments on their way to the archive. Kubernetes keeps only minutes of history, so the
+/// runner goes on reading while the archive is down.
 #[derive(Debug)]
-pub struct Spool {
+pub(super) struct Spool {
     file: File,
-    /// Each with its offset in the file.
-    waiting: Mutex<VecDeque<(Object, u64)>>,
-    changed: Condvar,
+    state: Mutex<SpoolState>,
+}
+
+#[derive(Debug, Default)]
+struct SpoolState {
+    in_memory: BTreeMap<Object, Bytes>,
+    memory_bytes: u64,
+    /// The offset and the length of each.
+    in_file: BTreeMap<Object, (u64, u64)>,
+    file_bytes: u64,
 }
 
 impl Spool {
-    /// An empty one.
-    ///
-    /// # Errors
-    /// A sentence.
-    pub fn new(folder: &ScratchDir) -> Result<Spool, String> {
-        Ok(Spool { file: folder.open(0)?, waiting: Mutex::default(), changed: Condvar::new() })
+    pub(super) fn new(folder: &ScratchDir) -> Result<Spool, String> {
+        Ok(Spool { file: folder.open(0)?, state: Mutex::default() })
     }
 
-    fn lock(&self) -> MutexGuard<'_, VecDeque<(Object, u64)>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, SpoolState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a segment. Without room, it waits until all others are stored.
-    ///
-    /// # Errors
-    /// There is no room even then.
-    pub fn push(&self, object: Object, sealed: &[u8]) -> io::Result<()> {
-        let (mut waiting, bytes) = (self.lock(), sealed.len() as u64);
-        let mut at = waiting.back().map_or(0, |(last, at)| at + last.bytes);
-        if at > 0 && (at + bytes > SPOOL_BYTES_MAX || check_room(&self.file, bytes).is_err()) {
-            let drained = self.changed.wait_while(waiting, |waiting| !waiting.is_empty());
-            (waiting, at) = (drained.unwrap_or_else(PoisonError::into_inner), 0);
+    /// Adds a segment. False if there is no room for more.
+    pub(super) fn push(&self, segment: Object, sealed: Vec<u8>) -> bool {
+        let (mut state, bytes) = (self.lock(), sealed.len() as u64);
+        let (fits, at) = (state.memory_bytes < SPOOL_BYTES_MAX.0, state.file_bytes);
+        let write =
+            || check_room(&self.file, bytes).and_then(|()| self.file.write_all_at(&sealed, at));
+        if !fits && at + bytes <= SPOOL_BYTES_MAX.1 && write().is_ok() {
+            state.in_file.insert(segment, (at, bytes));
+            state.file_bytes += bytes;
+            return true;
         }
-        self.file.write_all_at(sealed, at)?;
-        waiting.push_back((Object { bytes, ..object }, at));
-        self.changed.notify_all();
-        Ok(())
+        state.in_memory.insert(segment, sealed.into());
+        state.memory_bytes += bytes;
+        fits
     }
 
-    /// Waits for the oldest segment.
-    ///
-    /// # Errors
-    /// It cannot be read.
-    pub fn first(&self) -> io::Result<(Object, Vec<u8>)> {
-        let waiting = self.changed.wait_while(self.lock(), |waiting| waiting.is_empty());
-        let (object, at) = waiting.unwrap_or_else(PoisonError::into_inner)[0];
-        let mut sealed = vec![0; object.bytes as usize];
-        self.file.read_exact_at(&mut sealed, at).map(|()| (object, sealed))
+    pub(super) fn read(&self, segment: &Object) -> io::Result<Bytes> {
+        let state = self.lock();
+        let Some((at, len)) = state.in_file.get(segment).copied() else {
+            return Ok(state.in_memory[segment].clone());
+        };
+        drop(state);
+        let mut sealed = vec![0; len as usize];
+        self.file.read_exact_at(&mut sealed, at).map(|()| sealed.into())
     }
 
-    /// The oldest segment is stored.
-    pub fn pop(&self) {
-        let mut waiting = self.lock();
-        waiting.pop_front();
-        if waiting.is_empty() {
+    /// The segment is stored.
+    pub(super) fn remove(&self, segment: &Object) {
+        let mut state = self.lock();
+        state.memory_bytes -= state.in_memory.remove(segment).map_or(0, |it| it.len() as u64);
+        if state.in_file.remove(segment).is_some() && state.in_file.is_empty() {
+            state.file_bytes = 0;
             // The next segments use the space again in any case.
             let _ = self.file.set_len(0);
-            self.changed.notify_all();
         }
     }
 
     /// Bytes that wait.
-    #[must_use]
-    pub fn bytes(&self) -> u64 {
-        self.lock().iter().map(|(object, _)| object.bytes).sum()
+    pub(super) fn bytes(&self) -> u64 {
+        let state = self.lock();
+        state.memory_bytes + state.in_file.values().map(|(_, len)| len).sum::<u64>()
     }
 }
