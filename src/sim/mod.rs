@@ -13,6 +13,7 @@
 //! Tests: tests/sim/member.rs and tests/sim/group.rs (seeds); tests/sim/write_path.rs
 //! (interleavings by hand).
 
+pub mod backup;
 pub mod checker;
 pub(crate) mod clock;
 pub mod disk;

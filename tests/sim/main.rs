@@ -1,5 +1,6 @@
 //! Tests in the simulators, which run the server's own rules without I/O.
 
+mod backup;
 mod canaries;
 mod group;
 mod histories;
