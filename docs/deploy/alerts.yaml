@@ -82,9 +82,40 @@ groups:
         annotations:
           summary: The backup has a new gap.
           description: "`ringbolt backup status` shows the times that cannot be restored."
+      - alert: RingboltBackupLacksTimes
+        expr: time() - ringbolt_backup_last_untimed_timestamp_seconds < 3600
+        labels: { severity: info }
+        annotations:
+          summary: No runner was watching for a while, so that time can be restored only by revision.
+          description: "`ringbolt backup status` shows the revisions."
       - alert: RingboltBackupFailsVerification
         expr: increase(ringbolt_backup_failed_verifications_total[12h]) > 0
         labels: { severity: critical }
         annotations:
-          summary: A base of the backup has failed its verification.
+          summary: A verification of the backup has found damage.
           description: "`ringbolt backup verify` names the object."
+      - alert: RingboltBackupHasNoNewBase
+        expr: time() - ringbolt_backup_last_verification_timestamp_seconds > 2 * ringbolt_backup_base_every_seconds
+        for: 1h
+        labels: { severity: critical }
+        annotations:
+          summary: No base of the backup has been verified for twice --base-every.
+          description: The log of `ringbolt backup run` names the cause.
+      - alert: RingboltBackupWorkFails
+        expr: ringbolt_backup_failing_seconds > 900
+        labels: { severity: warning }
+        annotations:
+          summary: "The backup's {{ $labels.work }} has failed for {{ $value | humanizeDuration }}."
+          description: The log of `ringbolt backup run` names the cause.
+      - alert: RingboltBackupLacksUsers
+        expr: ringbolt_backup_access_lag_seconds > 1800
+        labels: { severity: warning }
+        annotations:
+          summary: No base of the backup has the cluster's users and roles.
+          description: A restore would bring back older ones. The log of `ringbolt backup run` names the cause.
+      - alert: RingboltBackupClockJumped
+        expr: increase(ringbolt_backup_clock_jumps_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: The clock of the backup's machine has jumped.
+          description: The archive has the times of that clock. See to NTP there.
