@@ -55,7 +55,7 @@ pub(super) struct StoreCheckpoint {
     gathered: UndoBuilder,
     separator: Separator,
     conversion: Conversion,
-    /// It has left leaves of `values` to clean.
+    /// It has left leaves of `values` to clean, or deleted keys in `current`.
     has_garbage: bool,
     /// It cleans a leaf of `values` however little of it is unneeded.
     is_thorough: bool,
@@ -364,8 +364,12 @@ impl Store {
             tree::MergeStep::Wanted(pages) => return Err(ReadStop::Wanted(pages)),
             tree::MergeStep::Done(root) => {
                 assert!(kind != TreeKind::Undo || gathered.is_undo_taken(), "history was left out");
-                if kind == TreeKind::Values {
-                    checkpoint.has_garbage = root.is_some() && merge.cleans_bytes() == 0;
+                match kind {
+                    TreeKind::Current => checkpoint.has_garbage = merge.is_purge_cut_short(),
+                    TreeKind::Values => {
+                        checkpoint.has_garbage |= root.is_some() && merge.cleans_bytes() == 0;
+                    }
+                    _ => {}
                 }
                 *checkpoint.trees.at(kind) = root;
                 match next_of(kind) {
@@ -403,6 +407,9 @@ impl Store {
         let kind_of = (kind, self.settings.sizes);
         let mut merge = TreeMerge::new(kind_of, self.root(kind), checkpoint.cut, changes);
         merge.sweep(sweep);
+        if kind == TreeKind::Current && !self.is_tight {
+            merge.limit_purge(self.settings.sizes.sweep_bytes);
+        }
         if kind == TreeKind::Undo && checkpoint.cut > self.tree_cut {
             merge.forget_replaced();
         }

@@ -64,6 +64,8 @@ pub struct TreeMerge<I> {
     drop_below: Revision,
     /// Entries of `undo` at that revision lose what they replaced.
     forgets_replaced: bool,
+    /// Bytes of the leaves that it may still write again only for their waste.
+    purges_bytes: usize,
     sweep: ValueSweep,
     changes: TreeChanges<I>,
     /// The old branches above the place that is reached, the root's first.
@@ -149,6 +151,7 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
             sizes,
             drop_below,
             forgets_replaced: false,
+            purges_bytes: usize::MAX,
             sweep: ValueSweep::default(),
             changes: TreeChanges::new(changes),
             path,
@@ -162,6 +165,18 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
     /// replaced. This merge leaves that out: it may be the values of a large deletion.
     pub fn forget_replaced(&mut self) {
         self.forgets_replaced = true;
+    }
+
+    /// Leaves the waste in the leaves after so many bytes. Deleted keys may be in every leaf, and
+    /// to write them all again would hold up the writers.
+    pub fn limit_purge(&mut self, bytes: usize) {
+        self.purges_bytes = bytes;
+    }
+
+    /// Whether it may have left some waste.
+    #[must_use]
+    pub fn is_purge_cut_short(&self) -> bool {
+        self.purges_bytes == 0
     }
 
     /// Has a merge of `values` mark and clean the old leaves.
@@ -281,6 +296,9 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
             }
             Fate::Open { is_pull } => {
                 self.take_apart(&child, level, lower, upper.clone(), file)?;
+                if level == 0 && child.has_waste(self.drop_below) {
+                    self.purges_bytes = self.purges_bytes.saturating_sub(child.at.logical as usize);
+                }
                 if has_values {
                     let left = self.sweep.cleans_bytes.saturating_sub(child.at.logical as usize);
                     self.sweep.cleans_bytes = left;
@@ -332,7 +350,8 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
         let is_moved =
             moves_from < u32::MAX && (level > 0 || child.pages().any(|at| at.unit >= moves_from));
         let has_replaced = self.forgets_replaced && child.total.oldest == self.drop_below;
-        let has_waste = child.has_waste(self.drop_below) || self.sweep.enters(child, upper);
+        let is_purged = self.purges_bytes > 0 && child.has_waste(self.drop_below);
+        let has_waste = is_purged || self.sweep.enters(child, upper);
         if is_touched != is_patched || has_waste || has_replaced || is_moved {
             return Fate::Open { is_pull: false };
         }
@@ -444,7 +463,7 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
     /// child that it is at and those that changes in sight touch.
     fn wanted(&mut self, pages: &dyn Pages) -> Result<Vec<PageRef>, ReadStop> {
         let branch = self.path.last().expect("a branch is gone through");
-        let (kind, drop_below) = (self.kind, self.drop_below);
+        let (kind, drop_below, is_purging) = (self.kind, self.drop_below, self.purges_bytes > 0);
         let mut wanted = Vec::new();
         // Changes of `undo` lie above all of its pages, and may be too large to hold many at once.
         let in_sight = (kind != TreeKind::Undo).then(|| self.changes.in_sight().0);
@@ -452,7 +471,7 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
         for place in branch.next..branch.page.len() {
             let child = branch.child(place)?;
             let upper = branch.upper_of(place)?;
-            let mut is_touched = place == branch.next || child.has_waste(drop_below);
+            let mut is_touched = place == branch.next || is_purging && child.has_waste(drop_below);
             while changes.next_if(|change| upper.as_ref().is_none_or(|u| change.key < u)).is_some()
             {
                 is_touched = true;

@@ -184,6 +184,18 @@ fn writers_get_their_room_in_step_with_the_cleaning_after_a_compaction() {
 }
 
 #[test]
+fn deleted_keys_in_all_leaves_are_dropped_by_several_checkpoints() {
+    let mut pods = Pods::new(StorageFormat::Inline);
+    pods.shard.store.settings.sizes.sweep_bytes = 200_000;
+    (0..KEYS).step_by(2).for_each(|number| pods.delete(number));
+    assert_eq!(pods.checkpoint(), 1);
+    pods.put(1);
+    pods.compact(pods.revision);
+    assert!(pods.checkpoint() > 2);
+    assert!(pods.shard.store.trees.current.is_some_and(|it| it.total.oldest > pods.revision));
+}
+
+#[test]
 fn a_defragmentation_frees_what_a_compaction_leaves_in_full_leaves() {
     let mut pods = Pods::new(StorageFormat::Separated);
     (0..KEYS).step_by(3).for_each(|number| pods.delete(number));
