@@ -37,10 +37,11 @@ mod segmenter;
 pub(crate) mod shell;
 #[cfg(test)]
 mod tests;
+pub(crate) mod undo;
 mod verify;
 
 pub use catalog::{Catalog, Span};
-pub use contents::AccessState;
+pub use contents::{AccessState, BaseHead};
 pub use error::{ArchiveError, ArchiveFault};
 pub use keys::Keys;
 pub use moments::{Outside, Plan, Target, exact_time, rough_time};

@@ -115,7 +115,8 @@ impl ArchiveReader<'_> {
         self.replay_after(revision.max(route.base.mark.revision), route, visitor)
     }
 
-    fn replay_after(
+    /// Visits each change of a route that follows a revision.
+    pub(super) fn replay_after(
         &self,
         reached: i64,
         route: &ReplayRoute,

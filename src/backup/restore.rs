@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ArchiveFault::{Damaged, Missing};
-use super::contents::{AccessState, Segment};
+use super::contents::{AccessState, BaseHead, Segment};
 use super::moments::{Plan, exact_time};
 use super::name::Object;
 use super::reader::{ArchiveReader, OpenBase};
@@ -54,7 +54,7 @@ impl SideState {
 
 impl<'a> ArchiveReader<'a> {
     /// Reads the newest intact base that leads to a state. `begin` is told its bytes in the archive
-    /// and as a snapshot, and may refuse it.
+    /// and its head, and may refuse it.
     ///
     /// # Errors
     /// The first one, if no base does.
@@ -62,7 +62,7 @@ impl<'a> ArchiveReader<'a> {
         &self,
         catalog: &mut Catalog,
         plan: &Plan,
-        begin: &mut dyn FnMut(u64, u64) -> Result<(), String>,
+        begin: &mut dyn FnMut(u64, &BaseHead) -> Result<(), String>,
     ) -> Result<Restoration<'a>, ArchiveError> {
         let bases = catalog.bases(plan.timeline).to_vec();
         let mut earlier: Vec<_> =
@@ -75,7 +75,7 @@ impl<'a> ArchiveReader<'a> {
         for base in earlier {
             let mut open = || {
                 let route = self.route(catalog, base, plan.revision, plan.between_ms.1)?;
-                begin(base.bytes, self.base_head(base)?.snapshot_bytes)?;
+                begin(base.bytes, &self.base_head(base)?)?;
                 Ok::<_, ArchiveError>((self.base(base)?, route))
             };
             match open() {
@@ -104,6 +104,13 @@ impl Restoration<'_> {
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.route.bytes().saturating_mul(2)
+    }
+
+    /// Visits the records of the base, and then each change.
+    pub(super) fn each_record(&self, visit: &mut RecordVisit<'_>) -> Result<(), ArchiveError> {
+        let (segment, record) = (&mut |_: &Object, _| (), &mut |record: &Record| visit(record));
+        let visitor = &mut ReplayVisitor { is_wanted: &|_| true, idle_ms: 0..0, segment, record };
+        self.reader.replay(&self.route, &self.base, visitor)
     }
 
     /// Visits the live records. Returns the other buckets of a snapshot that is compacted at

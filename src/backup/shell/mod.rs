@@ -13,6 +13,7 @@
 mod cluster;
 mod directory;
 mod runner;
+mod running;
 mod s3;
 mod scratch;
 mod telling;
@@ -20,6 +21,7 @@ mod watch;
 
 pub use cluster::ClusterAccess;
 pub use runner::run;
+pub use running::RunningCluster;
 pub use s3::S3Settings;
 pub use scratch::ScratchDir;
 

@@ -11,6 +11,7 @@
 mod inspect;
 mod restore;
 mod run;
+mod undo;
 
 use std::sync::Mutex;
 
@@ -26,8 +27,16 @@ use crate::config::go;
 use crate::runtime::clock::Clock;
 use crate::runtime::storage::file::{self, TempFile};
 
-pub(super) const COMMANDS: [CtlCommand; 5] =
-    [run::COMMAND, inspect::STATUS, restore::COMMAND, inspect::VERIFY, KEYGEN];
+pub(super) const COMMANDS: [CtlCommand; 8] = [
+    run::COMMAND,
+    inspect::STATUS,
+    restore::COMMAND,
+    inspect::VERIFY,
+    undo::LOG,
+    undo::GET,
+    undo::UNDELETE,
+    KEYGEN,
+];
 
 const ARCHIVE: ToolFlag =
     flag("archive", "", "a directory, or s3://BUCKET/PREFIX; also RINGBOLT_ARCHIVE");

@@ -8,15 +8,23 @@ use super::{
 };
 use crate::backup::shell::ScratchDir;
 use crate::backup::{
-    ArchiveError, ArchiveFault, Catalog, Plan, Scratch, Target, Timeline, exact_time, rough_time,
+    ArchiveError, ArchiveFault, BaseHead, Catalog, Plan, Scratch, Target, Timeline, exact_time,
+    rough_time,
 };
 use crate::base::Revision;
 use crate::cli::ctl::args::CtlArgs;
 use crate::cli::ctl::{BAD_ARGS, Ctl, CtlCommand, CtlError};
-use crate::cli::flag::flag;
+use crate::cli::flag::{ToolFlag, flag};
 use crate::cli::units;
 use crate::runtime::clock::Clock;
 use crate::runtime::offline::save::SnapshotFile;
+
+pub(super) const AGO: ToolFlag = flag("ago", "", "the state so long ago, such as 20m or 2d");
+pub(super) const TIME: ToolFlag =
+    flag("time", "", "the state at this time, such as 2030-01-31T14:05:00Z");
+pub(super) const REVISION: ToolFlag = flag("revision", "", "the state after this revision");
+pub(super) const TIMELINE: ToolFlag =
+    flag("timeline", "", "the timeline, if several have that state");
 
 pub(super) const COMMAND: CtlCommand = CtlCommand {
     name: "backup restore",
@@ -28,10 +36,10 @@ pub(super) const COMMAND: CtlCommand = CtlCommand {
         ARCHIVE,
         KEY_FILE,
         NO_ENCRYPTION,
-        flag("ago", "", "the state so long ago, such as 20m or 2d"),
-        flag("time", "", "the state at this time, such as 2030-01-31T14:05:00Z"),
-        flag("revision", "", "the state after this revision"),
-        flag("timeline", "", "the timeline, if several have that state"),
+        AGO,
+        TIME,
+        REVISION,
+        TIMELINE,
         flag("keep-revision", "false", "continue at the revision of the state; not for Kubernetes"),
         flag("scratch-dir", "", "folder with room for a snapshot; empty: that of FILE"),
         S3_ENDPOINT,
@@ -62,9 +70,9 @@ fn run(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
         if ctl.args.is_on("keep-revision") { plan.revision } else { bumped(&catalog, now_ms) };
     // The base, the sorted records and the file may all be on this disk.
     let copies = if ctl.args.is_given("scratch-dir") { 1 } else { 2 };
-    let mut begin = |bytes, snapshot_bytes: u64| {
+    let mut begin = |bytes, head: &BaseHead| {
         progress.begin("reading the base", bytes);
-        storage.scratch.file(snapshot_bytes.saturating_mul(copies)).map(drop)
+        storage.scratch.file(head.snapshot_bytes.saturating_mul(copies)).map(drop)
     };
     let mut restore = reader.begin_restore(&mut catalog, &plan, &mut begin).map_err(with_remedy)?;
     let (mut file, mut keys) = (SnapshotFile::create(&path)?, 0);
@@ -96,7 +104,7 @@ fn run(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     Ok(())
 }
 
-fn time_of(Plan { between_ms: (from_ms, until_ms), .. }: &Plan, now_ms: u64) -> String {
+pub(super) fn time_of(Plan { between_ms: (from_ms, until_ms), .. }: &Plan, now_ms: u64) -> String {
     match until_ms - from_ms {
         ..=15_000 => {
             format!(
@@ -109,7 +117,7 @@ fn time_of(Plan { between_ms: (from_ms, until_ms), .. }: &Plan, now_ms: u64) -> 
     }
 }
 
-fn with_remedy(why: ArchiveError) -> String {
+pub(super) fn with_remedy(why: ArchiveError) -> String {
     match why.fault {
         ArchiveFault::Missing => format!("{why}: `backup status` shows what can be restored"),
         ArchiveFault::Damaged => format!(
@@ -145,7 +153,7 @@ fn parse_time(text: &str) -> Option<u64> {
     u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok()
 }
 
-fn target_of(args: &CtlArgs) -> Result<(Target, Option<Timeline>), CtlError> {
+pub(super) fn target_of(args: &CtlArgs) -> Result<(Target, Option<Timeline>), CtlError> {
     let wrong = |text: &str| CtlError::new(BAD_ARGS, text);
     let target =
         match ["ago", "time", "revision"].map(|name| args.is_given(name)) {

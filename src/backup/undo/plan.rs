@@ -1,0 +1,240 @@
+//! Decides which keys go back, and in which order.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::kube_object::KubeObject;
+use super::{KeyChoice, SelectedState};
+
+const SERVICES: &str = "services/specs";
+const CLAIMS: &[u8] = b"persistentvolumeclaims";
+const DEFINITIONS: &str = "apiextensions.k8s.io/customresourcedefinitions";
+/// The groups that the API server names in its keys although they are built in.
+const BUILT_IN_GROUPS: [&[u8]; 2] = [b"apiextensions.k8s.io", b"apiregistration.k8s.io"];
+
+/// A key of the running cluster.
+#[derive(Clone, Debug)]
+pub struct LiveKey {
+    pub key: Vec<u8>,
+    pub value: Vec<u8>,
+    pub create_revision: i64,
+}
+
+/// Reads the running cluster.
+pub trait LiveCluster {
+    fn get(&mut self, key: &[u8]) -> Result<Option<LiveKey>, String>;
+
+    /// Visits all keys with a prefix.
+    fn scan(&mut self, prefix: &[u8], visit: &mut dyn FnMut(LiveKey)) -> Result<(), String>;
+}
+
+/// What an undelete does.
+#[derive(Debug, Default)]
+pub struct UndeletePlan {
+    /// The keys to write, in their order.
+    pub writes: Vec<Vec<u8>>,
+    /// Their numbers by resource.
+    pub resources: BTreeMap<Vec<u8>, usize>,
+    /// Those of them whose values are encrypted, or no objects of Kubernetes.
+    pub unread: usize,
+    /// Keys that were not deleted, or are back already.
+    pub present: usize,
+    pub leased: usize,
+    /// Keys that are left alone, each with the reason.
+    pub skipped: Vec<(Vec<u8>, String)>,
+}
+
+/// What the decision about one key needs.
+struct UndeleteJudge<'j> {
+    state: &'j SelectedState,
+    cluster: &'j mut dyn LiveCluster,
+    /// Whether each namespace or definition exists now, or is about to.
+    parents: BTreeMap<Vec<u8>, bool>,
+    /// The key of the Service that has each address; `None` until it is needed.
+    addresses: Option<BTreeMap<String, Vec<u8>>>,
+}
+
+enum KeyVerdict {
+    Write(Option<KubeObject>),
+    Present,
+    Skip(String),
+}
+
+impl UndeletePlan {
+    /// # Errors
+    /// The cluster cannot be read, or a namespace is or was terminating.
+    pub fn make(
+        state: &SelectedState,
+        cluster: &mut dyn LiveCluster,
+    ) -> Result<UndeletePlan, String> {
+        let (selection, mut plan) = (&state.selection, UndeletePlan::default());
+        let mut keys: Vec<_> = state.keys.iter().filter(|(key, _)| selection.has(key)).collect();
+        if keys.is_empty() {
+            let what = if matches!(selection.choice, KeyChoice::Namespace(_)) {
+                "namespace"
+            } else {
+                "key"
+            };
+            return Err(format!(
+                "the archive has no such {what} at that moment: `backup log` shows its changes"
+            ));
+        }
+        let is_definition = |key: &[u8]| selection.resource_of(key) == DEFINITIONS.as_bytes();
+        keys.sort_by_key(|(key, it)| {
+            (!selection.is_namespace(key), !is_definition(key), it.create_revision)
+        });
+        let mut judge = UndeleteJudge { state, cluster, parents: BTreeMap::new(), addresses: None };
+        let mut writes = Vec::new();
+        for (key, archived) in keys {
+            if archived.has_lease {
+                plan.leased += 1;
+                continue;
+            }
+            match judge.judge(key)? {
+                KeyVerdict::Present => plan.present += 1,
+                KeyVerdict::Skip(why) => plan.skipped.push((key.clone(), why)),
+                KeyVerdict::Write(object) => {
+                    if selection.is_namespace(key) || is_definition(key) {
+                        judge.parents.insert(key.clone(), true);
+                    }
+                    *plan.resources.entry(selection.resource_of(key).to_vec()).or_default() += 1;
+                    plan.unread += usize::from(object.is_none());
+                    let mut object = object.unwrap_or_default();
+                    // Nothing may precede a namespace but other namespaces.
+                    object.owner_uids.retain(|_| {
+                        !selection.is_namespace(key)
+                            || !matches!(selection.choice, KeyChoice::Namespace(_))
+                    });
+                    writes.push((key.clone(), object));
+                }
+            }
+        }
+        // A StatefulSet would make new, empty claims in place of those that are not back yet.
+        let is_free_claim = |key: &[u8], object: &KubeObject| {
+            selection.resource_of(key) == CLAIMS
+                && !object.uid.is_empty()
+                && object.owner_uids.is_empty()
+        };
+        writes.sort_by_key(|(key, it)| (!selection.is_namespace(key), !is_free_claim(key, it)));
+        plan.writes = owners_first(writes);
+        Ok(plan)
+    }
+}
+
+impl UndeleteJudge<'_> {
+    fn judge(&mut self, key: &[u8]) -> Result<KeyVerdict, String> {
+        let (selection, value) =
+            (&self.state.selection, self.state.value(key)?.unwrap_or_default());
+        let resource = selection.resource_of(key);
+        let object = KubeObject::read(&value, resource == SERVICES.as_bytes());
+        let (live, is_namespace) = (self.cluster.get(key)?, selection.is_namespace(key));
+        let namespace = selection.namespace_of(key).map(|name| selection.key("namespaces", name));
+        // A prefix may span namespaces whose deletion the operator does not want to undo.
+        let is_asked =
+            live.is_none() && !is_namespace || matches!(selection.choice, KeyChoice::Namespace(_));
+        let has_namespace = match &namespace {
+            Some(namespace) if is_asked => self.has_namespace(namespace)?,
+            _ => true,
+        };
+        if let Some(live) = live {
+            let uids = KubeObject::read(&live.value, false)
+                .zip(object)
+                .map(|(now, then)| now.uid == then.uid);
+            let is_same = uids.unwrap_or(
+                live.value == value || live.create_revision == self.state.keys[key].create_revision,
+            );
+            return Ok(if is_same {
+                KeyVerdict::Present
+            } else {
+                KeyVerdict::Skip("it was created again since".to_owned())
+            });
+        }
+        let skip = |why: &str| Ok(KeyVerdict::Skip(why.to_owned()));
+        if object.as_ref().is_some_and(|it| it.is_being_deleted) {
+            return skip("it was being deleted at that moment");
+        } else if !has_namespace && !is_namespace {
+            return skip("its namespace is gone: undelete that with --namespace");
+        } else if !self.has_definition(resource)? {
+            return skip("its CustomResourceDefinition is gone: undelete that first");
+        }
+        for address in object.iter().flat_map(|it| &it.addresses) {
+            if let Some(holder) = self.addresses()?.get(address) {
+                return skip(&format!("{} has its {address} now", holder.escape_ascii()));
+            }
+        }
+        Ok(KeyVerdict::Write(object))
+    }
+
+    /// Fails if the namespace controller would delete what comes back.
+    fn has_namespace(&mut self, key: &[u8]) -> Result<bool, String> {
+        if let Some(exists) = self.parents.get(key) {
+            return Ok(*exists);
+        }
+        let is_terminating =
+            |value: &[u8]| KubeObject::read(value, false).is_some_and(|it| it.is_being_deleted);
+        let name = self.state.selection.namespace_of(key).unwrap_or_default().escape_ascii();
+        if self.state.value(key)?.is_some_and(|value| is_terminating(&value)) {
+            return Err(format!(
+                "the namespace {name} was terminating at that moment: name an earlier one; `backup \
+                 log --namespace {name} --deletions` shows when its deletion began"
+            ));
+        }
+        let live = self.cluster.get(key)?;
+        if live.as_ref().is_some_and(|live| is_terminating(&live.value)) {
+            return Err(format!(
+                "the namespace {name} is still terminating, so Kubernetes would delete its objects \
+                 again: wait until it is gone; `kubectl describe namespace {name}` shows what \
+                 holds it"
+            ));
+        }
+        Ok(*self.parents.entry(key.to_vec()).or_insert(live.is_some()))
+    }
+
+    /// True for a resource that is built in.
+    fn has_definition(&mut self, resource: &[u8]) -> Result<bool, String> {
+        let Some(slash) = resource.iter().position(|byte| *byte == b'/') else { return Ok(true) };
+        let (group, plural) = (&resource[..slash], &resource[slash + 1..]);
+        if !group.contains(&b'.') || BUILT_IN_GROUPS.contains(&group) {
+            return Ok(true);
+        }
+        let key = self.state.selection.key(DEFINITIONS, &[plural, b".", group].concat());
+        if let Some(exists) = self.parents.get(&key) {
+            return Ok(*exists);
+        }
+        let stays = |live: LiveKey| {
+            KubeObject::read(&live.value, false).is_none_or(|it| !it.is_being_deleted)
+        };
+        let exists = self.cluster.get(&key)?.is_some_and(stays);
+        Ok(*self.parents.entry(key).or_insert(exists))
+    }
+
+    fn addresses(&mut self) -> Result<&BTreeMap<String, Vec<u8>>, String> {
+        let mut taken = BTreeMap::new();
+        if self.addresses.is_none() {
+            self.cluster.scan(&self.state.selection.key(SERVICES, b""), &mut |live| {
+                let own = KubeObject::read(&live.value, true).unwrap_or_default().addresses;
+                taken.extend(own.into_iter().map(|address| (address, live.key.clone())));
+            })?;
+        }
+        Ok(self.addresses.get_or_insert(taken))
+    }
+}
+
+/// Keeps the order, but moves each owner before its first dependent. The garbage collector deletes
+/// an object whose owners are missing.
+fn owners_first(writes: Vec<(Vec<u8>, KubeObject)>) -> Vec<Vec<u8>> {
+    let places: BTreeMap<&str, usize> =
+        writes.iter().enumerate().map(|(at, (_, it))| (&it.uid[..], at)).collect();
+    let (mut seen, mut ordered) = (BTreeSet::new(), Vec::new());
+    // Each place with whether its owners are done. Owners may form a cycle.
+    let mut open: Vec<_> = (0..writes.len()).rev().map(|at| (at, false)).collect();
+    while let Some((at, is_ready)) = open.pop() {
+        if is_ready {
+            ordered.push(writes[at].0.clone());
+        } else if seen.insert(at) {
+            open.push((at, true));
+            let owners = writes[at].1.owner_uids.iter().filter_map(|uid| places.get(&uid[..]));
+            open.extend(owners.map(|owner| (*owner, false)));
+        }
+    }
+    ordered
+}
