@@ -25,8 +25,11 @@ pub mod peers;
 pub mod runtime;
 
 mod backup;
+pub mod bench;
 pub mod client;
+mod console;
 pub mod migrate;
+pub mod offline;
 pub mod sim;
 
 pub mod cli;

@@ -25,7 +25,7 @@ const LONG_FUNCTIONS: [(&str, &str, &str); 1] =
     [("src/config/validate.rs", "config", "one line for each field of the configuration")];
 
 /// Folders of `src/` by rank: a folder imports only from those on earlier lines.
-const RANKS: [&[&str]; 10] = [
+const RANKS: [&[&str]; 11] = [
     &["base"],
     &["wire"],
     &[
@@ -43,8 +43,9 @@ const RANKS: [&[&str]; 10] = [
     &["node"],
     &["peers"],
     &["runtime"],
-    &["client"],
-    &["migrate", "backup"],
+    &["client", "offline"],
+    &["console"],
+    &["migrate", "backup", "bench"],
     &["sim"],
     &["cli"],
 ];
@@ -60,6 +61,10 @@ struct Reserved {
     except: &'static [(&'static str, &'static str)],
 }
 
+/// The folders that do the file operations for code that only decides.
+const SHELLS: [&str; 4] =
+    ["src/runtime/", "src/offline/shell/", "src/migrate/shell/", "src/backup/shell/"];
+
 const RESERVED: [Reserved; 9] = [
     Reserved { word: "raft::", homes: &["src/orderer/driver.rs"], except: &[] },
     Reserved { word: "glommio", homes: &["src/runtime/"], except: &[] },
@@ -67,23 +72,29 @@ const RESERVED: [Reserved; 9] = [
     Reserved { word: "libc", homes: &["src/runtime/"], except: &[] },
     Reserved {
         word: "std::os",
-        homes: &["src/runtime/", "src/migrate/shell/", "src/backup/shell/"],
-        except: &[],
+        homes: &SHELLS,
+        except: &[
+            ("src/client/endpoint.rs", "opens Unix sockets"),
+            ("src/console/child.rs", "runs the command of `lock` and `watch`"),
+        ],
     },
     Reserved { word: "unsafe", homes: &["src/runtime/"], except: &[] },
     Reserved {
         word: "std::fs",
-        homes: &["src/runtime/", "src/migrate/shell/", "src/backup/shell/"],
-        except: &[("src/cli/mod.rs", "reads the configuration file, before there is a runtime")],
+        homes: &SHELLS,
+        except: &[
+            ("src/cli/mod.rs", "reads the configuration file, before there is a runtime"),
+            ("src/bench/procfs.rs", "reads what the measured server has used"),
+        ],
     },
     Reserved {
         word: "std::net",
-        homes: &["src/runtime/", "src/client/"],
+        homes: &["src/runtime/", "src/client/", "src/backup/shell/metrics_port.rs"],
         except: &[("src/config/url.rs", "an address as a value; nothing is resolved or opened")],
     },
     Reserved {
         word: "std::process",
-        homes: &["src/runtime/", "src/migrate/shell/"],
+        homes: &["src/runtime/", "src/migrate/shell/", "src/console/"],
         except: &[("src/main.rs", "hands the exit code to the system")],
     },
 ];
@@ -687,7 +698,7 @@ fn modules_are_all_reached() {
 fn shipped_code_is_mostly_free_of_the_machine() {
     // Programs of their own, on neither side: a load generator and a client that know no socket.
     let is_aside = |source: &Source| {
-        ["src/cli/bench/", "src/cli/ctl/"].iter().any(|program| source.path.starts_with(program))
+        ["src/bench/", "src/cli/ctl/"].iter().any(|program| source.path.starts_with(program))
     };
     let lines = |folders: &[&str]| -> usize {
         let is_in = |source: &&Source| {

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Instant;
 
 use ringbolt::base::Tick;
-use ringbolt::cli::bench::values::{SizeRange, ValueShape, Values};
+use ringbolt::bench::values::{SizeRange, ValueShape, Values};
 
 use super::connection;
 

@@ -15,7 +15,7 @@ use super::segmenter::Head;
 use super::{ArchiveError, ArchiveFault, Object};
 use crate::base::Sub;
 use crate::base::record::Record;
-use crate::node::import::record_of_event;
+use crate::offline::import::record_of_event;
 use crate::wire::mvccpb::Event;
 
 const BASE_HEAD_BYTES_MAX: u32 = 4 << 10;

@@ -15,7 +15,7 @@ pub use super::verify::BaseVerdict;
 use super::{ArchiveError, ArchiveFault, ScratchFile, in_parallel, read_scratch};
 use crate::base::Revision;
 use crate::bolt::read::BoltSource;
-use crate::node::import::{EtcdFile, ImportError};
+use crate::offline::import::{EtcdFile, ImportError};
 
 /// Damaged segments at the end of a timeline that a runner goes back over.
 const HEAD_TRIES_MAX: usize = 16;

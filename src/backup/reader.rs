@@ -13,7 +13,7 @@ use super::name::Object;
 use super::object::ObjectReader;
 use super::run::SegmentRun;
 use super::{Archive, ArchiveError, Keys, Scratch, ScratchFile, Sequential, in_parallel};
-use crate::node::import::EtcdFile;
+use crate::offline::import::EtcdFile;
 
 /// Bytes that are fetched at a time, of one object or of several.
 pub(super) const FETCH_BYTES: u64 = 8 << 20;

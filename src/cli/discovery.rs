@@ -7,12 +7,12 @@ use prost::Message as _;
 use rustls::ClientConfig;
 
 use crate::client::UserCredentials;
+use crate::client::endpoint::Endpoint;
 use crate::client::{Client, Patience, SILENCE_MIN};
 use crate::config::discovery::{Discovery, FoundingState, Registration, Service};
 use crate::config::{Config, InitialCluster};
 use crate::log;
 use crate::runtime::clock::pause;
-use crate::runtime::endpoint::Endpoint;
 use crate::runtime::names;
 use crate::runtime::net::tls::client::Files;
 use crate::wire::client::CallStatus;

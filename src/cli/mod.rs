@@ -6,18 +6,10 @@
 //!
 //! Tests: here.
 
-mod args;
 pub mod bench;
 pub mod ctl;
 mod discovery;
-mod flag;
-mod help;
-mod login;
 mod new_member;
-mod program;
-mod progress;
-mod shells;
-mod units;
 pub mod utl;
 
 use std::ffi::OsString;

@@ -11,7 +11,7 @@ use super::connection::{CallSender, ClientCall};
 use super::dial::Dialed;
 use super::error::is_unexecuted;
 use super::{CallFailure, Client, ClientError, Patience, SILENCE_MIN, UserCredentials};
-use crate::runtime::endpoint::Endpoint;
+use crate::client::endpoint::Endpoint;
 use crate::wire::client::CallStatus;
 use crate::wire::client::message::path;
 

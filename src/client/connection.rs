@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use rustls::{ClientConfig, ClientConnection};
 
-use crate::runtime::endpoint::Endpoint;
+use crate::client::endpoint::Endpoint;
 use crate::runtime::net::tls::{self, TlsSide};
 use crate::wire::client::{
     CallStatus, ClientEvent, ClientHttp2, FlowWindows, SendRefusal, StreamId,

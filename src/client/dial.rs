@@ -10,8 +10,8 @@ use rustls::ClientConfig;
 
 use super::connection::Unreached;
 use super::{ApiSettings, CallFailure, Client, ClientError, Patience};
+use crate::client::endpoint::Endpoint;
 use crate::runtime::clock::{Clock, pause};
-use crate::runtime::endpoint::Endpoint;
 use crate::wire::client::CallStatus;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;

@@ -14,6 +14,7 @@
 mod api;
 mod connection;
 mod dial;
+pub mod endpoint;
 mod error;
 mod login;
 pub mod scrape;

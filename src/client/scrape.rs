@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
-use crate::runtime::endpoint::Endpoint;
+use crate::client::endpoint::Endpoint;
 use crate::runtime::net::tls::{self, TlsSide};
 
 /// Longest that connecting, and each read, may take.

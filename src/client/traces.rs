@@ -17,13 +17,13 @@ use prost::Message as _;
 
 use super::{Client, Patience, SILENCE_MIN};
 use crate::base::Tick;
+use crate::client::endpoint::Endpoint;
 use crate::config::Tracing;
 use crate::frontend::methods::METHODS;
 use crate::frontend::spans::{Attribute, EndedSpan, Tracer};
 use crate::frontend::status::{CODE_NAMES, Code};
 use crate::log;
 use crate::runtime::clock::{Clock, pause};
-use crate::runtime::endpoint::Endpoint;
 
 const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 const OTLP_PORT: u16 = 4317;

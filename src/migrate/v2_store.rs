@@ -20,7 +20,7 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::base::MemberId;
 use crate::base::members::{MemberChange, Members};
-use crate::node::import::{EtcdEntry, member_of};
+use crate::offline::import::{EtcdEntry, member_of};
 
 const KEYS: &str = "/1/";
 

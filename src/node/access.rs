@@ -10,8 +10,8 @@
 //!                            and comes back as a call; changes go to the coordinator
 //! ```
 
-use super::confirmations::{is_linearizable, is_read_only};
 use super::mail::{Origin, SharedToken, Submission, ToOrderer};
+use super::reads::confirmations::{is_linearizable, is_read_only};
 use super::{Core, Outbox, PasswordWork, StepContext};
 use crate::auth::{Permit, Policy};
 use crate::base::canary::{Canary, is_planted};

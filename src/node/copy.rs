@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use super::marks::StoreCopy;
+use super::start::marks::StoreCopy;
 use crate::base::crc::crc32c;
 use crate::base::limits::SHARDS_MAX;
 use crate::base::{MemberId, RaftIndex, ShardId};

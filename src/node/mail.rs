@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 use bytes::Bytes;
 
 use super::copy::CopyEvent;
-use super::marks::Mark;
+use super::start::marks::Mark;
 use crate::auth::Rights;
 use crate::base::answers::Reservation;
 use crate::base::change::{HistoryFilter, HistoryWindow};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::member_metrics::MemberMetrics;
+use super::reports::member_metrics::MemberMetrics;
 use super::{Boot, NodeConfig, Outbox, Roster, StepContext, StoreState};
 use crate::base::access::Directory;
 use crate::base::alarms::Alarms;
@@ -70,13 +70,13 @@ pub(super) struct MemberState {
 
 /// What a snapshot has beside the records.
 #[derive(Clone, Debug)]
-pub(super) struct SnapshotMeta {
+pub(crate) struct SnapshotMeta {
     /// Leases and their TTLs.
-    pub(super) leases: Vec<(LeaseId, i64)>,
+    pub(crate) leases: Vec<(LeaseId, i64)>,
     /// Alarms by member.
-    pub(super) alarms: Vec<(MemberId, AlarmKind)>,
+    pub(crate) alarms: Vec<(MemberId, AlarmKind)>,
     /// The entry as of which this is.
-    pub(super) applied: (RaftIndex, Term),
+    pub(crate) applied: (RaftIndex, Term),
 }
 
 impl MemberState {

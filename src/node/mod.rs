@@ -13,49 +13,27 @@
 //! Tests: tests/sim/member.rs; tests/sim/write_path.rs (interleavings chosen by hand).
 
 pub(crate) mod access;
-mod applier;
-mod boot;
-mod buckets;
-mod classes;
+pub(crate) mod applier;
 mod config;
-mod confirmations;
 pub(crate) mod copy;
 mod downgrade;
-mod etcd_access;
-mod forwarding;
-pub mod import;
-mod insight;
 mod leadership;
-mod lease_read;
 mod mail;
-mod marks;
-mod member_metrics;
-mod member_state;
-mod members;
-mod node_metrics;
-mod notice;
-pub mod offline;
-pub(crate) mod offline_snapshot;
-mod page_waits;
+pub(crate) mod member_state;
+pub(crate) mod members;
 mod peer_message;
-mod quota;
-mod read_pages;
-mod reader;
-mod renewer;
+mod reads;
 mod replica;
-pub(crate) mod reshard;
-pub(crate) mod salvage;
+mod reports;
 mod shards;
-mod snapshot;
-mod startup;
+pub(crate) mod snapshot;
+pub(crate) mod start;
 mod step;
 mod stop;
-mod submissions;
 mod topology;
-mod txn_read;
-mod view;
-mod waiting_writes;
+pub(crate) mod view;
 mod work;
+mod writes;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -71,34 +49,34 @@ use crate::watch::{
 };
 use crate::wire::call::{Answer, CallId, MemberRequest, Reply, Request};
 
-pub use boot::{Boot, Covered, Ownership, Refused, ShardStart, StoreState};
-pub use buckets::{Bucket, Contents};
 pub use config::{HashCheckSettings, NodeConfig};
-pub use forwarding::{ForwardedCall, Warrant};
 pub use mail::{Mail, Origin, Saved, SharedToken, Submission, ToCore, ToOrderer, ToShard};
-pub use marks::{Damage, Loss, Mark, Marks, Roster, StoreCopy};
-pub use member_metrics::{Applied, MemberMetrics};
 pub use members::described;
-pub use node_metrics::{ClassMetrics, NodeMetrics};
-pub use notice::{HashCheck, Notice, Obstacle, QuotaAlarmEvent};
 pub use peer_message::{FollowerReport, Greeting, Introduction, LeaderReport, PeerMessage};
-pub use quota::reserve_bytes;
 pub use replica::{BootError, Replica};
-pub use startup::{Disks, REPAIRS_MAX, StartupPlan, startup_plan};
+pub use reports::member_metrics::{Applied, MemberMetrics};
+pub use reports::node_metrics::{ClassMetrics, NodeMetrics};
+pub use reports::notice::{HashCheck, Notice, Obstacle, QuotaAlarmEvent};
+pub use snapshot::buckets::{Bucket, Contents};
+pub use start::boot::{Boot, Covered, Ownership, Refused, ShardStart, StoreState};
+pub use start::marks::{Damage, Loss, Mark, Marks, Roster, StoreCopy};
+pub use start::startup::{Disks, REPAIRS_MAX, StartupPlan, startup_plan};
 pub use step::{Input, LogRead, Outbox};
 pub use stop::{Rejoin, RejoinCause, Stop};
 pub use work::{PasswordWork, SaveAction, SaveOp, SaveReport, ValueDemand};
+pub use writes::forwarding::{ForwardedCall, Warrant};
+pub use writes::quota::reserve_bytes;
 
 pub use topology::Topology;
 
 use applier::Applier;
-use confirmations::Confirmations;
-use page_waits::PageWaits;
-use reader::Reader;
-use renewer::Renewer;
-use snapshot::SnapshotBuilder;
+use reads::confirmations::Confirmations;
+use reads::reader::Reader;
+use reports::page_waits::PageWaits;
+use snapshot::builder::SnapshotBuilder;
 use step::StepContext;
-use submissions::Submissions;
+use writes::renewer::Renewer;
+use writes::submissions::Submissions;
 
 /// Rounds of mail and apply that one step of a core takes on before it lets others run.
 const STEP_ROUNDS_MAX: usize = 64;
@@ -365,7 +343,7 @@ impl Core {
         if matches!(request, Request::Txn(_)) {
             self.ctx.metrics.txns.one();
         }
-        let is_read_only = confirmations::is_read_only(&request);
+        let is_read_only = reads::confirmations::is_read_only(&request);
         match request {
             Request::Txn(txn) if is_read_only => self.reader.txn(&mut self.ctx, origin, txn, out),
             Request::Put(_) | Request::DeleteRange(_) | Request::Txn(_) => {

@@ -1,8 +1,8 @@
 //! What members say to each other, as plain values.
 
 use super::copy::CopyOrder;
-use super::forwarding::ForwardedCall;
 use super::mail::SharedToken;
+use super::writes::forwarding::ForwardedCall;
 use crate::base::format::StorageFormat;
 use crate::base::kv_hashes::KvHash;
 use crate::base::secret::Secret;

@@ -1,6 +1,6 @@
 //! Why a member ends its present run.
 
-use super::marks::{Damage, StoreCopy};
+use super::start::marks::{Damage, StoreCopy};
 use crate::base::record::Malformed;
 use crate::base::{MemberId, RaftIndex, Revision};
 use crate::shard::disk::REMEDY;

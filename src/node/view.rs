@@ -25,7 +25,7 @@ const KEYS_ASIDE_MAX: usize = 4;
 
 /// A shard's writes in flight.
 #[derive(Debug, Default)]
-pub(super) struct Overlay {
+pub(crate) struct Overlay {
     /// Newest version in flight of each key that has one, tombstones included.
     pub(super) records: BTreeMap<Bytes, Arc<Record>>,
     /// Leases whose end is in flight.
@@ -58,7 +58,7 @@ impl Overlay {
 
 /// What an evaluation has to wait for.
 #[derive(Debug)]
-pub(super) enum Blocked {
+pub(crate) enum Blocked {
     /// This revision has to be applied first.
     Applied(Revision),
     /// Pages are missing, or damaged.
@@ -70,7 +70,7 @@ pub(super) enum Blocked {
 /// What was read, kept while an operation waits for the rest: nothing else is evaluated meanwhile,
 /// so the newest state stays what it is. So it needs no more pages at once than one key does.
 #[derive(Debug, Default)]
-pub(super) struct ReadCache {
+pub(crate) struct ReadCache {
     ranges: BTreeMap<ShardAsk, PartialRange>,
     /// Newest versions by key; `None` as long as nothing was lacking, as for most writes.
     keys: Option<BTreeMap<Bytes, NewestHead>>,
@@ -94,7 +94,7 @@ enum PartialLease {
 /// The newest state of one shard, what is in flight included. Notes what an evaluation rests on
 /// and what blocked it.
 #[derive(Debug)]
-pub(super) struct EvalView<'a> {
+pub(crate) struct EvalView<'a> {
     store: &'a Store,
     overlay: &'a Overlay,
     /// What the store stands at.
@@ -121,7 +121,7 @@ pub(super) struct EvalView<'a> {
 }
 
 impl<'a> EvalView<'a> {
-    pub(super) fn new(
+    pub(crate) fn new(
         store: &'a Store,
         overlay: &'a Overlay,
         applied: Revision,
@@ -147,7 +147,7 @@ impl<'a> EvalView<'a> {
 
     /// Lets a write replace a large value without reading it. That must not change between a plan
     /// and its result.
-    pub(super) fn omit_values(&mut self, may_omit_values: bool) {
+    pub(crate) fn omit_values(&mut self, may_omit_values: bool) {
         self.may_omit_values = may_omit_values;
     }
 
@@ -176,7 +176,7 @@ impl<'a> EvalView<'a> {
     }
 
     /// What has to be waited for before this can be evaluated again.
-    pub(super) fn blocked(&self) -> Blocked {
+    pub(crate) fn blocked(&self) -> Blocked {
         self.read_cache.borrow_mut().keys.get_or_insert_default();
         match (self.stop.take(), self.wants_applied.get()) {
             (Some(stop), _) => Blocked::Pages(stop),
@@ -246,7 +246,7 @@ impl<'a> EvalView<'a> {
     }
 
     /// Answers one ask.
-    pub(super) fn give(&self, ask: &ReadKey) -> Result<ReadValue, Missing> {
+    pub(crate) fn give(&self, ask: &ReadKey) -> Result<ReadValue, Missing> {
         let given = match ask {
             ReadKey::Key(key) => self.newest(key).map(ReadValue::Key),
             ReadKey::Head(key) => self.newest_head(key).map(ReadValue::Head),
@@ -328,7 +328,7 @@ impl ReadCache {
     }
 
     /// Forgets everything: something else is evaluated.
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.ranges.clear();
         self.keys = None;
         self.leases.clear();

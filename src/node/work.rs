@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::buckets::Contents;
+use super::snapshot::buckets::Contents;
 use crate::base::record::Record;
 use crate::base::secret::Secret;
 use crate::shard::store::LargeValue;

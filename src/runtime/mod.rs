@@ -1,5 +1,4 @@
-//! Everything that knows Linux: executors, io_uring, sockets, files, signals, clocks, the log
-//! output.
+//! Linux for the server: executors, io_uring, sockets, files, signals, clocks, the log output.
 //!
 //! Invariants:
 //! - No other process writes to the files of a running member.
@@ -11,16 +10,12 @@
 
 mod auth;
 pub(crate) mod clock;
-mod core;
-pub mod endpoint;
+pub(crate) mod core;
 pub mod log;
-pub(crate) mod metrics_port;
 pub(crate) mod names;
 pub(crate) mod net;
-pub(crate) mod offline;
 pub(crate) mod peers;
 pub mod process;
 pub(crate) mod routes;
 pub mod serve;
 pub(crate) mod storage;
-pub(crate) mod tools;

@@ -7,8 +7,8 @@ use super::machine::MachinePlan;
 use super::page_disk::SimPageDisk;
 use crate::base::prng::Prng;
 use crate::node::Boot;
-use crate::node::offline::{Memory, OfflineWork};
-use crate::node::reshard::{Reshard, ReshardError, ReshardOp, Side};
+use crate::offline::reshard::{Reshard, ReshardError, ReshardOp, Side};
+use crate::offline::store::{Memory, OfflineWork};
 use crate::shard::disk::DiskFault;
 
 /// What goes wrong on the way.

@@ -19,8 +19,8 @@ use crate::member::{Client, Folder, Member, Ports, list, put, revision, run};
 use bytes::Bytes;
 use futures_util::future::{join_all, select};
 use ringbolt::base::prng::Prng;
+use ringbolt::client::endpoint::Endpoint;
 use ringbolt::client::scrape;
-use ringbolt::runtime::endpoint::Endpoint;
 use ringbolt::wire::etcdserverpb as pb;
 
 const FLAGS: [&str; 3] = ["--wal-segment-bytes=8388608", "--shards=2", "--checkpoint-records=150"];

@@ -12,6 +12,7 @@
 
 mod cluster;
 mod directory;
+mod metrics_port;
 mod runner;
 mod running;
 mod s3;

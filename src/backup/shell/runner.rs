@@ -13,11 +13,11 @@ use crate::backup::daemon::{
     DaemonSettings, DaemonTime,
 };
 use crate::backup::jobs::ArchiveWorker;
+use crate::backup::shell::metrics_port::serve_metrics;
 use crate::backup::{ArchiveError, Object};
 use crate::client::{CallFailure, ClientError};
 use crate::log;
 use crate::runtime::clock::Clock;
-use crate::runtime::metrics_port::serve_metrics;
 use crate::runtime::process::signals;
 
 const TICK_EVERY: Duration = Duration::from_millis(20);

@@ -10,7 +10,7 @@ use crate::backup::TimeMark;
 use crate::base::Sub;
 use crate::base::prng::Prng;
 use crate::base::record::Record;
-use crate::node::import::record_of_event;
+use crate::offline::import::record_of_event;
 use crate::sim::backup::bucket::ModelBucket;
 use crate::wire::mvccpb::{Event, KeyValue, event::EventType};
 

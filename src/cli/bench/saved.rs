@@ -3,11 +3,11 @@
 use std::io::Write;
 use std::path::Path;
 
-use super::args::{BenchArgs, ToolFlag, flag};
-use super::command::{fail, refuse, show};
-use super::json;
-use super::result::BenchRun;
-use crate::cli::args as line;
+use super::{fail, refuse, show};
+use crate::bench::args::{BenchArgs, ToolFlag, flag};
+use crate::bench::json;
+use crate::bench::result::BenchRun;
+use crate::console::args as line;
 use crate::runtime::storage::file;
 
 /// How `show` is used.
@@ -97,12 +97,12 @@ fn file_names(paths: &[String]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::bench::samples;
+    use crate::bench::samples;
 
     fn shown(words: &[&str]) -> (i32, String, String) {
         let words = ["show"].iter().chain(words).map(std::ffi::OsString::from);
         let (mut out, mut err) = (Vec::new(), Vec::new());
-        let code = super::super::main(words, (&mut out, &mut err), false);
+        let code = crate::cli::bench::main(words, (&mut out, &mut err), false);
         let text = |bytes| String::from_utf8(bytes).expect("text");
         (code, text(out), text(err))
     }

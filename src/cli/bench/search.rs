@@ -2,12 +2,12 @@
 
 use std::io::Write;
 
-use super::args::{BenchArgs, ToolFlag, flag, parse_ns};
-use super::command::{described, fail, read, refuse, show};
-use super::result::BenchRun;
-use super::run;
-use super::scenarios::Scenario;
-use crate::cli::progress::ProgressLine;
+use super::{described, fail, refuse, show};
+use crate::bench::args::{BenchArgs, ToolFlag, flag, parse_ns};
+use crate::bench::result::BenchRun;
+use crate::bench::run;
+use crate::bench::scenarios::Scenario;
+use crate::console::progress::ProgressLine;
 
 /// What `max` takes beside the flags of its scenario.
 pub const HELP: &str = "
@@ -129,7 +129,7 @@ pub fn main(
         args.ms("probe-duration")?;
         let duration = args.text("probe-duration").to_owned();
         // Before the first run, for what is wrong at any rate.
-        read(scenario, args)?;
+        scenario.read(args)?;
         Ok((args.with("duration", duration), objective, RateSearch::new(start, precision)))
     };
     let (args, objective, mut search) = match read_search() {
@@ -140,8 +140,8 @@ pub fn main(
     for _ in 0..PROBES_MAX {
         let args = args.with("rate", format!("{:.1}", search.next));
         let mut progress = ProgressLine { out: err, is_terminal, is_quiet: true };
-        let run = read(scenario, &args)
-            .and_then(|(common, plan)| run::run(&plan, &common, &mut progress));
+        let run =
+            scenario.read(&args).and_then(|(common, plan)| run::run(&plan, &common, &mut progress));
         let run = match run {
             Ok(run) => described(run, scenario, &args),
             Err(why) => return fail(err, &why),
@@ -167,8 +167,8 @@ pub fn main(
 
 #[cfg(test)]
 mod tests {
-    use super::super::result::Series;
     use super::*;
+    use crate::bench::result::Series;
 
     #[test]
     fn objectives_are_read_and_judged() {

@@ -1,8 +1,8 @@
 //! `version`, `options` and `completion`: what the program says of itself.
 
 use super::{BAD_ARGS, Ctl, CtlCommand, CtlError, commands, program};
-use crate::cli::shells::script;
 use crate::config::{CLUSTER_VERSION, ETCD_VERSION};
+use crate::console::shells::script;
 
 pub(super) const COMMANDS: [CtlCommand; 3] = [
     CtlCommand {

@@ -4,8 +4,8 @@ use std::fmt;
 use std::time::Duration;
 
 use super::{BAD_ARGS, CtlCommand, CtlError, GLOBAL, program};
-use crate::cli::args::{self, Flags};
-use crate::cli::login;
+use crate::console::args::{self, Flags};
+use crate::console::login;
 use crate::log;
 
 /// What `watch` has from the environment alone.

@@ -8,9 +8,9 @@ use super::args::CtlArgs;
 use super::kv::prefix_end;
 use super::print::simple::line;
 use super::{BAD_ARGS, Ctl, CtlCommand, CtlError};
-use crate::cli::flag::{ToolFlag, flag};
 use crate::client::CallFailure;
-use crate::runtime::tools::terminal;
+use crate::console::flag::{ToolFlag, flag};
+use crate::console::terminal;
 use crate::wire::authpb::{Permission, UserAddOptions, permission};
 use crate::wire::etcdserverpb as pb;
 

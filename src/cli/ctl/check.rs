@@ -4,13 +4,13 @@
 use super::connect::{endpoints, metrics};
 use super::kv::prefix_end;
 use super::{BAD_FEATURE, Ctl, CtlCommand, CtlError, ERROR};
-use crate::cli::bench::cost::metric;
+use crate::bench::cost::metric;
+use crate::bench::result::{BenchRun, Series};
 use crate::cli::bench::measure;
-use crate::cli::bench::result::{BenchRun, Series};
-use crate::cli::flag::{ToolFlag, flag};
-use crate::cli::login::SECRET;
-use crate::cli::progress::ProgressLine;
 use crate::client::Api;
+use crate::console::flag::{ToolFlag, flag};
+use crate::console::login::SECRET;
+use crate::console::progress::ProgressLine;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 

@@ -7,12 +7,12 @@ use rustls::ClientConfig;
 
 use super::args::CtlArgs;
 use super::{BAD_ARGS, CtlError, ERROR};
-use crate::cli::login;
+use crate::client::endpoint::Endpoint;
 use crate::client::{Api, ApiSettings, Patience, SILENCE_MIN, scrape};
 use crate::config::Scheme;
 use crate::config::discovery::Domain;
+use crate::console::login;
 use crate::runtime::clock::pause;
-use crate::runtime::endpoint::Endpoint;
 use crate::runtime::names;
 use crate::runtime::net::tls::client::Files;
 

@@ -8,7 +8,7 @@ use super::args::CtlArgs;
 use super::print::OutputFormat;
 use super::{BAD_ARGS, BAD_FEATURE, Ctl, CtlCommand, CtlError, ERROR, txn};
 use crate::base::range::{KeyRange, RangeEnd};
-use crate::cli::flag::flag;
+use crate::console::flag::flag;
 use crate::runtime::clock::pause;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;

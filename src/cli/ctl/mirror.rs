@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::kv::prefix_end;
 use super::{BAD_ARGS, Ctl, CtlCommand, CtlError, ERROR};
-use crate::cli::flag::flag;
 use crate::client::{Api, ApiStream};
+use crate::console::flag::flag;
 use crate::runtime::clock::Clock;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;

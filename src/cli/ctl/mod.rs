@@ -33,9 +33,9 @@ mod watch;
 use std::ffi::OsString;
 use std::io::Write;
 
-use crate::cli::flag::{ToolFlag, flag};
-use crate::cli::program::{self, Program};
 use crate::client::{Api, CallFailure, ClientError};
+use crate::console::flag::{ToolFlag, flag};
+use crate::console::program::{self, Program};
 use crate::log;
 
 use args::{CtlArgs, CtlInvocation};

@@ -5,7 +5,7 @@ use std::io::BufRead;
 use super::args::CtlInvocation;
 use super::kv::{self, lease_id};
 use super::{Ctl, CtlCommand, CtlError, quote};
-use crate::cli::flag::flag;
+use crate::console::flag::flag;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use super::{FAILED, UtlCommand, UtlError, UtlOutput, needed, no_words};
 use crate::base::shell::shell_word;
-use crate::cli::args::Args;
-use crate::cli::flag::flag;
-use crate::cli::progress::ProgressLine;
+use crate::console::args::Args;
+use crate::console::flag::flag;
+use crate::console::progress::ProgressLine;
 use crate::migrate::shell::check::check;
 use crate::migrate::shell::switch::{self, SwitchNews};
 use crate::migrate::switch::{SwitchCommand, SwitchOutcome};

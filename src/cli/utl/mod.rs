@@ -19,9 +19,9 @@ mod snapshot;
 use std::ffi::OsString;
 use std::io::Write;
 
-use crate::cli::args::{Args, Invocation};
-use crate::cli::flag::{ToolFlag, flag};
-use crate::cli::program::{self, Program};
+use crate::console::args::{Args, Invocation};
+use crate::console::flag::{ToolFlag, flag};
+use crate::console::program::{self, Program};
 
 // etcdutl's exit codes.
 const FAILED: i32 = 1;

@@ -1,7 +1,7 @@
 //! One record in the forms that etcdutl knows.
 
 use super::{BAD_FEATURE, UtlError};
-use crate::cli::args::Args;
+use crate::console::args::Args;
 
 /// A value of a record.
 #[derive(Debug)]

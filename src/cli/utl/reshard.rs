@@ -4,14 +4,14 @@ use std::path::Path;
 
 use super::{UtlCommand, UtlError, UtlOutput, needed, no_words};
 use crate::base::limits::SHARDS_MAX;
-use crate::cli::args::Args;
-use crate::cli::flag::flag;
-use crate::cli::progress::ProgressLine;
-use crate::cli::units;
 use crate::config::go;
-use crate::node::offline::OfflineProgress;
-use crate::runtime::offline::OfflineEvent;
-use crate::runtime::offline::reshard::{ReshardReport, reshard};
+use crate::console::args::Args;
+use crate::console::flag::flag;
+use crate::console::progress::ProgressLine;
+use crate::console::units;
+use crate::offline::shell::OfflineEvent;
+use crate::offline::shell::reshard::{ReshardReport, reshard};
+use crate::offline::store::OfflineProgress;
 
 pub(super) const COMMAND: UtlCommand = UtlCommand {
     name: "reshard",
@@ -135,7 +135,7 @@ mod tests {
             assert_eq!(line(OfflineProgress { bytes, bytes_total }, 3 * second / 2), expect);
         }
         let written =
-            crate::node::reshard::ReshardTotals { keys: 1_234, changes: 5, bytes: 1 << 30 };
+            crate::offline::reshard::ReshardTotals { keys: 1_234, changes: 5, bytes: 1 << 30 };
         let report =
             ReshardReport { before: 1, written, file_bytes: (3 << 20, 4 << 20), ns: 7 * second };
         assert_eq!(

@@ -5,12 +5,12 @@ use std::path::Path;
 use super::snapshot::with_progress;
 use super::{UtlCommand, UtlError, UtlOutput, file, needed};
 use crate::base::range::{KeyRange, RangeEnd};
-use crate::cli::args::Args;
 use crate::cli::ctl::quote::quoted;
-use crate::cli::flag::flag;
-use crate::cli::units;
-use crate::node::salvage::{SalvageReport, UNKNOWN_LEASE_TTL_S};
-use crate::runtime::offline::salvage::salvage;
+use crate::console::args::Args;
+use crate::console::flag::flag;
+use crate::console::units;
+use crate::offline::salvage::{SalvageReport, UNKNOWN_LEASE_TTL_S};
+use crate::offline::shell::salvage::salvage;
 
 pub(super) const COMMAND: UtlCommand = UtlCommand {
     name: "snapshot salvage",

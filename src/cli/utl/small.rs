@@ -5,12 +5,12 @@ use std::path::Path;
 use super::print::{PrintedRow, RowField, printer};
 use super::{UtlCommand, UtlError, UtlOutput, file, needed, no_words};
 use crate::base::Revision;
-use crate::cli::args::Args;
-use crate::cli::flag::flag;
-use crate::cli::shells::script;
 use crate::config::ETCD_VERSION;
-use crate::node::import::FileHash;
-use crate::runtime::offline::import::hash_kv;
+use crate::console::args::Args;
+use crate::console::flag::flag;
+use crate::console::shells::script;
+use crate::offline::import::FileHash;
+use crate::offline::shell::import::hash_kv;
 use crate::runtime::storage::datadir::DataDir;
 
 pub(super) const HASHKV: UtlCommand = UtlCommand {

@@ -4,16 +4,17 @@ use std::path::Path;
 
 use super::print::{PrintedRow, RowField, printer};
 use super::{UtlCommand, UtlError, UtlOutput, file, needed, no_words};
-use crate::cli::args::Args;
-use crate::cli::flag::{ToolFlag, flag};
-use crate::cli::progress::ProgressLine;
-use crate::cli::{new_member, units};
+use crate::cli::new_member;
 use crate::config::{self, Exit, go};
-use crate::node::import::FileStatus;
-use crate::node::offline::OfflineProgress;
-use crate::runtime::offline::OfflineEvent;
-use crate::runtime::offline::import::{ImportReport, ImportSource, import, status};
-use crate::runtime::offline::save::save;
+use crate::console::args::Args;
+use crate::console::flag::{ToolFlag, flag};
+use crate::console::progress::ProgressLine;
+use crate::console::units;
+use crate::offline::import::FileStatus;
+use crate::offline::shell::OfflineEvent;
+use crate::offline::shell::import::{ImportReport, ImportSource, import, status};
+use crate::offline::shell::save::save;
+use crate::offline::store::OfflineProgress;
 use crate::runtime::process::machine;
 use crate::runtime::storage::datadir::{DataLocation, NewMember};
 

@@ -8,9 +8,9 @@ use super::log_files::LogFiles;
 use crate::base::members::{MemberChange, Members};
 use crate::config::EtcdRelease;
 use crate::migrate::v2_store::V2Store;
-use crate::node::import::{EtcdEntry, EtcdFile, EtcdLog, EtcdSnap, ImportError, LogFileState};
-use crate::runtime::offline::etcd_files::{files_of, read_bolt, read_log};
-use crate::runtime::offline::import::Bytes;
+use crate::offline::import::{EtcdEntry, EtcdFile, EtcdLog, EtcdSnap, ImportError, LogFileState};
+use crate::offline::shell::etcd_files::{files_of, read_bolt, read_log};
+use crate::offline::shell::import::Bytes;
 
 /// A file `*.snap` holds only members. A longer one is refused.
 const SNAP_BYTES_MAX: u64 = 16 << 20;

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use crate::base::MemberId;
 use crate::base::members::{Member, MemberRole, Members};
+use crate::client::endpoint::Endpoint;
 use crate::client::{Api, ApiSettings, ClientError, UserCredentials};
 use crate::config::{Config, Pair, Tls, Url, go};
-use crate::node::import::checked_member;
-use crate::runtime::endpoint::Endpoint;
+use crate::offline::import::checked_member;
 use crate::runtime::net::tls::client::Files;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;

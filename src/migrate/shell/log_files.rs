@@ -5,9 +5,9 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::node::import::{EtcdLog, LogFileState};
-use crate::runtime::offline::etcd_files::files_of;
-use crate::runtime::offline::import::Bytes;
+use crate::offline::import::{EtcdLog, LogFileState};
+use crate::offline::shell::etcd_files::files_of;
+use crate::offline::shell::import::Bytes;
 
 /// Bytes that are read before they are translated.
 const READ_BYTES: u64 = 4 << 20;

@@ -20,8 +20,8 @@ use crate::migrate::fence::FenceStage;
 use crate::migrate::supervisor::{
     MoveProblem, MoveSupervisor, SupervisorInput, SupervisorOutput, TranslatorMessage,
 };
+use crate::offline::shell::etcd_files::{lock, read_bolt};
 use crate::runtime::clock::{Clock, pause};
-use crate::runtime::offline::etcd_files::{lock, read_bolt};
 use crate::runtime::peers::check_credentials;
 use crate::runtime::process::memory::MemoryGauge;
 use crate::runtime::process::notify;

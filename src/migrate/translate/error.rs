@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::base::RaftIndex;
-use crate::node::import::ImportError;
+use crate::offline::import::ImportError;
 use crate::shard::reshard::ReshardError;
 
 /// Why etcd's log is not translated to its end.

@@ -5,8 +5,8 @@ use super::{TranslateError, Translator, TranslatorMode};
 use crate::base::log::HardState;
 use crate::base::{RaftIndex, Revision};
 use crate::migrate::note::Note;
-use crate::node::import::{EtcdEntry, EtcdTail};
-use crate::node::offline::OfflineShard;
+use crate::offline::import::{EtcdEntry, EtcdTail};
+use crate::offline::store::OfflineShard;
 
 /// A translator with time to spare makes a checkpoint after so many bytes. So its last one is
 /// short.

@@ -38,10 +38,10 @@ use crate::base::members::Members;
 use crate::base::{ChangeId, LeaseId, RaftIndex, Term};
 use crate::bolt::read::BoltSource;
 use crate::node::Input;
-use crate::node::import::{
+use crate::offline::import::{
     EtcdEntry, EtcdTail, Import, ImportedStore, ValueHashes, check_size, take_inputs,
 };
-use crate::node::offline::{OfflineProgress, OfflineShard, OfflineWork};
+use crate::offline::store::{OfflineProgress, OfflineShard, OfflineWork};
 use crate::orderer::Descriptor;
 use crate::router::Router;
 use crate::shard::eval::{ReadKey, ReadSet};

@@ -8,7 +8,7 @@ use prost::encoding::{WireType, decode_key, decode_varint};
 use crate::base::LeaseId;
 use crate::frontend::services::check;
 use crate::migrate::note::{NOTE_PREFIX, Note};
-use crate::node::import::EtcdEntry;
+use crate::offline::import::EtcdEntry;
 use crate::wire::call::Request;
 use crate::wire::etcdserverpb as pb;
 use crate::wire::etcdserverpb::request_op::Request as Op;

@@ -231,7 +231,7 @@ impl Applier {
 }
 
 /// Checks a record from a peer or from the disk before it is applied.
-pub(super) fn check_next_version(store: &Store, record: &Record) -> Result<(), Malformed> {
+pub(crate) fn check_next_version(store: &Store, record: &Record) -> Result<(), Malformed> {
     let error = Malformed("a record that does not follow the previous version of its key");
     if store.accepts(record) { Ok(()) } else { Err(error) }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::reads::{READ_SLICE_BYTES, ReadJob};
 use super::{Applier, Awaited, is_due};
 use crate::base::kube_key::{Class, KeyFlow};
-use crate::node::classes::ClassQueues;
+use crate::node::writes::classes::ClassQueues;
 use crate::node::{Outbox, StepContext};
 
 /// A whole slice, in the unit of the budget.

@@ -14,7 +14,7 @@ use crate::base::reject::{AuthReject, Reject};
 use crate::node::StepContext;
 use crate::node::mail::{DependsOn, OperationId, Origin, Submission};
 use crate::node::member_state::MemberState;
-use crate::node::waiting_writes::write_of;
+use crate::node::writes::waiting_writes::write_of;
 use crate::orderer::{LogOrder, Prepared, Proposal};
 use crate::shard::eval::{EvalStop, Planner};
 use crate::wire::auth::{AuthAnswer, Caller};

@@ -15,7 +15,7 @@ use crate::node::mail::{
     DependsOn, GatherAsk, Guard, LeaseAsk, LeaseLeft, Origin, Submission, ToCore,
 };
 use crate::node::member_state::MemberState;
-use crate::node::quota::GRANT_COST_BYTES;
+use crate::node::writes::quota::GRANT_COST_BYTES;
 use crate::orderer::{LogOrder, Proposal, placed};
 use crate::shard::eval::DeletedRanges;
 use crate::wire::call::{Answer, ReplyTo, Request};

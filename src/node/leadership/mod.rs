@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use super::mail::{DependsOn, GatherAsk, Guard, LatchedShare, OperationId, Origin, Submission};
 use super::member_state::MemberState;
-use super::waiting_writes::write_of;
+use super::writes::waiting_writes::write_of;
 use super::{Outbox, StepContext};
 use crate::auth::leases_of;
 use crate::base::access::Directory;

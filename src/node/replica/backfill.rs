@@ -18,7 +18,7 @@ use super::log::MemberLog;
 use super::peers::PeerTable;
 use crate::base::log::Entry;
 use crate::base::{MemberId, RaftIndex, Term, Tick};
-use crate::node::member_metrics::MemberMetrics;
+use crate::node::reports::member_metrics::MemberMetrics;
 use crate::node::step::WantedEntries;
 use crate::node::{LogRead, Notice, Outbox, PeerMessage};
 use crate::orderer::Message;

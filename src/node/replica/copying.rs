@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The pages of another source would be others. So a pass that gets pages goes on when the leader
-//! changes. `node/copy.rs` has the pass, and `node/startup.rs` the switch.
+//! changes. `node/copy.rs` has the pass, and `node/start/startup.rs` the switch.
 
 use crate::base::{MemberId, RaftIndex, Tick};
 use crate::node::copy::{CopyError, CopyEvent, CopyOp, CopyOrder};

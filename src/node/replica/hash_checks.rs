@@ -11,7 +11,7 @@ use crate::base::{MemberId, Revision, Tick};
 use crate::node::PeerMessage;
 use crate::node::mail::{Origin, Submission, ToCore};
 use crate::node::member_state::MemberState;
-use crate::node::notice::{HashCheck, Notice};
+use crate::node::reports::notice::{HashCheck, Notice};
 use crate::node::{HashCheckSettings, Outbox, StepContext, Stop};
 use crate::wire::call::{Answer, InternalCall, Reply, ReplyTo, Request};
 use crate::wire::etcdserverpb as pb;

@@ -15,7 +15,7 @@ use crate::base::record::Malformed;
 use crate::base::shared::RingIndex;
 use crate::base::{CoreId, RaftIndex, Term};
 use crate::node::mail::ToCore;
-use crate::node::member_metrics::{Applied, MemberMetrics};
+use crate::node::reports::member_metrics::{Applied, MemberMetrics};
 use crate::node::{Boot, NodeConfig, Outbox, StepContext, Topology};
 use crate::orderer::{Base, Committed, GroupConfig, Orderer, OrdererOutput, Prepared, Proposals};
 use crate::shard::wal::{ChainPoint, Wal};

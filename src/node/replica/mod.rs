@@ -58,10 +58,10 @@ use crate::base::record::Malformed;
 use crate::base::shared::Shared;
 use crate::base::{MemberId, RaftIndex, Revision, Term, Tick};
 use crate::lease::LeaseMetrics;
-use crate::node::forwarding::{ForwardedCalls, PeerCallers};
 use crate::node::leadership::Leadership;
-use crate::node::member_metrics::MemberMetrics;
 use crate::node::member_state::{MemberState, SnapshotMeta};
+use crate::node::reports::member_metrics::MemberMetrics;
+use crate::node::writes::forwarding::{ForwardedCalls, PeerCallers};
 use crate::node::{
     Boot, Introduction, Mark, NodeConfig, Notice, Outbox, PeerMessage, Roster, StepContext, Stop,
     StoreState, Topology,

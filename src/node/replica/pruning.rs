@@ -8,8 +8,8 @@ use super::log::answer;
 use crate::base::limits::COMPACTION_PATIENCE_NS;
 use crate::base::{CoreId, Revision, ShardId, Tick};
 use crate::node::mail::{ToCore, ToShard};
-use crate::node::member_metrics::MemberMetrics;
-use crate::node::notice::Notice;
+use crate::node::reports::member_metrics::MemberMetrics;
+use crate::node::reports::notice::Notice;
 use crate::node::{Outbox, StepContext};
 use crate::orderer::Prepared;
 

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use super::Replica;
 use crate::base::{Revision, ShardId, Tick};
 use crate::node::mail::ToShard;
-use crate::node::quota::Pressure;
+use crate::node::writes::quota::Pressure;
 use crate::node::{Notice, Outbox, QuotaAlarmEvent, StepContext};
 
 /// How long all members stay below 90 % of their quotas before the alarm is cleared.

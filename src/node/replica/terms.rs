@@ -20,7 +20,7 @@ use super::role::TermRole;
 use crate::base::{CoreId, MemberId, Term, Tick};
 use crate::node::leadership::Leadership;
 use crate::node::mail::ToCore;
-use crate::node::notice::Notice;
+use crate::node::reports::notice::Notice;
 use crate::node::{Outbox, StepContext};
 
 /// What the cores and the clients have been told of terms.

@@ -66,7 +66,7 @@ impl Starting {
 ///
 /// # Errors
 /// A sentence, when there is no executor.
-pub(in crate::runtime) fn run_alone<T>(
+pub(crate) fn run_alone<T>(
     clock: Clock,
     io: IoBackend,
     work: impl Future<Output = T>,

@@ -123,7 +123,7 @@ struct Mailbox {
 }
 
 /// All cores' boxes.
-pub(in crate::runtime) struct Mailboxes {
+pub(crate) struct Mailboxes {
     boxes: Vec<Mailbox>,
     pub(in crate::runtime) placement: Placement,
     /// The process stops: no new calls, those under way are answered.

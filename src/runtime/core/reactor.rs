@@ -55,7 +55,7 @@ struct Wait {
 }
 
 /// The reactor of one core.
-pub(in crate::runtime) struct Reactor {
+pub(crate) struct Reactor {
     clock: Clock,
     backend: RefCell<Box<dyn Backend>>,
     /// Only its memory is kept between two turns.
@@ -98,7 +98,7 @@ impl Reactor {
     }
 
     /// The reactor of this thread.
-    pub(in crate::runtime) fn current() -> Rc<Reactor> {
+    pub(crate) fn current() -> Rc<Reactor> {
         CURRENT.with_borrow(|current| current.clone().expect("it is asked for by tasks alone"))
     }
 
@@ -131,7 +131,7 @@ impl Reactor {
     }
 
     /// `driver` is called when a disk has done something, and when the bell has rung.
-    pub(in crate::runtime) fn set_driver(&self, driver: Rc<dyn Fn()>) {
+    pub(crate) fn set_driver(&self, driver: Rc<dyn Fn()>) {
         *self.driver.borrow_mut() = Some(driver);
     }
 
@@ -324,7 +324,7 @@ fn run_once<T>(cx: &mut Context<'_>, run: impl FnOnce(&mut Context<'_>) -> Poll<
 }
 
 /// Lets every task run that can.
-pub(in crate::runtime) async fn others_first() {
+pub(crate) async fn others_first() {
     let mut had_turn = false;
     poll_fn(|cx| {
         if std::mem::replace(&mut had_turn, true) {

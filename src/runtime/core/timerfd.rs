@@ -8,13 +8,13 @@ use mio::{Interest, Registry, Token};
 
 /// A one-shot timer that a poll waits for.
 #[derive(Debug)]
-pub(in crate::runtime) struct Timer {
+pub(crate) struct Timer {
     file: OwnedFd,
 }
 
 impl Timer {
     /// A timer at rest, reported under `token` when it fires.
-    pub(in crate::runtime) fn new(registry: &Registry, token: Token) -> io::Result<Timer> {
+    pub(crate) fn new(registry: &Registry, token: Token) -> io::Result<Timer> {
         // SAFETY: the call takes numbers; what it returns is checked before it is owned.
         #[expect(unsafe_code, reason = "std has no timer that can be polled")]
         let file = unsafe {
@@ -31,7 +31,7 @@ impl Timer {
 
     /// Fires once after `ns`, not earlier set times. Setting it makes it unread again, so that it
     /// need not be read.
-    pub(in crate::runtime) fn set(&self, ns: u64) -> io::Result<()> {
+    pub(crate) fn set(&self, ns: u64) -> io::Result<()> {
         // Zero would stop it.
         let ns = ns.max(1);
         let value = libc::timespec {

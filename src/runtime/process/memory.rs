@@ -20,7 +20,7 @@ const ALLOCATOR_DELAY_MS: libc::c_long = 60_000;
 
 /// Bytes of the machine's memory, or what the process's control groups allow if that is less.
 #[must_use]
-pub(in crate::runtime) fn allowed_bytes() -> u64 {
+pub(crate) fn allowed_bytes() -> u64 {
     let machine = fs::read_to_string("/proc/meminfo").ok().and_then(|text| bytes_of(&text, TOTAL));
     // A machine that does not say is taken for a small one.
     machine.unwrap_or(1 << 30).min(cgroup::memory_max().unwrap_or(u64::MAX))

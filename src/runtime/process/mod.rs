@@ -13,6 +13,5 @@ pub mod memory;
 pub(in crate::runtime) mod metrics;
 pub(crate) mod notify;
 pub(crate) mod probe;
-pub(crate) mod procfs;
 pub mod rlimits;
 pub mod signals;

@@ -142,7 +142,7 @@ extern "C" fn leave(signal: i32) {
 }
 
 /// Keeps signals that tell the process to stop for `next`; before any other thread is started.
-pub(in crate::runtime) fn block() -> io::Result<()> {
+pub(crate) fn block() -> io::Result<()> {
     glommio::signal::block(&STOP_SIGNALS).map_err(|error| io::Error::other(error.to_string()))
 }
 
@@ -168,7 +168,7 @@ pub fn on_stop(told: impl FnOnce() + Send + 'static) -> io::Result<()> {
 
 /// Has `told` called with the first signal by which a person or a terminal ends a tool. That signal
 /// then does not end the process. Before any other thread is started.
-pub(in crate::runtime) fn on_end(told: impl FnOnce(i32) + Send + 'static) -> io::Result<()> {
+pub(crate) fn on_end(told: impl FnOnce(i32) + Send + 'static) -> io::Result<()> {
     use Signal::{SIGALRM, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
     let set = SigSet::from_iter([SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGALRM]);
     on_first_of(set, told)
@@ -275,7 +275,7 @@ pub(crate) fn send(child: &Child, signal: i32) {
 }
 
 /// What people call a signal.
-pub(in crate::runtime) fn name(signal: i32) -> &'static str {
+pub(crate) fn name(signal: i32) -> &'static str {
     match signal {
         libc::SIGHUP => "hangup",
         libc::SIGINT => "interrupt",

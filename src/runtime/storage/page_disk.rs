@@ -34,7 +34,7 @@ const OPS_PER_FILE: usize = PAGE_READS_IN_FLIGHT_MAX + PAGE_WRITES_IN_FLIGHT_MAX
 
 /// What the page files of one core cost.
 #[derive(Debug)]
-pub(in crate::runtime) struct PageMetrics {
+pub(crate) struct PageMetrics {
     /// Time of a sync.
     pub(in crate::runtime) sync: Histogram<14>,
     /// Bytes read.
@@ -91,7 +91,7 @@ struct Growing {
 const UNHEARD: u64 = 0;
 
 /// The disk of the page files of one core.
-pub(in crate::runtime) struct PageDisk {
+pub(crate) struct PageDisk {
     files: BTreeMap<ShardId, Growing>,
     queue: DiskQueue,
     /// Operations that the queue has at most.
@@ -111,7 +111,7 @@ pub(in crate::runtime) struct PageDisk {
 
 impl PageDisk {
     /// A disk over the files of `shards` in the `shards` folder, for the core that calls.
-    pub(in crate::runtime) fn new(
+    pub(crate) fn new(
         dir: &Path,
         shards: impl Iterator<Item = ShardId>,
         clock: Clock,
@@ -150,7 +150,7 @@ impl PageDisk {
     }
 
     /// Begins an operation.
-    pub(in crate::runtime) fn begin(&mut self, shard: ShardId, op: PageOp) {
+    pub(crate) fn begin(&mut self, shard: ShardId, op: PageOp) {
         let PageOp { token, action } = op;
         let (offset, work) = match action {
             PageAction::Read { extent } => {
@@ -179,7 +179,7 @@ impl PageDisk {
     }
 
     /// Takes what has ended.
-    pub(in crate::runtime) fn take_done(&mut self, mut each: impl FnMut(Input)) {
+    pub(crate) fn take_done(&mut self, mut each: impl FnMut(Input)) {
         for (number, result) in self.queue.take_ended() {
             if number == UNHEARD {
                 continue;

@@ -12,12 +12,12 @@ use crate::shard::pages::{Extent, FileId, PageMedium};
 
 /// The `shards` folder of a data directory.
 #[derive(Debug)]
-pub(in crate::runtime) struct PageDir {
+pub(crate) struct PageDir {
     path: PathBuf,
 }
 
 impl PageDir {
-    pub(in crate::runtime) fn new(path: PathBuf) -> PageDir {
+    pub(crate) fn new(path: PathBuf) -> PageDir {
         PageDir { path }
     }
 

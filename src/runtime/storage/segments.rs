@@ -20,7 +20,7 @@ const READ_AHEAD_BYTES: usize = 1 << 20;
 /// The `wal` folder of a data directory. While the begin of a segment is looked at, that of the
 /// next one is on its way.
 #[derive(Debug)]
-pub(in crate::runtime) struct SegmentDir {
+pub(crate) struct SegmentDir {
     path: PathBuf,
     ahead: RefCell<BTreeMap<SegmentId, SegmentReadAhead>>,
 }
@@ -33,7 +33,7 @@ struct SegmentReadAhead {
 }
 
 impl SegmentDir {
-    pub(in crate::runtime) fn new(path: PathBuf) -> SegmentDir {
+    pub(crate) fn new(path: PathBuf) -> SegmentDir {
         SegmentDir { path, ahead: RefCell::default() }
     }
 

@@ -19,7 +19,7 @@
 //!
 //! Must not: do I/O, or know how keys map to shards.
 //!
-//! Tests: node/reshard/tests.rs, sim/world/reshards.rs.
+//! Tests: offline/reshard/tests.rs, sim/world/reshards.rs.
 
 mod failed;
 mod sink;

@@ -3,7 +3,7 @@
 use super::World;
 use crate::base::prng::Prng;
 use crate::node::Boot;
-use crate::node::reshard::{ReshardError, log_end};
+use crate::offline::reshard::{ReshardError, log_end};
 use crate::router::Router;
 use crate::sim::reshard::{ReshardEnd, Trouble, reshard};
 

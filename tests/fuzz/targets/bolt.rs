@@ -17,9 +17,9 @@ use ringbolt::bolt::layout::{
     PageHeader, PageKind,
 };
 use ringbolt::bolt::read::BoltSource;
-use ringbolt::node::import::{EtcdFile, EtcdSnap, Import, status};
-use ringbolt::node::offline::{Memory, OfflineWork};
 use ringbolt::node::{Input, Ownership};
+use ringbolt::offline::import::{EtcdFile, EtcdSnap, Import, status};
+use ringbolt::offline::store::{Memory, OfflineWork};
 use ringbolt::shard::pages::PageAction;
 use ringbolt::shard::reshard::Side;
 use ringbolt::wire::mvccpb::KeyValue;

@@ -1,7 +1,7 @@
 //! A file of etcd's log: each item is one frame.
 
 use ringbolt::base::Term;
-use ringbolt::node::import::EtcdLog;
+use ringbolt::offline::import::EtcdLog;
 
 use super::{Item, input, items};
 

@@ -12,8 +12,8 @@ use super::{
 use crate::backup::{Archive, ArchiveError, ArchiveFault, Catalog, Span, exact_time, rough_time};
 use crate::cli::ctl::insight::{columns, escaped, wants_json};
 use crate::cli::ctl::{Ctl, CtlCommand, CtlError, ERROR};
-use crate::cli::flag::flag;
-use crate::cli::units;
+use crate::console::flag::flag;
+use crate::console::units;
 use crate::runtime::clock::{Clock, pause};
 
 pub(super) const STATUS: CtlCommand = CtlCommand {

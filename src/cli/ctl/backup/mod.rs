@@ -20,10 +20,10 @@ use super::{BAD_ARGS, Ctl, CtlCommand, CtlError, ERROR};
 use crate::backup::shell::{self, BackupStorage, S3Settings, ScratchDir};
 use crate::backup::{Archive, ArchiveError, Keys};
 use crate::base::Tick;
-use crate::cli::flag::{ToolFlag, flag};
-use crate::cli::progress::ProgressLine;
-use crate::cli::units;
 use crate::config::go;
+use crate::console::flag::{ToolFlag, flag};
+use crate::console::progress::ProgressLine;
+use crate::console::units;
 use crate::runtime::clock::Clock;
 use crate::runtime::storage::file::{self, TempFile};
 

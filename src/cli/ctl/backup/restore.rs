@@ -14,10 +14,10 @@ use crate::backup::{
 use crate::base::Revision;
 use crate::cli::ctl::args::CtlArgs;
 use crate::cli::ctl::{BAD_ARGS, Ctl, CtlCommand, CtlError};
-use crate::cli::flag::{ToolFlag, flag};
-use crate::cli::units;
+use crate::console::flag::{ToolFlag, flag};
+use crate::console::units;
+use crate::offline::shell::save::SnapshotFile;
 use crate::runtime::clock::Clock;
-use crate::runtime::offline::save::SnapshotFile;
 
 pub(super) const AGO: ToolFlag = flag("ago", "", "the state so long ago, such as 20m or 2d");
 pub(super) const TIME: ToolFlag =

@@ -8,8 +8,8 @@ use crate::backup::jobs::MergePolicy;
 use crate::backup::shell::{self, ClusterAccess};
 use crate::cli::ctl::connect::endpoints;
 use crate::cli::ctl::{BAD_ARGS, Ctl, CtlCommand, CtlError};
-use crate::cli::flag::flag;
 use crate::client::ClientError;
+use crate::console::flag::flag;
 use crate::runtime::process::signals::random_seed;
 
 pub(super) const COMMAND: CtlCommand = CtlCommand {

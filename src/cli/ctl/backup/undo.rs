@@ -20,9 +20,9 @@ use crate::cli::ctl::args::CtlArgs;
 use crate::cli::ctl::connect::endpoints;
 use crate::cli::ctl::insight::{escaped, wants_json};
 use crate::cli::ctl::{BAD_ARGS, Ctl, CtlCommand, CtlError};
-use crate::cli::flag::{ToolFlag, flag};
-use crate::cli::units;
 use crate::client::Api;
+use crate::console::flag::{ToolFlag, flag};
+use crate::console::units;
 use crate::runtime::clock::Clock;
 
 const PREFIX: ToolFlag = flag("prefix", "false", "all keys that begin with KEY");

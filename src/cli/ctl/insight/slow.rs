@@ -8,9 +8,9 @@ use super::{asked, columns, escaped, is_unimplemented, positive, shorten, wants_
 use crate::base::MemberId;
 use crate::cli::ctl::endpoint::CLUSTER;
 use crate::cli::ctl::{BAD_ARGS, Ctl, CtlCommand, CtlError, ERROR};
-use crate::cli::flag::flag;
-use crate::cli::units;
-use crate::runtime::tools::screen::terminal_width;
+use crate::console::flag::flag;
+use crate::console::screen::terminal_width;
+use crate::console::units;
 use crate::wire::ringbolt::{SlowRequest, SlowResponse, SlowRow};
 
 pub(super) const COMMAND: CtlCommand = CtlCommand {

@@ -10,10 +10,10 @@ use super::{columns, escaped, positive, shorten, wants_json};
 use crate::base::load::{LoadFigure, TopBy, TopQuery};
 use crate::cli::ctl::endpoint::CLUSTER;
 use crate::cli::ctl::{BAD_ARGS, Ctl, CtlCommand, CtlError, ERROR};
-use crate::cli::flag::flag;
-use crate::cli::units;
+use crate::console::flag::flag;
+use crate::console::screen::{Gesture, Screen};
+use crate::console::units;
 use crate::runtime::clock::{Clock, pause};
-use crate::runtime::tools::screen::{Gesture, Screen};
 
 pub(super) const COMMAND: CtlCommand = CtlCommand {
     name: "top",

@@ -26,7 +26,7 @@ use crate::base::kube_key::Class;
 use crate::base::reject::Reject;
 use crate::node::mail::{DependsOn, GatherAsk, OperationId, Origin, Submission, ToOrderer};
 use crate::node::view::{Blocked, EvalView, Overlay, ReadCache};
-use crate::node::waiting_writes::{WaitingWrites, window_bytes, write_of};
+use crate::node::writes::waiting_writes::{WaitingWrites, window_bytes, write_of};
 use crate::node::{Outbox, StepContext};
 use crate::orderer::{LogOrder, Proposal};
 use crate::shard::eval::{self, Conditions, EvalStop, ReadKey, Write, WriteOutcome};

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use crate::base::Revision;
 use crate::base::canary::{Canary, is_planted};
 use crate::node::StepContext;
-use crate::node::waiting_writes::{window, window_bytes};
+use crate::node::writes::waiting_writes::{window, window_bytes};
 use crate::wire::call::Request;
 
 /// The writes of a shard that have had their turn.

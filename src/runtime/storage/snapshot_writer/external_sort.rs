@@ -36,7 +36,7 @@ pub(super) struct SortMemory {
 }
 
 /// A snapshot's scratch file.
-pub(in crate::runtime) struct ExternalSort {
+pub(crate) struct ExternalSort {
     scratch: RunFile,
     memory: SortMemory,
     /// Records that are not in the file yet, and their bytes in memory.
@@ -104,7 +104,7 @@ impl ExternalSort {
     }
 
     /// Takes a record; after the seal, one that was announced. True if that wrote to the file.
-    pub(in crate::runtime) fn add(&mut self, record: &Record) -> io::Result<bool> {
+    pub(crate) fn add(&mut self, record: &Record) -> io::Result<bool> {
         // A huge value has its page to itself.
         let shares_page = record.shares_memory() && record.log().len() < SNAPSHOT_PART_BYTES;
         let record = if shares_page { record.copied() } else { record.clone() };
@@ -143,7 +143,7 @@ impl ExternalSort {
     }
 
     /// All records are there or announced: finds out the file's shape, and begins it.
-    pub(in crate::runtime) fn seal(&mut self, buckets: Vec<Bucket>) -> io::Result<()> {
+    pub(crate) fn seal(&mut self, buckets: Vec<Bucket>) -> io::Result<()> {
         self.close_run()?;
         // What a run took in memory is for the merge now.
         self.open = Vec::new();
@@ -189,7 +189,7 @@ impl ExternalSort {
 
     /// The next part of the file, and its digest after the last. `None`: an announced value has to
     /// come first.
-    pub(in crate::runtime) fn part(&mut self) -> io::Result<Option<SnapshotPart>> {
+    pub(crate) fn part(&mut self) -> io::Result<Option<SnapshotPart>> {
         self.ahead.take().map_or_else(|| self.make_part(), |part| part.map(Some))
     }
 

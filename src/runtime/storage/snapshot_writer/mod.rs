@@ -34,7 +34,7 @@ use crate::runtime::process::memory::allowed_bytes;
 use crate::runtime::process::signals::lower_priority;
 use crate::runtime::storage::file;
 
-pub(in crate::runtime) use external_sort::ExternalSort;
+pub(crate) use external_sort::ExternalSort;
 use external_sort::SortMemory;
 
 /// Space on the disk that a scratch file leaves to the log and the checkpoints. It is looked at
@@ -42,11 +42,11 @@ use external_sort::SortMemory;
 const DISK_LEFT_BYTES_MIN: u64 = 128 << 20;
 
 /// The way to the keeper.
-pub(in crate::runtime) struct SnapshotWriter(Sender<SaveOp>);
+pub(crate) struct SnapshotWriter(Sender<SaveOp>);
 
 impl SnapshotWriter {
     /// Starts the thread. It ends when the keeper is dropped.
-    pub(in crate::runtime) fn start(
+    pub(crate) fn start(
         folder: PathBuf,
         config: &NodeConfig,
         mailboxes: Arc<Mailboxes>,
@@ -60,7 +60,7 @@ impl SnapshotWriter {
     }
 
     /// Gives it something to do.
-    pub(in crate::runtime) fn begin(&self, op: SaveOp) {
+    pub(crate) fn begin(&self, op: SaveOp) {
         // The thread ends after this sender alone, or the process with it.
         let _ = self.0.send(op);
     }
@@ -128,7 +128,7 @@ fn check_space(file: &File) -> io::Result<()> {
 }
 
 /// Sorts the records of a snapshot in a scratch file beside the file that it is to become.
-pub(in crate::runtime) fn sort_beside(path: &Path) -> io::Result<ExternalSort> {
+pub(crate) fn sort_beside(path: &Path) -> io::Result<ExternalSort> {
     let scratch = path.with_added_extension(format!("{}.scratch", std::process::id()));
     let run_bytes = MemoryBudget::new(allowed_bytes()).snapshot_run_bytes();
     let memory = SortMemory { run_bytes, window_bytes: 0 };
