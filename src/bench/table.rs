@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 
 use super::result::{BenchRun, Series, ServerCost};
 use super::{objective, units};
+use crate::console::table::columns;
 
 /// The percentiles that tables show, with their names.
 const QUANTILES: [(&str, f64); 5] =
@@ -254,23 +255,8 @@ fn aligned(grid: &Grid, names: &[String]) -> String {
         let all = std::iter::once(&names[*run]).chain(cells);
         rows.push(all.map(|cell| plain(cell)).collect());
     }
-    let columns = grid.head.len();
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
-    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
-    let mut out = String::new();
-    for row in &rows {
-        let mut line = String::new();
-        for (column, (cell, width)) in row.iter().zip(&widths).enumerate() {
-            let width = *width;
-            let _ = match column {
-                _ if column >= grid.figures_from => write!(line, "  {cell:>width$}"),
-                _ => write!(line, "  {cell:<width$}"),
-            };
-        }
-        out.push_str(line.trim_end());
-        out.push('\n');
-    }
-    out
+    let lines = columns(&rows, &|at| at < grid.figures_from);
+    lines.iter().map(|line| format!("  {line}\n")).collect()
 }
 
 #[cfg(test)]

@@ -14,5 +14,6 @@ pub(crate) mod program;
 pub(crate) mod progress;
 pub(crate) mod screen;
 pub(crate) mod shells;
+pub(crate) mod table;
 pub(crate) mod terminal;
 pub(crate) mod units;

@@ -2,6 +2,7 @@
 
 use super::{BAD_FEATURE, UtlError};
 use crate::console::args::Args;
+use crate::console::table::framed;
 
 /// A value of a record.
 #[derive(Debug)]
@@ -56,18 +57,6 @@ pub(super) fn fields(shown: &PrintedRow) -> String {
 
 /// A frame of lines, the headings in the middle and all else at the right.
 pub(super) fn table(shown: &PrintedRow) -> String {
-    let widths = shown.iter().map(|field| field.head.len().max(field.cell.len()));
-    let widths: Vec<usize> = widths.collect();
-    let rule = |[left, middle, right]: [&str; 3]| {
-        let parts: Vec<String> = widths.iter().map(|width| "─".repeat(width + 2)).collect();
-        format!("{left}{}{right}\n", parts.join(middle))
-    };
-    let row = |cell: &dyn Fn(&RowField, usize) -> String| {
-        let cells = shown.iter().zip(&widths).map(|(field, width)| cell(field, *width));
-        format!("│ {} │\n", cells.collect::<Vec<_>>().join(" │ "))
-    };
-    let head = row(&|field, width| format!("{:^width$}", field.head));
-    let body = row(&|field, width| format!("{:>width$}", field.cell));
-    let [top, middle, end] = [["┌", "┬", "┐"], ["├", "┼", "┤"], ["└", "┴", "┘"]].map(rule);
-    format!("{top}{head}{middle}{body}{end}")
+    let head: Vec<String> = shown.iter().map(|field| field.head.to_owned()).collect();
+    framed(&head, &[shown.iter().map(|field| field.cell.clone()).collect()])
 }

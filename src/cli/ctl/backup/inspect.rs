@@ -10,9 +10,10 @@ use super::{
     open_storage,
 };
 use crate::backup::{Archive, ArchiveError, ArchiveFault, Catalog, Span, exact_time, rough_time};
-use crate::cli::ctl::insight::{columns, escaped, wants_json};
+use crate::cli::ctl::insight::{escaped, wants_json};
 use crate::cli::ctl::{Ctl, CtlCommand, CtlError, ERROR};
 use crate::console::flag::flag;
+use crate::console::table::columns;
 use crate::console::units;
 use crate::runtime::clock::{Clock, pause};
 

@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 use prost::Message as _;
 use serde_json::json;
 
-use super::{columns, escaped, is_unimplemented, positive, wants_json};
+use super::{escaped, is_unimplemented, positive, wants_json};
 use crate::base::usage::{Usage, UsageQuery, UsageTable};
 use crate::cli::ctl::kv::prefix_range;
 use crate::cli::ctl::{BAD_ARGS, Ctl, CtlCommand, CtlError};
 use crate::client::Api;
 use crate::console::flag::flag;
+use crate::console::table::columns;
 use crate::console::units;
 use crate::runtime::clock::Clock;
 use crate::wire::client::message::path;

@@ -60,18 +60,3 @@ fn shorten(name: &mut String, width: usize) {
         name.replace_range(..name.len() + dots - width, &".".repeat(dots));
     }
 }
-
-/// Lines with cells of ASCII in columns. The columns in `texts` stand left, the others right.
-pub(super) fn columns(rows: &[Vec<String>], texts: &dyn Fn(usize) -> bool) -> Vec<String> {
-    let width = |at: usize| rows.iter().map(|row| row[at].len()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..rows.first().map_or(0, Vec::len)).map(width).collect();
-    let line = |row: &Vec<String>| {
-        let cells =
-            row.iter().zip(&widths).enumerate().map(|(at, (cell, width))| match texts(at) {
-                true => format!("{cell:width$}"),
-                false => format!("{cell:>width$}"),
-            });
-        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
-    };
-    rows.iter().map(line).collect()
-}

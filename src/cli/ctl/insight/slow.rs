@@ -4,12 +4,13 @@ use std::cmp::Reverse;
 
 use serde_json::json;
 
-use super::{asked, columns, escaped, is_unimplemented, positive, shorten, wants_json};
+use super::{asked, escaped, is_unimplemented, positive, shorten, wants_json};
 use crate::base::MemberId;
 use crate::cli::ctl::endpoint::CLUSTER;
 use crate::cli::ctl::{BAD_ARGS, Ctl, CtlCommand, CtlError, ERROR};
 use crate::console::flag::flag;
 use crate::console::screen::terminal_width;
+use crate::console::table::columns;
 use crate::console::units;
 use crate::wire::ringbolt::{SlowRequest, SlowResponse, SlowRow};
 

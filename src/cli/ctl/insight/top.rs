@@ -6,12 +6,13 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::sampler::{Row, Sampler, TopSample};
-use super::{columns, escaped, positive, shorten, wants_json};
+use super::{escaped, positive, shorten, wants_json};
 use crate::base::load::{LoadFigure, TopBy, TopQuery};
 use crate::cli::ctl::endpoint::CLUSTER;
 use crate::cli::ctl::{BAD_ARGS, Ctl, CtlCommand, CtlError, ERROR};
 use crate::console::flag::flag;
 use crate::console::screen::{Gesture, Screen};
+use crate::console::table::columns;
 use crate::console::units;
 use crate::runtime::clock::{Clock, pause};
 

@@ -1,5 +1,6 @@
 //! Answers that are rows: in boxes for a person, or with commas between the cells.
 
+use crate::console::table::framed;
 use crate::wire::etcdserverpb as pb;
 
 /// Rows with commas.
@@ -10,28 +11,7 @@ pub(in crate::cli::ctl) fn plain(rows: &[Vec<String>]) -> String {
 /// Rows under a head, every cell to the right.
 pub(in crate::cli::ctl) fn boxed(head: &[&str], rows: &[Vec<String>]) -> String {
     let head: Vec<String> = head.iter().map(|name| name.to_uppercase().replace('_', " ")).collect();
-    let length = |text: &String| text.chars().count();
-    let width_of = |column: usize| {
-        let cells = rows.iter().filter_map(|row| row.get(column)).chain(head.get(column));
-        cells.map(length).max().unwrap_or(0)
-    };
-    let widths: Vec<usize> = (0..head.len()).map(width_of).collect();
-    let rule = |left: &str, middle: &str, right: &str| {
-        let parts: Vec<String> = widths.iter().map(|width| "─".repeat(width + 2)).collect();
-        format!("{left}{}{right}\n", parts.join(middle))
-    };
-    let line = |cells: &[String], align: &dyn Fn(&str, usize) -> String| {
-        let cells = cells.iter().zip(&widths);
-        let cells: Vec<String> = cells.map(|(cell, width)| align(cell, *width)).collect();
-        format!("│ {} │\n", cells.join(" │ "))
-    };
-    let mut out = rule("┌", "┬", "┐");
-    out += &line(&head, &|cell, width| format!("{cell:^width$}"));
-    out += &rule("├", "┼", "┤");
-    for row in rows {
-        out += &line(row, &|cell, width| format!("{cell:>width$}"));
-    }
-    out + &rule("└", "┴", "┘")
+    framed(&head, rows)
 }
 
 /// Members as rows, and their head.
