@@ -1,12 +1,16 @@
 //! Answers scrapes of a command that runs for long.
 
-use std::io::{self, Read, Write};
+use std::io;
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-const REQUEST_BYTES_MAX: usize = 8 << 10;
+use http::StatusCode;
+
+use crate::frontend::http::HttpReply;
+use crate::frontend::http::blocking::respond;
+
 const CALLER_TIME: Duration = Duration::from_secs(2);
 /// One more is hung up on.
 const CALLERS_MAX: usize = 8;
@@ -14,7 +18,7 @@ const CALLERS_MAX: usize = 8;
 /// Serves `/metrics` until the process ends.
 ///
 /// # Errors
-/// A sentence.
+/// The address cannot be bound.
 pub fn serve_metrics(
     address: &str,
     text: impl Fn() -> String + Send + Sync + 'static,
@@ -37,14 +41,8 @@ pub fn serve_metrics(
 fn answer(mut caller: TcpStream, text: &dyn Fn() -> String) -> io::Result<()> {
     caller.set_read_timeout(Some(CALLER_TIME))?;
     caller.set_write_timeout(Some(CALLER_TIME))?;
-    let mut request = [0; REQUEST_BYTES_MAX];
-    let len = caller.read(&mut request)?;
-    let (status, body) = match request[..len].starts_with(b"GET /metrics") {
-        true => ("200 OK", text()),
-        false => ("404 Not Found", "only /metrics is served\n".to_owned()),
-    };
-    let kind = "Content-Type: text/plain; version=0.0.4\r\nConnection: close";
-    let answer =
-        format!("HTTP/1.1 {status}\r\n{kind}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-    caller.write_all(answer.as_bytes())
+    respond(&mut caller, |path| match path {
+        "/metrics" => HttpReply::metrics(text()),
+        _ => HttpReply::error(StatusCode::NOT_FOUND, "only /metrics is served"),
+    })
 }

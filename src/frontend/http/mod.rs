@@ -7,6 +7,7 @@
 //!
 //! Tests: http/tests.rs (routes, probes, connections over an in-memory pipe), metrics/tests.rs.
 
+pub(crate) mod blocking;
 mod bridge;
 pub(crate) mod conn;
 mod head;
@@ -37,7 +38,8 @@ use metrics::MetricsSource;
 pub use probe::HealthMeters;
 use probe::Probe;
 use query::Query;
-use reply::{CorsOrigin, HttpReply};
+use reply::CorsOrigin;
+pub(crate) use reply::HttpReply;
 
 /// What the requests of a listener may ask for.
 #[derive(Clone, Debug)]

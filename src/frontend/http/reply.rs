@@ -20,7 +20,7 @@ pub(super) enum CorsOrigin {
 
 /// A response under way.
 #[derive(Debug)]
-pub(super) struct HttpReply {
+pub(crate) struct HttpReply {
     status: StatusCode,
     headers: HeaderMap,
     body: Bytes,
@@ -39,7 +39,7 @@ impl HttpReply {
     }
 
     /// A text.
-    pub(super) fn text(body: String) -> HttpReply {
+    pub(crate) fn text(body: String) -> HttpReply {
         HttpReply::new(StatusCode::OK, PLAIN, body)
     }
 
@@ -56,12 +56,12 @@ impl HttpReply {
     }
 
     /// The exposition of metrics.
-    pub(super) fn metrics(body: String) -> HttpReply {
+    pub(crate) fn metrics(body: String) -> HttpReply {
         HttpReply::new(StatusCode::OK, HeaderValue::from_static(METRICS), body)
     }
 
     /// An error: its text and a newline.
-    pub(super) fn error(status: StatusCode, text: &str) -> HttpReply {
+    pub(crate) fn error(status: StatusCode, text: &str) -> HttpReply {
         HttpReply { status, ..HttpReply::sure_text(format!("{text}\n")) }
     }
 

@@ -1,14 +1,18 @@
 //! The ports for peers and metrics of a member that is still taking over from etcd, and its calls
 //! to the others.
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::sync::Arc;
+
+use http::StatusCode;
 
 use super::call::{HelloError, blocking, call, read_hello};
 use super::dialer::{PeerAddress, local_address};
 use super::port::require_peer_tls;
 use crate::base::MemberId;
 use crate::config::{Config, Url};
+use crate::frontend::http::HttpReply;
+use crate::frontend::http::blocking::respond;
 use crate::peers::{Hello, Preamble};
 use crate::runtime::auth::tokens::TokenProvider;
 use crate::runtime::clock::Clock;
@@ -18,8 +22,6 @@ use crate::runtime::serve::{credentials, listeners};
 
 /// Callers at each port. One more is hung up on.
 const CALLERS_MAX: usize = 16;
-/// Bytes of a probe's request that are read.
-const PROBE_BYTES_MAX: usize = 4 << 10;
 
 /// The ports are open while this lives.
 pub(crate) struct HeldPorts {
@@ -80,14 +82,12 @@ fn on_threads(answer: impl Fn(Arrival) -> Option<()> + Send + Sync + 'static) ->
 /// The member lives, and is not ready.
 fn answer_probe(arrival: Arrival) -> Option<()> {
     let mut pipe = blocking(arrival.stream, arrival.secure).ok()?;
-    let mut request = [0; PROBE_BYTES_MAX];
-    let len = pipe.read(&mut request).ok()?;
-    let (status, body) = match request[..len].starts_with(b"GET /livez") {
-        true => ("200 OK", "ok\n"),
-        false => ("503 Service Unavailable", "this member is taking over from etcd\n"),
+    let route = |path: &str| match path.starts_with("/livez") {
+        true => HttpReply::text("ok\n".to_owned()),
+        false => {
+            let text = "this member is taking over from etcd";
+            HttpReply::error(StatusCode::SERVICE_UNAVAILABLE, text)
+        }
     };
-    let len = body.len();
-    let text =
-        format!("HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {len}\r\n\r\n{body}");
-    pipe.write_all(text.as_bytes()).and_then(|()| pipe.flush()).ok()
+    respond(&mut pipe, route).ok()
 }
