@@ -1,8 +1,9 @@
 //! Generates the message types of `proto/` into `OUT_DIR`, without a protoc on the machine, and
-//! the descriptors that their JSON form is made by.
+//! the descriptors that their JSON form is made by. It also tells the code its commit.
 
 use std::error::Error;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::{env, fs};
 
 const FILES: [&str; 9] = [
@@ -17,7 +18,33 @@ const FILES: [&str; 9] = [
     "proto/insight.proto",
 ];
 
+fn git(arguments: &[&str]) -> Option<String> {
+    let output = Command::new("git").args(arguments).output().ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+/// The commit that `RINGBOLT_COMMIT` names, or else that of this checkout. Debug builds do not ask
+/// git, because each commit would then rebuild all tests.
+fn commit() -> Option<String> {
+    println!("cargo:rerun-if-env-changed=RINGBOLT_COMMIT");
+    if let Some(given) = env::var("RINGBOLT_COMMIT").ok().filter(|given| !given.is_empty()) {
+        return Some(given);
+    }
+    // Unpacked sources may lie within the repository of another project.
+    if env::var("PROFILE").ok()? != "release" || !Path::new(".git").exists() {
+        return None;
+    }
+    for name in ["HEAD", "logs/HEAD"] {
+        let path = git(&["rev-parse", "--git-path", name])?;
+        if Path::new(&path).exists() {
+            println!("cargo:rerun-if-changed={path}");
+        }
+    }
+    git(&["rev-parse", "--short=12", "HEAD"])
+}
+
 fn main() -> Result<(), Box<dyn Error>> {
+    println!("cargo:rustc-env=BUILT_COMMIT={}", commit().as_deref().unwrap_or("unknown"));
     for file in FILES {
         println!("cargo:rerun-if-changed={file}");
     }

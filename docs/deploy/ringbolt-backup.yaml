@@ -10,7 +10,7 @@ spec:
   priorityClassName: system-node-critical
   containers:
     - name: backup
-      image: registry.example/ringbolt:0.1.0
+      image: registry.example/ringbolt:0.2.0
       command:
         - ringbolt
         - backup

@@ -47,6 +47,11 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+/// The version of Ringbolt.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The commit that this binary was built from, or `unknown`.
+pub const COMMIT: &str = env!("BUILT_COMMIT");
+
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident, $inner:ty) => {
         $(#[$doc])*

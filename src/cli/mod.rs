@@ -16,6 +16,7 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read as _, Write};
 
+use crate::base::{COMMIT, VERSION};
 use crate::config::{self, Config, CoreChoice, CoreCount, Exit, LogLevel, StdStream};
 use crate::log;
 use crate::migrate::shell::{self as migrate, Handover};
@@ -186,7 +187,8 @@ fn log_config(config: &Config, cores: u16) {
     let described = config.describe();
     let mut fields = vec![
         ("etcd-version", LogField::Text(config::ETCD_VERSION)),
-        ("ringbolt-version", LogField::Text(env!("CARGO_PKG_VERSION"))),
+        ("ringbolt-version", LogField::Text(VERSION)),
+        ("git-sha", LogField::Text(COMMIT)),
         ("cores", LogField::Uint(u64::from(cores))),
     ];
     fields.extend(described.iter().map(|(name, value)| (*name, LogField::from(value))));

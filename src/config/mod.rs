@@ -47,6 +47,7 @@ pub use tls::{Pair, Tls, TlsVersion};
 pub use token::TokenConfig;
 pub use url::{Resolve, Scheme, Url};
 
+use crate::base::{COMMIT, VERSION};
 use args::GivenSettings;
 
 /// The etcd release whose contract is kept: `/version`, Status and metrics say this one.
@@ -487,8 +488,8 @@ pub fn load(
 #[must_use]
 pub fn version_text() -> String {
     format!(
-        "etcd Version: {ETCD_VERSION}\nRingbolt Version: {}\nOS/Arch: {}/{}\n",
-        env!("CARGO_PKG_VERSION"),
+        "etcd Version: {ETCD_VERSION}\nRingbolt Version: {VERSION}\nOS/Arch: {}/{}\n\
+         Git SHA: {COMMIT}\n",
         std::env::consts::OS,
         std::env::consts::ARCH,
     )

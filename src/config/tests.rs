@@ -225,7 +225,8 @@ fn help_and_version_go_to_standard_output() {
     assert!(!text.contains("wal-segment-bytes"));
     let (code, stream, text) = printed(&["--version"]);
     assert_eq!((code, stream), (0, StdStream::Out));
-    assert!(text.starts_with("etcd Version: 3.7.3\nRingbolt Version: "));
+    assert!(text.starts_with(&format!("etcd Version: 3.7.3\nRingbolt Version: {VERSION}\n")));
+    assert!(text.ends_with(&format!("\nGit SHA: {COMMIT}\n")));
 }
 
 #[test]

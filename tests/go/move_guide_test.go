@@ -23,7 +23,7 @@ type guidedNode struct {
 const (
 	systemctlStub = `[ "$1" != restart ] || { touch ROOT/restart; while [ -e ROOT/restart ]; do sleep 0.1; done; }`
 	podmanStub    = `[ "$1" != build ] || {
-		mkdir -p ROOT/images/ringbolt-move:0.1.0 && ln -sf ROOT/root/ringbolt ROOT/images/ringbolt-move:0.1.0/etcd &&
+		mkdir -p ROOT/images/ringbolt-move:0.2.0 && ln -sf ROOT/root/ringbolt ROOT/images/ringbolt-move:0.2.0/etcd &&
 		ln -sf "ROOT/images/${3##*/}/etcd" ROOT/usr/local/bin/etcd.old; }`
 	etcdManifest = "spec:\n  containers:\n  - command:\n    - etcd\n%s    image: registry.k8s.io/etcd:3\n"
 )

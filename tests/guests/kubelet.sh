@@ -39,7 +39,7 @@ write_manifest() {
 		# shellcheck disable=SC2086 # A phase is two words.
 		kubeadm init phase $phase --config /root/kubeadm.yaml || return
 	done
-	sed -i 's|image: .*|image: localhost/ringbolt:0.1.0|' $manifest && grep RuntimeDefault $manifest
+	sed -i 's|image: .*|image: localhost/ringbolt:0.2.0|' $manifest && grep RuntimeDefault $manifest
 }
 # A second member, outside the pod.
 join() {

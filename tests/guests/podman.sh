@@ -1,6 +1,6 @@
 # The image under podman.
 # shellcheck shell=bash disable=SC2016,SC2034 # `check` expands its command.
-image=localhost/ringbolt:0.1.0 profile='--security-opt seccomp=/lab/deploy/seccomp.json'
+image=localhost/ringbolt:0.2.0 profile='--security-opt seccomp=/lab/deploy/seccomp.json'
 run='run --pull never --network none --log-driver k8s-file'
 serves() { within 90 "podman exec $1 etcdctl put a b" && podman logs "$1" 2>&1 | grep "\"io\":\"$2\".*$3"; }
 

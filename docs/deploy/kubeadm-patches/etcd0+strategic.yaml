@@ -7,7 +7,7 @@ metadata:
 spec:
   containers:
     - name: etcd
-      image: registry.example/ringbolt:0.1.0
+      image: registry.example/ringbolt:0.2.0
       # A member that copies a store is not ready until it has ended. This gives it an hour, where
       # kubeadm gives four minutes.
       startupProbe:

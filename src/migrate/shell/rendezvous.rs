@@ -126,7 +126,7 @@ fn hello((cluster, member): (u64, MemberId), peer_urls: Vec<String>) -> Hello {
     Hello {
         cluster,
         from: member.0,
-        release: env!("CARGO_PKG_VERSION").to_owned(),
+        release: crate::base::VERSION.to_owned(),
         peer_urls,
         has_entries: true,
         takes_over: true,

@@ -178,7 +178,7 @@ fn ask_members(
     urls: Vec<Url>,
 ) -> impl FnOnce() -> Result<Hello, String> + Send + use<> {
     let hello = Hello {
-        release: env!("CARGO_PKG_VERSION").to_owned(),
+        release: crate::base::VERSION.to_owned(),
         name: config.name.clone(),
         peer_urls: config.group.advertise_peer.iter().map(|url| url.as_str().to_owned()).collect(),
         asks_members: true,

@@ -44,7 +44,7 @@ pub(in crate::runtime) fn peer_setup(
         cluster: member.cluster_id,
         from: member.member_id.0,
         life: signals::random_seed(),
-        release: env!("CARGO_PKG_VERSION").to_owned(),
+        release: crate::base::VERSION.to_owned(),
         name: config.name.clone(),
         client_urls: config.client_urls(),
         peer_urls: member.peer_urls.clone(),

@@ -4,21 +4,24 @@ use super::super::super::{ETCD_STORAGE_VERSION, ETCD_VERSION};
 use super::super::probe::HealthMeters;
 use super::{Exposition, MetricKind, Sample};
 use crate::base::effect::AlarmKind;
+use crate::base::{COMMIT, VERSION};
 
 pub(super) fn write(sample: &Sample, text: &mut Exposition) {
     let id = format!("{:x}", sample.member_id);
     let cluster = ETCD_STORAGE_VERSION.rsplit_once('.').map_or("", |(minor, _)| minor);
-    let ours = env!("CARGO_PKG_VERSION");
     let named = [
         ("etcd_server_id", "server_id", &*id, "The member's ID."),
         ("etcd_server_version", "server_version", ETCD_VERSION, "The etcd release it stands for."),
         ("etcd_cluster_version", "cluster_version", cluster, "The version of the group."),
-        ("ringbolt_version", "version", ours, "The version of Ringbolt."),
+        ("ringbolt_version", "version", VERSION, "The version of Ringbolt."),
     ];
     for (name, label, value, help) in named {
         text.head(name, MetricKind::Gauge, help);
         text.row(name, &[(label, value)], 1);
     }
+    let name = "ringbolt_build_info";
+    text.head(name, MetricKind::Gauge, "The version of Ringbolt, and the commit of its build.");
+    text.row(name, &[("commit", COMMIT), ("version", VERSION)], 1);
     if let Some((backend, reason)) = sample.io {
         let name = "ringbolt_io_backend";
         text.head(name, MetricKind::Gauge, "How the cores talk to the kernel, and why that way.");

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::super::super::methods::METHODS;
 use super::*;
 use crate::base::MemberId;
+use crate::base::{COMMIT, VERSION};
 
 fn two_cores() -> [Arc<Meters>; 2] {
     let meters = [Arc::new(Meters::default()), Arc::new(Meters::default())];
@@ -159,6 +160,7 @@ fn a_full_sample_is_well_formed_and_says_what_it_was_given() {
         ("etcd_server_id{server_id=\"8e9e05c52164694d\"}", 1.0),
         ("etcd_server_version{server_version=\"3.7.3\"}", 1.0),
         ("etcd_cluster_version{cluster_version=\"3.7\"}", 1.0),
+        (&format!("ringbolt_build_info{{commit=\"{COMMIT}\",version=\"{VERSION}\"}}"), 1.0),
         ("etcd_server_feature_enabled{name=\"FastLeaseKeepAlive\",stage=\"BETA\"}", 1.0),
         ("etcd_debugging_server_alarms{alarm_type=\"NOSPACE\",server_id=\"ab\"}", 1.0),
         ("etcd_mvcc_put_total", 2.0),
