@@ -527,7 +527,8 @@ impl<'a> Folders<'a> {
     fn note_strangers(&self, warnings: &mut Vec<String>) {
         let known = ["member", "ringbolt", "fixtures", "lost+found"];
         for name in self.names("").unwrap_or_default() {
-            if !known.contains(&name.as_str()) {
+            // Our own messages advise that name.
+            if !known.contains(&name.as_str()) && !name.starts_with("member.aside-") {
                 warnings.push(format!("found invalid file under data directory: {name}"));
             }
         }

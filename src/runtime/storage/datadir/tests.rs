@@ -96,6 +96,7 @@ fn a_new_directory_is_made_closed_and_opens_again_as_the_same() {
 fn an_empty_directory_is_taken_and_closed_and_strangers_are_named() {
     let scratch = Scratch::new("empty");
     scratch.write("notes.txt", b"hello");
+    scratch.write("member.aside-1798500000", b"");
     fs::set_permissions(scratch.data(), Permissions::from_mode(0o755)).expect("a mode");
     let dir = open(&scratch.data()).expect("taken");
     assert_eq!(dir.warnings, ["found invalid file under data directory: notes.txt"]);
