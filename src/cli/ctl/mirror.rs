@@ -30,7 +30,7 @@ pub(super) const COMMAND: CtlCommand = CtlCommand {
             "prefix at the destination that replaces --prefix; empty: the same",
         ),
         flag("no-dest-prefix", "false", "remove --prefix from the keys at the destination"),
-        flag("dest-cacert", "", "file with the authorities of the destination's certificate"),
+        flag("dest-cacert", "", "file with the CAs of the destination's certificate"),
         flag("dest-cert", "", "file with the client certificate for the destination"),
         flag("dest-key", "", "file of that certificate's key"),
         flag("dest-insecure-transport", "true", "false: TLS, if DESTINATION does not say it"),

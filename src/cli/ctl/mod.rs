@@ -122,7 +122,7 @@ const GLOBAL: [ToolFlag; 21] = [
     flag("user", "", "name of a user, or name:password"),
     flag("password", "", "the user's password"),
     flag("auth-jwt-token", "", "a token to use instead of a user and a password"),
-    flag("cacert", "", "file with the authorities of the server's certificate"),
+    flag("cacert", "", "file with the CAs of the server's certificate"),
     flag("cert", "", "file with the client certificate"),
     flag("key", "", "file of that certificate's key"),
     flag("insecure-transport", "true", "false: TLS for endpoints that do not say http or https"),

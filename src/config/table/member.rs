@@ -133,7 +133,7 @@ pub(super) const OWN: [Flag; 24] = [
          A member that has missed more copies a store; the log after that copy is held besides.\n\
          A full disk releases this log."),
     Flag::new("initial-storage-format", Choice(&["1", "2", "3"]), "3", Own,
-        "Storage format of a cluster that this member founds. Give all founders the same one.\n\
+        "Storage format of a new cluster. Give all of its initial members the same one.\n\
          Earlier releases can join with 1 or 2. Both hold writes of up to 3 MiB,\n\
          and 1 is slower with large values."),
     Flag::new("first-start", Bool, "false", Own,

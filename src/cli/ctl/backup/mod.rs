@@ -155,7 +155,8 @@ struct StageProgress {
 impl StageProgress {
     fn new() -> StageProgress {
         let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stderr());
-        StageProgress { clock: Clock::new(), is_terminal, state: Mutex::new(("", 0, 0, Tick(0))) }
+        let state = Mutex::new(("listing the archive", 0, u64::MAX, Tick(0).plus_ms(1_000)));
+        StageProgress { clock: Clock::new(), is_terminal, state }
     }
 
     fn begin(&self, what: &'static str, bytes: u64) {

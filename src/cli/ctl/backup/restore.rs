@@ -41,7 +41,11 @@ pub(super) const COMMAND: CtlCommand = CtlCommand {
         REVISION,
         TIMELINE,
         flag("keep-revision", "false", "continue at the revision of the state; not for Kubernetes"),
-        flag("scratch-dir", "", "folder with room for a snapshot; empty: that of FILE"),
+        flag(
+            "scratch-dir",
+            "",
+            "folder with room for a snapshot; empty: that of FILE, for two more",
+        ),
         S3_ENDPOINT,
         S3_ROLE,
     ],
