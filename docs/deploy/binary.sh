@@ -1,4 +1,4 @@
-# What build-deb and build-image know about the binary that they pack, which is their first argument.
+# What the scripts that pack a binary know about it. The binary is the first argument.
 # shellcheck shell=bash disable=SC2034
 binary=${1:-$(docs/deploy/build-binary)}
 case $(LC_ALL=C readelf --file-header "$binary") in
@@ -18,3 +18,4 @@ if [[ $machine != "$(uname -m)" ]]; then
 	fi
 fi
 version=$("${run[@]}" --version | sed -n 's/^Ringbolt Version: //p')
+commit=$("${run[@]}" --version | sed -n 's/^Git SHA: //p')
