@@ -20,6 +20,16 @@ const LINE_COLUMNS_MAX: usize = 100;
 /// model checker is nine.
 const PACKAGES_MAX: usize = 370;
 
+/// Habits that make code harder to read: what is counted in `src/`, what to do instead, and the
+/// number of places. A number may only fall.
+type Habit = (&'static str, fn(&Source) -> usize, &'static str, usize);
+
+const HABITS: [Habit; 3] = [
+    ("tuples as parameters", tuple_parameters, "pass each value, or a struct", 119),
+    ("`# Errors` that says only \"A sentence.\"", empty_error_docs, "say when it fails", 25),
+    ("`Result<_, String>`", string_errors, "return an error type", 542),
+];
+
 /// Functions above the bar, each with its reason.
 const LONG_FUNCTIONS: [(&str, &str, &str); 1] =
     [("src/config/validate.rs", "config", "one line for each field of the configuration")];
@@ -95,7 +105,10 @@ const RESERVED: [Reserved; 9] = [
     Reserved {
         word: "std::process",
         homes: &["src/runtime/", "src/migrate/shell/", "src/console/"],
-        except: &[("src/main.rs", "hands the exit code to the system")],
+        except: &[
+            ("src/main.rs", "hands the exit code to the system"),
+            ("src/bench/procfs.rs", "tells its own process from the measured one"),
+        ],
     },
 ];
 
@@ -501,7 +514,7 @@ fn pages_name_files_that_exist() {
 
 /// All Markdown pages with their text.
 fn pages() -> Vec<(PathBuf, String)> {
-    let mut paths = vec![root().join("README.md"), root().join("CHANGELOG.md")];
+    let mut paths = ["README.md", "CHANGELOG.md", "SECURITY.md"].map(|it| root().join(it)).to_vec();
     paths.extend(["docs", "perf", "tests"].iter().flat_map(|folder| files(folder, "md")));
     let read = |path: &PathBuf| fs::read_to_string(path).expect("a page is readable text");
     paths.into_iter().map(|path| (path.clone(), read(&path))).collect()
@@ -607,6 +620,54 @@ fn body_start(tail: &str) -> Option<usize> {
         }
     }
     None
+}
+
+#[test]
+fn bad_habits_do_not_spread() {
+    let all = sources(&["src"]);
+    let mut found = Vec::new();
+    for (what, count, remedy, allowed) in HABITS {
+        let places: usize = all.iter().map(count).sum();
+        if places > allowed {
+            found.push(format!("{what}: {places}, and there were {allowed}; {remedy}"));
+        } else if places < allowed {
+            found.push(format!("{what}: only {places} are left; lower the number in HABITS"));
+        }
+    }
+    fail_if_any("habits", &found);
+}
+
+/// Splits the list in the brackets that `code` begins with at its own commas.
+fn list_items(code: &str) -> Vec<&str> {
+    let (mut items, mut start, mut depth) = (Vec::new(), 1, 0);
+    for (at, c) in code.char_indices() {
+        let closes = matches!(c, ')' | ']' | '}') || c == '>' && !code[..at].ends_with('-');
+        depth += i32::from(matches!(c, '(' | '[' | '{' | '<')) - i32::from(closes);
+        if depth == 0 || depth == 1 && c == ',' {
+            items.push(code[start..at].trim());
+            start = at + 1;
+        }
+        if depth == 0 {
+            break;
+        }
+    }
+    items.retain(|item| !item.is_empty());
+    items
+}
+
+/// Parameters such as `(a, b): (A, B)`.
+fn tuple_parameters(source: &Source) -> usize {
+    let lists = source.code.split("fn ").skip(1).filter_map(|rest| Some(&rest[rest.find('(')?..]));
+    lists.flat_map(list_items).filter(|parameter| parameter.starts_with('(')).count()
+}
+
+fn empty_error_docs(source: &Source) -> usize {
+    source.text.lines().filter(|line| line.trim() == "/// A sentence.").count()
+}
+
+fn string_errors(source: &Source) -> usize {
+    let lists = source.code.match_indices("Result<").map(|(at, _)| &source.code[at + 6..]);
+    lists.filter(|list| list_items(list).get(1) == Some(&"String")).count()
 }
 
 #[test]
@@ -736,6 +797,16 @@ fn functions_are_measured() {
                 type F = fn(u8) -> u8;\nfn d() {}\n";
     let expect = vec![("a".to_owned(), 2, 3), ("d".to_owned(), 8, 1)];
     assert_eq!(functions(code), expect);
+}
+
+#[test]
+fn habits_are_counted() {
+    let text = "/// A sentence.\n\
+                fn a(b: (u8, u8), (c, d): (C, D), e: fn() -> E) -> Result<Vec<(A, B)>, String> {}\n\
+                /// A sentence that names the flag.\n\
+                fn f(\n    (g, h): (G, H),\n) -> Result<String, Error> {}\n";
+    let source = Source { path: String::new(), text: text.to_owned(), code: code_of(text) };
+    assert_eq!(HABITS.map(|(_, count, ..)| count(&source)), [2, 1, 1]);
 }
 
 #[test]
