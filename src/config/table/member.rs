@@ -138,14 +138,14 @@ pub(super) const OWN: [Flag; 24] = [
          and 1 is slower with large values."),
     Flag::new("first-start", Bool, "false", Own,
         "This member has never run, so it may vote before a quorum of the others has admitted it.\n\
-         For one start only. After the loss of a disk it can lose acknowledged writes."),
+         Use it once. If the member has run before, the cluster can lose acknowledged writes."),
     Flag::new("take-over", BoolOr("majority"), "false", Own,
         "Go on with the data directory of a stopped etcd, once all voters have imported theirs.\n\
-         =majority: a quorum is enough, if no etcd answers. Does nothing to our own directory.\n\
+         =majority: a quorum is enough, if no etcd answers. No effect on Ringbolt's own data.\n\
          Entries that may not be committed stay in the log; the next leader decides them."),
     Flag::new("move-from", Text, "", Own,
-        "Path of the etcd binary that has served on this directory. It serves on as a child,\n\
-         until `ringbolt utl move --switch`. Does nothing to our own or an empty directory."),
+        "Path of the etcd binary that has served on this directory. It keeps serving as a child,\n\
+         until `ringbolt utl move --switch`. No effect without etcd's data."),
     Flag::new("page-scrub-interval", Duration, "24h", Own,
         "Pause between two checks of all pages on disk. 0: no checks."),
     Flag::new("checkpoint-records", Uint, "400000", Hidden,
