@@ -22,10 +22,8 @@ const CALLERS_MAX: usize = 8;
 pub fn serve_metrics(
     address: &str,
     text: impl Fn() -> String + Send + Sync + 'static,
-) -> Result<(), String> {
-    let failed =
-        |why: io::Error| format!("cannot listen on {address}: {why}; check --listen-metrics");
-    let (listener, text) = (TcpListener::bind(address).map_err(failed)?, Arc::new(text));
+) -> io::Result<()> {
+    let (listener, text) = (TcpListener::bind(address)?, Arc::new(text));
     let serve = move || {
         for caller in
             listener.incoming().flatten().filter(|_| Arc::strong_count(&text) <= CALLERS_MAX)
@@ -35,7 +33,7 @@ pub fn serve_metrics(
             let _ = thread::Builder::new().spawn(move || answer(caller, &*text));
         }
     };
-    thread::Builder::new().name("metrics".to_owned()).spawn(serve).map(drop).map_err(failed)
+    thread::Builder::new().name("metrics".to_owned()).spawn(serve).map(drop)
 }
 
 fn answer(mut caller: TcpStream, text: &dyn Fn() -> String) -> io::Result<()> {

@@ -67,7 +67,9 @@ pub fn run<E: From<ClientError>>(
             let health = shared.health.lock().unwrap_or_else(PoisonError::into_inner).clone();
             telling::metrics(&health, shared.spool.bytes(), clock.now())
         };
-        serve_metrics(metrics_address, text).map_err(failed)?;
+        let refusal =
+            |why| format!("cannot listen on {metrics_address}: {why}; check --listen-metrics");
+        serve_metrics(metrics_address, text).map_err(refusal).map_err(failed)?;
     }
     let mut shell = RunnerShell { shared, connection: (0, None), loss: None, is_spool_full: false };
     let mut out = Vec::new();

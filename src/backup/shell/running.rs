@@ -63,6 +63,7 @@ impl<'p> RunningCluster<'p> {
             key: kv.key.into(),
             value: kv.value.into(),
             create_revision: kv.create_revision,
+            version: kv.version,
         });
         Ok((keys.collect(), answer.more))
     }

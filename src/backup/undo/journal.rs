@@ -1,7 +1,7 @@
 //! The changes of some keys with their times, and bursts of deletions as one line each.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
@@ -15,12 +15,14 @@ use crate::base::record::Record;
 /// So many deletions are a burst, if none is later than this after the one before.
 const BURST_KEYS_MIN: usize = 5;
 const BURST_PAUSE_MS: u64 = 10_000;
+/// An update of an encrypted namespace counts as the cause of the deletions within this time.
+const SUSPICION_MS: u64 = 60_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeKind {
     Created,
     Updated,
-    /// The update that has begun the deletion of a namespace.
+    /// The update that has begun the deletion of a Kubernetes object.
     Terminating,
     Deleted,
 }
@@ -34,6 +36,8 @@ pub struct JournalLine {
     pub is_untimed: bool,
     /// Of the first change and of the last.
     pub revisions: (i64, i64),
+    /// The last revision before the deletion began, which may be well before this change.
+    pub before: Option<i64>,
     pub kind: ChangeKind,
     /// The first key.
     pub key: Bytes,
@@ -59,7 +63,9 @@ pub(super) struct OpenLines {
     /// The first deletions of what may become a burst. The first has the sums.
     deletions: Vec<JournalLine>,
     deleted_ms: u64,
-    terminating: BTreeSet<Bytes>,
+    burst_before: Option<i64>,
+    /// Of each object that is being deleted: the revision that began it, and when that expires.
+    terminating: BTreeMap<Bytes, (i64, u64)>,
 }
 
 impl Journal<'_> {
@@ -108,45 +114,55 @@ impl Journal<'_> {
 
     pub(super) fn add(&self, open: &mut OpenLines, record: &Record) {
         let (selection, key) = (self.selection, record.key());
-        if !selection.has(key) {
+        let is_namespace = selection.is_namespace(key);
+        if !selection.has(key) && !is_namespace {
             return;
         }
-        let namespace = (selection.is_namespace(key) && !record.is_tombstone())
-            .then(|| KubeObject::read(record.value(), false));
-        let is_terminating = namespace.iter().flatten().any(|it| it.is_being_deleted);
-        let key = Bytes::copy_from_slice(key);
-        let kind = match (record.is_tombstone(), record.version) {
-            _ if is_terminating && open.terminating.insert(key.clone()) => ChangeKind::Terminating,
-            (true, _) => ChangeKind::Deleted,
-            (false, 1) => ChangeKind::Created,
-            (false, _) => ChangeKind::Updated,
+        let (revision, now_ms) = (record.revision.0, open.mark.map_or(0, |mark| mark.time_ms));
+        let began = |key: &[u8]| {
+            open.terminating.get(key).filter(|(_, until_ms)| now_ms <= *until_ms).map(|it| it.0)
         };
+        let namespace = selection.namespace_of(key).map(|name| selection.key("namespaces", name));
+        let (own, parent) = (began(key), namespace.and_then(|key| began(&key)));
+        let first = own.into_iter().chain(parent).fold(revision, i64::min);
+        let object = KubeObject::read(record.value(), false);
+        // Any update of an encrypted namespace may be the one that begins its deletion.
+        let is_suspect = is_namespace && object.is_none() && record.version > 1;
+        let kind = match object {
+            _ if record.is_tombstone() => ChangeKind::Deleted,
+            Some(object) if object.is_being_deleted && own.is_none() => ChangeKind::Terminating,
+            _ if record.version == 1 => ChangeKind::Created,
+            _ => ChangeKind::Updated,
+        };
+        let key = Bytes::copy_from_slice(key);
+        let begins = kind == ChangeKind::Terminating
+            || kind == ChangeKind::Updated && is_suspect && own.is_none();
         if kind == ChangeKind::Deleted {
             open.terminating.remove(&key);
+        } else if begins {
+            let until_ms = if is_suspect { now_ms + SUSPICION_MS } else { u64::MAX };
+            open.terminating.insert(key.clone(), (revision, until_ms));
         }
         let is_shown = match kind {
+            _ if !selection.has(&key) => false,
             _ if !self.only_deletions => true,
             // Events expire all the time.
             ChangeKind::Deleted => {
                 !matches!(selection.choice, KeyChoice::Namespace(_))
                     || selection.resource_of(&key) != b"events"
             }
-            // Any update of an encrypted namespace may be the one.
-            ChangeKind::Updated => namespace == Some(None),
-            kind => kind == ChangeKind::Terminating,
+            _ => begins && is_namespace,
         };
-        let (revision, value_bytes, burst) =
-            (record.revision.0, record.value().len(), BTreeMap::new());
-        let line = JournalLine {
+        open.untimed.extend(is_shown.then(|| JournalLine {
             time_ms: 0,
             is_untimed: false,
             revisions: (revision, revision),
+            before: (begins || kind == ChangeKind::Deleted).then_some(first - 1),
             kind,
             key,
-            value_bytes,
-            burst,
-        };
-        open.untimed.extend(is_shown.then_some(line));
+            value_bytes: record.value().len(),
+            burst: BTreeMap::new(),
+        }));
     }
 
     /// The cluster had reached a revision by a time.
@@ -179,16 +195,19 @@ impl Journal<'_> {
         open.deleted_ms = line.time_ms;
         let (resource, revision) =
             (self.selection.resource_of(&line.key).to_vec(), line.revisions.1);
+        let is_last = matches!(self.selection.choice, KeyChoice::Namespace(_))
+            && self.selection.is_namespace(&line.key);
+        open.burst_before = open.burst_before.into_iter().chain(line.before).min();
         open.deletions.extend((open.deletions.len() < BURST_KEYS_MIN).then_some(line));
         *open.deletions[0].burst.entry(resource).or_default() += 1;
         open.deletions[0].revisions.1 = revision;
-        Ok(())
+        if is_last { self.end_burst(open) } else { Ok(()) }
     }
 
     fn end_burst(&mut self, open: &mut OpenLines) -> Result<(), String> {
-        let mut lines = std::mem::take(&mut open.deletions);
+        let (mut lines, before) = (std::mem::take(&mut open.deletions), open.burst_before.take());
         if lines.len() == BURST_KEYS_MIN {
-            return (self.print)(lines.swap_remove(0));
+            return (self.print)(JournalLine { before, ..lines.swap_remove(0) });
         }
         lines.into_iter().try_for_each(|line| {
             let revisions = (line.revisions.0, line.revisions.0);

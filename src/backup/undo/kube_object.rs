@@ -10,7 +10,7 @@ const PROTOBUF_MAGIC: &[u8] = b"k8s\0";
 pub(super) struct KubeObject {
     pub(super) uid: String,
     pub(super) is_being_deleted: bool,
-    pub(super) owner_uids: Vec<String>,
+    pub(super) owners: Vec<StoredOwner>,
     /// Of a Service: its cluster IPs and node ports, as people are told them.
     pub(super) addresses: Vec<String>,
 }
@@ -37,8 +37,12 @@ pub(super) struct StoredMetadata {
     pub(super) owners: Vec<StoredOwner>,
 }
 
-#[derive(Clone, PartialEq, Message)]
+#[derive(Clone, PartialEq, Eq, Message)]
 pub(super) struct StoredOwner {
+    #[prost(string, tag = "1")]
+    pub(super) kind: String,
+    #[prost(string, tag = "3")]
+    pub(super) name: String,
     #[prost(string, tag = "4")]
     pub(super) uid: String,
 }
@@ -82,7 +86,7 @@ impl KubeObject {
         Some(KubeObject {
             uid: metadata.uid,
             is_being_deleted: metadata.deletion_timestamp.is_some_and(|time| !time.is_empty()),
-            owner_uids: metadata.owners.into_iter().map(|owner| owner.uid).collect(),
+            owners: metadata.owners,
             addresses: addresses(ips, ports.map(i64::from)),
         })
     }
@@ -96,11 +100,14 @@ impl KubeObject {
         let ports =
             items(&spec["ports"]).map(|it| &it["nodePort"]).chain([&spec["healthCheckNodePort"]]);
         let ips = items(&spec["clusterIPs"]).chain([&spec["clusterIP"]]).filter_map(Value::as_str);
-        let owners = items(&metadata["ownerReferences"]).filter_map(|owner| owner["uid"].as_str());
+        let owners = items(&metadata["ownerReferences"]).map(|owner| {
+            let text = |field: &str| owner[field].as_str().unwrap_or_default().to_owned();
+            StoredOwner { kind: text("kind"), name: text("name"), uid: text("uid") }
+        });
         Some(KubeObject {
             uid: metadata["uid"].as_str()?.to_owned(),
             is_being_deleted: metadata["deletionTimestamp"].is_string(),
-            owner_uids: owners.map(str::to_owned).collect(),
+            owners: owners.collect(),
             addresses: addresses(ips, ports.filter_map(Value::as_i64)),
         })
     }

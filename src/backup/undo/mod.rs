@@ -8,6 +8,7 @@
 
 mod journal;
 mod kube_object;
+mod order;
 mod plan;
 mod state;
 #[cfg(test)]
@@ -52,6 +53,12 @@ impl KeySelection {
     /// Such as `pods` or `example.com/widgets`; empty for a key that is not of Kubernetes.
     fn resource_of<'k>(&self, key: &'k [u8]) -> &'k [u8] {
         KubeKey::parse(&self.registry, key).map_or(&[], |parsed| parsed.resource)
+    }
+
+    /// Whether a key is that of a PersistentVolumeClaim.
+    #[must_use]
+    pub fn is_claim(&self, key: &[u8]) -> bool {
+        self.resource_of(key) == b"persistentvolumeclaims"
     }
 
     fn is_namespace(&self, key: &[u8]) -> bool {

@@ -1,12 +1,22 @@
-//! Decides which keys go back, and in which order.
+//! Decides which keys go back, and what the operator has to know about them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::kube_object::KubeObject;
+use super::order::{PlannedWrite, in_safe_order};
 use super::{KeyChoice, SelectedState};
 
 const SERVICES: &str = "services/specs";
-const CLAIMS: &[u8] = b"persistentvolumeclaims";
+/// The kinds of owners that are looked up, with their resources.
+const OWNER_KINDS: [(&str, &str); 7] = [
+    ("CronJob", "cronjobs"),
+    ("DaemonSet", "daemonsets"),
+    ("Deployment", "deployments"),
+    ("Job", "jobs"),
+    ("ReplicaSet", "replicasets"),
+    ("Service", SERVICES),
+    ("StatefulSet", "statefulsets"),
+];
 const DEFINITIONS: &str = "apiextensions.k8s.io/customresourcedefinitions";
 /// The groups that the API server names in its keys although they are built in.
 const BUILT_IN_GROUPS: [&[u8]; 2] = [b"apiextensions.k8s.io", b"apiregistration.k8s.io"];
@@ -17,6 +27,7 @@ pub struct LiveKey {
     pub key: Vec<u8>,
     pub value: Vec<u8>,
     pub create_revision: i64,
+    pub version: i64,
 }
 
 /// Reads the running cluster.
@@ -41,6 +52,8 @@ pub struct UndeletePlan {
     pub leased: usize,
     /// Keys that are left alone, each with the reason.
     pub skipped: Vec<(Vec<u8>, String)>,
+    /// Why Kubernetes may delete again what is written.
+    pub warnings: Vec<String>,
 }
 
 /// What the decision about one key needs.
@@ -51,6 +64,7 @@ struct UndeleteJudge<'j> {
     parents: BTreeMap<Vec<u8>, bool>,
     /// The key of the Service that has each address; `None` until it is needed.
     addresses: Option<BTreeMap<String, Vec<u8>>>,
+    warnings: Vec<String>,
 }
 
 enum KeyVerdict {
@@ -82,7 +96,8 @@ impl UndeletePlan {
         keys.sort_by_key(|(key, it)| {
             (!selection.is_namespace(key), !is_definition(key), it.create_revision)
         });
-        let mut judge = UndeleteJudge { state, cluster, parents: BTreeMap::new(), addresses: None };
+        let (parents, warnings) = (BTreeMap::new(), Vec::new());
+        let mut judge = UndeleteJudge { state, cluster, parents, addresses: None, warnings };
         let mut writes = Vec::new();
         for (key, archived) in keys {
             if archived.has_lease {
@@ -98,24 +113,12 @@ impl UndeletePlan {
                     }
                     *plan.resources.entry(selection.resource_of(key).to_vec()).or_default() += 1;
                     plan.unread += usize::from(object.is_none());
-                    let mut object = object.unwrap_or_default();
-                    // Nothing may precede a namespace but other namespaces.
-                    object.owner_uids.retain(|_| {
-                        !selection.is_namespace(key)
-                            || !matches!(selection.choice, KeyChoice::Namespace(_))
-                    });
-                    writes.push((key.clone(), object));
+                    writes.push(PlannedWrite { key: key.clone(), object });
                 }
             }
         }
-        // A StatefulSet would make new, empty claims in place of those that are not back yet.
-        let is_free_claim = |key: &[u8], object: &KubeObject| {
-            selection.resource_of(key) == CLAIMS
-                && !object.uid.is_empty()
-                && object.owner_uids.is_empty()
-        };
-        writes.sort_by_key(|(key, it)| (!selection.is_namespace(key), !is_free_claim(key, it)));
-        plan.writes = owners_first(writes);
+        judge.warn_of_orphans(&writes)?;
+        (plan.writes, plan.warnings) = (in_safe_order(selection, writes), judge.warnings);
         Ok(plan)
     }
 }
@@ -136,21 +139,22 @@ impl UndeleteJudge<'_> {
             _ => true,
         };
         if let Some(live) = live {
-            let uids = KubeObject::read(&live.value, false)
-                .zip(object)
-                .map(|(now, then)| now.uid == then.uid);
-            let is_same = uids.unwrap_or(
-                live.value == value || live.create_revision == self.state.keys[key].create_revision,
-            );
-            return Ok(if is_same {
-                KeyVerdict::Present
-            } else {
-                KeyVerdict::Skip("it was created again since".to_owned())
-            });
+            let archived = self.state.keys[key];
+            let is_same = live.value == value || live.create_revision == archived.create_revision;
+            let why = match KubeObject::read(&live.value, false).zip(object) {
+                Some((now, then)) if now.uid == then.uid => return Ok(KeyVerdict::Present),
+                None if is_same => return Ok(KeyVerdict::Present),
+                // An earlier run may have written it, and a controller may have updated it since.
+                None if live.version > 1 => "it exists, and may be the old object or a new one",
+                _ => "it was created again since",
+            };
+            return Ok(KeyVerdict::Skip(why.to_owned()));
         }
         let skip = |why: &str| Ok(KeyVerdict::Skip(why.to_owned()));
         if object.as_ref().is_some_and(|it| it.is_being_deleted) {
-            return skip("it was being deleted at that moment");
+            return skip(
+                "it was being deleted at that moment: `backup log KEY` shows when that began",
+            );
         } else if !has_namespace && !is_namespace {
             return skip("its namespace is gone: undelete that with --namespace");
         } else if !self.has_definition(resource)? {
@@ -186,7 +190,58 @@ impl UndeleteJudge<'_> {
                  holds it"
             ));
         }
+        // The deletion begins with an update, and of an encrypted namespace we see no more.
+        let is_opaque = |value: &[u8]| KubeObject::read(value, false).is_none();
+        let was_updated = self.state.keys.get(key).is_some_and(|it| it.version > 1);
+        if live.as_ref().is_some_and(|live| is_opaque(&live.value) && live.version > 1) {
+            self.warnings.push(format!(
+                "the namespace {name} is encrypted, and may be terminating. Kubernetes would then \
+                 delete its objects again: check it with `kubectl get namespace {name}`"
+            ));
+        } else if was_updated && self.state.value(key)?.is_some_and(|value| is_opaque(&value)) {
+            self.warnings.push(format!(
+                "the namespace {name} is encrypted, and may have been terminating at that moment. \
+                 Kubernetes would then delete it again: `backup log --namespace {name} \
+                 --deletions` shows the revision before each of its updates"
+            ));
+        }
         Ok(*self.parents.entry(key.to_vec()).or_insert(live.is_some()))
+    }
+
+    /// Names the objects whose owners neither exist nor come back.
+    fn warn_of_orphans(&mut self, writes: &[PlannedWrite]) -> Result<(), String> {
+        let objects = || writes.iter().filter_map(|it| Some((&it.key, it.object.as_ref()?)));
+        let mut exists: BTreeMap<&str, bool> =
+            objects().map(|(_, it)| (&it.uid[..], true)).collect();
+        let (selection, mut orphans) = (&self.state.selection, Vec::new());
+        for (key, object) in objects().filter(|(_, it)| !it.owners.is_empty()) {
+            for owner in &object.owners {
+                let known = OWNER_KINDS.iter().find(|(kind, _)| *kind == owner.kind);
+                let Some((_, resource)) = known.filter(|_| !exists.contains_key(&owner.uid[..]))
+                else {
+                    continue;
+                };
+                let namespace = selection.namespace_of(key).unwrap_or_default();
+                let name = [namespace, b"/", owner.name.as_bytes()].concat();
+                let live = self.cluster.get(&selection.key(resource, &name))?;
+                let is_owner = |live: LiveKey| {
+                    KubeObject::read(&live.value, false).is_none_or(|it| it.uid == owner.uid)
+                };
+                exists.insert(&owner.uid, live.is_some_and(is_owner));
+            }
+            if object.owners.iter().all(|owner| exists.get(&owner.uid[..]) == Some(&false)) {
+                orphans.push(key);
+            }
+        }
+        self.warnings.extend(orphans.first().map(|first| {
+            format!(
+                "the garbage collector will delete objects whose owners are gone or were created \
+                 again: {} in all, such as {}. To keep them, undelete their owners too",
+                orphans.len(),
+                first.escape_ascii()
+            )
+        }));
+        Ok(())
     }
 
     /// True for a resource that is built in.
@@ -217,24 +272,4 @@ impl UndeleteJudge<'_> {
         }
         Ok(self.addresses.get_or_insert(taken))
     }
-}
-
-/// Keeps the order, but moves each owner before its first dependent. The garbage collector deletes
-/// an object whose owners are missing.
-fn owners_first(writes: Vec<(Vec<u8>, KubeObject)>) -> Vec<Vec<u8>> {
-    let places: BTreeMap<&str, usize> =
-        writes.iter().enumerate().map(|(at, (_, it))| (&it.uid[..], at)).collect();
-    let (mut seen, mut ordered) = (BTreeSet::new(), Vec::new());
-    // Each place with whether its owners are done. Owners may form a cycle.
-    let mut open: Vec<_> = (0..writes.len()).rev().map(|at| (at, false)).collect();
-    while let Some((at, is_ready)) = open.pop() {
-        if is_ready {
-            ordered.push(writes[at].0.clone());
-        } else if seen.insert(at) {
-            open.push((at, true));
-            let owners = writes[at].1.owner_uids.iter().filter_map(|uid| places.get(&uid[..]));
-            open.extend(owners.map(|owner| (*owner, false)));
-        }
-    }
-    ordered
 }

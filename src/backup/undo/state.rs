@@ -12,6 +12,7 @@ use crate::base::record::Record;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ArchivedKey {
     pub(super) create_revision: i64,
+    pub(super) version: i64,
     pub(super) has_lease: bool,
     /// The offset and the length of its value.
     place: (u64, usize),
@@ -53,8 +54,9 @@ impl SelectedState {
         } else if self.selection.has(key) || self.selection.is_namespace(key) {
             self.values.write_all(value).map_err(|why| format!("--scratch-dir: {why}"))?;
             let (create_revision, has_lease) = (record.create.0, record.lease.0 != 0);
-            let place = (self.bytes, value.len());
-            self.keys.insert(key.to_vec(), ArchivedKey { create_revision, has_lease, place });
+            let (version, place) = (record.version, (self.bytes, value.len()));
+            let archived = ArchivedKey { create_revision, version, has_lease, place };
+            self.keys.insert(key.to_vec(), archived);
             self.bytes += value.len() as u64;
         }
         Ok(())

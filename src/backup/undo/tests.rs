@@ -17,7 +17,9 @@ use crate::wire::mvccpb::{Event, KeyValue, event::EventType};
 const NAMESPACE: &str = "namespaces/shop";
 
 fn object(uid: &str, owner: &str, is_being_deleted: bool) -> Vec<u8> {
-    let owners = Vec::from_iter((!owner.is_empty()).then(|| StoredOwner { uid: owner.to_owned() }));
+    let (kind, name) = ("ReplicaSet".to_owned(), owner.to_owned());
+    let owners =
+        Vec::from_iter((!owner.is_empty()).then(|| StoredOwner { kind, uid: name.clone(), name }));
     let deletion_timestamp = is_being_deleted.then(|| vec![8, 1]);
     let metadata = Some(StoredMetadata { uid: uid.to_owned(), deletion_timestamp, owners });
     let envelope = StoredEnvelope { object: StoredObject { metadata }.encode_to_vec() };
@@ -67,6 +69,7 @@ impl LiveCluster for Live {
             key: key.to_vec(),
             value: value.clone(),
             create_revision: 99,
+            version: 2,
         }))
     }
 
@@ -115,6 +118,46 @@ fn the_namespace_comes_first_and_owners_precede_their_dependents() {
     let plan = plan(shop(), &then, &[]).expect("a plan");
     let expected = [2, 9, 4, 3, 0, 1, 6, 5].map(|at| then[at].0);
     assert_eq!((paths(&plan.writes), plan.unread), (expected.map(str::to_owned).into(), 1));
+}
+
+#[test]
+fn claims_come_back_together_with_their_stateful_set() {
+    let encrypted = || b"k8s:enc:".to_vec();
+    let then = [
+        (NAMESPACE, object("n", "", false)),
+        ("statefulsets/shop/owner", object("s", "", false)),
+        ("statefulsets/shop/my-db", encrypted()),
+        ("configmaps/shop/later", encrypted()),
+        ("persistentvolumeclaims/shop/data-owner-1", object("c", "s", false)),
+        ("persistentvolumeclaims/shop/big-data-my-db-12", encrypted()),
+        ("persistentvolumeclaims/shop/data-other-1", encrypted()),
+    ];
+    let plan = plan(shop(), &then, &[]).expect("a plan");
+    assert_eq!(paths(&plan.writes), [0, 1, 4, 5, 2, 3, 6].map(|at| then[at].0));
+}
+
+#[test]
+fn the_plan_warns_of_what_kubernetes_may_delete_again() {
+    let namespace = (NAMESPACE, object("n", "", false));
+    let then = [namespace.clone(), ("pods/shop/p", object("p", "r", false))];
+    let warnings = |now: Objects<'_>| plan(shop(), &then, now).expect("a plan").warnings.join("\n");
+    let owner = |uid| [namespace.clone(), ("replicasets/shop/r", object(uid, "", false))];
+    assert_eq!(warnings(&owner("r")), "");
+    for now in [&owner("new")[..], &[]] {
+        assert!(warnings(now).contains("1 in all, such as /registry/pods/shop/p"));
+    }
+    assert!(warnings(&[(NAMESPACE, b"k8s:enc:".to_vec())]).contains("may be terminating"));
+
+    let mut state = SelectedState::new(shop(), &ModelBucket::new(0)).expect("a file");
+    state.add(&record(NAMESPACE, b"k8s:enc:", 5, 2)).expect("room");
+    let plan = UndeletePlan::make(&state, &mut Live(BTreeMap::new())).expect("a plan");
+    assert!(plan.warnings[0].contains("may have been terminating"));
+}
+
+#[test]
+fn an_encrypted_object_that_has_changed_is_not_called_new() {
+    let [then, now] = [b"k8s:enc:1", b"k8s:enc:2"].map(|it| [("secrets/shop/s", it.to_vec())]);
+    assert!(plan(shop(), &then, &now).is_ok_and(|it| it.skipped[0].1.contains("may be the old")));
 }
 
 #[test]
@@ -170,11 +213,11 @@ fn a_namespace_that_is_or_was_terminating_is_refused() {
     );
 }
 
-#[test]
-fn the_journal_shows_where_a_deletion_began_and_sums_up_its_burst() {
+/// The deletions of the namespace shop. The changes begin at revision 3, and are a second apart.
+fn deletions(changes: &[(&str, &[u8])]) -> Vec<JournalLine> {
     let (selection, mut lines, mut open) = (shop(), Vec::new(), OpenLines::default());
-    let print = &mut |line: JournalLine| {
-        lines.push((line.time_ms, line.revisions, line.kind, line.burst.values().sum::<usize>()));
+    let print = &mut |line| {
+        lines.push(line);
         Ok(())
     };
     let mut journal = Journal {
@@ -184,31 +227,42 @@ fn the_journal_shows_where_a_deletion_began_and_sums_up_its_burst() {
         sums_bursts: true,
         print,
     };
-    let terminating = object("n", "", true);
-    let mut changes = vec![
-        ("pods/shop/early", &[][..]),
-        ("pods/shop/p", b"x"),
-        (NAMESPACE, &terminating),
-        (NAMESPACE, &terminating),
-    ];
-    changes.extend([("pods/shop/p", &[][..]); 6]);
-    changes.extend([("events/shop/e", &[][..]), ("pods/other/p", &[]), (NAMESPACE, &[])]);
-    for ((path, value), revision) in changes.into_iter().zip(3..) {
+    let mark = |revision: i64| TimeMark { revision, time_ms: 1_000 * revision.cast_unsigned() };
+    for ((path, value), revision) in changes.iter().zip(3..) {
         journal.add(&mut open, &record(path, value, revision, 2));
-        journal
-            .pass(&mut open, TimeMark { revision, time_ms: 1_000 * revision.cast_unsigned() })
-            .expect("printed");
+        journal.pass(&mut open, mark(revision)).expect("printed");
     }
-    journal.end(&mut open, TimeMark { revision: 15, time_ms: 15_000 }).expect("printed");
-    use ChangeKind::{Deleted, Terminating};
-    assert_eq!(
-        lines,
-        [
-            (3_000, (3, 3), Deleted, 0),
-            (5_000, (5, 5), Terminating, 0),
-            (7_000, (7, 15), Deleted, 7)
-        ]
-    );
+    journal.end(&mut open, mark(changes.len() as i64 + 2)).expect("printed");
+    lines
+}
+
+#[test]
+fn the_journal_shows_where_a_deletion_began_and_sums_up_its_burst() {
+    use ChangeKind::{Deleted, Terminating, Updated};
+    for (namespace, kind) in [(&object("n", "", true)[..], Terminating), (b"k8s:enc:", Updated)] {
+        let mut changes = vec![("pods/shop/early", &[][..]), ("pods/shop/p", b"x")];
+        changes.extend([(NAMESPACE, namespace); 2]);
+        changes.extend([("pods/shop/p", &[][..]); 6]);
+        changes.extend([("events/shop/e", &[][..]), ("pods/other/p", &[]), (NAMESPACE, &[])]);
+        changes.push(("pods/shop/late", &[]));
+        let lines = deletions(&changes).into_iter().map(|line| {
+            (line.time_ms, line.revisions, line.before, line.kind, line.burst.values().sum())
+        });
+        let expected = [
+            (3_000, (3, 3), Some(2), Deleted, 0_usize),
+            (5_000, (5, 5), Some(4), kind, 0),
+            (7_000, (7, 15), Some(4), Deleted, 7),
+            (16_000, (16, 16), Some(15), Deleted, 0),
+        ];
+        assert_eq!(Vec::from_iter(lines), expected);
+    }
+}
+
+#[test]
+fn the_deletion_of_an_object_with_finalizers_begins_with_its_update() {
+    let (claim, held) = ("persistentvolumeclaims/shop/c", object("c", "", true));
+    let lines = deletions(&[(claim, &held), (claim, &held), (claim, &[])]);
+    assert_eq!(Vec::from_iter(lines.iter().map(|it| (it.revisions.0, it.before))), [(5, Some(2))]);
 }
 
 #[test]

@@ -30,8 +30,13 @@ const NAMESPACE: ToolFlag =
     flag("namespace", "", "a Kubernetes namespace with its objects, in place of KEY");
 const REGISTRY: ToolFlag =
     flag("etcd-prefix", KUBERNETES_PREFIX, "the --etcd-prefix of kube-apiserver");
+const NEW_CLAIM: &str = "Warning: the new claim does not have the old volume, so its pod starts \
+                         without its data. Scale its StatefulSet to 0, delete the new claim, and \
+                         run this command again.";
 /// Skipped keys that are named.
 const NAMED_MAX: usize = 1_000;
+/// `log` says where the archive ends if that is longer ago.
+const LAG_MS_MAX: u64 = 60_000;
 
 pub(super) const LOG: CtlCommand = CtlCommand {
     name: "backup log",
@@ -150,10 +155,13 @@ fn log(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     }
     progress.with_line(|line| line.end());
     if lines == 0 {
-        ctl.warn(&format!(
-            "The archive has no such change since {}; see --since",
-            exact_time(since_ms)
-        ));
+        let since = exact_time(since_ms);
+        ctl.warn(&format!("The archive has no such change since {since}; see --since"));
+    }
+    let end_ms = catalog.spans().iter().map(|span| span.to.time_ms).max();
+    if let Some(end_ms) = end_ms.filter(|end_ms| lines == 0 || end_ms + LAG_MS_MAX < now_ms) {
+        let (end, age) = (exact_time(end_ms), now_ms.saturating_sub(end_ms) / 1_000);
+        ctl.warn(&format!("The archive ends at {end}, {age} s ago. It has no later changes."));
     }
     Ok(())
 }
@@ -167,6 +175,10 @@ fn name_of(kind: ChangeKind) -> &'static str {
     }
 }
 
+fn keys(count: usize) -> String {
+    format!("{} {}", units::count(count as u64), if count == 1 { "key" } else { "keys" })
+}
+
 /// Such as `12 pods, 1 secrets`, the most frequent first.
 fn counts_of(resources: &BTreeMap<Vec<u8>, usize>) -> Vec<String> {
     let mut counts: Vec<_> = resources.iter().collect();
@@ -174,7 +186,10 @@ fn counts_of(resources: &BTreeMap<Vec<u8>, usize>) -> Vec<String> {
     let name = |resource: &[u8]| {
         if resource.is_empty() { "other keys".to_owned() } else { escaped(resource) }
     };
-    counts.into_iter().map(|(resource, count)| format!("{count} {}", name(resource))).collect()
+    counts
+        .into_iter()
+        .map(|(resource, count)| format!("{} {}", units::count(*count as u64), name(resource)))
+        .collect()
 }
 
 fn text_of(line: &JournalLine) -> String {
@@ -189,12 +204,10 @@ fn text_of(line: &JournalLine) -> String {
     };
     let mut what = match line.burst.values().sum() {
         0_usize => escaped(&line.key),
-        keys => format!("{keys} keys: {}", counts_of(&line.burst).join(", ")),
+        count => format!("{}: {}", keys(count), counts_of(&line.burst).join(", ")),
     };
-    if line.kind == ChangeKind::Terminating || !line.burst.is_empty() {
-        what += &format!("  (before it: --revision {})", first - 1);
-    }
-    let remark = if line.is_untimed { "  (or earlier: no runner was watching)" } else { "" };
+    what.extend(line.before.map(|before| format!("  (before it: --revision {before})")));
+    let remark = if line.is_untimed { "  (or earlier: the backup was not running)" } else { "" };
     format!("{time}  {revisions:<13}  {:<11}  {size:>5}  {what}{remark}", name_of(line.kind))
 }
 
@@ -207,6 +220,7 @@ fn json_of(line: &JournalLine, timeline: &str) -> String {
         "timeline": timeline,
         "revision": line.revisions.0,
         "last_revision": line.revisions.1,
+        "revision_before_deletion": line.before,
         "change": name_of(line.kind),
         "key": escaped(&line.key),
         "size": line.value_bytes,
@@ -266,6 +280,9 @@ fn undelete(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
                     `backup log` shows it";
         return Err(CtlError::new(BAD_ARGS, text));
     }
+    if wants_json(ctl)? {
+        return Err(CtlError::new(BAD_ARGS, "backup undelete prints only text: omit --write-out"));
+    }
     let mut settings = ctl.args.api_settings(&endpoints(&ctl.args)?)?;
     settings.request_bytes_max = 2 * REQUEST_BYTES_CEILING;
     let progress = StageProgress::new();
@@ -273,7 +290,7 @@ fn undelete(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let mut cluster = RunningCluster::new(Api::connect(settings)?, &step)?;
     let (own, is_any) = (cluster.id(), ctl.args.is_on("other-cluster"));
     let (state, moment) =
-        read_state(ctl, selection, &|archived| match archived == own || is_any {
+        read_state(ctl, selection.clone(), &|archived| match archived == own || is_any {
             true => Ok(()),
             false => Err(format!(
                 "the archive is that of cluster {archived:x}, and --endpoints names cluster \
@@ -284,6 +301,7 @@ fn undelete(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let plan = UndeletePlan::make(&state, &mut cluster)?;
     progress.with_line(|line| line.end());
     ctl.say(describe(&plan, &moment))?;
+    plan.warnings.iter().for_each(|it| ctl.warn(&format!("Warning: {it}.")));
     if plan.writes.is_empty() {
         return Ok(());
     } else if !ctl.args.is_on("confirm") {
@@ -304,28 +322,26 @@ fn undelete(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
         } else {
             progress.with_line(|line| line.end());
             ctl.say(format!("Left alone: {}: it was created again meanwhile\n", escaped(key)))?;
+            if selection.is_claim(key) {
+                ctl.warn(NEW_CLAIM);
+            }
         }
     }
     progress.with_line(|line| line.end());
-    ctl.say(format!("Wrote {} keys.\n", units::count(written)))
+    ctl.say(format!("Wrote {}.\n", keys(written)))
 }
 
 fn describe(plan: &UndeletePlan, moment: &Plan) -> String {
-    let (count, time) = (units::count(plan.writes.len() as u64), time_of(moment, Clock::unix_ms()));
-    let mut lines =
-        vec![format!("{count} keys of revision {} {time} can come back", moment.revision)];
+    let (count, time) = (keys(plan.writes.len()), time_of(moment, Clock::unix_ms()));
+    let mut lines = vec![format!("{count} of revision {} {time} can come back", moment.revision)];
     lines.extend(counts_of(&plan.resources).into_iter().map(|count| format!("  {count}")));
     let more = plan.skipped.len().saturating_sub(NAMED_MAX);
     for (count, what) in [
-        (
-            plan.unread,
-            "of them are encrypted or are not Kubernetes objects, so they are written unchecked, \
-             in the order of their creation",
-        ),
-        (plan.present, "keys are there, and stay as they are"),
-        (plan.leased, "keys had a lease, as events do, and are left out"),
+        (plan.unread, "Encrypted or not of Kubernetes, and so written unchecked"),
+        (plan.present, "Still there, and left as they are"),
+        (plan.leased, "Left out because of a lease, such as events"),
     ] {
-        lines.extend((count > 0).then(|| format!("{count} {what}")));
+        lines.extend((count > 0).then(|| format!("{what}: {}", keys(count))));
     }
     let skipped = plan.skipped.iter().take(NAMED_MAX);
     lines.extend(skipped.map(|(key, why)| format!("Left alone: {}: {why}", escaped(key))));
