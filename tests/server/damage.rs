@@ -143,7 +143,10 @@ fn a_salvage_names_the_range_of_a_damaged_leaf() {
     spoil(&stopped.store("shards"), "small/150");
     let (report, missing, _) = stopped.salvaged();
     let [loss] = losses(&report)[..] else { panic!("{report}") };
-    assert!(loss.starts_with(&format!("up to {} keys from ", missing.len())), "{loss}");
+    // The leaf may be the first one of its shard. The log has then made up for one or two keys.
+    let is_count = |more| loss.starts_with(&format!("up to {} keys from ", missing.len() + more));
+    assert!((0..=2).any(is_count), "{loss}, and {} are missing", missing.len());
+    let loss = loss.replace("the first one", "\"\"").replace("the last one", "\"~\"");
     let [_, start, _, end, _] = loss.split('"').collect::<Vec<_>>()[..] else { panic!("{loss}") };
     assert!(missing.iter().all(|key| (start..end).contains(&key.as_str())), "{missing:?}");
     assert!(missing.contains(&"small/150".to_owned()) && missing.len() < 100);
