@@ -153,8 +153,17 @@ pub(super) fn check(site: &mut BackupSite, runners: &[ModelRunner]) {
         // After a wrong clock, it takes an audit to tell readers which timeline is the newest.
         let is_settled = runners.iter().all(|it| site.now_ms > it.wrong_clock.1 + site.keep_ms / 4);
         let is_based = !catalog.bases(timeline).is_empty();
-        let plan =
+        let mut plan =
             restore_exactly(site, Target::Newest, (!is_settled && is_based).then_some(timeline));
+        // So it does whenever a second runner has labelled a timeline, and then left it. The
+        // operator follows the warning.
+        let advice = format!("you want --timeline={timeline}");
+        if plan.as_ref().is_ok_and(|plan| {
+            !site.checker.false_times.is_empty()
+                && plan.warnings.iter().any(|warning| warning.contains(&advice))
+        }) {
+            plan = restore_exactly(site, Target::Newest, Some(timeline));
+        }
         let (history, revision) = site.cluster.state_at(site.now_ms - 4 * MINUTE_MS);
         let is_fresh = |plan: &Plan| {
             let newest = site.checker.histories[&plan.timeline].last();
