@@ -44,20 +44,20 @@ pub(super) fn in_safe_order(
             sets.insert((selection.namespace_of(&write.key), name_of(&write.key)), at);
         }
     }
-    // A claim moves to just before or just after another write.
+    // A claim moves up to directly behind its owner.
     let rank = |at: &usize| {
         let write = &writes[*at];
         let anchor = match &write.object {
             _ if !selection.is_claim(&write.key) => None,
-            Some(_) => write.owners(&places).into_iter().max().map(|owner| (owner, 1)),
-            // Most claims have no owner, so before their StatefulSet is the safer side.
+            Some(_) => write.owners(&places).into_iter().max(),
+            // Its StatefulSet may own it.
             None => {
                 let namespace = selection.namespace_of(&write.key);
                 let names = set_names(name_of(&write.key));
-                names.filter_map(|name| sets.get(&(namespace, name))).min().map(|set| (*set, -1))
+                names.filter_map(|name| sets.get(&(namespace, name))).min().copied()
             }
         };
-        anchor.map_or((*at, 0), |anchor| anchor.min((*at, 0)))
+        anchor.filter(|owner| owner < at).map_or((*at, false), |owner| (owner, true))
     };
     let mut order: Vec<usize> = (0..writes.len()).collect();
     order.sort_by_cached_key(rank);

@@ -133,7 +133,7 @@ fn claims_come_back_together_with_their_stateful_set() {
         ("persistentvolumeclaims/shop/data-other-1", encrypted()),
     ];
     let plan = plan(shop(), &then, &[]).expect("a plan");
-    assert_eq!(paths(&plan.writes), [0, 1, 4, 5, 2, 3, 6].map(|at| then[at].0));
+    assert_eq!(paths(&plan.writes), [0, 1, 4, 2, 5, 3, 6].map(|at| then[at].0));
 }
 
 #[test]
