@@ -124,3 +124,28 @@ fn retention(compaction: AutoCompaction) -> String {
         AutoCompaction::Revisions(count) => count.to_string(),
     }
 }
+
+/// A command line that anyone may see.
+pub fn without_passwords(words: impl Iterator<Item = String>) -> Vec<String> {
+    let mut previous = String::new();
+    let hide = |word: String| {
+        let previous = std::mem::replace(&mut previous, word.clone());
+        // A value stands after its flag, or in the same word after an equals sign.
+        let (flag, start) = match word.split_once('=') {
+            _ if is_login_flag(&previous) => (&previous[..], 0),
+            Some((flag, _)) if is_login_flag(flag) => (flag, flag.len() + 1),
+            _ => return word,
+        };
+        let name_bytes = match flag.ends_with("user") {
+            true => word[start..].find(':').map(|colon| colon + 1),
+            false => Some(0),
+        };
+        name_bytes.map_or(word.clone(), |bytes| format!("{}(hidden)", &word[..start + bytes]))
+    };
+    words.map(hide).collect()
+}
+
+fn is_login_flag(word: &str) -> bool {
+    word.starts_with('-')
+        && matches!(word.trim_start_matches('-'), "discovery-user" | "discovery-password")
+}

@@ -39,7 +39,7 @@ use std::path::PathBuf;
 
 pub use args::{args_of_etcd, is_own_variable, split_unknown_flags};
 pub use cores::{CoreChoice, CoreCount, MachineSize};
-pub use describe::DescribedValue;
+pub use describe::{DescribedValue, without_passwords};
 pub use etcd_release::EtcdRelease;
 pub use gates::Gates;
 pub use group::{Founder, InitialCluster};

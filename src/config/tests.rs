@@ -230,6 +230,19 @@ fn help_and_version_go_to_standard_output() {
 }
 
 #[test]
+fn the_public_command_line_has_no_passwords() {
+    for (typed, public) in [
+        ("--discovery-password=a=b --name=m", "--discovery-password=(hidden) --name=m"),
+        ("-discovery-password a=b --name m", "-discovery-password (hidden) --name m"),
+        ("--discovery-user=u:p:q", "--discovery-user=u:(hidden)"),
+        ("--discovery-user u:p", "--discovery-user u:(hidden)"),
+        ("--discovery-user u --name=a:b", "--discovery-user u --name=a:b"),
+    ] {
+        assert_eq!(without_passwords(typed.split(' ').map(str::to_owned)).join(" "), public);
+    }
+}
+
+#[test]
 fn what_does_not_fit_is_refused_in_etcds_words() {
     let cases: [(&[&str], &str); 21] = [
         (&["foo"], "\"foo\" is not a valid flag"),

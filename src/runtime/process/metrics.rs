@@ -287,7 +287,7 @@ impl MetricsSource for Scraper {
         Sample {
             member_id: self.metrics.member,
             io: Some(self.metrics.io),
-            command_line: std::env::args().collect(),
+            command_line: crate::config::without_passwords(std::env::args()),
             gates: self.metrics.gates.all().collect(),
             is_extensive: self.metrics.is_extensive,
             resources: shared.load.totals(),
