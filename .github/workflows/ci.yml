@@ -24,6 +24,8 @@ jobs:
           go-version-file: tests/go/go.mod
           cache-dependency-path: "**/go.sum"
       - uses: mamba-org/setup-micromamba@v2
+      # A newer clippy has new lints. They should fail the change that raises this version, and no other.
+      - run: rustup default 1.95.0
       - run: .ci/run
 
   release:
