@@ -312,6 +312,7 @@ impl ArchiveWorker<'_> {
 
     /// Labels a timeline as the newest if another one has later times, as after a wrong clock.
     /// Timelines that end within `live_ms` of now do not count: another runner may write them.
+    /// That does not hold for one with a later label, which would win even after it was left.
     fn claim_newest(
         &self,
         catalog: &Catalog,
@@ -322,7 +323,8 @@ impl ArchiveWorker<'_> {
         let rank_ms = |objects: &TimelineObjects| objects.latest_ms().max(objects.claim_ms());
         let own_ms = catalog.timelines.get(&timeline).map_or(0, rank_ms).max(own_ms);
         let others = catalog.by_age().into_iter().filter(|(other, objects)| {
-            *other != timeline && objects.latest_ms().abs_diff(catalog.now_ms) >= live_ms
+            let is_live = objects.latest_ms().abs_diff(catalog.now_ms) < live_ms;
+            *other != timeline && (!is_live || objects.claim_ms() > own_ms)
         });
         let Some(time_ms) = others.map(|(_, it)| rank_ms(it)).max().filter(|it| *it >= own_ms)
         else {

@@ -424,3 +424,18 @@ fn changed_contents_in_an_intact_envelope_never_cause_a_panic() {
     }
     assert!((80..800).contains(&refused), "{refused}");
 }
+
+#[test]
+fn an_audit_outranks_the_label_of_a_timeline_that_was_just_left() {
+    let mut world = World::new(1);
+    // The first of these runners has a clock that is a month ahead.
+    for (timeline, later_ms) in [(1, 720 * HOUR_MS), (2, 1_000), (3, 2_000)] {
+        world.now_ms = START_MS + later_ms;
+        world.take_base(Timeline(timeline));
+    }
+    let newest = || world.plan(Target::Newest).expect("a plan").1.timeline;
+    assert_eq!(newest(), Timeline(3));
+    let (timeline, others) = (Timeline(2), [].into());
+    world.run(ArchiveJob::Audit(AuditOrder { timeline, stored: 2, read: 0, base: None, others }));
+    assert_eq!(newest(), timeline);
+}

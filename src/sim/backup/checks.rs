@@ -155,11 +155,12 @@ pub(super) fn check(site: &mut BackupSite, runners: &[ModelRunner]) {
         let is_based = !catalog.bases(timeline).is_empty();
         let mut plan =
             restore_exactly(site, Target::Newest, (!is_settled && is_based).then_some(timeline));
-        // So it does whenever a second runner has labelled a timeline, and then left it. The
-        // operator follows the warning.
-        let advice = format!("you want --timeline={timeline}");
+        // So it does when a second runner has labelled a timeline since the last audit, and has
+        // left it. Until then the operator follows the warning.
+        let (advice, audit_ms) = (format!("you want --timeline={timeline}"), site.keep_ms / 12);
         if plan.as_ref().is_ok_and(|plan| {
             !site.checker.false_times.is_empty()
+                && site.now_ms < plan.between_ms.1 + audit_ms + MINUTE_MS
                 && plan.warnings.iter().any(|warning| warning.contains(&advice))
         }) {
             plan = restore_exactly(site, Target::Newest, Some(timeline));

@@ -6,7 +6,7 @@
 //! - Each revision that `status` lists restores exactly, and so does each time that a runner saw.
 //! - Retention deletes no state of the time that `--keep` promises.
 //! - A lag that is low means that a plain restore gives a fresh state. After a wrong clock, it may
-//!   instead name the timeline that has one.
+//!   instead name the timeline that has one, until the next audit.
 //! - Once the faults end, all runners write one timeline, and its end is the cluster's.
 //!
 //! Tests: tests/sim/backup.rs.
