@@ -44,7 +44,7 @@ pub use catalog::{Catalog, Span};
 pub use contents::{AccessState, BaseHead};
 pub use error::{ArchiveError, ArchiveFault};
 pub use keys::Keys;
-pub use moments::{Outside, Plan, Target, exact_time, rough_time};
+pub use moments::{FRESH_MS, Outside, Plan, Target, exact_time, rough_time};
 pub use name::{Object, TimeMark, Timeline};
 pub use reader::ArchiveReader;
 pub use segmenter::Observation;

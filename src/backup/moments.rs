@@ -10,7 +10,7 @@ use super::run::{STEADY_MS, SegmentRun};
 use super::{ArchiveError, ArchiveFault};
 
 /// The newest state gets a warning if it is older.
-const FRESH_MS: u64 = 60_000;
+pub const FRESH_MS: u64 = 60_000;
 
 /// A state that is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,8 +15,6 @@ use crate::base::record::Record;
 /// So many deletions are a burst, if none is later than this after the one before.
 const BURST_KEYS_MIN: usize = 5;
 const BURST_PAUSE_MS: u64 = 10_000;
-/// An update of an encrypted namespace counts as the cause of the deletions within this time.
-const SUSPICION_MS: u64 = 60_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeKind {
@@ -36,7 +34,8 @@ pub struct JournalLine {
     pub is_untimed: bool,
     /// Of the first change and of the last.
     pub revisions: (i64, i64),
-    /// The last revision before the deletion began, which may be well before this change.
+    /// The last revision before the deletion began, which may be well before this change. `None`
+    /// if encryption hides that.
     pub before: Option<i64>,
     pub kind: ChangeKind,
     /// The first key.
@@ -64,8 +63,9 @@ pub(super) struct OpenLines {
     deletions: Vec<JournalLine>,
     deleted_ms: u64,
     burst_before: Option<i64>,
-    /// Of each object that is being deleted: the revision that began it, and when that expires.
-    terminating: BTreeMap<Bytes, (i64, u64)>,
+    /// Of each object that is being deleted: the revision that began it. `None` for an encrypted
+    /// object that has been updated, and so may be.
+    terminating: BTreeMap<Bytes, Option<i64>>,
 }
 
 impl Journal<'_> {
@@ -118,16 +118,13 @@ impl Journal<'_> {
         if !selection.has(key) && !is_namespace {
             return;
         }
-        let (revision, now_ms) = (record.revision.0, open.mark.map_or(0, |mark| mark.time_ms));
-        let began = |key: &[u8]| {
-            open.terminating.get(key).filter(|(_, until_ms)| now_ms <= *until_ms).map(|it| it.0)
-        };
+        let revision = record.revision.0;
         let namespace = selection.namespace_of(key).map(|name| selection.key("namespaces", name));
-        let (own, parent) = (began(key), namespace.and_then(|key| began(&key)));
-        let first = own.into_iter().chain(parent).fold(revision, i64::min);
+        let parent = namespace.and_then(|key| open.terminating.get(&key[..]).copied());
+        let own = open.terminating.get(key).copied();
+        let began = own.flatten().into_iter().chain(parent.flatten()).min();
         let object = KubeObject::read(record.value(), false);
-        // Any update of an encrypted namespace may be the one that begins its deletion.
-        let is_suspect = is_namespace && object.is_none() && record.version > 1;
+        let is_suspect = object.is_none() && selection.is_deleted_in_steps(key);
         let kind = match object {
             _ if record.is_tombstone() => ChangeKind::Deleted,
             Some(object) if object.is_being_deleted && own.is_none() => ChangeKind::Terminating,
@@ -135,14 +132,22 @@ impl Journal<'_> {
             _ => ChangeKind::Updated,
         };
         let key = Bytes::copy_from_slice(key);
-        let begins = kind == ChangeKind::Terminating
-            || kind == ChangeKind::Updated && is_suspect && own.is_none();
-        if kind == ChangeKind::Deleted {
-            open.terminating.remove(&key);
-        } else if begins {
-            let until_ms = if is_suspect { now_ms + SUSPICION_MS } else { u64::MAX };
-            open.terminating.insert(key.clone(), (revision, until_ms));
-        }
+        let before = match kind {
+            ChangeKind::Deleted => {
+                open.terminating.remove(&key);
+                began.or(own.or(parent).is_none().then_some(revision))
+            }
+            ChangeKind::Terminating => {
+                open.terminating.insert(key.clone(), Some(revision));
+                began.or(Some(revision))
+            }
+            ChangeKind::Updated if is_suspect => {
+                open.terminating.insert(key.clone(), None);
+                Some(revision)
+            }
+            _ => None,
+        };
+        let before = before.map(|first| first - 1);
         let is_shown = match kind {
             _ if !selection.has(&key) => false,
             _ if !self.only_deletions => true,
@@ -151,13 +156,15 @@ impl Journal<'_> {
                 !matches!(selection.choice, KeyChoice::Namespace(_))
                     || selection.resource_of(&key) != b"events"
             }
-            _ => begins && is_namespace,
+            _ => {
+                before.is_some() && (is_namespace || matches!(selection.choice, KeyChoice::Key(_)))
+            }
         };
         open.untimed.extend(is_shown.then(|| JournalLine {
             time_ms: 0,
             is_untimed: false,
             revisions: (revision, revision),
-            before: (begins || kind == ChangeKind::Deleted).then_some(first - 1),
+            before,
             kind,
             key,
             value_bytes: record.value().len(),

@@ -20,6 +20,8 @@ pub use state::SelectedState;
 
 use crate::base::kube_key::KubeKey;
 
+const DEFINITIONS: &str = "apiextensions.k8s.io/customresourcedefinitions";
+
 /// The keys that a command is about.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyChoice {
@@ -59,6 +61,15 @@ impl KeySelection {
     #[must_use]
     pub fn is_claim(&self, key: &[u8]) -> bool {
         self.resource_of(key) == b"persistentvolumeclaims"
+    }
+
+    /// Whether Kubernetes always begins to delete such an object with an update.
+    fn is_deleted_in_steps(&self, key: &[u8]) -> bool {
+        self.is_namespace(key) || self.is_claim(key) || self.is_definition(key)
+    }
+
+    fn is_definition(&self, key: &[u8]) -> bool {
+        self.resource_of(key) == DEFINITIONS.as_bytes()
     }
 
     fn is_namespace(&self, key: &[u8]) -> bool {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::kube_object::KubeObject;
 use super::order::{PlannedWrite, in_safe_order};
-use super::{KeyChoice, SelectedState};
+use super::{DEFINITIONS, KeyChoice, SelectedState};
 
 const SERVICES: &str = "services/specs";
 /// The kinds of owners that are looked up, with their resources.
@@ -17,7 +17,6 @@ const OWNER_KINDS: [(&str, &str); 7] = [
     ("Service", SERVICES),
     ("StatefulSet", "statefulsets"),
 ];
-const DEFINITIONS: &str = "apiextensions.k8s.io/customresourcedefinitions";
 /// The groups that the API server names in its keys although they are built in.
 const BUILT_IN_GROUPS: [&[u8]; 2] = [b"apiextensions.k8s.io", b"apiregistration.k8s.io"];
 
@@ -92,9 +91,8 @@ impl UndeletePlan {
                 "the archive has no such {what} at that moment: `backup log` shows its changes"
             ));
         }
-        let is_definition = |key: &[u8]| selection.resource_of(key) == DEFINITIONS.as_bytes();
         keys.sort_by_key(|(key, it)| {
-            (!selection.is_namespace(key), !is_definition(key), it.create_revision)
+            (!selection.is_namespace(key), !selection.is_definition(key), it.create_revision)
         });
         let (parents, warnings) = (BTreeMap::new(), Vec::new());
         let mut judge = UndeleteJudge { state, cluster, parents, addresses: None, warnings };
@@ -108,7 +106,7 @@ impl UndeletePlan {
                 KeyVerdict::Present => plan.present += 1,
                 KeyVerdict::Skip(why) => plan.skipped.push((key.clone(), why)),
                 KeyVerdict::Write(object) => {
-                    if selection.is_namespace(key) || is_definition(key) {
+                    if selection.is_namespace(key) || selection.is_definition(key) {
                         judge.parents.insert(key.clone(), true);
                     }
                     *plan.resources.entry(selection.resource_of(key).to_vec()).or_default() += 1;

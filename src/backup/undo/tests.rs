@@ -239,7 +239,16 @@ fn deletions(changes: &[(&str, &[u8])]) -> Vec<JournalLine> {
 #[test]
 fn the_journal_shows_where_a_deletion_began_and_sums_up_its_burst() {
     use ChangeKind::{Deleted, Terminating, Updated};
-    for (namespace, kind) in [(&object("n", "", true)[..], Terminating), (b"k8s:enc:", Updated)] {
+    let readable =
+        [(5_000, (5, 5), Some(4), Terminating, 0), (7_000, (7, 15), Some(4), Deleted, 7)];
+    // Either update may be the one, so the burst suggests nothing.
+    let encrypted = [
+        (5_000, (5, 5), Some(4), Updated, 0),
+        (6_000, (6, 6), Some(5), Updated, 0),
+        (7_000, (7, 15), None, Deleted, 7),
+    ];
+    for (namespace, own) in [(&object("n", "", true)[..], &readable[..]), (b"k8s:enc:", &encrypted)]
+    {
         let mut changes = vec![("pods/shop/early", &[][..]), ("pods/shop/p", b"x")];
         changes.extend([(NAMESPACE, namespace); 2]);
         changes.extend([("pods/shop/p", &[][..]); 6]);
@@ -248,12 +257,8 @@ fn the_journal_shows_where_a_deletion_began_and_sums_up_its_burst() {
         let lines = deletions(&changes).into_iter().map(|line| {
             (line.time_ms, line.revisions, line.before, line.kind, line.burst.values().sum())
         });
-        let expected = [
-            (3_000, (3, 3), Some(2), Deleted, 0_usize),
-            (5_000, (5, 5), Some(4), kind, 0),
-            (7_000, (7, 15), Some(4), Deleted, 7),
-            (16_000, (16, 16), Some(15), Deleted, 0),
-        ];
+        let early = (3_000, (3, 3), Some(2), Deleted, 0_usize);
+        let expected = [&[early], own, &[(16_000, (16, 16), Some(15), Deleted, 0)]].concat();
         assert_eq!(Vec::from_iter(lines), expected);
     }
 }
@@ -263,6 +268,8 @@ fn the_deletion_of_an_object_with_finalizers_begins_with_its_update() {
     let (claim, held) = ("persistentvolumeclaims/shop/c", object("c", "", true));
     let lines = deletions(&[(claim, &held), (claim, &held), (claim, &[])]);
     assert_eq!(Vec::from_iter(lines.iter().map(|it| (it.revisions.0, it.before))), [(5, Some(2))]);
+    let lines = deletions(&[(claim, b"k8s:enc:"), (claim, &[])]);
+    assert_eq!(Vec::from_iter(lines.iter().map(|it| (it.revisions.0, it.before))), [(4, None)]);
 }
 
 #[test]

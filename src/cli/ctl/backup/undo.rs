@@ -13,7 +13,7 @@ use crate::backup::shell::RunningCluster;
 use crate::backup::undo::{
     ChangeKind, Journal, JournalLine, KeyChoice, KeySelection, SelectedState, UndeletePlan,
 };
-use crate::backup::{Catalog, Plan, exact_time};
+use crate::backup::{Catalog, FRESH_MS, Plan, exact_time};
 use crate::base::kube_key::KUBERNETES_PREFIX;
 use crate::base::limits::REQUEST_BYTES_CEILING;
 use crate::cli::ctl::args::CtlArgs;
@@ -35,8 +35,6 @@ const NEW_CLAIM: &str = "Warning: the new claim does not have the old volume, so
                          run this command again.";
 /// Skipped keys that are named.
 const NAMED_MAX: usize = 1_000;
-/// `log` says where the archive ends if that is longer ago.
-const LAG_MS_MAX: u64 = 60_000;
 
 pub(super) const LOG: CtlCommand = CtlCommand {
     name: "backup log",
@@ -159,7 +157,7 @@ fn log(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
         ctl.warn(&format!("The archive has no such change since {since}; see --since"));
     }
     let end_ms = catalog.spans().iter().map(|span| span.to.time_ms).max();
-    if let Some(end_ms) = end_ms.filter(|end_ms| lines == 0 || end_ms + LAG_MS_MAX < now_ms) {
+    if let Some(end_ms) = end_ms.filter(|end_ms| lines == 0 || end_ms + FRESH_MS < now_ms) {
         let (end, age) = (exact_time(end_ms), now_ms.saturating_sub(end_ms) / 1_000);
         ctl.warn(&format!("The archive ends at {end}, {age} s ago. It has no later changes."));
     }
