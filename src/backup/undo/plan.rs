@@ -49,6 +49,8 @@ pub struct UndeletePlan {
     /// Keys that were not deleted, or are back already.
     pub present: usize,
     pub leased: usize,
+    /// PersistentVolumeClaims that are, or may be, other objects now.
+    pub recreated_claims: usize,
     /// Keys that are left alone, each with the reason.
     pub skipped: Vec<(Vec<u8>, String)>,
     /// Why Kubernetes may delete again what is written.
@@ -69,6 +71,8 @@ struct UndeleteJudge<'j> {
 enum KeyVerdict {
     Write(Option<KubeObject>),
     Present,
+    /// Another object has the key, or may have.
+    Taken(&'static str),
     Skip(String),
 }
 
@@ -104,6 +108,10 @@ impl UndeletePlan {
             }
             match judge.judge(key)? {
                 KeyVerdict::Present => plan.present += 1,
+                KeyVerdict::Taken(why) => {
+                    plan.recreated_claims += usize::from(selection.is_claim(key));
+                    plan.skipped.push((key.clone(), why.to_owned()));
+                }
                 KeyVerdict::Skip(why) => plan.skipped.push((key.clone(), why)),
                 KeyVerdict::Write(object) => {
                     if selection.is_namespace(key) || selection.is_definition(key) {
@@ -146,7 +154,7 @@ impl UndeleteJudge<'_> {
                 None if live.version > 1 => "it exists, and may be the old object or a new one",
                 _ => "it was created again since",
             };
-            return Ok(KeyVerdict::Skip(why.to_owned()));
+            return Ok(KeyVerdict::Taken(why));
         }
         let skip = |why: &str| Ok(KeyVerdict::Skip(why.to_owned()));
         if object.as_ref().is_some_and(|it| it.is_being_deleted) {

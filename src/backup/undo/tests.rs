@@ -161,6 +161,13 @@ fn an_encrypted_object_that_has_changed_is_not_called_new() {
 }
 
 #[test]
+fn a_claim_that_was_created_again_is_counted() {
+    let claim = |uid| [("persistentvolumeclaims/shop/c", object(uid, "", false))];
+    let count = |now| plan(shop(), &claim("old"), &claim(now)).map(|it| it.recreated_claims);
+    assert_eq!((count("old"), count("new")), (Ok(0), Ok(1)));
+}
+
+#[test]
 fn what_cannot_come_back_is_named() {
     let service = |uid, ip: &str, port: u16| {
         custom(uid, &json!({"clusterIP": ip, "ports": [{"nodePort": port}]}))

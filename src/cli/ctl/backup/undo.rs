@@ -30,9 +30,9 @@ const NAMESPACE: ToolFlag =
     flag("namespace", "", "a Kubernetes namespace with its objects, in place of KEY");
 const REGISTRY: ToolFlag =
     flag("etcd-prefix", KUBERNETES_PREFIX, "the --etcd-prefix of kube-apiserver");
-const NEW_CLAIM: &str = "Warning: the new claim does not have the old volume, so its pod starts \
-                         without its data. Scale its StatefulSet to 0, delete the new claim, and \
-                         run this command again.";
+const NEW_CLAIM: &str = "Warning: a claim that was created again does not have the old volume, so \
+                         its pod starts without its data. See \"If a claim was created again\" in \
+                         docs/undelete.md.";
 /// Skipped keys that are named.
 const NAMED_MAX: usize = 1_000;
 
@@ -300,6 +300,9 @@ fn undelete(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     progress.with_line(|line| line.end());
     ctl.say(describe(&plan, &moment))?;
     plan.warnings.iter().for_each(|it| ctl.warn(&format!("Warning: {it}.")));
+    if plan.recreated_claims > 0 {
+        ctl.warn(NEW_CLAIM);
+    }
     if plan.writes.is_empty() {
         return Ok(());
     } else if !ctl.args.is_on("confirm") {
