@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 
-use super::cluster::newest_request;
 use crate::backup::undo::{LiveCluster, LiveKey};
 use crate::client::{Api, ClientError};
 use crate::wire::client::message::path;
@@ -18,10 +17,17 @@ pub struct RunningCluster<'p> {
 }
 
 impl<'p> RunningCluster<'p> {
+    /// Learns the cluster's ID by reading `key`, which the user has to be allowed anyway.
+    ///
     /// # Errors
     /// The cluster does not answer.
-    pub fn new(api: Api, progress: &'p dyn Fn()) -> Result<RunningCluster<'p>, ClientError> {
-        let newest: pb::RangeResponse = api.ask(path::RANGE, &newest_request())?;
+    pub fn new(
+        api: Api,
+        key: Vec<u8>,
+        progress: &'p dyn Fn(),
+    ) -> Result<RunningCluster<'p>, ClientError> {
+        let request = pb::RangeRequest { key: key.into(), count_only: true, ..Default::default() };
+        let newest: pb::RangeResponse = api.ask(path::RANGE, &request)?;
         Ok(RunningCluster { api, id: newest.header.unwrap_or_default().cluster_id, progress })
     }
 

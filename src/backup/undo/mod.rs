@@ -47,6 +47,16 @@ impl KeySelection {
         }
     }
 
+    /// One of the selected keys, which need not exist.
+    #[must_use]
+    pub fn some_key(&self) -> Vec<u8> {
+        match &self.choice {
+            KeyChoice::Key(key) => key.clone(),
+            KeyChoice::Prefix(prefix) => [prefix, &b"\0"[..]].concat(),
+            KeyChoice::Namespace(name) => self.key("namespaces", name.as_bytes()),
+        }
+    }
+
     /// A key of the API server.
     fn key(&self, path: &str, name: &[u8]) -> Vec<u8> {
         [self.registry.trim_end_matches('/').as_bytes(), b"/", path.as_bytes(), b"/", name].concat()

@@ -285,7 +285,7 @@ fn undelete(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     settings.request_bytes_max = 2 * REQUEST_BYTES_CEILING;
     let progress = StageProgress::new();
     let step = || progress.add(1);
-    let mut cluster = RunningCluster::new(Api::connect(settings)?, &step)?;
+    let mut cluster = RunningCluster::new(Api::connect(settings)?, selection.some_key(), &step)?;
     let (own, is_any) = (cluster.id(), ctl.args.is_on("other-cluster"));
     let (state, moment) =
         read_state(ctl, selection.clone(), &|archived| match archived == own || is_any {
