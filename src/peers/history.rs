@@ -197,7 +197,7 @@ impl Handshake<'_> {
         let cause = match differing_ids(own, theirs) {
             Some(cause) => cause,
             None if lineage.kind() == Kind::Forced && is_older && (is_leftover || is_own_past) => {
-                "the other member is left over from before --force-new-cluster"
+                "one of the two is left over from before --force-new-cluster"
             }
             None if self.own.is_sole_voter && is_stranger && theirs.has_past() => {
                 "a member of another cluster with the same ID counts this one as a member"
@@ -209,7 +209,7 @@ impl Handshake<'_> {
                 && theirs.knows_receiver
                 && (is_stranger || !theirs.has_leader) =>
             {
-                "the other member is left over from an earlier restore of the same snapshot"
+                "one of the two is left over from an earlier restore, or was rolled back to it"
             }
             None => return Ok(()),
         };

@@ -56,6 +56,7 @@ use crate::base::effect::Effect;
 use crate::base::format::StorageFormat;
 use crate::base::record::Malformed;
 use crate::base::shared::Shared;
+use crate::base::shell::SET_ASIDE;
 use crate::base::{MemberId, RaftIndex, Revision, Term, Tick};
 use crate::lease::LeaseMetrics;
 use crate::node::leadership::Leadership;
@@ -416,8 +417,10 @@ impl Replica {
     fn send(&mut self, out: &mut Outbox) {
         if let Some(why) = self.log.group.contradiction {
             out.stop(Stop::Fault(format!(
-                "{why}: part of its data directory is lost, or the directory is an old copy; put \
-                 the newest one back"
+                "{why}: this member or another one has lost data, or runs on an old copy of its \
+                 directory. This member may have writes that the cluster lacks, so save them with \
+                 `ringbolt utl snapshot save FILE --data-dir DATA_DIR`. To rejoin, then run \
+                 {SET_ASIDE}"
             )));
         }
         for mut message in self.log.group.messages.drain(..) {
