@@ -299,6 +299,7 @@ impl Store {
     fn begin_pages(&mut self, checkpoint: &mut StoreCheckpoint) {
         self.file.begin(self.length == Length::Shortening);
         checkpoint.trees = self.trees;
+        (checkpoint.has_garbage, checkpoint.is_thorough) = (false, false);
         let frozen = self.frozen.as_ref().expect("a checkpoint merges a layer");
         // A member that starts from this checkpoint may not know of a later compaction yet.
         checkpoint.cut = self.cut.min(frozen.compact);
@@ -310,9 +311,9 @@ impl Store {
         let state = Separation { has_large_writes, ..self.trees.separation.unwrap_or(first) };
         let state = Some(state).filter(|_| frozen.format >= StorageFormat::Separated);
         let large_bytes = state.map_or(0, |_| frozen.large_bytes);
+        checkpoint.progress = CheckpointProgress::of_layer(&frozen.table, large_bytes);
         let cleaned_bytes = self.cleaned_bytes_max(checkpoint.cut, large_bytes);
-        checkpoint.progress =
-            CheckpointProgress::of_layer(&frozen.table, large_bytes + cleaned_bytes);
+        checkpoint.progress.add_cleaning(cleaned_bytes, self.may_postpone_cleaning(checkpoint.cut));
         checkpoint.separator = Separator::new(state, self.settings.sizes.separated_bytes_min);
         checkpoint.conversion = Conversion::after(self.converted.clone());
         match state.is_some_and(|state| !state.is_converted) && !self.is_tight {
@@ -323,10 +324,21 @@ impl Store {
 
     /// The most that a checkpoint with so many bytes of new values will clean.
     fn cleaned_bytes_max(&self, cut: Revision, new_bytes: u64) -> u64 {
-        let has_garbage = (self.has_garbage || cut > self.tree_cut) && !self.is_tight;
-        let marked = self.trees.values.filter(|root| has_garbage && root.total.newest.0 > 0);
-        let allowed = self.settings.sizes.sweep_bytes as u64 + 2 * new_bytes;
-        marked.map_or(0, |root| allowed.min(2 * root.total.bytes))
+        if self.is_tight || !self.has_garbage && cut <= self.tree_cut {
+            return 0;
+        }
+        let spare = self.settings.sizes.sweep_bytes as u64;
+        let deleted = self.trees.current.filter(|root| root.total.oldest < cut);
+        let marked = self.trees.values.filter(|root| root.total.newest.0 > 0);
+        deleted.map_or(0, |root| spare.min(root.total.bytes))
+            + marked.map_or(0, |root| (spare + 2 * new_bytes).min(2 * root.total.bytes))
+    }
+
+    /// Whether garbage may stay for the sake of writers. It may not if the space is asked for, or
+    /// if it has outlasted a compaction: then it would pile up.
+    fn may_postpone_cleaning(&self, cut: Revision) -> bool {
+        let is_awaited = self.file.is_defragmenting() || self.is_reclaiming();
+        !is_awaited && self.garbage_cut.is_none_or(|first| first == cut)
     }
 
     fn merge_step(
@@ -338,6 +350,9 @@ impl Store {
         let CheckpointStage::Merging(kind, merge) = stage else { return Ok(()) };
         if *kind == TreeKind::Undo {
             gathered.prepare_undo(self, budget)?;
+        }
+        if self.postpones_cleaning(*progress) {
+            merge.stop_cleaning();
         }
         let (kind, deltas, mut wrong) = (*kind, self.deltas.get_mut(), None);
         let mut take = |change: &TreeChange, old: Option<Bytes>| match old {
@@ -364,12 +379,11 @@ impl Store {
             tree::MergeStep::Wanted(pages) => return Err(ReadStop::Wanted(pages)),
             tree::MergeStep::Done(root) => {
                 assert!(kind != TreeKind::Undo || gathered.is_undo_taken(), "history was left out");
-                match kind {
-                    TreeKind::Current => checkpoint.has_garbage = merge.is_purge_cut_short(),
-                    TreeKind::Values => {
-                        checkpoint.has_garbage |= root.is_some() && merge.cleans_bytes() == 0;
-                    }
-                    _ => {}
+                let is_cleaned = matches!(kind, TreeKind::Current | TreeKind::Values);
+                if let Some(root) = root.filter(|_| is_cleaned && merge.cleans_bytes() == 0) {
+                    // The sums do not show the leaves that only a thorough sweep cleans.
+                    checkpoint.has_garbage |=
+                        checkpoint.is_thorough || root.total.oldest < checkpoint.cut;
                 }
                 *checkpoint.trees.at(kind) = root;
                 match next_of(kind) {
@@ -457,6 +471,8 @@ impl Store {
                 self.tree_cut = checkpoint.cut;
                 (self.converted, self.has_garbage) =
                     (checkpoint.conversion.after, checkpoint.has_garbage);
+                self.garbage_cut =
+                    self.garbage_cut.or(Some(checkpoint.cut)).filter(|_| self.has_garbage);
                 let is_clean = checkpoint.is_thorough && (!self.has_garbage || self.is_tight);
                 self.reclaims.take_if(|cut| is_clean && *cut <= checkpoint.cut);
                 self.trim_at = Some(Tick(0));

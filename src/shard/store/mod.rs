@@ -183,8 +183,10 @@ pub struct Store {
     read_ahead_to: Cell<Option<u64>>,
     /// The last key that was converted in this run.
     converted: Option<Bytes>,
-    /// The last checkpoint has left leaves of `values` to clean.
+    /// The last checkpoint has left leaves of `values` to clean, or deleted keys in `current`.
     has_garbage: bool,
+    /// The compact revision of the first checkpoint in a row that has left some.
+    garbage_cut: Option<Revision>,
     /// A checkpoint has found no space. None cleans or converts before the next compaction or
     /// defragmentation.
     is_tight: bool,
@@ -256,6 +258,7 @@ impl Store {
             read_ahead_to: Cell::new(None),
             converted: None,
             has_garbage: false,
+            garbage_cut: None,
             is_tight: false,
             reclaims: None,
         })

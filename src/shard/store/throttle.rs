@@ -16,6 +16,11 @@
 //!
 //! For writers the share is a half. Where the next layer is a half ahead they wait for slices that
 //! make room, which there is to the brim in the end. The checkpoint does not rest by then.
+//!
+//! After a compaction, **cleaning** old leaves can be most of a checkpoint's work. It shortens the
+//! rests, so the checkpoint hurries to make time for it. But writers do not wait for it: when they
+//! have less than a quarter of a layer left, later checkpoints get the remaining leaves. If those
+//! have not caught up by the next compaction, writers keep step with the cleaning too.
 
 use super::Store;
 use super::checkpoint::StoreCheckpoint;
@@ -33,6 +38,8 @@ const CHECKPOINT_HURRY_PERMILLE: u64 = 250;
 const CHECKPOINT_PACE_PERMILLE: u64 = 750;
 /// How far a layer is ahead when writers wait.
 const CHECKPOINT_AHEAD_PERMILLE: u64 = 500;
+/// Cleaning is postponed when writers have less room than one part in so many of a layer.
+const CLEANING_ROOM_SHARE: u64 = 4;
 /// The part of a layer that critical writes may take beyond that.
 const RESERVE_SHARE: u64 = 8;
 /// Steps of a checkpoint that the merge of one key counts as, beside the two of each version.
@@ -43,24 +50,30 @@ const CHECKPOINT_STEP_BYTES: u64 = 256;
 /// How far a checkpoint has come: steps made, of how many. A step is a change of which a delta was
 /// tried, or one that went into `undo`. A key that went into `current` is several: where keys are
 /// far apart a leaf is read and written for each.
-///
-/// After a compaction, cleaning old leaves of `values` can be most of the work. If it did not
-/// count, the checkpoint would rest first, and writers would then wait for all of it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CheckpointProgress {
     merged: u64,
     due: u64,
     /// Bytes of the large values that are not merged yet.
     value_bytes: u64,
+    /// The same steps for old leaves. It is not known in advance whether all of them are needed.
+    cleaned: u64,
+    cleaning_due: u64,
+    may_postpone_cleaning: bool,
 }
 
 impl CheckpointProgress {
-    /// Of a layer of which nothing is merged yet, with so many bytes of values to separate or to
-    /// clean.
+    /// Of a layer of which nothing is merged yet, with so many bytes of values to separate.
     pub(super) fn of_layer(table: &Memtable, large_bytes: u64) -> CheckpointProgress {
         let keys = table.key_count() * CHECKPOINT_KEY_STEPS;
         let due = (keys + 2 * table.version_count()) as u64 + large_bytes / CHECKPOINT_STEP_BYTES;
-        CheckpointProgress { merged: 0, due, value_bytes: 0 }
+        CheckpointProgress { due, ..CheckpointProgress::default() }
+    }
+
+    /// The checkpoint also cleans up to so many bytes of old leaves.
+    pub(super) fn add_cleaning(&mut self, bytes: u64, may_postpone: bool) {
+        self.cleaning_due = bytes / CHECKPOINT_STEP_BYTES;
+        self.may_postpone_cleaning = may_postpone;
     }
 
     /// The merge of `values` begins, with so many bytes to append.
@@ -70,7 +83,7 @@ impl CheckpointProgress {
 
     /// So many bytes of old leaves were cleaned.
     pub(super) fn count_cleaned(&mut self, bytes: usize) {
-        self.merged += bytes as u64 / CHECKPOINT_STEP_BYTES;
+        self.cleaned = self.cleaning_due.min(self.cleaned + bytes as u64 / CHECKPOINT_STEP_BYTES);
     }
 
     /// A change went into a tree. What `leased` and `meta` take is little.
@@ -84,8 +97,11 @@ impl CheckpointProgress {
                 self.value_bytes = self.value_bytes.saturating_sub(bytes as u64);
                 let left = self.value_bytes / CHECKPOINT_STEP_BYTES;
                 self.merged = self.merged.max(self.due.saturating_sub(left));
+                self.cleaned = self.cleaning_due;
             }
-            TreeKind::Leased | TreeKind::Meta => self.merged = self.due,
+            TreeKind::Leased | TreeKind::Meta => {
+                (self.merged, self.cleaned) = (self.due, self.cleaning_due);
+            }
         }
     }
 
@@ -94,10 +110,19 @@ impl CheckpointProgress {
         self.merged += changes as u64;
     }
 
-    /// The share of `whole` that is merged.
+    /// The share of `whole` that is done.
     fn of(self, whole: u64) -> u64 {
-        let share = u128::from(whole) * u128::from(self.merged.min(self.due));
-        u64::try_from(share / u128::from(self.due.max(1))).expect("a part of it")
+        let (done, due) = (self.merged.min(self.due) + self.cleaned, self.due + self.cleaning_due);
+        let share = u128::from(whole) * u128::from(done);
+        u64::try_from(share / u128::from(due.max(1))).expect("a part of it")
+    }
+
+    /// The progress of the work that writers wait for.
+    fn awaited(self) -> CheckpointProgress {
+        match self.may_postpone_cleaning {
+            true => CheckpointProgress { cleaned: 0, cleaning_due: 0, ..self },
+            false => self,
+        }
     }
 }
 
@@ -133,10 +158,20 @@ impl Store {
     }
 
     fn has_room_beyond(&self, in_flight: u64, reserve: u64) -> bool {
+        !self.is_merging() || self.active.bytes() + in_flight < self.room(self.progress()) + reserve
+    }
+
+    /// Bytes that the next layer may have when the checkpoint has come so far.
+    fn room(&self, progress: CheckpointProgress) -> u64 {
         let layer = self.layer_bytes();
         let ahead = layer / 1000 * CHECKPOINT_AHEAD_PERMILLE;
-        let room = || ahead + self.progress().of(layer - ahead) + reserve;
-        !self.is_merging() || self.active.bytes() + in_flight < room()
+        ahead + progress.awaited().of(layer - ahead)
+    }
+
+    /// Whether a checkpoint that has come so far has to stop cleaning, or writers would soon wait.
+    pub(super) fn postpones_cleaning(&self, progress: CheckpointProgress) -> bool {
+        let wanted = self.active.bytes() + self.layer_bytes() / CLEANING_ROOM_SHARE;
+        progress.may_postpone_cleaning && wanted >= self.room(progress)
     }
 
     /// What a checkpoint rests after a slice of its work, of `most`. What is too short for a core

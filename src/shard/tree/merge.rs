@@ -173,21 +173,26 @@ impl<I: Iterator<Item = TreeChange>> TreeMerge<I> {
         self.purges_bytes = bytes;
     }
 
-    /// Whether it may have left some waste.
-    #[must_use]
-    pub fn is_purge_cut_short(&self) -> bool {
-        self.purges_bytes == 0
-    }
-
     /// Has a merge of `values` mark and clean the old leaves.
     pub fn sweep(&mut self, sweep: ValueSweep) {
         self.sweep = sweep;
     }
 
-    /// Bytes of the leaves that the sweep may still clean. At 0 it may have left some.
+    /// Bytes of old leaves that it may still purge or clean. At 0 it may have left some.
     #[must_use]
     pub fn cleans_bytes(&self) -> usize {
-        self.sweep.cleans_bytes
+        match self.kind {
+            TreeKind::Current => self.purges_bytes,
+            _ => self.sweep.cleans_bytes,
+        }
+    }
+
+    /// Purges or cleans no more leaves. Those that hold nothing needed still go.
+    pub fn stop_cleaning(&mut self) {
+        match self.kind {
+            TreeKind::Current => self.purges_bytes = 0,
+            _ => self.sweep.cleans_bytes = 0,
+        }
     }
 
     /// Goes on until about `budget` bytes were moved or written; at least a little.

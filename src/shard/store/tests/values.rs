@@ -74,6 +74,30 @@ impl Pods {
         panic!("checkpoints without end");
     }
 
+    /// One checkpoint, beside a writer that fills the next layer within so many slices. Returns the
+    /// number of slices, and in how many of them the writer had no room.
+    fn checkpoint_beside_writer(&mut self, layer_slices: u64) -> (u64, u64) {
+        const LAYER: u64 = 40 * VALUE_BYTES;
+        self.shard.store.settings.memtable_bytes = 3 * LAYER;
+        self.shard.begin(self.revision);
+        let (mut slices, mut waits) = (0, 0);
+        while self.shard.store.has_checkpoint() {
+            let is_behind =
+                |pods: &Pods| pods.shard.store.active_bytes() < LAYER * slices / layer_slices;
+            while is_behind(self) && self.shard.store.has_room(0) {
+                self.put(0);
+            }
+            waits += u64::from(is_behind(self));
+            slices += 1;
+            self.shard.work(&mut self.prng);
+            while !self.shard.pending.is_empty() {
+                self.shard.finish(0);
+            }
+        }
+        while self.shard.work(&mut self.prng) {}
+        (slices, waits)
+    }
+
     /// Lists all keys at a revision. Returns them, and the bytes that were read for that.
     fn list(&mut self, at: Revision, content: Content) -> (Vec<Arc<Record>>, u64) {
         let (mut found, before) = (Vec::<Arc<Record>>::new(), self.shard.read_bytes);
@@ -163,14 +187,62 @@ fn space_stays_level_under_updates_and_history_stays_readable() {
     }
 }
 
-#[test]
-fn writers_get_their_room_in_step_with_the_cleaning_after_a_compaction() {
-    const LAYER: u64 = 100 << 20;
-    let mut pods = Pods::new(StorageFormat::Separated);
+/// A store in which a compaction has just made two thirds of each leaf unneeded.
+fn compacted(format: StorageFormat) -> Pods {
+    let mut pods = Pods::new(format);
     (0..KEYS).filter(|number| number % 3 > 0).for_each(|number| pods.delete(number));
+    pods.put(0);
     pods.checkpoint();
     pods.compact(pods.revision);
     pods.put(0);
+    pods
+}
+
+#[test]
+fn writers_do_not_wait_for_the_cleaning_after_a_compaction() {
+    let mut idle = compacted(StorageFormat::Separated);
+    let (slices, _) = idle.checkpoint_beside_writer(u64::MAX);
+    assert!(!idle.shard.store.wants_sweep(), "without writers it cleans all leaves");
+
+    let mut busy = compacted(StorageFormat::Separated);
+    let (_, waits) = busy.checkpoint_beside_writer(slices / 2);
+    assert_eq!(waits, 0);
+    assert!(busy.shard.store.wants_sweep(), "the other leaves are not forgotten");
+    busy.checkpoint();
+    assert!(busy.space() < 150, "{} %", busy.space());
+    busy.check(busy.revision, &busy.newest.clone());
+}
+
+#[test]
+fn fast_writers_also_postpone_the_purge_of_deleted_keys() {
+    let mut pods = compacted(StorageFormat::Inline);
+    let cut = pods.shard.store.cut;
+    let is_purged = |pods: &Pods| pods.shard.store.trees.current.unwrap().total.oldest >= cut;
+    pods.checkpoint_beside_writer(1);
+    assert!(!is_purged(&pods) && pods.shard.store.wants_sweep());
+    pods.checkpoint();
+    assert!(is_purged(&pods));
+}
+
+#[test]
+fn fast_writers_postpone_the_cleaning_only_until_the_next_compaction() {
+    let mut pods = compacted(StorageFormat::Separated);
+    for _ in 0..3 {
+        pods.checkpoint_beside_writer(1);
+        assert!(pods.space() > 250, "{} %", pods.space());
+    }
+    pods.compact(pods.revision);
+    pods.checkpoint_beside_writer(1);
+    assert!(pods.space() < 150, "{} %", pods.space());
+    pods.checkpoint_beside_writer(1);
+    assert!(!pods.shard.store.wants_sweep(), "no garbage is left, although the writer is ahead");
+}
+
+#[test]
+fn writers_get_their_room_in_step_with_cleaning_that_the_quota_needs() {
+    const LAYER: u64 = 100 << 20;
+    let mut pods = compacted(StorageFormat::Separated);
+    pods.shard.store.reclaim();
     pods.shard.store.settings.memtable_bytes = 3 * LAYER;
     pods.shard.begin(pods.revision);
     let mut rooms = Vec::new();
