@@ -171,7 +171,7 @@ fn check_leases_across_a_pause(flags: &[&str]) {
         for id in 1..=60 {
             client.grant(id, 4).await.expect("a lease");
         }
-        member.signal("STOP");
+        member.freeze();
         let mut streams = Vec::new();
         for id in 1..=60 {
             let client = client.clone();

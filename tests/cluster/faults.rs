@@ -290,7 +290,7 @@ fn acknowledged_writes_survive_the_loss_of_any_member() {
             std::thread::sleep(Duration::from_millis(prng.below(2_500)));
             cluster.start(&[at]);
         } else {
-            cluster.member(at).signal("STOP");
+            cluster.member(at).freeze();
             std::thread::sleep(Duration::from_millis(1_000 + prng.below(2_000)));
             cluster.member(at).signal("CONT");
         }

@@ -360,7 +360,7 @@ fn a_member_answers_probes_and_scrapes_while_it_copies() {
     cluster.flags.push(format!("--listen-metrics-urls=http://{probes}"));
     cluster.join(1, &[0]);
     cluster.member(1).wait_logged(COPYING);
-    cluster.member(0).signal("STOP");
+    cluster.member(0).freeze();
     let ask = |path: &str| http(&probes, &format!("GET {path}"), "", "");
     assert!(
         ask("/livez").starts_with("HTTP/1.1 200") && ask("/readyz").starts_with("HTTP/1.1 503")

@@ -27,7 +27,7 @@ fn has_key(member: &Member, key: &str) -> bool {
 
 /// Writes a key to the log of a leader without a quorum, and kills all members.
 fn kill_with_uncommitted(cluster: &mut Cluster, leader: usize, key: &str) {
-    ALL.iter().filter(|at| **at != leader).for_each(|at| cluster.member(*at).signal("STOP"));
+    ALL.iter().filter(|at| **at != leader).for_each(|at| cluster.member(*at).freeze());
     run(async {
         let client = cluster.client(leader).await;
         let write = client.put(put(key, "value"));
@@ -37,9 +37,11 @@ fn kill_with_uncommitted(cluster: &mut Cluster, leader: usize, key: &str) {
         let segment = fs::read(file.path()).expect("a segment");
         segment.windows(key.len()).take(4 << 20).any(|bytes| bytes == key.as_bytes())
     };
-    let log = cluster.store(leader).join("wal");
-    wait_for("the write in the log", || fs::read_dir(&log).expect("a log").flatten().any(has_key));
+    let logs = ALL.map(|at| cluster.store(at).join("wal"));
+    let is_logged = |at: usize| fs::read_dir(&logs[at]).expect("a log").flatten().any(has_key);
+    wait_for("the write in the log", || is_logged(leader));
     ALL.into_iter().for_each(|at| cluster.kill(at));
+    assert!(ALL.into_iter().all(|at| at == leader || !is_logged(at)), "a follower has the write");
 }
 
 #[test]

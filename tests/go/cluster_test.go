@@ -68,7 +68,7 @@ func runCluster(t *testing.T, members []*server) []*server {
 }
 
 // eventually repeats an attempt until it succeeds. Its limit allows for a loaded machine.
-func eventually(t *testing.T, attempt func() error) {
+func eventually(t testing.TB, attempt func() error) {
 	t.Helper()
 	for deadline := time.Now().Add(45 * time.Second); ; time.Sleep(100 * time.Millisecond) {
 		err := attempt()

@@ -14,7 +14,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -156,7 +155,7 @@ func TestStall(t *testing.T) {
 		CreateRequest: &pb.WatchCreateRequest{Key: []byte("a")}}}))
 	_, err = watch.Recv()
 	must(t, err)
-	must(t, s.process.Process.Signal(syscall.SIGSTOP))
+	thaw := s.freeze()
 	ctx, cancel := context.WithCancel(s.context())
 	var calls sync.WaitGroup
 	for range 200 {
@@ -165,7 +164,7 @@ func TestStall(t *testing.T) {
 	time.Sleep(100 * time.Millisecond) // They must be sent before they are cancelled.
 	cancel()
 	calls.Wait()
-	must(t, s.process.Process.Signal(syscall.SIGCONT))
+	thaw()
 	_, err = pb.NewKVClient(s.conn).Put(s.context(), &pb.PutRequest{Key: []byte("a")})
 	must(t, err)
 	if answer, err := watch.Recv(); err != nil || len(answer.Events) != 1 {

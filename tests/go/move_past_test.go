@@ -283,7 +283,7 @@ func TestInterruptedSwitchIsCalledOff(t *testing.T) {
 			pids := regexp.MustCompile(`"translator-pid":(\d+)`).FindAllStringSubmatch(b.log.text(), -1)
 			translator, err := strconv.Atoi(pids[len(pids)-1][1])
 			must(t, err)
-			must(t, syscall.Kill(translator, syscall.SIGSTOP))
+			suspend(t, translator)
 			var said strings.Builder
 			command := moveCommand(t.Context(), a, "--switch")
 			command.Stderr = &said

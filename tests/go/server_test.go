@@ -271,8 +271,24 @@ func (s *server) terminate(limit time.Duration) {
 // freeze stops the process until the returned function is called.
 func (s *server) freeze() (thaw func()) {
 	s.t.Helper()
-	must(s.t, s.process.Process.Signal(syscall.SIGSTOP))
+	suspend(s.t, s.process.Process.Pid)
 	return func() { must(s.t, s.process.Process.Signal(syscall.SIGCONT)) }
+}
+
+// suspend sends SIGSTOP, and waits until it has taken effect. One thread receives the signal, and
+// the others work on until that one gets a processor.
+func suspend(t testing.TB, pid int) {
+	t.Helper()
+	must(t, syscall.Kill(pid, syscall.SIGSTOP))
+	eventually(t, func() error {
+		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", pid))
+		for _, thread := range threads {
+			if status, _ := os.ReadFile(thread); !bytes.Contains(status, []byte("\nState:\tT")) {
+				return fmt.Errorf("%s does not show a stopped thread", thread)
+			}
+		}
+		return err
+	})
 }
 
 // context bounds one call.

@@ -268,6 +268,20 @@ impl Member {
         assert!(sent.success(), "kill -s {name} {id}");
     }
 
+    /// Sends SIGSTOP, and waits until it has taken effect. One thread receives the signal, and the
+    /// others work on until that one gets a processor.
+    pub fn freeze(&self) {
+        self.signal("STOP");
+        let threads = format!("/proc/{}/task", self.child.id());
+        let is_stopped = |thread: fs::DirEntry| {
+            let status = fs::read_to_string(thread.path().join("status"));
+            status.is_ok_and(|status| status.contains("\nState:\tT"))
+        };
+        wait_for("all threads to stop", || {
+            fs::read_dir(&threads).expect("a child that runs").flatten().all(is_stopped)
+        });
+    }
+
     /// How it ends, without being told to.
     #[track_caller]
     pub fn wait(&mut self, limit: Duration) -> ExitStatus {

@@ -214,7 +214,7 @@ fn a_cluster_misses_its_objective_when_the_server_stalls() {
     let member = Member::start(&folder.path, &Ports::free(), &[]);
     let words = ["--duration=4s", "--warmup=0s", "--restart-at=never"];
     let run = bench_cluster(&member.ports.client, &words, || {
-        member.signal("STOP");
+        member.freeze();
         std::thread::sleep(std::time::Duration::from_secs(1));
         member.signal("CONT");
     });

@@ -137,7 +137,7 @@ fn etcdctl_uses_any_endpoint_that_serves() {
         wait_for("its event", || fs::read_to_string(&shown).expect("a file").contains(value));
     };
     sees("first");
-    cluster.member(0).signal("STOP");
+    cluster.member(0).freeze();
     wait_for("a list", || ctl(&all, &["member", "list"]).is_ok());
     cluster.member(0).signal("CONT");
     cluster.member(0).signal("TERM");
