@@ -201,7 +201,10 @@ impl Store {
     fn ahead_permille(&self) -> u64 {
         let filled = self.active.bytes().saturating_mul(1000) / self.layer_bytes().max(1);
         let filled = filled.max(self.log_ahead);
-        filled.saturating_sub(self.progress().of(CHECKPOINT_PACE_PERMILLE))
+        // Cleaning that makes no room for writers must not earn a rest either.
+        let (all, awaited) = (self.progress(), self.progress().awaited());
+        let pace = all.of(CHECKPOINT_PACE_PERMILLE).min(awaited.of(CHECKPOINT_PACE_PERMILLE));
+        filled.saturating_sub(pace)
     }
 
     fn layer_bytes(&self) -> u64 {

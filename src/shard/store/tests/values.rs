@@ -88,6 +88,8 @@ impl Pods {
                 self.put(0);
             }
             waits += u64::from(is_behind(self));
+            let is_resting = self.shard.store.pause_ns(u64::from(u32::MAX)) > 0;
+            assert!(!(is_behind(self) && is_resting), "it rests while the writer waits");
             slices += 1;
             self.shard.work(&mut self.prng);
             while !self.shard.pending.is_empty() {
@@ -211,6 +213,14 @@ fn writers_do_not_wait_for_the_cleaning_after_a_compaction() {
     busy.checkpoint();
     assert!(busy.space() < 150, "{} %", busy.space());
     busy.check(busy.revision, &busy.newest.clone());
+}
+
+#[test]
+fn a_checkpoint_that_has_postponed_its_cleaning_does_not_rest_while_writers_wait() {
+    let mut pods = compacted(StorageFormat::Separated);
+    (0..40).for_each(|number| pods.put(number));
+    let (_, waits) = pods.checkpoint_beside_writer(1);
+    assert!(waits > 0 && pods.shard.store.wants_sweep());
 }
 
 #[test]
