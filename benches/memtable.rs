@@ -70,9 +70,9 @@ fn main() {
             })
             .collect();
         if from + 100_000 < keys {
-            records.into_iter().for_each(|record| table.apply(record));
+            records.into_iter().for_each(|record| _ = table.apply(record));
         } else {
-            measure("apply, new key", records, |record| table.apply(record));
+            measure("apply, new key", records, |record| _ = table.apply(record));
         }
     }
     let chosen: Vec<u64> = (0..200_000).map(|_| prng.below(keys)).collect();
@@ -88,7 +88,7 @@ fn main() {
         updates.push(record);
     }
     drop(last);
-    measure("apply, update", updates, |record| table.apply(record));
+    measure("apply, update", updates, |record| _ = table.apply(record));
     let prefix = |at: u64| {
         let start = format!("/registry/leases/kube-node-lease/node-{at:x}").into_bytes();
         KeyRange::from_request(start.into(), b"/registry/pods/default/e".to_vec().into())
@@ -120,7 +120,7 @@ fn measure_end(table: &mut Memtable, keys: u64, mut revision: i64) {
             .then(|| Arc::new(Record::tombstone(&key(number), Revision(revision), Sub(0))))
     })
     .collect();
-    measure("apply, delete", deletes, |record| table.apply(record));
+    measure("apply, delete", deletes, |record| _ = table.apply(record));
     let changes = table.version_count();
     let mut slices = Vec::new();
     loop {

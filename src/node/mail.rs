@@ -367,6 +367,8 @@ pub enum ToOrderer {
     Defragmented(ShardId),
     /// The shard has freed all that it was asked to reclaim.
     Reclaimed(ShardId),
+    /// A record of this revision did not follow its key's last version.
+    Mismatch(Revision),
     /// A page found no space, so the alarm is due.
     DiskFull,
     /// A client wants the next part of a snapshot.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::reports::member_metrics::MemberMetrics;
-use super::{Boot, NodeConfig, Outbox, Roster, StepContext, StoreState};
+use super::{Boot, Mismatch, NodeConfig, Outbox, Roster, StepContext, StoreState};
 use crate::base::access::Directory;
 use crate::base::alarms::Alarms;
 use crate::base::canary::{Canary, is_planted};
@@ -62,6 +62,8 @@ pub(super) struct MemberState {
     /// The newest format of the earliest release that has greeted this process. That release has to
     /// be able to come back.
     pub(super) oldest_met: StorageFormat,
+    /// A committed change has not fitted this member's state, and that was not reported yet.
+    pub(super) mismatch: Option<Mismatch>,
     pub(super) metrics: Arc<MemberMetrics>,
     pub(super) lease_metrics: Arc<LeaseMetrics>,
     /// What the checkpoint of the start covers.
@@ -126,6 +128,7 @@ impl MemberState {
             readable: BTreeMap::new(),
             has_founded: config.has_moved,
             oldest_met: StorageFormat::NEWEST,
+            mismatch: None,
             alarms,
             directory: Arc::new(first.directory()),
             has_new_access: true,
@@ -182,9 +185,16 @@ impl MemberState {
                     members.stay_alone(self.own);
                 }
             }
-            Effect::Grant { id, ttl_s } => grant(&mut self.leases, *id, *ttl_s, now)?,
+            // The leader's leases may be others than this member's. Its changes count all the same.
+            Effect::Grant { id, ttl_s } => {
+                if self.leases.contains(*id) {
+                    self.mismatch = Some(Mismatch::Lease(*id));
+                    self.leases.revoke(*id);
+                }
+                grant(&mut self.leases, *id, *ttl_s, now)?;
+            }
             Effect::Revoke { id } if !self.leases.contains(*id) => {
-                return Err(Malformed("a revocation of a lease that does not exist"));
+                self.mismatch = Some(Mismatch::Lease(*id));
             }
             Effect::Revoke { id } => self.leases.revoke(*id),
             Effect::Alarm { member, kind, raised } => {

@@ -56,7 +56,7 @@ pub use peer_message::{FollowerReport, Greeting, Introduction, LeaderReport, Pee
 pub use replica::{BootError, Replica};
 pub use reports::member_metrics::{Applied, MemberMetrics};
 pub use reports::node_metrics::{ClassMetrics, NodeMetrics};
-pub use reports::notice::{HashCheck, Notice, Obstacle, QuotaAlarmEvent};
+pub use reports::notice::{HashCheck, Mismatch, Notice, Obstacle, QuotaAlarmEvent};
 pub use snapshot::buckets::{Bucket, Contents};
 pub use start::boot::{Boot, Covered, Ownership, Refused, ShardStart, StoreState};
 pub use start::marks::{Damage, Loss, Mark, Marks, Roster, StoreCopy};

@@ -276,6 +276,9 @@ impl Applier {
         if self.shard.store.take_scrubbed() {
             ctx.shared.store.note_scrubbed(self.shard.id);
         }
+        if let Some(revision) = self.shard.store.take_mismatch() {
+            ctx.send_orderer(ToOrderer::Mismatch(revision), out);
+        }
         self.note_conversion(ctx, out);
         self.note_space(ctx, out);
         if self.shard.store.wants_shortening() || self.shard.store.wants_sweep() {

@@ -232,6 +232,6 @@ impl Applier {
 
 /// Checks a record from a peer or from the disk before it is applied.
 pub(crate) fn check_next_version(store: &Store, record: &Record) -> Result<(), Malformed> {
-    let error = Malformed("a record that does not follow the previous version of its key");
+    let error = Malformed("a record that is out of order");
     if store.accepts(record) { Ok(()) } else { Err(error) }
 }

@@ -101,6 +101,7 @@ impl Replica {
         }
         let leader = self.log.orderer.leader();
         self.state.tick(leader.is_some());
+        out.notices.extend(self.state.mismatch.take().map(Notice::Mismatch));
         self.full_disks.tick(ctx.now, &self.state, &self.log.wal, out);
         self.act_on_full_disks(ctx, out);
         self.watch_headroom(ctx, out);

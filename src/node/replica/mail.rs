@@ -5,7 +5,7 @@ use crate::base::effect::MOVE_BACK_ALARM;
 use crate::base::format::StorageFormat;
 use crate::base::reject::Reject;
 use crate::node::mail::{LeaseAsk, Origin, Submission, ToCore, ToOrderer};
-use crate::node::{Mark, Outbox, StepContext, Stop};
+use crate::node::{Mark, Mismatch, Outbox, StepContext, Stop};
 use crate::orderer::Proposal;
 use crate::wire::call::{Answer, FormatAnswer, ReplyTo, Request, StatusAnswer};
 
@@ -53,6 +53,7 @@ impl Replica {
                 self.log_space.checkpoint_failed();
                 self.lacks_space(ctx, out);
             }
+            ToOrderer::Mismatch(revision) => self.state.mismatch = Some(Mismatch::Key(revision)),
             ToOrderer::WantsCheckpoint => self.log.checkpoints.want(),
             ToOrderer::Defragment(origin) => self.defragmenting.begin(ctx, origin, out),
             ToOrderer::Defragmented(shard) => self.defragmenting.ended(ctx, shard, out),

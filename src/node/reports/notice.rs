@@ -1,7 +1,7 @@
 //! Events that an operator wants to read in the log.
 
 use crate::base::format::StorageFormat;
-use crate::base::{MemberId, RaftIndex, Revision, ShardId, Term};
+use crate::base::{LeaseId, MemberId, RaftIndex, Revision, ShardId, Term};
 use crate::node::copy::DamagedPage;
 
 /// One event. The runtime puts it into words.
@@ -21,6 +21,8 @@ pub enum Notice {
     HashesCompared(HashCheck, Revision, usize),
     /// The store of a member differs from most others at a revision. 0: no majority agrees.
     HashDiffers(MemberId, Revision),
+    /// A committed change does not fit its state, so the leader that made it had another one.
+    Mismatch(Mismatch),
     /// It begins to copy the store of this member.
     CopyBegins(MemberId),
     /// The log has reached it again, so it gives up the copy.
@@ -45,6 +47,15 @@ pub enum Notice {
     FormatTooOld(StorageFormat),
     /// A shard begins to convert its pages to that format, or has ended.
     Converting(ShardId, bool),
+}
+
+/// A committed change that does not fit this member's state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mismatch {
+    /// A record of this revision does not follow its key's last version.
+    Key(Revision),
+    /// This lease is granted although it exists, or revoked although it does not.
+    Lease(LeaseId),
 }
 
 /// What a leader does about the NOSPACE alarm of the quota.

@@ -301,7 +301,7 @@ impl<S: BoltSource> Import<S> {
             };
             let shard = &mut self.shards[usize::from(self.router.shard_of(record.key()).0)];
             if !is_next || !shard.store.accepts(&record) {
-                let what = "a version that does not follow the one before it";
+                let what = "a version that is out of order";
                 return Err(ImportError::Entry { bucket: "key", what });
             }
             self.imported.versions += 1;

@@ -218,6 +218,18 @@ fn an_empty_store_is_one() {
     assert_eq!(rig.machine.shared.ring.visible().revision, Revision(2));
 }
 
+/// A leader with another state may have written it, and its cluster's snapshots must restore.
+#[test]
+fn a_version_that_does_not_follow_the_one_before_is_imported() {
+    for odd in [version("a", 2, 3, 3), version("a", 3, 3, 1)] {
+        let mut etcd = Etcd::default();
+        etcd.push((2, 0), false, &version("a", 2, 2, 1));
+        etcd.push((3, 0), false, &odd);
+        let (_, imported) = imported(&plan(1), &etcd.file(), 1 << 30, None).expect("a store");
+        assert_eq!(imported.versions, 2);
+    }
+}
+
 #[test]
 fn what_no_etcd_writes_is_refused() {
     let good = || {
@@ -230,8 +242,6 @@ fn what_no_etcd_writes_is_refused() {
         Err(unfit) => unfit.to_string(),
     };
     let versions = [
-        (version("a", 2, 3, 3), "does not follow"),
-        (version("a", 3, 3, 1), "does not follow"),
         (version("a", 2, 4, 2), "no change makes"),
         (version("a", 4, 3, 2), "no change makes"),
         (version("a", 2, 3, 0), "no change makes"),
@@ -243,11 +253,6 @@ fn what_no_etcd_writes_is_refused() {
         let said = refused(&etcd, 1 << 30);
         assert!(said.contains(why), "{said}");
     }
-    // The layer before knows of the key, and this one does not.
-    let mut etcd = good();
-    etcd.push((3, 0), false, &version("a", 3, 3, 1));
-    let said = refused(&etcd, 3);
-    assert!(said.contains("contradicts itself"), "{said}");
     let mut etcd = good();
     let value = Bytes::from(vec![1; 64 << 20]);
     etcd.push((3, 0), false, &KeyValue { value, ..version("large", 3, 3, 1) });

@@ -4,7 +4,7 @@ use crate::base::format::StorageFormat;
 use crate::base::shell::SET_ASIDE;
 use crate::base::{MemberId, Revision};
 use crate::log;
-use crate::node::{HashCheck, Notice, Obstacle, QuotaAlarmEvent};
+use crate::node::{HashCheck, Mismatch, Notice, Obstacle, QuotaAlarmEvent};
 
 const SALVAGE: &str = "start any member that is down; if none has an intact store, stop all, copy \
     their data directories to one machine, run `ringbolt utl snapshot salvage salvaged.db \
@@ -34,6 +34,7 @@ pub(super) fn log(own: MemberId, notice: Notice) {
                 "remedy" => format!("stop the member that differs, move its data aside with \
                     {SET_ASIDE}, start it, and then disarm the CORRUPT alarm"));
         }
+        Notice::Mismatch(mismatch) => log_mismatch(mismatch),
         Notice::CopyBegins(source) => {
             log!(Info, "copying the store of another member",
                  "remote-peer-id" => format!("{source:x}"));
@@ -86,6 +87,15 @@ fn log_hashes(check: HashCheck, revision: Revision, members: usize) {
         HashCheck::Compaction => "finished compaction hash check",
     };
     log!(Info, text, "revision" => revision.0, "number-of-peers-checked" => members);
+}
+
+fn log_mismatch(mismatch: Mismatch) {
+    let text = "a committed change does not fit this member's data, so the leader had other data; \
+                the change is applied as the leader made it";
+    match mismatch {
+        Mismatch::Key(revision) => log!(Error, text, "revision" => revision.0),
+        Mismatch::Lease(id) => log!(Error, text, "lease-id" => format!("{:x}", id.0)),
+    }
 }
 
 fn log_format_too_old(format: StorageFormat) {

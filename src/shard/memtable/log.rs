@@ -13,6 +13,8 @@ const BLOCK_CHANGES: usize = 4096;
 pub(super) struct LoggedRecord {
     pub(super) record: Arc<Record>,
     pub(super) slot: KeySlot,
+    /// What it adds to the number of live keys.
+    pub(super) net: i8,
 }
 
 /// A layer's changes, oldest first, in blocks.
@@ -90,7 +92,7 @@ mod tests {
         let mut log = ChangeLog::default();
         for next in 0..9_000 {
             let record = Arc::new(Record::tombstone(b"k", Revision(next), Sub(0)));
-            log.push(LoggedRecord { record, slot: 0 });
+            log.push(LoggedRecord { record, slot: 0, net: 0 });
         }
         for at in [0, 1, 3, 4095, 4096, 4097, 8000, 8192, 8999, 9000, 12_288, 20_000] {
             let expected = (at < 9_000).then_some(at as i64);

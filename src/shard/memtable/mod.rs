@@ -4,7 +4,8 @@
 //!
 //! Invariants:
 //! - Changes arrive in the order of (revision, sub).
-//! - Applying a change does not read older layers: the record says what it did to its key.
+//! - Applying a change does not read older layers: the record says what it did to its key. If a
+//!   leader with another state has made it, counts are off by one until the layer is merged.
 //!
 //! Must not: know writes in flight, or other layers.
 //!
@@ -59,34 +60,36 @@ impl Memtable {
         }
     }
 
-    /// Takes in the next version of its key.
-    pub fn apply(&mut self, record: Arc<Record>) {
-        assert!(record.at() > self.newest, "changes were applied out of order at {record:?}");
+    /// Takes in the next version of its key. Returns false if it does not follow the key's last
+    /// version in this layer. It replaces that version all the same.
+    pub fn apply(&mut self, record: Arc<Record>) -> bool {
+        assert!(self.accepts(&record), "changes were applied out of order at {record:?}");
         self.newest = record.at();
         self.bytes += size_of_version(&record);
-        let turn = record.turn();
         let Some(slot) = self.keys.find(record.key()) else {
+            let turn = record.turn();
             let slot = self.keys.insert(Arc::clone(&record));
             self.index.insert(&self.keys, record.key(), slot, turn);
             self.leases.attach(slot, LeaseId::NONE, record.lease);
-            self.log.push(LoggedRecord { record, slot });
-            return;
+            self.log.push(LoggedRecord { record, slot, net: net_of(turn) });
+            return true;
         };
         let last = self.keys.versions(slot).last().expect("a slot in use has a version");
-        assert!(follows(last, &record), "{record:?} does not follow {last:?}");
-        if turn != KeyTransition::Updated {
-            self.index.set_live(&self.keys, record.key(), turn == KeyTransition::Created);
+        let is_next = follows(last, &record);
+        let net = i8::from(last.is_tombstone()) - i8::from(record.is_tombstone());
+        if net != 0 {
+            self.index.set_live(&self.keys, record.key(), net > 0);
         }
         self.leases.attach(slot, last.lease, record.lease);
         self.keys.versions_mut(slot).push(Arc::clone(&record));
-        self.log.push(LoggedRecord { record, slot });
+        self.log.push(LoggedRecord { record, slot, net });
+        is_next
     }
 
-    /// Whether a change that was not evaluated here can come next.
+    /// Whether a change comes after all that the layer holds.
     #[must_use]
     pub fn accepts(&self, record: &Record) -> bool {
-        let last = self.versions_of(record.key()).and_then(Versions::last);
-        record.at() > self.newest && last.is_none_or(|last| follows(last, record))
+        record.at() > self.newest
     }
 
     /// All versions of `key` in this layer.
@@ -169,9 +172,8 @@ impl Memtable {
                 return (net, Some(reached));
             }
             reached = logged.record.at();
-            let step = net_of(logged.record.turn());
-            if step != 0 && range.contains(logged.record.key()) {
-                net += step;
+            if logged.net != 0 && range.contains(logged.record.key()) {
+                net += i64::from(logged.net);
             }
         }
         (net, None)
@@ -258,7 +260,7 @@ impl Memtable {
 
 /// What a change adds to the number of live keys.
 #[must_use]
-pub fn net_of(turn: KeyTransition) -> i64 {
+pub fn net_of(turn: KeyTransition) -> i8 {
     match turn {
         KeyTransition::Created => 1,
         KeyTransition::Updated => 0,
@@ -272,7 +274,7 @@ pub fn size_of_version(record: &Record) -> u64 {
     record.log().len() as u64 + RECORD_OVERHEAD_BYTES
 }
 
-/// Whether a key's next change can follow its last.
+/// Whether a key's next change was made from its last.
 fn follows(last: &Record, next: &Record) -> bool {
     match next.turn() {
         KeyTransition::Deleted => !last.is_tombstone(),

@@ -105,11 +105,12 @@ fn changes_out_of_order_are_a_bug() {
 }
 
 #[test]
-#[should_panic(expected = "does not follow")]
-fn a_change_that_cannot_follow_is_a_bug() {
+fn a_key_that_is_deleted_twice_counts_once() {
     let mut writer = Writer::new();
     writer.delete("k", (3, 0));
     writer.delete("k", (4, 0));
+    assert_eq!(writer.table.net(&KeyRange::all()), -1);
+    assert_eq!(writer.table.net_created(&KeyRange::all(), (Revision(0), Sub(0)), 9), (-1, None));
 }
 
 #[test]

@@ -371,6 +371,7 @@ impl Store {
         let allowed_bytes = merge.cleans_bytes();
         let step = merge.step(&mut self.file, &mut take, budget);
         progress.count_cleaned(allowed_bytes - merge.cleans_bytes());
+        self.mismatch = gathered.take_mismatch().or(self.mismatch);
         if let Some(what) = gathered.take_wrong().or(wrong) {
             return Err(self.damaged(TreeKind::Current, what));
         }

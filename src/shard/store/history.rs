@@ -53,7 +53,7 @@ impl Store {
             *left -= 1;
             state.reached = place;
             if range.contains(&undone.key) {
-                state.net += net_of(undone.turn);
+                state.net += i64::from(net_of(undone.turn));
             }
             ControlFlow::Continue(())
         })?;

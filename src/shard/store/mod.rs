@@ -4,6 +4,8 @@
 //! - What was read at a revision stays true, wherever the version has moved since.
 //! - A layer is dropped only when the checkpoint that holds it is durable.
 //! - A read that misses a page changes nothing.
+//! - A record that does not follow its key's last version is no damage: the member that made it had
+//!   another state. The store takes it, and reports the mismatch.
 //!
 //! Must not: do I/O, wait, or know writes in flight.
 //!
@@ -192,6 +194,8 @@ pub struct Store {
     is_tight: bool,
     /// Checkpoints follow each other until all that this cut has left unneeded is free.
     reclaims: Option<Revision>,
+    /// The revision of a record that did not follow, until it is reported.
+    mismatch: Option<Revision>,
 }
 
 /// How long the page file is beside what it holds.
@@ -261,6 +265,7 @@ impl Store {
             garbage_cut: None,
             is_tight: false,
             reclaims: None,
+            mismatch: None,
         })
     }
 
@@ -271,11 +276,19 @@ impl Store {
         if record.value().len() >= self.settings.sizes.separated_bytes_min {
             self.large_bytes += record.log().len() as u64;
         }
-        self.active.apply(record);
+        let revision = record.revision;
+        if !self.active.apply(record) {
+            self.mismatch = Some(revision);
+        }
     }
 
-    /// Whether a change that was made elsewhere can be applied next, as far as the newest layer
-    /// tells. What is below it is looked at by the checkpoint.
+    /// The revision of a record that has not followed its key's last version, if one was found
+    /// since the last call. What lies below the newest layer is compared by the checkpoint.
+    pub fn take_mismatch(&mut self) -> Option<Revision> {
+        self.mismatch.take()
+    }
+
+    /// Whether a change that was made elsewhere comes after all in the newest layer.
     #[must_use]
     pub fn accepts(&self, record: &Record) -> bool {
         self.active.accepts(record)

@@ -128,9 +128,8 @@ impl Store {
         }
         let below = self.tree(TreeKind::Current).count(range)?.live;
         let net: i64 = self.layers().map(|layer| layer.net(range)).sum();
-        let count = below.checked_add_signed(net);
-        count
-            .ok_or_else(|| self.damaged(TreeKind::Current, Malformed("it holds too few live keys")))
+        // A layer may delete a key that is not there, if the leader had another state.
+        Ok(below.saturating_add_signed(net))
     }
 
     /// The newest version of a key below the layers, a tombstone included, and its chain. A copy:
@@ -479,8 +478,6 @@ impl Store {
         }
         // Taken in the same slice as the last changes, so the two agree.
         let now = self.count_newest(range)?;
-        let total = now.checked_add_signed(-state.net).map(PartialCount::Total);
-        total
-            .ok_or_else(|| self.damaged(TreeKind::Current, Malformed("it holds too few live keys")))
+        Ok(PartialCount::Total(now.saturating_add_signed(-state.net)))
     }
 }

@@ -38,6 +38,8 @@ const ENTRY_COST_BYTES: usize = 64;
 #[derive(Debug)]
 struct PendingUndo {
     record: Arc<Record>,
+    /// What it did to this store, which need not be what it says.
+    turn: KeyTransition,
     replaced: ReplacedVersion,
 }
 
@@ -86,6 +88,8 @@ pub(super) struct UndoBuilder {
     leased: MetaChanges,
     ahead: PrefetchedVersions,
     wrong: Option<Malformed>,
+    /// The revision of a record that does not follow the version in the old tree.
+    mismatch: Option<Revision>,
 }
 
 impl UndoBuilder {
@@ -102,6 +106,7 @@ impl UndoBuilder {
             leased: BTreeMap::new(),
             ahead: PrefetchedVersions::default(),
             wrong: None,
+            mismatch: None,
         }
     }
 
@@ -138,9 +143,8 @@ impl UndoBuilder {
     ) -> Option<LeafValue> {
         let versions = self.ahead.borrow_mut().pop_front().expect("a key that was given");
         match self.take_key(&change.key, &versions, old.as_ref(), (deltas, separator)) {
-            Ok(chain) => {
-                versions.last().map(|last| chain.after(separator.store(last), last.revision))
-            }
+            Ok(Some((last, chain))) => Some(chain.after(separator.store(last), last.revision)),
+            Ok(None) => old.map(LeafValue::from),
             Err(what) => {
                 self.wrong = Some(what);
                 change.value.clone()
@@ -148,30 +152,37 @@ impl UndoBuilder {
         }
     }
 
-    fn take_key(
+    /// Returns the key's newest version and its chain, unless the layer leaves the key as it is.
+    fn take_key<'a>(
         &mut self,
         key: &Bytes,
-        versions: &Versions,
+        versions: &'a Versions,
         old: Option<&Bytes>,
         (deltas, separator): (&mut Deltas, &mut Separator),
-    ) -> Result<UndoChain, Malformed> {
+    ) -> Result<Option<(&'a Arc<Record>, UndoChain)>, Malformed> {
         let below = old.map(UndoChain::split).transpose()?;
         let (below, mut chain) =
             below.map_or((None, UndoChain::default()), |(log, chain)| (Some(log), chain));
         let head = below.as_ref().map(|log| StoredVersion::head(log)).transpose()?;
         let separated = below.as_ref().map_or(Ok(None), |log| reference_of(log))?;
         let first = versions.above(Revision(-1)).next();
-        if let (Some(head), Some(first)) = (&head, first)
-            && head.is_tombstone != (first.turn() == KeyTransition::Created)
-        {
-            return Err(Malformed("a version that the next change of its key does not follow"));
-        }
+        let mut is_live = head.as_ref().is_some_and(|head| !head.is_tombstone);
+        let odd = first.filter(|first| is_live == (first.turn() == KeyTransition::Created));
+        self.mismatch = odd.map(|first| first.revision).or(self.mismatch);
         if let (Some(value), Some(first)) = (separated, first) {
             separator.replace(value, first.revision);
         }
         self.take_lease(key, head.map_or(LeaseId::NONE, |head| head.lease), versions);
         let mut last: Option<&Arc<Record>> = None;
         for version in versions.above(Revision(-1)) {
+            let was_live = std::mem::replace(&mut is_live, !version.is_tombstone());
+            let turn = match (was_live, is_live) {
+                (false, true) => KeyTransition::Created,
+                (true, true) => KeyTransition::Updated,
+                (true, false) => KeyTransition::Deleted,
+                // The key is not there, so its deletion changes nothing.
+                (false, false) => continue,
+            };
             let named = chain.whole;
             let is_first = last.is_none() && below.is_none();
             let is_named = !is_first && chain.push(version.at());
@@ -196,10 +207,11 @@ impl UndoBuilder {
                 let replaced =
                     if version.revision == self.cut { ReplacedVersion::Nothing } else { replaced };
                 let place = self.starts.partition_point(|start| *start <= version.at()) - 1;
-                self.buckets[place].push(PendingUndo { record: Arc::clone(version), replaced });
+                let record = Arc::clone(version);
+                self.buckets[place].push(PendingUndo { record, turn, replaced });
             }
         }
-        Ok(chain)
+        Ok(last.map(|last| (last, chain)))
     }
 
     /// Copies a version of the old tree if there is room. What waits must not keep a page.
@@ -230,7 +242,7 @@ impl UndoBuilder {
         let (mut left, mut passed) = (budget, 0);
         let (bucket, change) = &mut self.encoded;
         while let Some(changes) = self.buckets.get_mut(*bucket) {
-            for PendingUndo { record, replaced } in &mut changes[*change..] {
+            for PendingUndo { record, replaced, .. } in &mut changes[*change..] {
                 if left == 0 {
                     return passed;
                 }
@@ -247,6 +259,11 @@ impl UndoBuilder {
     /// What was wrong with the old tree, if anything was.
     pub(super) fn take_wrong(&mut self) -> Option<Malformed> {
         self.wrong.take()
+    }
+
+    /// The revision of a record that did not follow the old tree, if one did not.
+    pub(super) fn take_mismatch(&mut self) -> Option<Revision> {
+        self.mismatch.take()
     }
 
     /// What goes into `undo`, in order. It has only the entries that [`Self::prepare_undo`] made.
@@ -322,7 +339,7 @@ impl PendingUndo {
             }
             ReplacedVersion::Delta(delta) => Form::Delta(delta),
         };
-        let value = form.encode(self.record.turn(), self.record.key());
+        let value = form.encode(self.turn, self.record.key());
         let key = Bytes::copy_from_slice(&undo_key(self.record.at()));
         Ok(TreeChange { key, value: Some(value) })
     }

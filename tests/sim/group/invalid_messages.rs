@@ -14,6 +14,7 @@ use ringbolt::node::{FollowerReport, ForwardedCall, LeaderReport, PeerMessage, S
 use ringbolt::orderer::{Descriptor, Message, MessageKind as Kind};
 use ringbolt::peers::{FrameDecoder, PeerFrame, encode};
 use ringbolt::sim::group::Script;
+use ringbolt::sim::machine::MachinePlan;
 use ringbolt::wire::auth::{AuthRequest, Caller};
 use ringbolt::wire::call::{Answer, MemberRequest, Request, TxnAnswer};
 use ringbolt::wire::etcdserverpb as pb;
@@ -244,8 +245,12 @@ fn chunk(descriptor: Descriptor) -> (Bytes, u32) {
 }
 
 fn new_key(revision: Revision, value_bytes: usize) -> Effect {
+    created(&format!("new{revision}"), revision, value_bytes)
+}
+
+fn created(key: &str, revision: Revision, value_bytes: usize) -> Effect {
     Effect::Record(Arc::new(Record::put(PutFields {
-        key: format!("new{revision}").as_bytes(),
+        key: key.as_bytes(),
         value: &vec![7; value_bytes],
         revision,
         sub: Sub(0),
@@ -331,15 +336,11 @@ fn an_append_that_cannot_be_stored_is_dropped() {
 #[test]
 fn an_invalid_committed_entry_stops_the_member_before_it_is_applied() {
     let grant = |ttl_s| Effect::Grant { id: LeaseId(5), ttl_s };
-    let deletion = |sub| Effect::Record(Arc::new(Record::tombstone(b"k", Revision(2), Sub(sub))));
     let cases = [
-        (vec![deletion(1), deletion(2)], "previous version"),
         (vec![new_key(Revision(1), 10)], "out of order"),
         (vec![new_key(Revision(3), 10)], "ends at another revision"),
         (vec![Effect::Compact { at: Revision(9) }], "future revision"),
         (vec![grant(0)], "without an ID or a TTL"),
-        (vec![grant(9), grant(9)], "exists already"),
-        (vec![Effect::Revoke { id: LeaseId(5) }], "does not exist"),
         ((1..=3).map(|id| member_change(id, None)).collect(), "no voter"),
     ];
     for (effects, words) in cases {
@@ -348,6 +349,28 @@ fn an_invalid_committed_entry_stops_the_member_before_it_is_applied() {
         let stop = peers.send_raft(append).expect_err(words);
         assert!(stop.fault().is_some_and(|why| why.contains(words)), "{words}: {stop:?}");
         assert_eq!(peers.group.revision(1), Revision(1), "{words}");
+    }
+}
+
+#[test]
+fn a_change_from_a_leader_with_other_data_is_applied_and_no_damage() {
+    let grant = || Effect::Grant { id: LeaseId(5), ttl_s: 9 };
+    let deletion = |sub| Effect::Record(Arc::new(Record::tombstone(b"k", Revision(3), Sub(sub))));
+    let cases = [
+        vec![deletion(0), deletion(1)],
+        vec![created("new2", Revision(3), 10)],
+        vec![new_key(Revision(3), 10), grant(), grant()],
+        vec![deletion(0), Effect::Revoke { id: LeaseId(5) }],
+    ];
+    let plans: [fn(&mut MachinePlan); 2] = [|_| (), |plan| plan.node.checkpoint_behind.0 = 1];
+    for (effects, plan) in cases.iter().flat_map(|effects| plans.map(|plan| (effects, plan))) {
+        let mut peers = MockPeers::new(Script::planned(3, plan), 1, 0);
+        for effects in [&[new_key(Revision(2), 10)], &effects[..]] {
+            let append = peers.append(MemberId(1), effects);
+            assert_eq!(peers.send_raft(append), Ok(()), "{effects:?}");
+            (0..20).for_each(|_| assert_eq!(peers.deliver(&[], 10), Ok(()), "{effects:?}"));
+        }
+        assert_eq!(peers.group.revision(1), Revision(3));
     }
 }
 

@@ -139,15 +139,3 @@ fn a_watch_may_begin_at_the_compact_revision() {
         assert!(expect.next().is_none());
     }
 }
-
-#[test]
-fn what_cannot_follow_is_told() {
-    let mut shard = store(100);
-    shard.store.apply(put("new", 58, 54, 2));
-    let next = [(58, 54, 3), (57, 54, 3), (59, 54, 4), (59, 59, 1), (59, 55, 3)];
-    for (revision, create, version) in next {
-        let wrong = put("new", revision, create, version);
-        assert!(!shard.store.accepts(&wrong), "{wrong:?}");
-    }
-    assert!(shard.store.accepts(&put("new", 59, 54, 3)));
-}

@@ -6,6 +6,7 @@ mod chains;
 mod deletions;
 mod hostile;
 mod leases;
+mod mismatches;
 mod space;
 mod usage;
 mod values;
