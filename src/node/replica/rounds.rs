@@ -4,6 +4,9 @@
 //! One round is under way at a time, for all that waited when it began. Raft may drop a question
 //! without a word, so the member repeats it with each tick, each time with another context: an
 //! answer that was under way before a pause of this process must not end a later round.
+//!
+//! A leader has committed all that any member knew to be committed when it asked. A lower answer
+//! proves that the two logs have forked, and no read may rest on it.
 
 use std::collections::VecDeque;
 
@@ -26,6 +29,16 @@ enum Waiter {
     Start,
 }
 
+/// The round that is under way.
+#[derive(Debug)]
+struct Round {
+    /// Its first context.
+    first: u64,
+    /// What this member knew to be committed when the round began.
+    committed: RaftIndex,
+    waiters: Vec<Waiter>,
+}
+
 /// How far a starting member has caught up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum CatchUpStage {
@@ -41,8 +54,7 @@ enum CatchUpStage {
 pub(super) struct Rounds {
     /// For the next round.
     waiting: Vec<Waiter>,
-    /// The first context of the round under way, and what waits for it.
-    under_way: Option<(u64, Vec<Waiter>)>,
+    under_way: Option<Round>,
     newest: u64,
     /// What waits until as much is committed here as the leader had committed.
     confirmed: VecDeque<(RaftIndex, Waiter)>,
@@ -54,7 +66,7 @@ pub(super) struct Rounds {
 impl Rounds {
     /// Whether answers wait for a round.
     pub(super) fn has_answers(&self) -> bool {
-        let under_way = self.under_way.iter().flat_map(|(_, waiters)| waiters);
+        let under_way = self.under_way.iter().flat_map(|round| &round.waiters);
         let confirmed = self.confirmed.iter().map(|(_, waiter)| waiter);
         let mut all = self.waiting.iter().chain(under_way).chain(confirmed);
         all.any(|waiter| matches!(waiter, Waiter::Answers(..)))
@@ -93,8 +105,8 @@ impl Rounds {
             false
         };
         self.waiting.retain_mut(&mut stays);
-        if let Some((_, waiters)) = &mut self.under_way {
-            waiters.retain_mut(&mut stays);
+        if let Some(round) = &mut self.under_way {
+            round.waiters.retain_mut(&mut stays);
         }
         self.confirmed.retain_mut(|(_, waiter)| stays(waiter));
     }
@@ -115,10 +127,14 @@ impl Rounds {
         }
         let mut moved = false;
         for (context, index) in std::mem::take(&mut log.group.confirmed) {
-            let is_it = |(first, _): &mut (u64, Vec<Waiter>)| {
-                context >= *first || is_planted(Canary::OldAnswerEndsRound)
+            let is_it =
+                |round: &Round| context >= round.first || is_planted(Canary::OldAnswerEndsRound);
+            let Some(round) = self.under_way.as_ref().filter(|round| is_it(round)) else {
+                continue;
             };
-            if let Some((_, waiters)) = self.under_way.take_if(is_it) {
+            if index < round.committed && context >= round.first {
+                log.group.contradiction = Some("the leader has committed less than this member");
+            } else if let Some(Round { waiters, .. }) = self.under_way.take() {
                 self.confirmed.extend(waiters.into_iter().map(|waiter| match waiter {
                     Waiter::Answers(last, _) => (index.max(last), waiter),
                     Waiter::Reads(..) | Waiter::Start => (index, waiter),
@@ -127,7 +143,9 @@ impl Rounds {
             }
         }
         if self.under_way.is_none() && !self.waiting.is_empty() {
-            self.under_way = Some((self.newest + 1, std::mem::take(&mut self.waiting)));
+            let waiters = std::mem::take(&mut self.waiting);
+            self.under_way =
+                Some(Round { first: self.newest + 1, committed: log.committed(), waiters });
             self.ask(log);
             moved = true;
         }

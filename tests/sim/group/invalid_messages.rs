@@ -20,7 +20,7 @@ use ringbolt::wire::call::{Answer, MemberRequest, Request, TxnAnswer};
 use ringbolt::wire::etcdserverpb as pb;
 
 use super::bad_days::{fill, short_memory};
-use super::interleavings::{put, write};
+use super::interleavings::{get, put, write};
 use crate::seeds;
 
 /// Each request of raft with its response.
@@ -371,6 +371,29 @@ fn a_change_from_a_leader_with_other_data_is_applied_and_no_damage() {
             (0..20).for_each(|_| assert_eq!(peers.deliver(&[], 10), Ok(()), "{effects:?}"));
         }
         assert_eq!(peers.group.revision(1), Revision(3));
+    }
+}
+
+#[test]
+fn a_read_index_below_the_own_commit_is_never_served() {
+    for behind in [0, 1] {
+        let mut group = Script::new(3);
+        write(&mut group, 1, "k");
+        group.silence(1);
+        let call = group.call(1, Caller::Anonymous, get("k"));
+        group.run(10);
+        let mut peers = MockPeers::new(group, 1, 0);
+        peers.deliver(&[], 100).expect("no stop");
+        let asked = peers.received.iter().rev().find_map(|(_, message)| match message {
+            PeerMessage::Raft(asked) if asked.kind == Kind::ReadIndex => Some(&asked.context),
+            _ => None,
+        });
+        let context = asked.expect("the member repeats its question").clone();
+        let mut answer = Message { context, ..peers.raft(Kind::ReadIndexResponse, MemberId(1)) };
+        answer.index.0 -= behind;
+        let stop = peers.send_raft(answer).err();
+        assert_eq!(peers.group.reply(call, 0).is_some(), behind == 0, "{stop:?}");
+        assert_eq!(stop.is_some_and(|stop| stop.fault().is_some()), behind == 1);
     }
 }
 
