@@ -140,7 +140,11 @@ const BANNED: [Banned; 17] = [
         ],
     ),
     // A core sleeps in its reactor: it does not notice what ends in the executor's own.
-    ("glommio::timer", "a timer of the reactor", &[]),
+    (
+        "glommio::timer",
+        "a timer of the reactor",
+        &[("src/runtime/core/tasks.rs", "ends a sleep of the executor itself")],
+    ),
     ("glommio::net", "a socket of runtime/net/", &[]),
     ("glommio::io", "reactor::blocking", &[]),
     (

@@ -18,5 +18,6 @@ mod power_cut;
 mod released;
 mod reshard;
 mod snapshot;
+mod stalls;
 mod tls;
 mod wire;

@@ -25,7 +25,7 @@ use slab::Slab;
 
 use super::backend::{Backend, FileOp, IoBackend, IoEnd, SocketSide, SocketWait};
 use super::bell::{Bell, Promise, ThreadWaker};
-use super::tasks::{self, Task};
+use super::tasks::{self, Heartbeat, Task};
 use super::timers::TimerQueue;
 use super::turns::TurnQueue;
 use super::workers::Workers;
@@ -106,7 +106,9 @@ impl Reactor {
     pub(super) async fn run<T>(self: Rc<Reactor>, work: impl Future<Output = T>) -> T {
         CURRENT.set(Some(Rc::clone(&self)));
         let turns = tasks::spawn(async move {
+            let mut heartbeat = Heartbeat::default();
             loop {
+                heartbeat.beat(self.clock.now());
                 others_first().await;
                 self.turn();
             }
