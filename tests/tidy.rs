@@ -137,6 +137,7 @@ const BANNED: [Banned; 17] = [
             ("src/runtime/peers/dialer.rs", "waits before it dials again, on a thread of its own"),
             ("src/runtime/process/locked.rs", "asks the kernel again, before anything runs"),
             ("src/runtime/process/memory.rs", "paces what is given back, on a thread of its own"),
+            ("src/runtime/core/watchdog.rs", "must run when a core does not"),
         ],
     ),
     // A core sleeps in its reactor: it does not notice what ends in the executor's own.

@@ -3,13 +3,20 @@
  * When the file $STALL_FILE appears, the next thread that reaches the chosen place removes the file,
  * and stands still for $STALL_MS milliseconds. $STALL_HOW says where and how:
  *   timer    sleeps just after glommio has set its preemption timer
+ *   sleep    core 1 sleeps
+ *   compute  core 1 computes
+ *   file     core 1 waits for a read, as on a filesystem that hangs
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <stdarg.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/epoll.h>
+#include <sys/prctl.h>
 #include <sys/syscall.h>
+#include <sys/timerfd.h>
+#include <time.h>
 #include <unistd.h>
 
 #define GLOMMIO_RING_ENTRIES 16
@@ -38,4 +45,30 @@ long syscall(long number, ...) {
 	if (number == SYS_io_uring_enter && found == 3 && first == rings[2] && result > 0 && is_chosen("timer"))
 		usleep(stall_us());
 	return result;
+}
+
+static long now_us(void) {
+	struct timespec now;
+	clock_gettime(CLOCK_MONOTONIC, &now);
+	return now.tv_sec * 1000000L + now.tv_nsec / 1000;
+}
+
+static void read_slowly(void) {
+	int timer = timerfd_create(CLOCK_MONOTONIC, 0);
+	struct itimerspec due = {.it_value.tv_sec = stall_us() / 1000000};
+	long count;
+	if (timerfd_settime(timer, 0, &due, NULL) || read(timer, &count, sizeof count) < 0) abort();
+	close(timer);
+}
+
+int epoll_wait(int poller, struct epoll_event *events, int room, int timeout_ms) {
+	char name[16] = "";
+	prctl(PR_GET_NAME, name);
+	if (!strcmp(name, "ringbolt-1")) {
+		if (is_chosen("sleep")) usleep(stall_us());
+		if (is_chosen("file")) read_slowly();
+		if (is_chosen("compute"))
+			for (long end = now_us() + stall_us(); now_us() < end;) continue;
+	}
+	return epoll_pwait(poller, events, room, timeout_ms, NULL);
 }

@@ -3,8 +3,12 @@
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
-use crate::member::{Folder, Member, Ports, command, put, run, wait_for};
+use crate::member::{Folder, Member, Ports, STOP_LIMIT, command, put, run, wait_for};
+
+const WATCHED: [&str; 3] = ["--io=epoll", "--cores=2", "--core-stall-timeout=1500ms"];
+const WARNING: &str = "a core stands still while work waits";
 
 /// A member in which one thread stands still on request.
 struct Stalling {
@@ -49,4 +53,44 @@ fn a_core_goes_on_after_a_pause_between_the_executors_timer_and_its_tasks() {
         stalling.stall();
         stalling.expect_service();
     }
+}
+
+#[test]
+fn a_sleeping_core_is_named_and_ends_the_process() {
+    let mut stalling = Stalling::start("sleep", 600_000, &WATCHED);
+    stalling.stall();
+    assert_eq!(stalling.member.wait(STOP_LIMIT).code(), Some(70));
+    let line = stalling.member.fatal_line();
+    assert!(line.contains("a core sleeps") && line.contains(r#""core":1"#), "{line}");
+}
+
+#[test]
+fn a_sleeping_core_only_causes_a_warning_if_the_timeout_is_off() {
+    let flags = ["--io=epoll", "--cores=2", "--core-stall-timeout=0"];
+    let stalling = Stalling::start("sleep", 36_000, &flags);
+    stalling.stall();
+    stalling.member.wait_logged_after(WARNING, "a core that stood still works again");
+    stalling.expect_service();
+}
+
+#[test]
+fn a_core_that_computes_or_waits_for_a_file_only_causes_a_warning() {
+    for (how, cause) in [("compute", "it computes"), ("file", "it waits for a file")] {
+        let stalling = Stalling::start(how, 6_000, &WATCHED);
+        stalling.stall();
+        stalling.member.wait_logged_after(cause, "a core that stood still works again");
+        assert!(stalling.member.metrics().contains("\nringbolt_core_stalls_total 1\n"));
+        stalling.expect_service();
+    }
+}
+
+#[test]
+fn a_frozen_process_causes_no_warning() {
+    let stalling = Stalling::start("none", 0, &WATCHED);
+    stalling.member.freeze();
+    std::thread::sleep(Duration::from_secs(4));
+    stalling.member.signal("CONT");
+    std::thread::sleep(Duration::from_secs(2));
+    stalling.expect_service();
+    assert!(!stalling.member.has_logged(WARNING), "{}", stalling.member.log_text());
 }

@@ -81,7 +81,7 @@ pub(super) const MEMBER: [Flag; 31] = [
 ];
 
 #[rustfmt::skip]
-pub(super) const OWN: [Flag; 24] = [
+pub(super) const OWN: [Flag; 25] = [
     Flag::new("cores", Uint32Or("auto"), "auto", Own,
         "Cores to run on. 0: all that the process may use.\n\
          auto: the same, but at most 16, and at most one for each 128 MiB of memory.\n\
@@ -148,6 +148,9 @@ pub(super) const OWN: [Flag; 24] = [
          until `ringbolt utl move --switch`. No effect without etcd's data."),
     Flag::new("page-scrub-interval", Duration, "24h", Own,
         "Pause between two checks of all pages on disk. 0: no checks."),
+    Flag::new("core-stall-timeout", Duration, "30s", Own,
+        "The server exits with code 70 if a core sleeps for so long while work waits for it.\n\
+         0: it only logs a warning."),
     Flag::new("checkpoint-records", Uint, "400000", Hidden,
         "Changes after which a checkpoint is due."),
     Flag::new("version", Bool, "false", Own,

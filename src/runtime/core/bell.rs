@@ -17,6 +17,7 @@ use crossbeam::queue::SegQueue;
 use futures_util::task::AtomicWaker;
 
 use crate::base::shared::SleepState;
+use crate::runtime::process::threads::{self, ThreadNumber};
 
 /// One core's bell.
 #[derive(Debug, Default)]
@@ -24,6 +25,8 @@ pub(in crate::runtime) struct Bell {
     state: SleepState,
     /// Ends the core's sleep. There is none before the core runs, and then it does not sleep.
     event: OnceLock<File>,
+    /// The core's thread, once it runs.
+    thread: OnceLock<ThreadNumber>,
     /// Tasks of the core that other threads have something for.
     called: SegQueue<Waker>,
     /// Sleeping cores that this one wakes on behalf of another, see [`Bell::relaying`].
@@ -67,14 +70,21 @@ impl Bell {
         }
     }
 
-    fn call(self: &Arc<Self>, task: Waker) {
+    /// Has the core wake a task.
+    pub(super) fn call(self: &Arc<Self>, task: Waker) {
         self.called.push(task);
         self.ring();
+    }
+
+    /// The core's thread, once it runs.
+    pub(super) fn thread(&self) -> Option<ThreadNumber> {
+        self.thread.get().copied()
     }
 
     /// For the core: the eventfd that ends its sleep.
     pub(super) fn open(&self) -> io::Result<RawFd> {
         let event = eventfd()?;
+        self.thread.get_or_init(threads::own_number);
         Ok(self.event.get_or_init(|| event).as_raw_fd())
     }
 

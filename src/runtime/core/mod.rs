@@ -22,4 +22,5 @@ pub(in crate::runtime) mod tasks;
 pub(crate) mod timerfd;
 pub(in crate::runtime) mod timers;
 mod turns;
+pub(in crate::runtime) mod watchdog;
 mod workers;

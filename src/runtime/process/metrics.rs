@@ -130,6 +130,8 @@ pub(in crate::runtime) struct ProcessMetrics {
     pub(in crate::runtime) is_extensive: bool,
     /// Repairs at this start, and within the day before.
     pub(in crate::runtime) repairs: u64,
+    /// Times that a core has stood still. The watchdog counts them.
+    pub(in crate::runtime) core_stalls: Counter,
     pub(in crate::runtime) tracer: Option<Arc<Tracer>>,
 }
 
@@ -291,6 +293,7 @@ impl MetricsSource for Scraper {
             gates: self.metrics.gates.all().collect(),
             is_extensive: self.metrics.is_extensive,
             resources: shared.load.totals(),
+            core_stalls: self.metrics.core_stalls.value(),
             dropped_spans: tracer.map(|tracer| tracer.dropped.load(Ordering::Relaxed)),
             meters: self.metrics.cores.iter().map(|core| Arc::clone(&core.frontend)).collect(),
             group: GroupSample {

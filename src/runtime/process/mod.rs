@@ -15,3 +15,4 @@ pub(crate) mod notify;
 pub(crate) mod probe;
 pub mod rlimits;
 pub mod signals;
+pub(in crate::runtime) mod threads;

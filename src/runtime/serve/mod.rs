@@ -33,6 +33,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::core::executor::{self, Executor, Starting};
 use crate::runtime::core::mailbox::{Arrival, Mailboxes, Serves};
 use crate::runtime::core::processors::Processors;
+use crate::runtime::core::watchdog::Watchdog;
 use crate::runtime::net::acceptor::{Acceptor, Give};
 use crate::runtime::net::listener::{self, Listener};
 use crate::runtime::net::tls::PortTls;
@@ -127,6 +128,7 @@ pub fn serve(
     memory::give_back(start.node.memory)
         .map_err(|error| format!("cannot start the thread that gives memory back: {error}"))?;
     let (snapshot_writer, mark_writer) = writers(&start, data_dir)?;
+    watch_cores(&start, &config)?;
     if let (Some(tracing), Some(tracer)) = (&config.tracing, &start.settings.tracer) {
         export_spans(tracing, Arc::clone(tracer), clock)?;
     }
@@ -179,6 +181,17 @@ fn writers(
     let marks = MarkWriter::start(data_dir.root.clone(), start.node.member, mailboxes())
         .map_err(|error| format!("cannot start the thread that writes marks: {error}"))?;
     Ok((snapshots, marks))
+}
+
+fn watch_cores(start: &ServerContext, config: &Config) -> Result<(), String> {
+    let watchdog = Watchdog {
+        mailboxes: Arc::clone(&start.mailboxes),
+        metrics: Arc::clone(&start.metrics),
+        timeout_ms: config.core_stall_timeout_ms,
+    };
+    watchdog
+        .start(start.topology.all_cores().collect())
+        .map_err(|error| format!("cannot start the thread that watches the cores: {error}"))
 }
 
 /// Starts the executors of all cores. The orderer's is the last, since it lets clients in: a member

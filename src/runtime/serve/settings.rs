@@ -86,6 +86,7 @@ pub(super) fn start(
             gates: config.gates.clone(),
             is_extensive: config.extensive_metrics,
             repairs: boot.marks.repairs as u64 + u64::from(boot.is_damaged()),
+            core_stalls: Default::default(),
             tracer,
         }),
         cors: config.cors.clone(),

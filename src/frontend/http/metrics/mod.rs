@@ -53,6 +53,8 @@ pub struct Sample {
     pub meters: Vec<Arc<Meters>>,
     /// The load of each resource.
     pub resources: Vec<(String, LoadFigures)>,
+    /// Times that a core has stood still while work waited.
+    pub core_stalls: u64,
     /// Calls whose spans were lost, if any are traced.
     pub dropped_spans: Option<u64>,
     /// The group and its log.

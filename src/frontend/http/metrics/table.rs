@@ -63,7 +63,7 @@ const fn empty_ms<const N: usize, const FIRST_MS: u64>(
 use From::{Count, Empty, Real, Signed, Truth};
 
 #[rustfmt::skip]
-const FAMILIES: [Family; 109] = [
+const FAMILIES: [Family; 110] = [
     gauge("etcd_server_has_leader", Truth(|s| s.group.has_leader),
         "Whether a leader is known: 1 or 0."),
     gauge("etcd_server_is_leader", Truth(|s| s.group.is_leader),
@@ -215,6 +215,8 @@ const FAMILIES: [Family; 109] = [
     counter("ringbolt_client_tls_offloads_total",
         |s| Some(s.meters.iter().map(|core| core.tls_offloads.value()).sum()),
         "Times that an idle core took over the TLS of a very busy connection."),
+    counter("ringbolt_core_stalls_total", |s| Some(s.core_stalls),
+        "Times that a core stood still for a third of --core-stall-timeout while work waited."),
     counter("ringbolt_core_moves_total",
         |s| Some(s.meters.iter().map(|core| core.core_moves.value()).sum()),
         "Times that a core has moved away from a busy processor."),
