@@ -92,6 +92,10 @@ pub enum Canary {
     ReadWithoutFence,
     /// A core goes to sleep although it was notified after its last look for input.
     SleepsThoughNotified,
+    /// The digest of an entry depends only on its index and its term.
+    DigestIgnoresEffects,
+    /// A copy replaces a store that it is not proven to continue.
+    UnprovenStoreDeleted,
     /// A switch is ordered although the operator has withdrawn the request.
     WithdrawnSwitchGoesOn,
     /// After a failed switch the new store is discarded, even if etcd is fenced already.

@@ -14,8 +14,10 @@ use super::start::marks::StoreCopy;
 use crate::base::crc::crc32c;
 use crate::base::limits::SHARDS_MAX;
 use crate::base::{MemberId, RaftIndex, ShardId};
+use crate::orderer::LogDigests;
 use crate::shard::pages::{
-    Codec, Extent, FileId, FileIdentity, PageOwner, PageRef, SUPERBLOCK_UNITS, Superblock,
+    Codec, Extent, FileId, FileIdentity, HeldPages, PageOwner, PageRef, SUPERBLOCK_UNITS,
+    Superblock, UNIT_BYTES,
 };
 use crate::shard::tree::{self, Root};
 use crate::wire::peer::Store;
@@ -23,7 +25,7 @@ use crate::wire::peer::Store;
 /// Units of the pages that one step looks at. One page may be larger.
 const STEP_UNITS: u32 = 512;
 /// Space on the disk that a copy leaves to the log.
-const ROOM_LEFT_BYTES: u64 = 32 << 20;
+pub(super) const ROOM_LEFT_BYTES: u64 = 32 << 20;
 
 /// Where a member gets a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +38,28 @@ pub struct CopyOrder {
     pub least: RaftIndex,
     /// A member other than the source has a current store too.
     pub has_spare: bool,
+}
+
+/// A checkpoint that a member holds for another one.
+#[derive(Clone, Debug)]
+pub struct LentStore {
+    /// Its pages, by shard.
+    pub shards: Vec<HeldPages>,
+    /// The digests of the log up to the checkpoint, and perhaps further.
+    pub digests: LogDigests,
+}
+
+impl LentStore {
+    /// What the other member is told first.
+    #[must_use]
+    pub fn offer(&self) -> Store {
+        let superblock = |held: &HeldPages| held.superblock.encode().to_vec().into();
+        Store {
+            superblocks: self.shards.iter().map(superblock).collect(),
+            bytes: self.shards.iter().map(|held| held.units * UNIT_BYTES).sum(),
+            digests: Some(self.digests.encode()),
+        }
+    }
 }
 
 /// What the runtime does for a copy. Each operation ends the pass before it.
@@ -160,7 +184,8 @@ pub struct CopyPass {
 }
 
 impl CopyPass {
-    /// Checks the store that the source offers to a member of `cluster`.
+    /// Checks the store that the source offers to a member of `cluster`. The two logs are proven to
+    /// be the same up to the entry `agreed`.
     ///
     /// # Errors
     /// The store is malformed or too old, or it does not fit on the disk.
@@ -168,12 +193,17 @@ impl CopyPass {
         order: &CopyOrder,
         cluster: u64,
         store: &Store,
+        agreed: RaftIndex,
         room: DiskSpace,
     ) -> Result<CopyPass, CopyError> {
         let superblocks = superblocks(store, cluster);
         let malformed = || CopyError::Source("it sends a malformed store".to_owned());
         let (source, superblocks) = (order.source, superblocks.ok_or_else(malformed)?);
-        let mut copy = StoreCopy { source, superblocks, bytes: store.bytes, fetched: Some(0) };
+        let last = superblocks[0].state.applied;
+        let digests = store.digests.as_ref().map(LogDigests::decode).transpose();
+        let digests = digests.map_err(|_| malformed())?.map(|all| all.as_of(last.index, last.term));
+        let bytes = store.bytes;
+        let mut copy = StoreCopy { source, superblocks, bytes, fetched: Some(0), digests, agreed };
         if copy.index() < order.least {
             let (index, least) = (copy.index(), order.least);
             let why = format!("its store ends at entry {index}, and entry {least} is needed");

@@ -314,6 +314,8 @@ pub enum ToShard {
     HoldCheckpoint(RingIndex, ChainPoint),
     /// They need not any more.
     LetPagesGo,
+    /// Write no pages for now, or go on.
+    PauseCheckpoint(bool),
 }
 
 /// Messages to the orderer's core.

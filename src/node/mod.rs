@@ -48,21 +48,24 @@ use crate::watch::{
     AskId, Compacted, DetachedWatches, Hub, HubOutput, HubSettings, More, WatchMetrics,
 };
 use crate::wire::call::{Answer, CallId, MemberRequest, Reply, Request};
+use crate::wire::peer::Standing;
 
 pub use config::{HashCheckSettings, NodeConfig};
 pub use mail::{Mail, Origin, Saved, SharedToken, Submission, ToCore, ToOrderer, ToShard};
 pub use members::described;
-pub use peer_message::{FollowerReport, Greeting, Introduction, LeaderReport, PeerMessage};
+pub use peer_message::{
+    Dispute, FollowerReport, Greeting, Introduction, LeaderReport, PeerMessage,
+};
 pub use replica::{BootError, Replica};
 pub use reports::member_metrics::{Applied, MemberMetrics};
 pub use reports::node_metrics::{ClassMetrics, NodeMetrics};
 pub use reports::notice::{HashCheck, Mismatch, Notice, Obstacle, QuotaAlarmEvent};
 pub use snapshot::buckets::{Bucket, Contents};
 pub use start::boot::{Boot, Covered, Ownership, Refused, ShardStart, StoreState};
-pub use start::marks::{Damage, Loss, Mark, Marks, Roster, StoreCopy};
+pub use start::marks::{Damage, Loss, Mark, Marks, Roster, SavedDigests, StoreCopy, Suspicion};
 pub use start::startup::{Disks, REPAIRS_MAX, StartupPlan, startup_plan};
 pub use step::{Input, LogRead, Outbox};
-pub use stop::{Rejoin, RejoinCause, Stop};
+pub use stop::{Rejoin, RejoinCause, RejoinObstacle, Stop};
 pub use work::{PasswordWork, SaveAction, SaveOp, SaveReport, ValueDemand};
 pub use writes::forwarding::{ForwardedCall, Warrant};
 pub use writes::quota::reserve_bytes;
@@ -190,6 +193,12 @@ impl Core {
     #[must_use]
     pub fn introduction(&self) -> Option<Introduction> {
         Some(self.replica()?.introduction(&self.ctx.shared))
+    }
+
+    /// How this member's log stands, for the same handshake.
+    #[must_use]
+    pub fn standing(&self, to: MemberId) -> Option<Standing> {
+        Some(self.replica()?.standing(to, &self.ctx.shared))
     }
 
     /// This member gives up its lead, if it has it. Another election follows.

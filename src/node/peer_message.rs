@@ -2,12 +2,13 @@
 
 use super::copy::CopyOrder;
 use super::mail::SharedToken;
+use super::stop::Rejoin;
 use super::writes::forwarding::ForwardedCall;
 use crate::base::format::StorageFormat;
 use crate::base::kv_hashes::KvHash;
 use crate::base::secret::Secret;
 use crate::base::{MemberId, RaftIndex, Revision, Term};
-use crate::orderer::Message;
+use crate::orderer::{LogPoint, Message};
 use crate::wire::call::Reply;
 
 /// What one member says to another.
@@ -51,6 +52,8 @@ pub enum PeerMessage {
     Leader(Box<LeaderReport>),
     /// A follower's answer to that report. Version 2.
     Follower(FollowerReport),
+    /// The newest entry that the sender has committed. Version 3.
+    Committed(LogPoint),
 }
 
 /// What a leader tells a follower besides raft's messages.
@@ -85,6 +88,8 @@ pub struct FollowerReport {
     pub failed_source: Option<MemberId>,
     /// Its store is below 90 % of its quota. Earlier releases never say so.
     pub has_headroom: bool,
+    /// A quorum has contradicted it, so it must not lead or lend its store.
+    pub is_suspect: bool,
 }
 
 /// What a running member says of itself in a handshake.
@@ -141,10 +146,33 @@ pub struct Greeting {
     pub has_entries: bool,
     /// Whether it speaks version 2.
     pub has_reports: bool,
+    /// Whether it speaks version 3.
+    pub has_digests: bool,
     /// Its cluster's history ID; 0: not known.
     pub history: u64,
     /// Whether its log says that this member has run.
     pub knows_receiver: bool,
     /// The newest storage format that both its release and this one read.
     pub newest_format: StorageFormat,
+}
+
+/// What a member has said in a handshake that failed because the two members disagree.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Dispute {
+    /// Its ID.
+    pub member: MemberId,
+    /// Random, another one for each of its starts.
+    pub life: u64,
+    /// The two logs differ at this entry. `None`: this handshake has not shown that.
+    pub forked_at: Option<RaftIndex>,
+    /// It has answered at its peer URL. A member that calls may be a clone.
+    pub is_dialed: bool,
+    /// The leader that it follows or is, and its term.
+    pub leader: Option<(MemberId, Term)>,
+    /// It waits for its turn to rejoin.
+    pub wants_rejoin: bool,
+    /// It leads, and gives that turn to this member.
+    pub grant: Option<Rejoin>,
+    /// The size of its store.
+    pub store_bytes: u64,
 }

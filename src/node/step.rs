@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::config::NodeConfig;
-use super::copy::{CopyOp, DamagedPage};
+use super::copy::{CopyOp, DamagedPage, LentStore};
 use super::mail::{Mail, Origin, SharedToken, Submission, ToCore, ToOrderer, ToShard};
-use super::peer_message::{Greeting, PeerMessage};
+use super::peer_message::{Dispute, Greeting, PeerMessage};
 use super::reports::member_metrics::Applied;
 use super::reports::node_metrics::NodeMetrics;
 use super::reports::notice::Notice;
@@ -25,7 +25,7 @@ use crate::base::shared::{RingIndex, RingPoint, Shared};
 use crate::base::{CopyId, CoreId, MemberId, RaftIndex, ShardId, Term, Tick};
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::eval::{Allowance, Write};
-use crate::shard::pages::{self, HeldPages};
+use crate::shard::pages;
 use crate::shard::wal::{LogOp, LogSpan};
 use crate::wire::auth::Caller;
 use crate::wire::call::{CallId, Reply, ReplyTo, Request, WatchMessage};
@@ -45,6 +45,8 @@ pub enum Input {
     Peer(MemberId, PeerMessage),
     /// A member says who it is; only the first core hears of it, and of the next two.
     Greeted(Greeting),
+    /// A handshake has failed, because the two members disagree.
+    Disputed(Box<Dispute>),
     /// A connection to a member is made.
     Connected(MemberId),
     /// The connection to a member broke. What was sent on it may be lost.
@@ -115,9 +117,11 @@ pub struct Outbox {
     /// Batches that became visible in this step; only the orderer's core has any.
     pub applied: Vec<Applied>,
     /// What members may copy, by the number of the copy. `None`: not now.
-    pub lent: Vec<(CopyId, Option<Vec<HeldPages>>)>,
+    pub lent: Vec<(CopyId, Option<LentStore>)>,
     /// The members of the group, if that has changed: whom to connect to.
     pub members: Option<Arc<Members>>,
+    /// Members whose connections have to end. The next handshake with them fails.
+    pub hang_up: Vec<MemberId>,
     /// Changes to the data directory. The runtime makes them durable in order, and reports each.
     pub marks: Vec<Mark>,
     /// Work on the copy of another member's store.

@@ -1,6 +1,6 @@
 //! Why a member ends its present run.
 
-use super::start::marks::{Damage, StoreCopy};
+use super::start::marks::{Damage, StoreCopy, Suspicion};
 use crate::base::record::Malformed;
 use crate::base::{MemberId, RaftIndex, Revision};
 use crate::shard::disk::REMEDY;
@@ -24,6 +24,10 @@ pub enum Stop {
     /// It serves alone beside a cluster with its ID, and the operator has to choose. The text says
     /// what each has.
     Split(String),
+    /// A quorum of voters contradicts it. It starts again, and does not serve until it is cleared.
+    Suspect(Suspicion),
+    /// A quorum has contradicted it twice, and it may not rejoin by itself.
+    Diverged(RejoinObstacle),
 }
 
 /// The cluster that a member rejoins.
@@ -54,6 +58,22 @@ pub enum RejoinCause {
     SecondCluster,
     /// Its directory is an old copy.
     RolledBack,
+    /// A quorum of voters has contradicted it twice.
+    Diverged,
+}
+
+/// Why a member that differs from a quorum does not set its data aside.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RejoinObstacle {
+    /// It has done so within the last day.
+    TooSoon,
+    /// Its disk has no room for a second store.
+    NoRoom {
+        /// The space that the copy needs.
+        needed_bytes: u64,
+        /// The space that is free.
+        free_bytes: u64,
+    },
 }
 
 impl Stop {
@@ -71,7 +91,9 @@ impl Stop {
             | Stop::Removed
             | Stop::Switch(_)
             | Stop::Rejoin(_)
-            | Stop::Split(_) => None,
+            | Stop::Split(_)
+            | Stop::Suspect(_)
+            | Stop::Diverged(_) => None,
         }
     }
 

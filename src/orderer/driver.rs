@@ -671,6 +671,7 @@ impl Driver {
             term: Term(message.term),
             log_term: Term(message.log_term),
             index: RaftIndex(message.index),
+            digest: 0,
             commit: RaftIndex(message.commit),
             commit_term: Term(message.commit_term),
             reject: message.reject,

@@ -2,9 +2,9 @@
 //! cannot be.
 
 use super::driver::Driver;
-use super::{Message, MessageKind, decode_body};
+use super::{LogDigests, LogPoint, Message, MessageKind, decode_body};
 use crate::base::record::Malformed;
-use crate::base::{ShardId, Term};
+use crate::base::{MemberId, RaftIndex, ShardId, Term};
 
 /// The largest term or index that is accepted from a peer or a disk. No cluster counts this far,
 /// and adding to it cannot overflow.
@@ -40,6 +40,17 @@ impl Message {
     }
 }
 
+/// Proof that the log of another member has forked from this member's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fork {
+    /// The other member.
+    pub member: MemberId,
+    /// The two logs differ at this entry, or before it.
+    pub index: RaftIndex,
+    /// What has shown it.
+    pub why: &'static str,
+}
+
 /// A message that raft must not see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Contradiction {
@@ -52,38 +63,73 @@ pub(super) enum Contradiction {
     /// missing entry, so it would take that for a match.
     BeyondLog,
     /// The two members have different histories.
-    Diverged(&'static str),
+    Forked(Fork),
 }
 
 impl Driver {
     /// How a message contradicts what this member has stored, if it does.
-    pub(super) fn contradiction(&self, message: &Message) -> Option<Contradiction> {
+    pub(super) fn contradiction(
+        &self,
+        message: &Message,
+        digests: &LogDigests,
+    ) -> Option<Contradiction> {
         if message.term < self.term() {
             // Raft says so to its sender.
             return None;
         }
-        let (last, committed) = (self.last_index(), self.committed_index());
-        let replaces = |entry: &crate::base::log::Entry| {
-            let known = self.tail().term(entry.index);
-            entry.index <= committed && known.is_some_and(|term| term != entry.term)
-        };
+        let last = self.last_index();
+        let forked = |index, why| Contradiction::Forked(Fork { member: message.from, index, why });
         let is_rival = message.term == self.term()
             && self.leader().is_some_and(|leader| leader != message.from);
         match message.kind {
             MessageKind::Heartbeat | MessageKind::Append if is_rival => {
-                Some(Contradiction::Diverged("two members lead one term"))
+                Some(forked(last, "two members lead one term"))
             }
             MessageKind::Heartbeat if message.commit > last => Some(Contradiction::Forgotten),
-            MessageKind::Append if message.entries.iter().any(replaces) => {
-                Some(Contradiction::Diverged(
-                    "the leader has other entries than this member had already applied",
-                ))
-            }
             MessageKind::Append if message.log_term == Term(0) && message.index > last => {
                 Some(Contradiction::BeyondLog)
             }
             MessageKind::AppendResponse if !message.reject && message.index > last => {
                 Some(Contradiction::Stale)
+            }
+            _ => self.conflict(message, digests).map(|index| {
+                forked(index, "another member has other entries than this one at the same place")
+            }),
+        }
+    }
+
+    /// The first entry that a message names and that cannot be in this member's log.
+    fn conflict(&self, message: &Message, digests: &LogDigests) -> Option<RaftIndex> {
+        let Message { index, log_term, digest, .. } = *message;
+        let named = LogPoint { index, term: log_term, digest };
+        let own = |index| self.tail().point(index).or_else(|| digests.at(index));
+        let differs =
+            |theirs: LogPoint| own(theirs.index).is_some_and(|it| it.differs_from(theirs));
+        match message.kind {
+            // A leader has all that was committed before its term.
+            MessageKind::Append => {
+                let committed = self.committed_index();
+                let conflicts = |theirs: &LogPoint| match own(theirs.index) {
+                    Some(own) if own.term == theirs.term => own.differs_from(*theirs),
+                    Some(_) if theirs.index <= committed => true,
+                    _ => digests.contradicts(*theirs),
+                };
+                let before = Some(named).filter(|_| log_term != Term(0));
+                // An entry beyond the end of this log is compared with the next append.
+                let held = message.entries.iter().take_while(|it| it.index <= self.last_index());
+                let entries = held.scan(named, |last, entry| {
+                    *last = last.then(entry);
+                    Some(*last)
+                });
+                // Without the term before it, an entry's digest is not known.
+                let entries =
+                    entries.map(|it| LogPoint { digest: before.map_or(0, |_| it.digest), ..it });
+                before.into_iter().chain(entries).find(conflicts).map(|point| point.index)
+            }
+            MessageKind::Vote | MessageKind::PreVote => differs(named).then_some(index),
+            MessageKind::AppendResponse if self.leading() == Some(message.term) => {
+                let acknowledged = LogPoint { term: own(index)?.term, ..named };
+                differs(acknowledged).then_some(index)
             }
             _ => None,
         }

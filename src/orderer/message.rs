@@ -47,6 +47,8 @@ pub struct Message {
     pub log_term: Term,
     /// The entry before the first one sent, or the last one stored.
     pub index: RaftIndex,
+    /// The digest of the sender's entry at `index`; 0: not known.
+    pub digest: u64,
     /// The sender's commit index.
     pub commit: RaftIndex,
     /// Its term.

@@ -13,6 +13,7 @@
 //! Tests: here and in the files below; tests/sim/member.rs.
 
 mod descriptor;
+mod digests;
 mod driver;
 mod election;
 mod guard;
@@ -40,7 +41,8 @@ use crate::base::{MemberId, RaftIndex, Revision, ShardId, Term};
 use crate::wire::call::{Reply, ReplyTo};
 
 pub use descriptor::Descriptor;
-pub use guard::RAFT_NUMBER_MAX;
+pub use digests::{LogDigests, LogPoint, MILESTONES_MAX};
+pub use guard::{Fork, RAFT_NUMBER_MAX};
 pub use message::{Message, MessageKind};
 pub use proposals::{EntryDraft, Proposals};
 pub use sequencer::{LogOrder, Proposal};
@@ -90,8 +92,8 @@ pub struct OrdererOutput {
     pub messages: Vec<Message>,
     /// Rounds that the leader has confirmed, by context, and what it had committed.
     pub confirmed: Vec<(u64, RaftIndex)>,
-    /// What another member says that cannot be, if this member's log is the one that it had.
-    pub contradiction: Option<&'static str>,
+    /// The log of another member has forked. No message is taken until the owner has seen this.
+    pub fork: Option<Fork>,
     /// A committed entry that cannot be applied. Neither it nor any later one is handed out.
     pub invalid_entry: Option<(RaftIndex, Malformed)>,
     /// This member has acknowledged entries that its log no longer holds.
@@ -151,7 +153,7 @@ pub struct GroupConfig {
 }
 
 /// What the log's first entry follows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Base {
     /// Index of the last entry that the shards hold already.
     pub index: RaftIndex,
@@ -159,11 +161,14 @@ pub struct Base {
     pub term: Term,
     /// The store's revision after it.
     pub revision: Revision,
+    /// The digests of the log up to that entry or a later one, if they are known.
+    pub digests: Option<LogDigests>,
 }
 
 impl Base {
     /// Of a log that holds everything.
-    pub const START: Base = Base { index: RaftIndex(0), term: Term(0), revision: Revision::EMPTY };
+    pub const START: Base =
+        Base { index: RaftIndex(0), term: Term(0), revision: Revision::EMPTY, digests: None };
 }
 
 /// Builds batches of committed entries.
@@ -182,6 +187,7 @@ type ShardOf = Box<dyn Fn(&[u8]) -> ShardId>;
 pub struct Orderer {
     driver: Driver,
     assembly: Assembly,
+    digests: LogDigests,
     place: ShardOf,
     /// Messages that replace entries, and those after them, wait until raft is settled.
     incoming: VecDeque<Message>,
@@ -218,7 +224,15 @@ impl Orderer {
     ) -> Result<Orderer, Malformed> {
         let place: ShardOf = Box::new(place);
         let logged = entries.into_iter().map(|entry| logged_of(entry, &place));
-        let logged = logged.collect::<Result<VecDeque<TailEntry>, Malformed>>()?;
+        let mut logged = logged.collect::<Result<VecDeque<TailEntry>, Malformed>>()?;
+        let digests = base.digests.unwrap_or_else(|| LogDigests::unknown(base.index, base.term));
+        let first = LogPoint { index: base.index, term: base.term, digest: 0 };
+        let first = digests.at(base.index).unwrap_or(first);
+        logged.iter_mut().fold(first, |before, next| {
+            let point = digests.at(next.entry.index).unwrap_or_else(|| before.then(&next.entry));
+            next.digest = point.digest;
+            point
+        });
         let cursor = RevisionCursor::new(base.revision);
         let mut replayed = cursor;
         for committed in logged.iter().take_while(|one| one.entry.index <= hard_state.commit) {
@@ -226,11 +240,12 @@ impl Orderer {
         }
         let is_alone = config.voters.len() + config.learners.len() == 1;
         let kept_bytes_max = if is_alone { 0 } else { config.tail_bytes };
-        let tail = Tail::new((base.index, base.term), logged, kept_bytes_max);
+        let tail = Tail::new(first, logged, kept_bytes_max);
         let assembly = Assembly { unfinished: Effects::default(), cursor, shards: config.shards };
         Ok(Orderer {
             driver: Driver::new(config, hard_state, tail)?,
             assembly,
+            digests,
             place,
             incoming: VecDeque::new(),
             replaced: BTreeMap::new(),
@@ -483,6 +498,50 @@ impl Orderer {
         self.replaced.len()
     }
 
+    // --- digests --------------------------------------------------------------------------
+
+    /// What this member remembers of its committed entries.
+    #[must_use]
+    pub fn digests(&self) -> &LogDigests {
+        &self.digests
+    }
+
+    /// The same, to note where the other members are.
+    pub fn digests_mut(&mut self) -> &mut LogDigests {
+        &mut self.digests
+    }
+
+    /// An entry of the log, committed or not, if it is in memory or its digest is kept.
+    #[must_use]
+    pub fn point(&self, index: RaftIndex) -> Option<LogPoint> {
+        self.driver.tail().point(index).or_else(|| self.digests.at(index))
+    }
+
+    /// Whether the log of a member that has committed this entry has forked from this one.
+    #[must_use]
+    pub fn contradicts(&self, committed: LogPoint) -> bool {
+        self.digests.contradicts(committed) || self.differs_at(committed)
+    }
+
+    /// Whether this log has another entry of the same index and term.
+    #[must_use]
+    pub fn differs_at(&self, theirs: LogPoint) -> bool {
+        self.point(theirs.index).is_some_and(|own| own.differs_from(theirs))
+    }
+
+    /// Gives a message the digest of the entry that it names, unless that entry may have been
+    /// replaced since the message was made.
+    pub fn add_digest(&self, message: &mut Message) {
+        let is_named = |own: &LogPoint| match message.kind {
+            MessageKind::Append | MessageKind::Vote | MessageKind::PreVote => {
+                own.term == message.log_term
+            }
+            MessageKind::AppendResponse => !message.reject && message.term == self.term(),
+            _ => false,
+        };
+        message.digest = self.point(message.index).filter(is_named).map_or(0, |own| own.digest);
+    }
+
     // --- a term of this member ------------------------------------------------------------
 
     /// Appends an entry to the log.
@@ -509,6 +568,7 @@ impl Orderer {
         let logged = TailEntry {
             entry: Entry { index: self.driver.last_index(), term, chunks },
             descriptor,
+            digest: 0,
             body: EntryBody::Effects { before, last, more, effects },
             answers: EntryAnswers { written: answers, unchanged, credit },
         };
@@ -547,14 +607,17 @@ impl Orderer {
                 return;
             }
             let Some(message) = self.incoming.pop_front() else { return };
-            match self.driver.contradiction(&message) {
-                None if out.contradiction.is_none() => {
+            match self.driver.contradiction(&message, &self.digests) {
+                None if out.fork.is_none() => {
                     self.driver.step(&message);
                     self.fetch_from(message.entries, out);
                 }
                 None | Some(Contradiction::Stale | Contradiction::BeyondLog) => {}
                 Some(Contradiction::Forgotten) => out.has_forgotten = true,
-                Some(Contradiction::Diverged(why)) => out.contradiction = Some(why),
+                Some(Contradiction::Forked(fork)) => {
+                    self.incoming.retain(|later| later.from != fork.member);
+                    out.fork.get_or_insert(fork);
+                }
             }
         }
     }
@@ -632,6 +695,7 @@ impl Orderer {
         let logged = self.driver.tail_mut().get_mut(index);
         let logged = logged.expect("raft committed an entry that it was not given");
         assert_eq!(logged.entry.term, term, "raft committed another entry at {index}");
+        self.digests.push(logged.point());
         let body = std::mem::take(&mut logged.body);
         let EntryAnswers { written, unchanged, credit } = std::mem::take(&mut logged.answers);
         let mut answers = written;
@@ -710,7 +774,7 @@ fn descriptor_of(entry: &Entry) -> Bytes {
 fn logged_of(entry: Entry, place: &dyn Fn(&[u8]) -> ShardId) -> Result<TailEntry, Malformed> {
     let body = decode_body(&entry, place)?;
     let descriptor = descriptor_of(&entry);
-    Ok(TailEntry { entry, descriptor, body, answers: EntryAnswers::default() })
+    Ok(TailEntry { entry, descriptor, body, ..TailEntry::default() })
 }
 
 fn decode_body(entry: &Entry, place: &dyn Fn(&[u8]) -> ShardId) -> Result<EntryBody, Malformed> {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::Prepared;
+use super::{LogPoint, Prepared};
 use crate::base::batch::Placed;
 use crate::base::log::{Entry, Unwritten};
 use crate::base::{RaftIndex, Revision, Term};
@@ -44,15 +44,23 @@ pub(super) struct TailEntry {
     pub(super) entry: Entry,
     /// What raft holds of it: the descriptor.
     pub(super) descriptor: Bytes,
+    /// The tail sets it.
+    pub(super) digest: u64,
     pub(super) body: EntryBody,
     pub(super) answers: EntryAnswers,
+}
+
+impl TailEntry {
+    pub(super) fn point(&self) -> LogPoint {
+        LogPoint { index: self.entry.index, term: self.entry.term, digest: self.digest }
+    }
 }
 
 /// The tail.
 #[derive(Debug)]
 pub(super) struct Tail {
-    /// Index and term of the entry before the first one.
-    base: (RaftIndex, Term),
+    /// The entry before the first one.
+    base: LogPoint,
     entries: VecDeque<TailEntry>,
     /// The first entry that was not handed to the disk.
     unwritten: RaftIndex,
@@ -63,37 +71,42 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    /// A tail of entries that are on disk.
-    pub(super) fn new(
-        base: (RaftIndex, Term),
-        entries: VecDeque<TailEntry>,
-        kept_bytes_max: usize,
-    ) -> Tail {
-        let first = entries.front().map_or(base.0.next(), |first| first.entry.index);
-        assert_eq!(first, base.0.next(), "a log that begins elsewhere than its checkpoint ends");
-        let unwritten = RaftIndex(base.0.0 + entries.len() as u64 + 1);
-        let mut tail =
-            Tail { base, entries, unwritten, kept_bytes_max, kept_bytes: 0, unsendable: base.0 };
+    /// A tail of entries that are on disk, and have their digests.
+    pub(super) fn new(base: LogPoint, entries: VecDeque<TailEntry>, kept_bytes_max: usize) -> Tail {
+        let first = entries.front().map_or(base.index.next(), |first| first.entry.index);
+        assert_eq!(
+            first,
+            base.index.next(),
+            "a log that begins elsewhere than its checkpoint ends"
+        );
+        let unwritten = RaftIndex(base.index.0 + entries.len() as u64 + 1);
+        let unsendable = base.index;
+        let mut tail = Tail { base, entries, unwritten, kept_bytes_max, kept_bytes: 0, unsendable };
         tail.kept_bytes = tail.entries.iter().map(|logged| tail.weigh(logged)).sum();
         tail
     }
 
     /// Index and term of the last entry; the base if there is none.
     pub(super) fn last(&self) -> (RaftIndex, Term) {
-        self.entries.back().map_or(self.base, |last| (last.entry.index, last.entry.term))
+        self.entries.back().map_or(self.base(), |last| (last.entry.index, last.entry.term))
     }
 
     /// Index and term of the entry before the first one.
     pub(super) fn base(&self) -> (RaftIndex, Term) {
-        self.base
+        (self.base.index, self.base.term)
+    }
+
+    /// An entry, or the base.
+    pub(super) fn point(&self, index: RaftIndex) -> Option<LogPoint> {
+        if index == self.base.index {
+            return Some(self.base);
+        }
+        self.get(index).map(TailEntry::point)
     }
 
     /// The term of an entry, or of the base.
     pub(super) fn term(&self, index: RaftIndex) -> Option<Term> {
-        if index == self.base.0 {
-            return Some(self.base.1);
-        }
-        self.get(index).map(|logged| logged.entry.term)
+        self.point(index).map(|point| point.term)
     }
 
     pub(super) fn get(&self, index: RaftIndex) -> Option<&TailEntry> {
@@ -112,10 +125,12 @@ impl Tail {
     }
 
     /// Adds an entry. Whatever stood at its index or after it comes back: it is replaced.
-    pub(super) fn append(&mut self, logged: TailEntry) -> Vec<TailEntry> {
+    pub(super) fn append(&mut self, mut logged: TailEntry) -> Vec<TailEntry> {
         let replaced = self.truncate_from(logged.entry.index);
         assert_eq!(logged.entry.index, self.last().0.next(), "raft handed out entries with a gap");
         assert!(logged.entry.term >= self.last().1, "an entry follows one of a later term");
+        let last = self.entries.back().map_or(self.base, TailEntry::point);
+        logged.digest = last.then(&logged.entry).digest;
         self.kept_bytes += self.weigh(&logged);
         self.entries.push_back(logged);
         replaced
@@ -141,7 +156,7 @@ impl Tail {
                 return;
             }
             self.kept_bytes -= self.weigh(first);
-            self.base = (first.entry.index, first.entry.term);
+            self.base = first.point();
             self.entries.pop_front();
         }
     }
@@ -158,7 +173,7 @@ impl Tail {
 
     /// The last entry that cannot be sent to other members.
     pub(super) fn unsendable(&self) -> RaftIndex {
-        self.unsendable.max(self.base.0)
+        self.unsendable.max(self.base.index)
     }
 
     /// Bytes beyond those that are kept for other members: entries that wait for the disk or for
@@ -182,7 +197,7 @@ impl Tail {
     }
 
     fn slot(&self, index: RaftIndex) -> Option<usize> {
-        let ahead = index.0.checked_sub(self.base.0.0)?.checked_sub(1)?;
+        let ahead = index.0.checked_sub(self.base.index.0)?.checked_sub(1)?;
         usize::try_from(ahead).ok()
     }
 }
@@ -222,7 +237,11 @@ mod tests {
 
     #[test]
     fn a_replaced_entry_is_written_again() {
-        let mut tail = Tail::new((RaftIndex(4), Term(1)), VecDeque::new(), 1 << 20);
+        let mut tail = Tail::new(
+            LogPoint { index: RaftIndex(4), term: Term(1), digest: 0 },
+            VecDeque::new(),
+            1 << 20,
+        );
         for index in 5..=8 {
             assert!(tail.append(logged(index, 1)).is_empty());
         }
@@ -239,8 +258,8 @@ mod tests {
     #[test]
     fn applied_entries_stay_while_others_may_lack_them() {
         let two = 2 * (ENTRY_COST_BYTES + CHUNK_COST_BYTES + 8);
-        let mut alone = Tail::new((RaftIndex(0), Term(0)), VecDeque::new(), 0);
-        let mut one_of_three = Tail::new((RaftIndex(0), Term(0)), VecDeque::new(), two);
+        let mut alone = Tail::new(LogPoint::default(), VecDeque::new(), 0);
+        let mut one_of_three = Tail::new(LogPoint::default(), VecDeque::new(), two);
         for tail in [&mut alone, &mut one_of_three] {
             (1..=5).for_each(|index| drop(tail.append(logged(index, 1))));
             assert_eq!(written(tail).len(), 5);
@@ -253,7 +272,7 @@ mod tests {
 
     #[test]
     fn what_was_not_written_stays_though_it_is_applied_elsewhere() {
-        let mut tail = Tail::new((RaftIndex(0), Term(0)), VecDeque::new(), 0);
+        let mut tail = Tail::new(LogPoint::default(), VecDeque::new(), 0);
         (1..=2).for_each(|index| drop(tail.append(logged(index, 1))));
         assert!(tail.take().is_some());
         tail.release(RaftIndex(2));

@@ -13,7 +13,7 @@ use crate::base::secret::Secret;
 use crate::base::{MemberId, RaftIndex, Revision, ShardId, Term};
 use crate::node::copy::DamagedPage;
 use crate::node::{PeerMessage, SharedToken};
-use crate::orderer::RAFT_NUMBER_MAX;
+use crate::orderer::{LogPoint, RAFT_NUMBER_MAX};
 use crate::shard::pages::{Extent, PageRef};
 use crate::wire::peer as pb;
 use pb::frame::Message;
@@ -154,6 +154,7 @@ fn encode_message(message: PeerMessage, entries: &mut Vec<Entry>) -> Message {
         PeerMessage::TokenKnown(token) => Message::TokenKnown(revealed(&token)),
         PeerMessage::Leader(report) => Message::Leader(reports::encode_leader(*report)),
         PeerMessage::Follower(report) => Message::Follower(reports::encode_follower(report)),
+        PeerMessage::Committed(point) => Message::Committed(point.encode()),
     }
 }
 
@@ -317,6 +318,7 @@ impl RawFrame {
                 PeerMessage::Leader(Box::new(reports::decode_leader(report)))
             }
             Message::Follower(report) => PeerMessage::Follower(reports::decode_follower(report)),
+            Message::Committed(point) => PeerMessage::Committed(LogPoint::decode(&point)),
             Message::Ping(number) => return Ok(PeerFrame::Ping(number)),
             Message::Pong(number) => return Ok(PeerFrame::Pong(number)),
             Message::Store(store) => return Ok(PeerFrame::Store(store)),

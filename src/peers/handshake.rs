@@ -5,6 +5,7 @@
 //! | has a history that this member has to follow (`history.rs`) | this member rejoins or stops |
 //! | is of another cluster or history, or is another member than expected | refused |
 //! | says that this member was removed | this member stops |
+//! | has a log that has forked, or one of the two waits to rejoin (`forks.rs`) | disputed |
 //! | was removed | refused, and told so |
 //! | has a release that does not read the storage format | refused |
 //! | is not in this member's log | accepted only while that log may be out of date |
@@ -12,10 +13,10 @@
 use super::Hello;
 use super::hello::VERSIONS;
 use super::history::differing_ids;
-use crate::base::MemberId;
 use crate::base::format::StorageFormat;
 use crate::base::members::Members;
-use crate::node::{Greeting, Introduction, Stop, described};
+use crate::base::{MemberId, RaftIndex};
+use crate::node::{Core, Dispute, Greeting, Introduction, Stop, described};
 
 /// What follows from a handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +25,8 @@ pub enum Verdict {
     Accept,
     /// They do not. The sentence is for the logs of both.
     Refuse(String),
+    /// The same, because they disagree. The replica has to hear of it.
+    Dispute(String, Box<Dispute>),
     /// The other member was removed from the cluster, and is told so.
     Dismiss,
     /// This member cannot stay as it is.
@@ -37,6 +40,8 @@ pub struct Handshake<'a> {
     pub fixed: &'a Hello,
     /// What its replica says now.
     pub own: Introduction,
+    /// Its first core, which has the log. Without it, logs are not compared.
+    pub core: Option<&'a Core>,
     /// The members as it knows them.
     pub members: &'a Members,
     /// The command that moves its data aside, for messages.
@@ -63,6 +68,7 @@ impl Handshake<'_> {
             receiver_name: receiver.map(|one| one.name.clone()).unwrap_or_default(),
             revision: revision.0,
             keys,
+            standing: self.core.and_then(|core| core.standing(to)),
             voters: self.members.voters().filter(|_| revision.0 > 0).map(|id| id.0).collect(),
             ..self.fixed.clone()
         }
@@ -84,6 +90,9 @@ impl Handshake<'_> {
             Verdict::Accept if !is_welcome => {
                 Verdict::Refuse(format!("member {own:x} knows no member {from:x}"))
             }
+            Verdict::Dispute(why, dispute) => {
+                Verdict::Dispute(why, Box::new(Dispute { is_dialed: false, ..*dispute }))
+            }
             verdict => verdict,
         }
     }
@@ -94,12 +103,9 @@ impl Handshake<'_> {
         let refusal = verdict.refusal(theirs.sender()).unwrap_or_default();
         let is_listed = refusal.is_empty() && (theirs.asks_members || theirs.copies_store);
         let members = if is_listed { described(self.members) } else { Vec::new() };
-        Hello {
-            removed: *verdict == Verdict::Dismiss,
-            refusal,
-            members,
-            ..self.hello(theirs.sender())
-        }
+        let mut own = self.hello(theirs.sender());
+        self.add_comparison(&mut own, theirs, verdict);
+        Hello { removed: *verdict == Verdict::Dismiss, refusal, members, ..own }
     }
 
     /// Judges the hello of the member `expected`.
@@ -115,7 +121,15 @@ impl Handshake<'_> {
         if let Some(stop) = self.yields_to_peer(theirs) {
             return Verdict::Stop(stop);
         }
-        match self.check_history(&own, theirs) {
+        let history = self.check_history(&own, theirs);
+        if history.is_ok()
+            && !theirs.removed
+            && !self.members.is_removed(from)
+            && let Some(dispute) = self.dispute(&own, theirs)
+        {
+            return dispute;
+        }
+        match history {
             Err(why) => Verdict::Refuse(why),
             Ok(()) if theirs.removed => Verdict::Stop(Stop::Removed),
             Ok(()) if !theirs.refusal.is_empty() => Verdict::Refuse(theirs.refusal.clone()),
@@ -138,7 +152,7 @@ impl Verdict {
     pub fn refusal(&self, other: MemberId) -> Option<String> {
         match self {
             Verdict::Accept => None,
-            Verdict::Refuse(why) => Some(why.clone()),
+            Verdict::Refuse(why) | Verdict::Dispute(why, _) => Some(why.clone()),
             Verdict::Dismiss => Some(format!("member {other:x} was removed from the cluster")),
             Verdict::Stop(Stop::Removed) => Some("this member was removed".to_owned()),
             Verdict::Stop(Stop::Split(why)) => Some(why.clone()),
@@ -147,16 +161,18 @@ impl Verdict {
     }
 }
 
-/// Checks the answer of a member that is asked for its store.
+/// Checks the answer of a member that is asked for its store. Returns the entry up to which the two
+/// logs are proven to be the same.
 ///
 /// # Errors
 /// It is another member, or of another cluster, or it refuses.
-pub fn check_source(own: &Hello, theirs: &Hello) -> Result<(), String> {
+pub fn check_source(own: &Hello, theirs: &Hello) -> Result<RaftIndex, String> {
     check_ids(own, theirs)?;
     if let Some(cause) = differing_ids(own, theirs) {
         return Err(format!("history ID mismatch: {cause}"));
     }
-    if theirs.refusal.is_empty() { Ok(()) } else { Err(theirs.refusal.clone()) }
+    let agreed = theirs.standing.as_ref().map_or(0, |standing| standing.agreed);
+    if theirs.refusal.is_empty() { Ok(RaftIndex(agreed)) } else { Err(theirs.refusal.clone()) }
 }
 
 /// What the replica hears of an accepted member.
@@ -169,6 +185,7 @@ pub fn greeting(hello: &Hello) -> Greeting {
         client_urls: hello.client_urls.clone(),
         has_entries: hello.has_entries,
         has_reports: hello.version >= 2,
+        has_digests: hello.version >= 3,
         history: hello.history,
         knows_receiver: hello.knows_receiver,
         newest_format: StorageFormat::of(hello.newest_format.max(1))
@@ -240,7 +257,7 @@ mod tests {
         members.apply(&MemberChange { id: MemberId(3), member: None });
         let lineage = Some(Lineage { id: 1, since_ms: 100, ..Lineage::default() });
         let fixed = Hello { cluster: 9, from: 1, lineage, ..Hello::default() };
-        Handshake { fixed: &fixed, own, members: &members, set_aside: "mv a b" }
+        Handshake { fixed: &fixed, own, core: None, members: &members, set_aside: "mv a b" }
             .judge_caller(theirs)
     }
 

@@ -12,7 +12,7 @@ pub use crate::wire::peer::Hello;
 const PEER_HELLO_BYTES_MAX: usize = 64 << 10;
 
 /// Versions of the protocol that this release speaks: the oldest and the newest.
-pub(super) const VERSIONS: (u16, u16) = (1, 2);
+pub(super) const VERSIONS: (u16, u16) = (1, 3);
 
 /// Ends every hello: field 19,000, which protobuf lets no message define, with a line feed as its
 /// value. A member skips it. An HTTP server such as etcd answers only when a line has ended.

@@ -229,7 +229,7 @@ impl Handshake<'_> {
     }
 }
 
-fn contents(Hello { from, revision, keys, lineage, .. }: &Hello) -> String {
+pub(super) fn contents(Hello { from, revision, keys, lineage, .. }: &Hello) -> String {
     match (revision, lineage) {
         (_, None) => format!("{from:x} runs a release that does not tell its revision"),
         (0, _) => format!("{from:x} has no store"),
@@ -250,17 +250,20 @@ pub(super) fn differing_ids(own: &Hello, theirs: &Hello) -> Option<&'static str>
 
 /// Joins the cluster of another member, if that can be dialed where it says.
 fn rejoin(theirs: &Hello, cause: RejoinCause) -> Option<Stop> {
+    cluster_of(theirs, cause).map(|rejoin| Stop::Rejoin(Box::new(rejoin)))
+}
+
+/// How to join the cluster of another member, if that can be dialed where it says.
+pub(super) fn cluster_of(theirs: &Hello, cause: RejoinCause) -> Option<Rejoin> {
     let is_plain = |url: &String| !url.contains([' ', ',', '\n']) && Url::parse(url).is_ok();
     let has_urls = !theirs.peer_urls.is_empty() && theirs.peer_urls.iter().all(is_plain);
-    (has_urls && ![0, theirs.to].contains(&theirs.from)).then(|| {
-        Stop::Rejoin(Box::new(Rejoin {
-            cluster: theirs.cluster,
-            own: theirs.receiver(),
-            member: theirs.sender(),
-            peer_urls: theirs.peer_urls.clone(),
-            birth: theirs.birth,
-            lineage: theirs.lineage,
-            cause,
-        }))
+    (has_urls && ![0, theirs.to].contains(&theirs.from)).then(|| Rejoin {
+        cluster: theirs.cluster,
+        own: theirs.receiver(),
+        member: theirs.sender(),
+        peer_urls: theirs.peer_urls.clone(),
+        birth: theirs.birth,
+        lineage: theirs.lineage,
+        cause,
     })
 }

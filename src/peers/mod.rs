@@ -19,6 +19,7 @@
 
 mod answer;
 mod call;
+mod forks;
 mod frame;
 mod handshake;
 mod hello;
@@ -68,7 +69,9 @@ impl Channel {
             }
             // An admission follows the heartbeats that speak of what the member has forgotten.
             PeerMessage::Admit | PeerMessage::Admitted(..) => Channel::Talk,
-            PeerMessage::Leader(_) | PeerMessage::Follower(_) => Channel::Talk,
+            PeerMessage::Leader(_) | PeerMessage::Follower(_) | PeerMessage::Committed(_) => {
+                Channel::Talk
+            }
             _ => Channel::Load,
         }
     }

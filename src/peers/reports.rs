@@ -37,6 +37,7 @@ pub(super) fn encode_follower(report: FollowerReport) -> pb::FollowerReport {
         reached,
         failed_source,
         has_headroom,
+        is_suspect,
     } = report;
     pb::FollowerReport {
         lacks_store,
@@ -47,6 +48,7 @@ pub(super) fn encode_follower(report: FollowerReport) -> pb::FollowerReport {
         reached,
         failed_source: MemberId::to_field(failed_source),
         has_headroom,
+        is_suspect,
     }
 }
 
@@ -60,6 +62,7 @@ pub(super) fn decode_follower(report: pb::FollowerReport) -> FollowerReport {
         reached,
         failed_source,
         has_headroom,
+        is_suspect,
     } = report;
     FollowerReport {
         lacks_store,
@@ -70,5 +73,6 @@ pub(super) fn decode_follower(report: pb::FollowerReport) -> FollowerReport {
         reached,
         failed_source: MemberId::from_field(failed_source),
         has_headroom,
+        is_suspect,
     }
 }

@@ -54,6 +54,7 @@ fn append() -> PeerMessage {
         term,
         log_term: Term(2),
         index: RaftIndex(10),
+        digest: 77,
         commit: RaftIndex(9),
         commit_term: Term(1),
         reject: true,

@@ -109,6 +109,8 @@ pub struct GroupReport {
     pub rejected: usize,
     /// Stores that were copied.
     pub copies: usize,
+    /// Stores that were set aside, since the copy was not proven to continue them.
+    pub set_aside: usize,
     /// Members that were added.
     pub added: usize,
     /// Members that were removed and have left.

@@ -14,8 +14,8 @@ use crate::base::shared::Shared;
 use crate::base::{CoreId, MemberId, RaftIndex, ShardId, Tick};
 use crate::compactor::Mode;
 use crate::node::{
-    Boot, Core, Input, Introduction, Mail, NodeConfig, Outbox, Ownership, PeerMessage, Refused,
-    Replica, SaveOp, ShardStart, Stop, Topology,
+    Boot, Core, Input, Mail, NodeConfig, Outbox, Ownership, PeerMessage, Refused, Replica, SaveOp,
+    ShardStart, Stop, Topology,
 };
 use crate::router::Router;
 use crate::shard::PageSizes;
@@ -373,10 +373,10 @@ impl Machine {
         self.stations[0].core.replica()
     }
 
-    /// What the member says of itself in a handshake.
+    /// The core that has the log.
     #[must_use]
-    pub fn introduction(&self) -> Option<Introduction> {
-        self.stations[0].core.introduction()
+    pub fn first_core(&self) -> &Core {
+        &self.stations[0].core
     }
 
     /// What the first core's steps have left to be done, beside what is collected here.

@@ -209,7 +209,7 @@ fn a_later_release_is_answered_if_a_version_is_shared() {
         stream.read_exact(&mut answer).expect("an answer");
         Some(Hello::decode(&answer[..]).expect("a hello"))
     };
-    assert_eq!(call(2, 3).expect("an answer").members.len(), 1);
-    assert_eq!(call(3, 4), None);
+    assert_eq!(call(3, 4).expect("an answer").members.len(), 1);
+    assert_eq!(call(4, 5), None);
     wait_line(&member, "a member is not let in", "no version of the peer protocol in common");
 }

@@ -47,6 +47,7 @@ fn seeds_keep_members_in_agreement() {
         ("disks full", sum(|report| report.full), 5),
         ("entries replaced", sum(|report| report.replaced), 50),
         ("stores copied", sum(|report| report.copies), 50),
+        ("stores set aside", sum(|report| report.set_aside), 1),
         ("members added", sum(|report| report.added), 50),
         ("members removed", sum(|report| report.removed), 30),
         ("hashes compared", sum(|report| report.compared), 100),

@@ -36,6 +36,8 @@ pub(super) struct PageWork {
     pruned: Option<Revision>,
     /// Its pages are held when it has ended.
     pub(super) holds: bool,
+    /// The orderer saves what has to be durable before the checkpoint is.
+    pub(super) is_paused: bool,
     defragmentation: Option<DefragmentStage>,
     /// The orderer waits to hear that the store has reclaimed its space.
     reclaims: bool,
@@ -251,7 +253,7 @@ impl Applier {
     pub(in crate::node) fn wake_at(&self, now: Tick) -> Option<Tick> {
         let store = &self.shard.store;
         // What is due of these is done with the next slice of a checkpoint, if one is under way.
-        let is_free = self.work.awaits.is_none() && self.work.at.is_none();
+        let is_free = self.work.awaits.is_none() && self.work.at.is_none() && !self.work.is_paused;
         let due = store.scrub_due(now).into_iter().chain(store.trim_due());
         let due = due.chain(store.shorten_due());
         let work = self.work.retry_at.into_iter().chain(self.work.at);
@@ -312,6 +314,9 @@ impl Applier {
             return false;
         }
         self.work.at = None;
+        if self.work.is_paused {
+            return false;
+        }
         let store = &mut self.shard.store;
         let mut ops = Vec::new();
         store.set_log_ahead(ctx.shared.store.log_ahead());

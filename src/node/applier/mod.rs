@@ -147,6 +147,7 @@ impl Applier {
                 self.checkpoint(ctx, position, point, out);
                 self.work.holds = true;
             }
+            ToShard::PauseCheckpoint(is_paused) => self.work.is_paused = is_paused,
             ToShard::LetPagesGo => {
                 self.work.holds = false;
                 self.shard.store.let_pages_go();

@@ -34,6 +34,12 @@ pub(super) struct Checkpoints {
     found: RaftIndex,
     wanted: bool,
     under_way: BTreeSet<ShardId>,
+    /// Digests that are being saved, and how many of them the one under way waits for. The next
+    /// start has no use for digests that end before its checkpoint.
+    unsaved_digests: usize,
+    awaited_digests: usize,
+    /// How often digests were saved.
+    saved_digests: u64,
     /// Bytes of pages that the last checkpoint wrote, and what is known of the one under way.
     written: u64,
     writing: u64,
@@ -56,6 +62,9 @@ impl Checkpoints {
             found,
             wanted: false,
             under_way: BTreeSet::new(),
+            unsaved_digests: 0,
+            awaited_digests: 0,
+            saved_digests: 0,
             // Unknown, so the first one waits as after a costly one.
             written: u64::MAX,
             writing: 0,
@@ -152,6 +161,10 @@ impl Checkpoints {
         (self.records, self.bytes, self.wanted) = (0, 0, false);
         ctx.shared.store.set_log_ahead(self.overdue);
         self.under_way.extend(ctx.topology.router().all().iter());
+        self.awaited_digests = self.unsaved_digests;
+        if self.awaited_digests > 0 {
+            pause_shards(ctx, true, out);
+        }
         for shard in ctx.topology.router().all().iter() {
             let mail = match is_lent {
                 true => ToShard::HoldCheckpoint(position, point),
@@ -159,6 +172,31 @@ impl Checkpoints {
             };
             ctx.send_shard(shard, mail, out);
         }
+    }
+
+    /// Digests are being saved.
+    pub(super) fn await_digests(&mut self) {
+        self.unsaved_digests += 1;
+    }
+
+    /// Whether any are.
+    pub(super) fn awaits_digests(&self) -> bool {
+        self.unsaved_digests > 0
+    }
+
+    /// Numbers the digests that the checkpoint under way waits for, if it does.
+    pub(super) fn awaited_digests(&self) -> Option<u64> {
+        (self.awaited_digests > 0).then_some(self.saved_digests)
+    }
+
+    /// The oldest of them are saved, or cannot be.
+    pub(super) fn digests_saved(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        self.unsaved_digests -= 1;
+        self.saved_digests += 1;
+        if self.awaited_digests == 1 {
+            pause_shards(ctx, false, out);
+        }
+        self.awaited_digests = self.awaited_digests.saturating_sub(1);
     }
 
     /// A shard has ended its checkpoint. True when all have: the log up to there is free then.
@@ -172,6 +210,12 @@ impl Checkpoints {
             self.written = std::mem::take(&mut self.writing);
         }
         self.under_way.is_empty()
+    }
+}
+
+fn pause_shards(ctx: &mut StepContext, is_paused: bool, out: &mut Outbox) {
+    for shard in ctx.topology.router().all().iter() {
+        ctx.send_shard(shard, ToShard::PauseCheckpoint(is_paused), out);
     }
 }
 

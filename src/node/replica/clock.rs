@@ -105,6 +105,8 @@ impl Replica {
         self.full_disks.tick(ctx.now, &self.state, &self.log.wal, out);
         self.act_on_full_disks(ctx, out);
         self.watch_headroom(ctx, out);
+        self.watch_divergence(ctx, out);
+        self.tell_committed(out);
         self.defragmenting.answer(ctx, out);
         self.rounds.ask(&mut self.log);
         self.forwarded.tick(ctx, leader, out);
@@ -134,11 +136,11 @@ impl Replica {
     /// With each tick of a member that does not lead.
     fn follow(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
         let (leader, election_ms) = (self.log.orderer.leader(), ctx.config.election_ms());
-        if !self.has_store()
+        if !self.is_trusted()
             && self.follows()
             && leader.is_some_and(|leader| self.peers.get(leader).is_heard(ctx.now, election_ms))
         {
-            // It leads only if no member with a store wins an election.
+            // It leads only if no member with a good store wins an election.
             self.campaigns_at = ctx.now.plus_ms(election_ms / 2);
         }
         if let Some(leader) = leader
@@ -158,6 +160,7 @@ impl Replica {
             is_disk_full: self.full_disks.contains(self.state.own),
             has_caught_up: self.rounds.has_caught_up(),
             is_cluster_still: self.health.is_cluster_still(),
+            is_in_doubt: self.divergence.is_in_doubt(),
         };
         self.copying.tick(ctx.now, election_ms, own, out);
     }

@@ -53,6 +53,8 @@ pub(super) struct CopyingState {
     pub(super) has_caught_up: bool,
     /// The leader has committed nothing lately.
     pub(super) is_cluster_still: bool,
+    /// The own store may have writes that no other has, so it must not make room for a copy.
+    pub(super) is_in_doubt: bool,
 }
 
 #[derive(Debug)]
@@ -125,6 +127,13 @@ impl Copying {
         }
     }
 
+    /// Gives up the pass that gets pages from this member, if there is one.
+    pub(super) fn cancel_from(&mut self, source: MemberId, out: &mut Outbox) {
+        if self.pass.take_if(|pass| pass.source == source).is_some() {
+            out.copy.push(CopyOp::Cancel);
+        }
+    }
+
     /// Begins a pass, or gives one up.
     pub(super) fn tick(
         &mut self,
@@ -170,7 +179,8 @@ impl Copying {
         let (number, source) = (self.passes, order.source);
         self.pass = Some(Pass { number, source, moved: now, has_pages: false });
         let least = order.least.max(self.covered).max(own.applied);
-        out.copy.push(CopyOp::Begin(number, CopyOrder { least, ..order.clone() }));
+        let has_spare = order.has_spare && !own.is_in_doubt;
+        out.copy.push(CopyOp::Begin(number, CopyOrder { least, has_spare, ..order.clone() }));
     }
 
     /// With each tick of a member whose store is damaged: tells the operator if it waits in vain.

@@ -69,10 +69,11 @@ impl Replica {
         ctx.answer(origin, reply, out);
     }
 
-    /// Whether another member has space and a store.
+    /// Whether another member has space, and a store that no quorum has contradicted.
     pub(super) fn could_lead(&self, member: MemberId) -> bool {
         !self.full_disks.contains(member)
             && !self.peers.get(member).report().lacks_store
+            && !self.peers.get(member).report().is_suspect
             && !self.backfills.needs_store(member)
     }
 

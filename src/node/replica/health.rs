@@ -63,6 +63,8 @@ pub(super) struct Progress {
     durable: RaftIndex,
     /// By core.
     pages: Vec<Standstill<u64>>,
+    /// A checkpoint waits for a file on the disk of the pages.
+    digests: Standstill<u64>,
     commit: Standstill<RaftIndex>,
     /// Ticks until the last stall of the log is forgotten, and that of the pages.
     log_memory: usize,
@@ -108,6 +110,7 @@ impl Progress {
         for (core, number) in self.pages.iter_mut().zip(shared.store.page_waits()) {
             core.tick((number != 0).then_some(number));
         }
+        self.digests.tick(log.checkpoints.awaited_digests());
         let remember = |memory: usize, ticks: usize| match self.is_stall(ticks) {
             true => STALL_MEMORY_TIMEOUTS * self.timeout,
             false => memory.saturating_sub(1),
@@ -134,7 +137,7 @@ impl Progress {
     }
 
     fn page_ticks(&self) -> usize {
-        self.pages.iter().map(|core| core.ticks).max().unwrap_or(0)
+        self.pages.iter().map(|core| core.ticks).fold(self.digests.ticks, usize::max)
     }
 
     /// Whether a write of the log has lasted for more than two ticks.

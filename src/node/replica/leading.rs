@@ -35,7 +35,7 @@ impl Replica {
         match obstacle.filter(|_| !is_transferring && !is_planted(Canary::StalledLeaderStays)) {
             Some(obstacle) => self.give_up_lead(obstacle, ctx, out),
             // It leads only to pass its entries on. The reports tell who could take over.
-            None if !self.has_store() && self.has_all_reports(ctx) => {
+            None if !self.is_trusted() && self.has_all_reports(ctx) => {
                 let candidates = self.fittest(self.heard_voters(ctx));
                 self.log.orderer.hand_over(&candidates, &mut self.log.group);
             }
@@ -95,7 +95,7 @@ impl Replica {
     /// Names the source of a copy: this member, or a fit follower if this one cannot lend. When a
     /// source fails, the one with the next higher ID follows, so that each gets its turn.
     fn copy_order(&self, member: MemberId, ctx: &StepContext) -> Option<CopyOrder> {
-        let own = Some(self.state.own).filter(|_| self.has_store());
+        let own = Some(self.state.own).filter(|_| self.is_trusted());
         let is_free = self.lending.borrower().is_none_or(|borrower| borrower == member);
         let is_fit = |id: &MemberId| {
             let peer = self.peers.get(*id);

@@ -11,17 +11,18 @@
 //! itself, unless its store is the last one: a store with a bad page is worth more than none.
 
 use crate::base::{CopyId, MemberId};
-use crate::node::copy::DamagedPage;
+use crate::node::copy::{DamagedPage, LentStore};
 use crate::node::mail::ToShard;
 use crate::node::{Damage, Notice, Outbox, StepContext, Stop};
+use crate::orderer::LogDigests;
 use crate::shard::pages::HeldPages;
 
 #[derive(Debug)]
 enum LoanStage {
     /// The next checkpoint is for this copy.
     Due,
-    /// Pages of shards that have ended it.
-    Begun(Vec<HeldPages>),
+    /// The checkpoint is under way. It has the pages of the shards that have ended it.
+    Begun(LentStore),
     Lent,
 }
 
@@ -78,20 +79,20 @@ impl Lending {
     }
 
     /// A checkpoint has begun.
-    pub(super) fn begun(&mut self) {
+    pub(super) fn begun(&mut self, digests: &LogDigests) {
         if let Some(Loan { stage: stage @ LoanStage::Due, .. }) = &mut self.loan {
-            *stage = LoanStage::Begun(Vec::new());
+            *stage = LoanStage::Begun(LentStore { shards: Vec::new(), digests: digests.clone() });
         }
     }
 
     /// A shard has ended the checkpoint, and holds its pages.
     pub(super) fn holds(&mut self, ctx: &StepContext, pages: HeldPages, out: &mut Outbox) {
         let Some(Loan { copy, stage, .. }) = &mut self.loan else { return };
-        let LoanStage::Begun(held) = stage else { return };
-        held.push(pages);
-        if held.len() == ctx.topology.router().all().iter().count() {
-            held.sort_unstable_by_key(|one| one.superblock.identity.shard);
-            out.lent.push((*copy, Some(std::mem::take(held))));
+        let LoanStage::Begun(store) = stage else { return };
+        store.shards.push(pages);
+        if store.shards.len() == ctx.topology.router().all().iter().count() {
+            store.shards.sort_unstable_by_key(|one| one.superblock.identity.shard);
+            out.lent.push((*copy, Some(store.clone())));
             *stage = LoanStage::Lent;
         }
     }

@@ -88,10 +88,16 @@ impl MemberLog {
         let ChainPoint { index, term, .. } = oldest.applied;
         let (hard_state, found) = (boot.recovered.hard_state, boot.recovered.last().index);
         let log = (found, boot.recovered.log_bytes);
-        let base = Base { index, term, revision: oldest.revision };
+        let digests = boot.digests().cloned();
+        let base = Base { index, term, revision: oldest.revision, digests };
         let place = move |key: &[u8]| router.shard_of(key);
+        let mut orderer = Orderer::recover(&group, hard_state, base, boot.entries, place)?;
+        // The others may have stopped together with this member.
+        for (id, _) in members.iter().filter(|(id, _)| *id != config.member) {
+            orderer.digests_mut().guess_position(id, hard_state.commit);
+        }
         Ok(MemberLog {
-            orderer: Orderer::recover(&group, hard_state, base, boot.entries, place)?,
+            orderer,
             group: OrdererOutput::default(),
             wal,
             checkpoints: Checkpoints::new((index, term), oldest.revision, log),

@@ -68,13 +68,19 @@ impl Replica {
                 }
             }
             ToOrderer::Copy(number, event) => self.copying.on_event(number, *event, ctx.now, out),
-            ToOrderer::Marked(mark, result) => self.marked(&mark, result, out),
+            ToOrderer::Marked(mark, result) => self.marked(ctx, &mark, result, out),
             other => unreachable!("{other:?} is for the snapshots of this core"),
         }
     }
 
     /// The member can go on without any mark but that of its loss.
-    fn marked(&mut self, mark: &Mark, result: Result<(), String>, out: &mut Outbox) {
+    fn marked(
+        &mut self,
+        ctx: &mut StepContext,
+        mark: &Mark,
+        result: Result<(), String>,
+        out: &mut Outbox,
+    ) {
         match (mark, result) {
             (Mark::Loss(loss), Ok(())) => self.admission.marked(*loss),
             (Mark::Loss(_), Err(why)) => out.stop(Stop::Fault(why)),
@@ -82,7 +88,8 @@ impl Replica {
                 assert!(self.unsaved_rosters > 0, "a roster was saved without a request");
                 self.unsaved_rosters -= 1;
             }
-            (Mark::Repair | Mark::Scrubbed, _) => {}
+            (Mark::Digests(_), _) => self.log.checkpoints.digests_saved(ctx, out),
+            (Mark::Repair | Mark::Scrubbed | Mark::Cleared, _) => {}
         }
     }
 

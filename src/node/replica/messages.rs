@@ -27,6 +27,7 @@ impl Replica {
                 self.backfills.on_read(&read, &bytes, &mut self.log, &self.state.metrics, out);
             }
             Input::Greeted(greeting) => self.greeted(greeting, out),
+            Input::Disputed(dispute) => self.disputed(ctx, *dispute, out),
             Input::Connected(member) => {
                 self.state.connected.entry(member).or_insert(ctx.now);
                 self.logins.update_receivers(ctx, &self.state, out);
@@ -39,7 +40,7 @@ impl Replica {
             Input::Lend { member, copy } => {
                 // It takes no quorum: members of version 1 do not vote while they copy.
                 let can_lend =
-                    self.has_store() && self.has_replayed && self.state.members.is_recorded();
+                    self.is_trusted() && self.has_replayed && self.state.members.is_recorded();
                 match can_lend && self.lending.ask(ctx, member, copy, out) {
                     true => self.log.checkpoints.want(),
                     false => out.lent.push((copy, None)),
@@ -56,6 +57,9 @@ impl Replica {
         let has_promised = self.log.orderer.has_voted() || self.log.last() > RaftIndex(0);
         self.admission.greeted(&greeting, has_promised);
         self.peers.greeted(&greeting);
+        self.divergence.greeted(greeting.member, greeting.life, self.stepped);
+        // A fork may have come to light during the handshake.
+        out.hang_up.extend(self.divergence.shuns(greeting.member).then_some(greeting.member));
         let Greeting { member, life, name, client_urls, newest_format, .. } = greeting;
         self.state.readable.insert(member, newest_format);
         self.state.oldest_met = self.state.oldest_met.min(newest_format);
@@ -69,7 +73,11 @@ impl Replica {
     }
 
     fn disconnected(&mut self, ctx: &mut StepContext, member: MemberId, out: &mut Outbox) {
-        self.state.connected.remove(&member);
+        // If this member restarts too, it still has to know where the other one's log ends.
+        if self.state.connected.remove(&member).is_some() && !self.log.checkpoints.awaits_digests()
+        {
+            self.save_digests(out);
+        }
         self.logins.update_receivers(ctx, &self.state, out);
         self.admission.disconnected(member);
         self.log.orderer.unreachable(member);
@@ -88,13 +96,16 @@ impl Replica {
         out: &mut Outbox,
     ) -> Option<Submission> {
         // This member may have learned its history ID after the handshake.
-        if histories_differ(self.state.history, self.peers.get(member).history) {
+        if histories_differ(self.state.history, self.peers.get(member).history)
+            || self.divergence.shuns(member)
+        {
             return None;
         }
         match message {
             PeerMessage::Raft(message) => self.receive_raft(ctx, message),
             PeerMessage::Leader(report) => self.leader_reported(ctx, member, *report, out),
             PeerMessage::Follower(report) => self.peers.reported(member, report),
+            PeerMessage::Committed(point) => self.heard_committed(ctx, member, point, out),
             PeerMessage::Admit => self.asked_admission(member),
             PeerMessage::Admitted(term, barrier) => {
                 if self.admission.admitted(term, barrier, out) {
@@ -142,7 +153,7 @@ impl Replica {
     /// Whether this member evaluates the calls of another one, now or when its term opens.
     fn evaluates_for(&self, member: MemberId) -> bool {
         matches!(self.role, TermRole::Elected { .. } | TermRole::Leader(_))
-            && self.has_store()
+            && self.is_trusted()
             && self.state.members.get(member).is_some()
     }
 
@@ -160,7 +171,7 @@ impl Replica {
                 self.backfills.answered(&message);
                 true
             }
-            MessageKind::TimeoutNow => self.has_store(),
+            MessageKind::TimeoutNow => self.is_trusted(),
             _ if is_vote && is_planted(Canary::CopyingMemberDoesNotVote) => {
                 self.has_store() && !self.copying.is_active()
             }
@@ -211,6 +222,7 @@ impl Replica {
             lacks_store: !self.has_store(),
             refuses_entries: !self.takes_entries(ctx),
             has_headroom: ctx.fill().has_headroom(),
+            is_suspect: self.divergence.suspicion().is_some(),
             ..self.health.report()
         };
         out.peers.push((leader, PeerMessage::Follower(report)));

@@ -8,6 +8,7 @@
 //! | `role`, `terms`, `hand_over`, `leading` | who leads |
 //! | `rounds`, `pruning`, `defragmenting`, `logins`, `hash_checks` | what calls wait for |
 //! | `admission`, `backfill`, `copying`, `lending` | members that are new, lost or far behind |
+//! | `standing`, `divergence` | members that disagree |
 //! | `health`, `full_disks`, `peers` | whether members make progress |
 //! | `space` | a store near its quota |
 //! | `messages`, `mail`, `clock` | input from members, from cores, and from time |
@@ -30,6 +31,7 @@ mod checkpoints;
 mod clock;
 mod copying;
 mod defragmenting;
+mod divergence;
 mod full_disks;
 mod hand_over;
 mod hash_checks;
@@ -47,6 +49,7 @@ mod pruning;
 mod role;
 mod rounds;
 mod space;
+mod standing;
 mod terms;
 
 use std::sync::Arc;
@@ -56,7 +59,6 @@ use crate::base::effect::Effect;
 use crate::base::format::StorageFormat;
 use crate::base::record::Malformed;
 use crate::base::shared::Shared;
-use crate::base::shell::SET_ASIDE;
 use crate::base::{MemberId, RaftIndex, Revision, Term, Tick};
 use crate::lease::LeaseMetrics;
 use crate::node::leadership::Leadership;
@@ -74,6 +76,7 @@ use admission::Admission;
 use backfill::Backfills;
 use copying::Copying;
 use defragmenting::Defragmenting;
+use divergence::Divergence;
 use full_disks::FullDisks;
 use hand_over::HandOver;
 use hash_checks::HashChecks;
@@ -139,6 +142,7 @@ pub struct Replica {
     backfills: Backfills,
     copying: Copying,
     lending: Lending,
+    divergence: Divergence,
     /// No member needs the entries up to this one.
     unneeded: RaftIndex,
     /// What the data directory says of the members, or will say when so many marks are written.
@@ -187,8 +191,10 @@ impl Replica {
         let may_upgrade =
             (is_new || config.has_moved) && config.initial_format == StorageFormat::NEWEST;
         let format_ms = if may_upgrade { NEW_CLUSTER_FORMAT_MS } else { 0 };
+        let divergence = Divergence::new(&boot.marks, now);
+        let is_trusted = store == StoreState::Whole && boot.marks.suspicion.is_none();
         let log = MemberLog::new(boot, wal, &state.members, config, topology);
-        let wait_ms = if store == StoreState::Whole { 0 } else { config.election_ms() };
+        let wait_ms = if is_trusted { 0 } else { config.election_ms() };
         Ok(Replica {
             log: log.map_err(BootError::Malformed)?,
             log_space: LogSpace::new(now),
@@ -213,6 +219,7 @@ impl Replica {
             backfills: Backfills::default(),
             copying,
             lending: Lending::default(),
+            divergence,
             unneeded: RaftIndex(0),
             roster,
             unsaved_rosters: 0,
@@ -271,7 +278,7 @@ impl Replica {
         self.assert_promises_are_durable();
         moved |= self.write(ctx, out);
         self.log.refuse_abandoned(ctx, out);
-        self.send(out);
+        self.send(ctx, out);
         self.wake(ctx.now, out);
         self.assert_invariants(ctx);
         moved
@@ -388,8 +395,9 @@ impl Replica {
         let is_ready = self.has_store() && self.log.group.committed.is_empty();
         let is_due = self.log.checkpoints.is_due(ctx) && is_ready && self.unsaved_rosters == 0;
         if is_due {
+            self.save_digests(out);
             self.log.checkpoints.begin(ctx, &mut self.log.wal, self.lending.is_due(), out);
-            self.lending.begun();
+            self.lending.begun(self.log.orderer.digests());
             ctx.advance_visible(out);
         }
         is_due
@@ -414,17 +422,14 @@ impl Replica {
     }
 
     /// Sends raft's messages.
-    fn send(&mut self, out: &mut Outbox) {
-        if let Some(why) = self.log.group.contradiction {
-            out.stop(Stop::Fault(format!(
-                "{why}: this member or another one has lost data, or runs on an old copy of its \
-                 directory. This member may have writes that the cluster lacks, so save them with \
-                 `ringbolt utl snapshot save FILE --data-dir DATA_DIR`. To rejoin, then run \
-                 {SET_ASIDE}"
-            )));
+    fn send(&mut self, ctx: &StepContext, out: &mut Outbox) {
+        if let Some(fork) = self.log.group.fork.take() {
+            self.forked(ctx, fork, out);
         }
-        for mut message in self.log.group.messages.drain(..) {
+        let messages = self.log.group.messages.drain(..);
+        for mut message in messages.filter(|message| !self.divergence.shuns(message.to)) {
             self.admission.limit(&mut message);
+            self.log.orderer.add_digest(&mut message);
             out.peers.push((message.to, PeerMessage::Raft(message)));
         }
     }
@@ -486,8 +491,12 @@ impl Replica {
     /// What this member waits for before clients may come.
     #[must_use]
     pub fn awaited(&self) -> Option<&'static str> {
-        if self.admission.is_silent() {
+        if self.divergence.is_expelled() {
+            Some("its turn to rejoin, since its data differs from that of a quorum")
+        } else if self.admission.is_silent() {
             Some(self.admission.awaited())
+        } else if !self.is_open() && !self.follows() && self.divergence.is_in_doubt() {
+            Some("a leader whose log has not forked from its own")
         } else if !self.is_open() && !self.follows() {
             Some(
                 "a leader: most members have to run and to reach each other; if most have lost \
@@ -497,6 +506,8 @@ impl Replica {
             Some("a copy of another member's store")
         } else if !self.takes_part() {
             Some("the entries that it has missed")
+        } else if self.divergence.suspicion().is_some() {
+            Some("a quorum that agrees with its data, since one has contradicted it")
         } else {
             self.hash_checks.holds_start().then_some("the comparison of its store with the others")
         }

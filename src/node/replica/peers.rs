@@ -9,9 +9,13 @@ use crate::orderer::{Message, MessageKind};
 /// Another member, in its present run.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Peer {
-    life: u64,
+    pub(super) life: u64,
     /// Whether it sends and takes reports.
     pub(super) has_reports: bool,
+    /// Whether it compares logs.
+    pub(super) has_digests: bool,
+    /// The newest committed entry of this member that it was told of.
+    told: Option<RaftIndex>,
     /// Its cluster's history ID; 0: not known.
     pub(super) history: u64,
     /// When its last message of raft came.
@@ -44,9 +48,16 @@ impl PeerTable {
     }
 
     pub(super) fn greeted(&mut self, greeting: &Greeting) {
-        let Greeting { member, life, has_reports, history, .. } = *greeting;
+        let Greeting { member, life, has_reports, has_digests, history, .. } = *greeting;
         let known = Some(self.get(member)).filter(|known| known.life == life).unwrap_or_default();
-        self.0.insert(member, Peer { life, has_reports, history, ..known });
+        self.0
+            .insert(member, Peer { life, has_reports, has_digests, told: None, history, ..known });
+    }
+
+    /// Returns whether a member has to be told that this one has committed an entry.
+    pub(super) fn tell(&mut self, member: MemberId, committed: RaftIndex) -> bool {
+        let peer = self.0.get_mut(&member).filter(|peer| peer.has_digests);
+        peer.is_some_and(|peer| peer.told.replace(committed) != Some(committed))
     }
 
     pub(super) fn heard(&mut self, message: &Message, now: Tick) {

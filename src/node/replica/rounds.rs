@@ -16,7 +16,7 @@ use crate::base::shared::RingIndex;
 use crate::base::{CoreId, RaftIndex, Term};
 use crate::node::mail::ToCore;
 use crate::node::{Outbox, StepContext};
-use crate::orderer::Prepared;
+use crate::orderer::{Fork, Prepared};
 
 /// What waits for a round.
 #[derive(Debug)]
@@ -133,7 +133,9 @@ impl Rounds {
                 continue;
             };
             if index < round.committed && context >= round.first {
-                log.group.contradiction = Some("the leader has committed less than this member");
+                let why = "the leader has committed less than this member";
+                let fork = |member| Fork { member, index: round.committed, why };
+                log.group.fork = log.group.fork.or(log.orderer.leader().map(fork));
             } else if let Some(Round { waiters, .. }) = self.under_way.take() {
                 self.confirmed.extend(waiters.into_iter().map(|waiter| match waiter {
                     Waiter::Answers(last, _) => (index.max(last), waiter),

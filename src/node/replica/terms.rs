@@ -121,7 +121,7 @@ impl Replica {
         let is_ready = self.terms.is_closed()
             && ctx.shared.ring.visible().position >= first
             && self.log.group.committed.is_empty();
-        if !is_ready || self.hand_over.is_wanted {
+        if !is_ready || self.hand_over.is_wanted || !self.is_trusted() {
             return false;
         }
         let revision = ctx.shared.ring.visible().revision;

@@ -52,6 +52,10 @@ pub struct MemberMetrics {
     pub cleared_alarms: Counter,
     /// 1 while a NOSPACE alarm is on that the cluster does not clear by itself.
     pub needs_disarm: Gauge,
+    /// Members whose logs have forked from this member's.
+    pub forked_members: Gauge,
+    /// 1 while this member does not serve because a quorum has contradicted it.
+    pub is_suspect: Gauge,
     alarms: Mutex<Vec<(MemberId, AlarmKind)>>,
 }
 
@@ -77,6 +81,8 @@ impl Default for MemberMetrics {
             awaiting_space: Gauge::default(),
             cleared_alarms: Counter::default(),
             needs_disarm: Gauge::default(),
+            forked_members: Gauge::default(),
+            is_suspect: Gauge::default(),
             alarms: Mutex::default(),
         }
     }

@@ -23,6 +23,12 @@ pub enum Notice {
     HashDiffers(MemberId, Revision),
     /// A committed change does not fit its state, so the leader that made it had another one.
     Mismatch(Mismatch),
+    /// The log of this member has forked from its own, at this entry or before it.
+    Forked(MemberId, RaftIndex),
+    /// A quorum has contradicted it a second time, so it waits for its turn to rejoin.
+    Expelled,
+    /// It was contradicted in an earlier run, and agrees with a quorum now.
+    Cleared,
     /// It begins to copy the store of this member.
     CopyBegins(MemberId),
     /// The log has reached it again, so it gives up the copy.

@@ -12,6 +12,7 @@ use crate::base::log::Entry as LogEntry;
 use crate::base::members::MemberChange;
 use crate::base::record::Malformed;
 use crate::base::{LeaseId, MemberId, RaftIndex, ShardId};
+use crate::orderer::LogDigests;
 use crate::shard::disk::{DiskFault, NO_START, REMEDY};
 use crate::shard::pages::{
     self, Extent, FileId, FileIdentity, HEAD_BYTES, PageFileRefusal, PageMedium, SUPERBLOCK_UNITS,
@@ -344,6 +345,13 @@ impl Boot {
         let all = self.starts.iter().map(|start| &start.superblock);
         let oldest = all.min_by_key(|superblock| superblock.state.applied.index);
         oldest.expect("a member has a shard")
+    }
+
+    /// The saved digests, if they belong to this log.
+    #[must_use]
+    pub fn digests(&self) -> Option<&LogDigests> {
+        let saved = self.marks.digests.as_ref().filter(|saved| saved.fits(&self.recovered));
+        saved.map(|saved| &saved.digests)
     }
 
     /// Leases and their TTLs in seconds.

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use crate::base::members::Members;
 use crate::base::{MemberId, RaftIndex, ShardId, Term};
+use crate::orderer::LogDigests;
 use crate::shard::pages::{PageRef, Superblock};
+use crate::shard::wal::Recovered;
 
 /// Whether the member may have forgotten what it voted for or acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,6 +38,33 @@ pub struct Damage {
     pub page: Option<(ShardId, PageRef)>,
 }
 
+/// The digests of the log, for the next start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SavedDigests {
+    /// The digests.
+    pub digests: LogDigests,
+    /// The checksum of the frame of their newest entry. A log without that frame is another one,
+    /// or has gone on under a release that keeps no digests.
+    pub frame_checksum: u32,
+}
+
+impl SavedDigests {
+    /// Whether they belong to this log.
+    #[must_use]
+    pub fn fits(&self, log: &Recovered) -> bool {
+        let head = self.digests.head();
+        let own = (head.index, head.term, self.frame_checksum);
+        log.points().chain([log.base()]).any(|at| (at.index, at.term, at.checksum) == own)
+    }
+}
+
+/// Why a quorum of voters has contradicted the member. It does not serve until it is cleared.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Suspicion {
+    /// Its log has forked from theirs.
+    Fork,
+}
+
 /// A change that the runtime makes durable, and then reports back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Mark {
@@ -47,6 +76,10 @@ pub enum Mark {
     Repair,
     /// All shards have checked all of their pages.
     Scrubbed,
+    /// The digests of the log.
+    Digests(SavedDigests),
+    /// The member agrees with a quorum again.
+    Cleared,
 }
 
 /// The store of another member, at the end of a copy.
@@ -61,6 +94,10 @@ pub struct StoreCopy {
     /// Bytes that came over the network. `None`: the copy has not begun, because it only fits in
     /// the place of this member's own pages.
     pub fetched: Option<u64>,
+    /// The digests of the entries that the store covers, if the source has any.
+    pub digests: Option<LogDigests>,
+    /// The source's log is proven to be the same as this member's up to this entry.
+    pub agreed: RaftIndex,
 }
 
 impl StoreCopy {
@@ -94,4 +131,12 @@ pub struct Marks {
     pub has_partial_copy: bool,
     /// Repairs within the last day.
     pub repairs: usize,
+    /// The digests of the log, as an earlier run has saved them.
+    pub digests: Option<SavedDigests>,
+    /// A quorum has contradicted the member in an earlier run.
+    pub suspicion: Option<Suspicion>,
+    /// Milliseconds until the member may set its data aside again because it differs.
+    pub rejoin_wait_ms: u64,
+    /// The free space of the store's disk, if it is known.
+    pub free_bytes: Option<u64>,
 }

@@ -10,12 +10,13 @@
 //! | no superblock, or no store yet | refuses | boots without store and entries, as a lost member |
 //! | a finished copy | | switches, unless the copy is older than its own store |
 //!
-//! A start deletes no log. It gives up its own pages only for a store that covers as much.
+//! A start deletes no log. It gives up its own pages only for a store that covers as much, and it
+//! sets them aside unless that store is proven to continue them.
 
 use std::sync::Arc;
 
 use super::boot::{Boot, Ownership, Refused, ShardStart, StoreState, read_meta, start_of};
-use super::marks::{Damage, Loss, Marks, StoreCopy};
+use super::marks::{Damage, Loss, Marks, SavedDigests, StoreCopy};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::{RaftIndex, ShardId};
 use crate::shard::pages::{
@@ -40,6 +41,10 @@ pub enum StartupPlan {
         superblocks: Vec<Superblock>,
         /// Whether the own store was damaged.
         is_repair: bool,
+        /// Whether the own store is set aside. It may have writes that the copy lacks.
+        keeps_own: bool,
+        /// The digests of the entries that the copy covers.
+        digests: Option<SavedDigests>,
     },
     /// The own page files are cut to their superblocks. Then the start begins again.
     MakeRoom {
@@ -94,10 +99,15 @@ pub fn startup_plan(
     }
     if let Some(copy) = marks.copy.take().filter(|copy| copy.index() >= store.covered()) {
         let is_repair = store.real_damage().is_some();
-        return Ok(match copy.fetched {
-            Some(_) => StartupPlan::Switch { superblocks: own(copy, whose, &recovered), is_repair },
-            None => StartupPlan::MakeRoom { is_repair },
-        });
+        if copy.fetched.is_none() {
+            return Ok(StartupPlan::MakeRoom { is_repair });
+        }
+        let keeps_own = !marks.lacks_store
+            && !store.is_continued_by(&copy, &recovered, marks.suspicion.is_some());
+        let superblocks = own(copy.superblocks, whose, &recovered);
+        let frame_checksum = superblocks[0].state.applied.checksum;
+        let digests = copy.digests.map(|digests| SavedDigests { digests, frame_checksum });
+        return Ok(StartupPlan::Switch { superblocks, is_repair, keeps_own, digests });
     }
     let is_repaired = is_forced || matches!(marks.loss, Loss::Admitted(..));
     let unrepaired = store.real_damage().or(log_damage.as_ref().filter(|_| !is_repaired));
@@ -161,6 +171,22 @@ impl FoundStore {
     /// What is wrong with the pages, unless the member has deleted them itself.
     fn real_damage(&self) -> Option<&Refused> {
         self.damage.as_ref().filter(|why| **why != Refused::MadeRoom)
+    }
+
+    /// Whether nothing is lost if a copy replaces these pages, and the log if that ends before it.
+    fn is_continued_by(&self, copy: &StoreCopy, log: &Recovered, is_suspect: bool) -> bool {
+        let is_empty = self.covered().max(log.last().index) == RaftIndex(0);
+        let keeps_log = log.points().any(|at| is_last_of(copy, at));
+        let replaced = if keeps_log { RaftIndex(0) } else { log.hard_state.commit };
+        match self.state() {
+            _ if self.damage == Some(Refused::MadeRoom) => true,
+            StoreState::Whole if is_empty => true,
+            StoreState::Missing => false,
+            StoreState::Whole | StoreState::Damaged => {
+                let needed = self.covered().max(replaced).max(RaftIndex(1));
+                copy.agreed >= needed && !is_suspect || is_planted(Canary::UnprovenStoreDeleted)
+            }
+        }
     }
 
     fn state(&self) -> StoreState {
@@ -244,10 +270,14 @@ fn is_gone(files: &dyn PageMedium, whose: &Ownership, damage: Damage) -> bool {
     })
 }
 
+fn is_last_of(copy: &StoreCopy, at: ChainPoint) -> bool {
+    let last = copy.superblocks.first().map(|first| first.state.applied);
+    last.is_some_and(|last| (last.index, last.term) == (at.index, at.term))
+}
+
 /// The superblocks of a copy, as this member's own. If its log holds the copy's last entry, all
 /// later entries stay: the member may have acknowledged them.
-fn own(copy: StoreCopy, whose: &Ownership, log: &Recovered) -> Vec<Superblock> {
-    let mut superblocks = copy.superblocks;
+fn own(mut superblocks: Vec<Superblock>, whose: &Ownership, log: &Recovered) -> Vec<Superblock> {
     for superblock in &mut superblocks {
         let ChainPoint { index, term, .. } = superblock.state.applied;
         let mut points = log.points().chain([log.base()]);

@@ -199,7 +199,7 @@ pub fn log_end(
     router: Router,
 ) -> Result<VecDeque<Arc<Batch>>, ReshardError> {
     let ChainPoint { index, term, .. } = boot.oldest().state.applied;
-    let base = Base { index, term, revision: boot.oldest().state.revision };
+    let base = Base { index, term, revision: boot.oldest().state.revision, digests: None };
     let group = GroupConfig {
         member,
         voters: vec![member],

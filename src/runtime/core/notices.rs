@@ -35,6 +35,18 @@ pub(super) fn log(own: MemberId, notice: Notice) {
                     {SET_ASIDE}, start it, and then disarm the CORRUPT alarm"));
         }
         Notice::Mismatch(mismatch) => log_mismatch(mismatch),
+        Notice::Forked(member, index) => {
+            log!(Error, "the log of a member has forked from this member's; the two do not talk",
+                 "remote-peer-id" => format!("{member:x}"), "index" => index.0);
+        }
+        Notice::Expelled => {
+            log!(
+                Error,
+                "a quorum of voters has contradicted this member a second time; it waits \
+                         for its turn to rejoin"
+            );
+        }
+        Notice::Cleared => log!(Warn, "this member agrees with a quorum again, and may serve"),
         Notice::CopyBegins(source) => {
             log!(Info, "copying the store of another member",
                  "remote-peer-id" => format!("{source:x}"));

@@ -34,6 +34,7 @@ impl OrdererIo {
     pub(super) fn send(&self, out: &mut Outbox, logins: &Logins, event_loop: &Weak<EventLoop>) {
         out.tokens.drain(..).for_each(|token| logins.learn(token));
         let Some(links) = &self.links else { return out.peers.clear() };
+        out.hang_up.drain(..).for_each(|member| links.hang_up(member));
         for member in out.token_receivers.drain(..) {
             let tokens = logins.live().into_iter();
             tokens.for_each(|token| links.send(member, PeerMessage::Token(token)));

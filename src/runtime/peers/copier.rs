@@ -152,7 +152,7 @@ impl CopyWorker {
         };
         let (hello, pipe) =
             call(&address, &own_hello, note_socket).map_err(|why| theirs(String::from(why)))?;
-        check_source(&own_hello, &hello).map_err(theirs)?;
+        let agreed = check_source(&own_hello, &hello).map_err(theirs)?;
         let mut files = PassFiles {
             worker: self,
             number,
@@ -167,7 +167,7 @@ impl CopyWorker {
             return Err(theirs("it sends no store"));
         };
         let room = files.folder.room().map_err(own)?;
-        let mut pass = CopyPass::begin(order, own_hello.cluster, &store, room)?;
+        let mut pass = CopyPass::begin(order, own_hello.cluster, &store, agreed, room)?;
         let mut told = self.clock.now();
         while !pass.step(&mut files).inspect_err(|error| files.tell_source(error))? {
             files.go_on()?;

@@ -15,15 +15,15 @@ use crate::base::{CopyId, ShardId};
 use crate::frontend::http::metrics::PeerMeters;
 use crate::log;
 use crate::node::Input;
-use crate::node::copy::DamagedPage;
-use crate::peers::{FrameDecoder, Hello, PeerFrame, Store, encode};
+use crate::node::copy::{DamagedPage, LentStore};
+use crate::peers::{FrameDecoder, Hello, PeerFrame, encode};
 use crate::runtime::clock::Clock;
 use crate::runtime::core::bell::Promise;
 use crate::runtime::core::reactor::{self, Reactor};
 use crate::runtime::net::pipe::SocketPipe;
 use crate::runtime::storage::direct;
 use crate::runtime::storage::page_files::PageDir;
-use crate::shard::pages::{Extent, FileId, HeldPages, UNIT_BYTES};
+use crate::shard::pages::{Extent, FileId, UNIT_BYTES};
 
 /// Units that are read and sent at once.
 const PIECE_UNITS: u32 = 32;
@@ -35,7 +35,7 @@ const BUSY_PIECE_MS: u64 = 4;
 /// Time for a member to take one piece, or to ask for more. Then its checkpoint is held no longer.
 const SILENCE_MS: u64 = 60_000;
 
-type HeldCheckpoint = Option<Vec<HeldPages>>;
+type HeldCheckpoint = Option<LentStore>;
 
 /// Why a store was not sent whole.
 #[derive(Debug)]
@@ -113,19 +113,17 @@ impl Lender {
     /// Sends the superblocks, then the pages that are asked for until the member hangs up.
     async fn serve(
         &self,
-        held: &[HeldPages],
+        held: &LentStore,
         mut frames: FrameDecoder,
         pipe: &mut SocketPipe,
     ) -> Result<u64, LoanError> {
-        let superblocks = held.iter().map(|one| Bytes::copy_from_slice(&one.superblock.encode()));
-        let bytes = held.iter().map(|one| one.units * UNIT_BYTES).sum();
-        send(pipe, PeerFrame::Store(Store { superblocks: superblocks.collect(), bytes })).await?;
+        send(pipe, PeerFrame::Store(held.offer())).await?;
         let mut sent = 0;
         loop {
             let said = frames.take().map_err(|malformed| io::Error::other(malformed.0))?;
             let is_held = |shard: ShardId, extent: &Extent| {
                 let end = extent.unit.checked_add(extent.units);
-                end.zip(held.get(usize::from(shard.0)))
+                end.zip(held.shards.get(usize::from(shard.0)))
                     .is_some_and(|(end, one)| end <= one.superblock.file_units)
             };
             match said {

@@ -18,7 +18,7 @@ use crate::base::shared::Shared;
 use crate::base::{CopyId, MemberId};
 use crate::frontend::http::metrics::PeerMeters;
 use crate::log;
-use crate::node::copy::CopyOp;
+use crate::node::copy::{CopyOp, LentStore};
 use crate::node::{Core, Input, PeerMessage};
 use crate::peers::{Channel, Handshake, Hello, PeerFrame, Verdict, greeting};
 use crate::runtime::clock::Clock;
@@ -27,8 +27,6 @@ use crate::runtime::core::mailbox::{Arrival, Mailboxes};
 use crate::runtime::core::reactor;
 use crate::runtime::net::pipe::SocketPipe;
 use crate::runtime::net::tls::Session;
-
-use crate::shard::pages::HeldPages;
 
 /// Time between two questions whether a member is there.
 const PING_MS: u64 = 1_000;
@@ -139,6 +137,13 @@ impl Links {
         .detach();
     }
 
+    /// Ends the connections to a member.
+    pub(in crate::runtime) fn hang_up(&self, member: MemberId) {
+        if let Some(other) = self.other(member) {
+            other.links.borrow().iter().for_each(|link| link.end());
+        }
+    }
+
     /// Begins an operation of a copy.
     pub(in crate::runtime) fn copy(&self, mut op: CopyOp) {
         if let CopyOp::Begin(_, order) = &mut op
@@ -198,7 +203,7 @@ impl Links {
     }
 
     /// The member lends the pages of a checkpoint, or does not now.
-    pub(in crate::runtime) fn lent(&self, copy: CopyId, held: Option<Vec<HeldPages>>) {
+    pub(in crate::runtime) fn lent(&self, copy: CopyId, held: Option<LentStore>) {
         self.lender.lent(copy, held);
     }
 
@@ -210,22 +215,29 @@ impl Links {
 
     /// Looks at this member's side of a handshake.
     fn handshake<T>(&self, look: impl FnOnce(Handshake<'_>) -> T) -> T {
-        let event_loop = self.event_loop.upgrade();
-        let own = event_loop.and_then(|own| own.look(Core::introduction));
         let members = Arc::clone(&self.members.borrow());
-        look(Handshake {
-            fixed: &self.setup.hello,
-            own: own.unwrap_or_default(),
-            members: &members,
-            set_aside: &self.setup.set_aside,
-        })
+        let with = |core: Option<&Core>| {
+            look(Handshake {
+                fixed: &self.setup.hello,
+                own: core.and_then(Core::introduction).unwrap_or_default(),
+                core,
+                members: &members,
+                set_aside: &self.setup.set_aside,
+            })
+        };
+        match self.event_loop.upgrade() {
+            Some(event_loop) => event_loop.look(|core| with(Some(core))),
+            None => with(None),
+        }
     }
 
     /// Acts on the verdict about a member. Fails if the two do not talk.
     fn obey(&self, verdict: Verdict, member: MemberId) -> Result<(), String> {
         let refusal = verdict.refusal(member);
-        if let (Verdict::Stop(why), Some(event_loop)) = (verdict, self.event_loop.upgrade()) {
-            event_loop.supervisor.stop(why);
+        match (verdict, self.event_loop.upgrade()) {
+            (Verdict::Stop(why), Some(event_loop)) => event_loop.supervisor.stop(why),
+            (Verdict::Dispute(_, dispute), _) => self.tell(Input::Disputed(dispute)),
+            _ => {}
         }
         refusal.map_or(Ok(()), Err)
     }

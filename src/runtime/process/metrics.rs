@@ -8,14 +8,14 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::base::kube_key::Class;
-use crate::base::metrics::{Counter, Histogram};
+use crate::base::metrics::{Counter, Gauge, Histogram};
 use crate::base::shared::Shared;
 use crate::base::{MemberId, Tick};
 use crate::config::Gates;
 use crate::frontend::http::HealthMeters;
 use crate::frontend::http::metrics::{
-    Buckets, ClassSample, CompactionSample, DiskSample, GroupSample, LeaseSample, MetricsSource,
-    PeerMeters, ProcessSample, Sample, SpaceSample, StoreSample, WatchSample,
+    AgreementSample, Buckets, ClassSample, CompactionSample, DiskSample, GroupSample, LeaseSample,
+    MetricsSource, PeerMeters, ProcessSample, Sample, SpaceSample, StoreSample, WatchSample,
 };
 use crate::frontend::meters::Meters;
 use crate::frontend::spans::Tracer;
@@ -132,6 +132,8 @@ pub(in crate::runtime) struct ProcessMetrics {
     pub(in crate::runtime) repairs: u64,
     /// Times that a core has stood still. The watchdog counts them.
     pub(in crate::runtime) core_stalls: Counter,
+    /// Folders with data that is set aside. The writer of marks counts them.
+    pub(in crate::runtime) set_aside_folders: Gauge,
     pub(in crate::runtime) tracer: Option<Arc<Tracer>>,
 }
 
@@ -263,6 +265,18 @@ impl Scraper {
         }
     }
 
+    fn agreement(&self) -> AgreementSample {
+        let set_aside_folders = self.metrics.set_aside_folders.value();
+        let Some((_, member)) = self.metrics.leader.get() else {
+            return AgreementSample { set_aside_folders, ..AgreementSample::default() };
+        };
+        AgreementSample {
+            forked_members: member.forked_members.value(),
+            is_suspect: member.is_suspect.value() > 0,
+            set_aside_folders,
+        }
+    }
+
     fn leases(&self) -> LeaseSample {
         let Some((leases, _)) = self.metrics.leader.get() else { return LeaseSample::default() };
         LeaseSample {
@@ -325,6 +339,7 @@ impl MetricsSource for Scraper {
                 applies: self.metrics.applies.by_kind().collect(),
                 slow_applies: Some(self.metrics.applies.slow.value()),
             },
+            agreement: self.agreement(),
             store: self.store(),
             compaction: self.compaction(),
             watch: self.watch(),

@@ -178,7 +178,7 @@ fn writers(
     let mailboxes = || Arc::clone(&start.mailboxes);
     let snapshots = SnapshotWriter::start(data_dir.scratch(), &start.node, mailboxes())
         .map_err(|error| format!("cannot start the thread that saves snapshots: {error}"))?;
-    let marks = MarkWriter::start(data_dir.root.clone(), start.node.member, mailboxes())
+    let marks = MarkWriter::start(data_dir.root.clone(), Arc::clone(&start.metrics), mailboxes())
         .map_err(|error| format!("cannot start the thread that writes marks: {error}"))?;
     Ok((snapshots, marks))
 }

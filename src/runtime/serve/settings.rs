@@ -87,6 +87,7 @@ pub(super) fn start(
             is_extensive: config.extensive_metrics,
             repairs: boot.marks.repairs as u64 + u64::from(boot.is_damaged()),
             core_stalls: Default::default(),
+            set_aside_folders: Default::default(),
             tracer,
         }),
         cors: config.cors.clone(),

@@ -6,7 +6,7 @@ use crate::node::{
     Boot, Disks, Mark, Marks, Refused, StartupPlan, StoreCopy, StoreState, startup_plan,
 };
 use crate::runtime::clock::Clock;
-use crate::runtime::storage::datadir::{DataDir, save_mark};
+use crate::runtime::storage::datadir::{DataDir, save_mark, set_aside_folders};
 use crate::runtime::storage::page_files::PageDir;
 use crate::runtime::storage::recovery::{refusal, whose};
 use crate::runtime::storage::segments::SegmentDir;
@@ -20,20 +20,34 @@ pub(super) fn open(
 ) -> Result<Boot, String> {
     // Another release may have changed the files of a copy while this one did not run.
     let mut copy = data_dir.take_switch()?.filter(|_| is_restarted);
+    let own = data_dir.identity.member.member_id;
+    if config.membership.is_forced {
+        // The operator has chosen this member's data.
+        save_mark(&data_dir.root, own, &Mark::Cleared, 0)?;
+    }
     loop {
         let (now_s, finished) = (Clock::unix_ms() / 1_000, copy.take());
         let marks = Marks { is_restarted, copy: finished.clone(), ..data_dir.marks(now_s) };
         let is_repair = match plan(config, data_dir, marks)? {
             StartupPlan::Boot(boot) => {
                 describe(data_dir, &boot);
+                log_set_aside(data_dir);
                 if boot.store == StoreState::Whole {
                     data_dir.clear_damage()?;
                 }
                 data_dir.claim_log();
                 return Ok(*boot);
             }
-            StartupPlan::Switch { superblocks, is_repair } => {
-                data_dir.adopt_copy(&superblocks)?;
+            StartupPlan::Switch { superblocks, is_repair, keeps_own, digests } => {
+                let is_kept = data_dir.adopt_copy(&superblocks, keeps_own)?;
+                if keeps_own {
+                    log_unproven(is_kept);
+                }
+                if let Some(Err(why)) = digests
+                    .map(|digests| save_mark(&data_dir.root, own, &Mark::Digests(digests), now_s))
+                {
+                    log!(Warn, "cannot update the data directory", "error" => why);
+                }
                 finished.iter().for_each(log_switch);
                 is_repair
             }
@@ -48,7 +62,7 @@ pub(super) fn open(
             }
         };
         if is_repair {
-            save_mark(&data_dir.root, data_dir.identity.member.member_id, &Mark::Repair, now_s)?;
+            save_mark(&data_dir.root, own, &Mark::Repair, now_s)?;
         }
     }
 }
@@ -68,6 +82,26 @@ fn plan(config: &Config, data_dir: &DataDir, marks: Marks) -> Result<StartupPlan
 fn log_switch(copy: &StoreCopy) {
     log!(Info, "applied snapshot", "remote-peer-id" => format!("{:x}", copy.source),
          "fetched-bytes" => copy.fetched.unwrap_or(0), "store-bytes" => copy.bytes);
+}
+
+fn log_unproven(is_kept: bool) {
+    let text = match is_kept {
+        true => {
+            "the copied store is not proven to continue this member's own, so that is set aside"
+        }
+        false => {
+            "the copied store is not proven to continue this member's own, but the disk has no \
+                  room to keep both; the own store is deleted"
+        }
+    };
+    log!(Warn, text);
+}
+
+fn log_set_aside(data_dir: &DataDir) {
+    for folder in set_aside_folders(&data_dir.root) {
+        log!(Warn, "data of this member is set aside, and may have writes that the cluster lacks",
+             "folder" => folder.path(), "remedy" => folder.remedy());
+    }
 }
 
 /// Logs damage of the pages.

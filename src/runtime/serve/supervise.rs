@@ -9,7 +9,8 @@ use super::store::log_damage;
 use crate::base::shell::SET_ASIDE;
 use crate::config::{Config, Scheme, Url};
 use crate::log;
-use crate::node::{Core, Damage, RejoinCause, Replica, Stop, Topology};
+use crate::node::{Core, Damage, Rejoin, RejoinCause, RejoinObstacle, Replica, Stop, Topology};
+use crate::runtime::clock::Clock;
 use crate::runtime::core::event_loop::EventLoop;
 use crate::runtime::core::mailbox::Serves;
 use crate::runtime::core::reactor::{self, sleep};
@@ -17,8 +18,8 @@ use crate::runtime::net::acceptor::Acceptor;
 use crate::runtime::net::listener::{BoundUrl, is_secure};
 use crate::runtime::process::{notify, signals};
 use crate::runtime::storage::datadir::{
-    end_move, mark_damaged, mark_rejoin, mark_switch, mark_used, name_data_dir, save_lineage,
-    set_aside_command,
+    end_move, mark_damaged, mark_rejoin, mark_suspect, mark_switch, mark_used, name_data_dir,
+    save_lineage, set_aside_command,
 };
 
 /// Exit code of a member that its disk or an invariant stopped.
@@ -215,34 +216,70 @@ async fn leave(
                  "error" => why);
             signals::ProcessEnd::Code(1)
         }
+        Stop::Suspect(suspicion) => {
+            log!(Error, "a quorum of voters contradicts this member; it stops serving, and \
+                         restarts in place to compare its data once more",
+                 "revision" => start.shared.ring.visible().revision.0,
+                 "keys" => start.shared.store.keys());
+            let root = start.data_dir.clone();
+            restart(reactor::blocking(move || mark_suspect(&root, &suspicion)).await)
+        }
+        Stop::Diverged(obstacle) => {
+            log_divergence(start, obstacle);
+            signals::ProcessEnd::Code(1)
+        }
         Stop::Switch(copy) => {
             log!(Info, "restarting in place to take the store of another member");
             let root = start.data_dir.clone();
             restart(reactor::blocking(move || mark_switch(&root, &copy)).await)
         }
         Stop::Rejoin(rejoin) => {
-            let member = format!("{:x}", rejoin.member);
-            let (revision, keys) =
-                (start.shared.ring.visible().revision, start.shared.store.keys());
-            match rejoin.cause {
-                RejoinCause::Empty => {
-                    log!(Info, "the cluster was restored from a snapshot, or has \
-                    another ID than the flags give; restarting in place to copy its store",
-                    "remote-peer-id" => member)
-                }
-                RejoinCause::SecondCluster => log!(Error, "this member has founded a second \
-                    cluster beside a running one; it sets its own data aside and rejoins",
-                    "remote-peer-id" => member, "revision" => revision.0, "keys" => keys),
-                RejoinCause::RolledBack => log!(Error, "this member was rolled back: its cluster \
-                    has gone on since this copy was made; it sets its own data aside and rejoins",
-                    "remote-peer-id" => member, "revision" => revision.0, "keys" => keys),
-            }
+            log_rejoin(start, &rejoin);
             let root = start.data_dir.clone();
-            restart(reactor::blocking(move || mark_rejoin(&root, &rejoin)).await)
+            restart(
+                reactor::blocking(move || mark_rejoin(&root, &rejoin, Clock::unix_ms() / 1_000))
+                    .await,
+            )
         }
     };
     stop(start, event_loop).await;
     end
+}
+
+fn log_rejoin(start: &ServerContext, rejoin: &Rejoin) {
+    let member = format!("{:x}", rejoin.member);
+    let (revision, keys) = (start.shared.ring.visible().revision, start.shared.store.keys());
+    match rejoin.cause {
+        RejoinCause::Empty => {
+            log!(Info, "the cluster was restored from a snapshot, or has \
+            another ID than the flags give; restarting in place to copy its store",
+            "remote-peer-id" => member)
+        }
+        RejoinCause::SecondCluster => log!(Error, "this member has founded a second \
+            cluster beside a running one; it sets its own data aside and rejoins",
+            "remote-peer-id" => member, "revision" => revision.0, "keys" => keys),
+        RejoinCause::RolledBack => log!(Error, "this member was rolled back: its cluster \
+            has gone on since this copy was made; it sets its own data aside and rejoins",
+            "remote-peer-id" => member, "revision" => revision.0, "keys" => keys),
+        RejoinCause::Diverged => log!(Error, "this member's data differs from that of a \
+            quorum; it sets its own data aside and rejoins",
+            "remote-peer-id" => member, "revision" => revision.0, "keys" => keys),
+    }
+}
+
+fn log_divergence(start: &ServerContext, obstacle: RejoinObstacle) {
+    let why = match obstacle {
+        RejoinObstacle::TooSoon => "it has set its data aside within the last day already: check \
+            its disk and its memory, or remove the file ringbolt/rejoined to let it rejoin again"
+            .to_owned(),
+        RejoinObstacle::NoRoom { needed_bytes, free_bytes } => format!(
+            "a copy of the cluster's store needs {needed_bytes} B, and {free_bytes} B are free: \
+             free some space for --data-dir, and start the member again"
+        ),
+    };
+    log!(Fatal, "this member's data differs from that of a quorum; it keeps its data and stops",
+         "error" => why, "revision" => start.shared.ring.visible().revision.0,
+         "keys" => start.shared.store.keys());
 }
 
 /// Logs where a URL is served.

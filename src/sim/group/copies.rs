@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-
 use super::{CLUSTER, Group, Internal, MS};
-use crate::base::{CopyId, ShardId};
-use crate::node::copy::{CopyError, CopyEvent, CopyFiles, CopyOp, CopyOrder, CopyPass, DiskSpace};
+use crate::base::{CopyId, RaftIndex, ShardId};
+use crate::node::copy::{
+    CopyError, CopyEvent, CopyFiles, CopyOp, CopyOrder, CopyPass, DiskSpace, LentStore,
+};
 use crate::node::{Input, Mail, StoreCopy, ToOrderer, Topology};
-use crate::peers::{Channel, Hello, Store, Verdict, check_source};
-use crate::shard::pages::{Extent, FileId, HeldPages, PageMedium, UNIT_BYTES};
+use crate::peers::{Channel, Hello, Verdict, check_source};
+use crate::shard::pages::{Extent, FileId, PageMedium, UNIT_BYTES};
 use crate::sim::page_disk::SimPageDisk;
 
 /// Time between two steps of a pass that waits.
@@ -24,6 +24,8 @@ pub(super) struct SimPass {
     life: u32,
     /// The source's number for it.
     loan: CopyId,
+    /// The two logs are proven to be the same up to this entry.
+    agreed: RaftIndex,
     /// Once the source holds a checkpoint.
     pass: Option<CopyPass>,
     /// The longest time of a step.
@@ -80,26 +82,27 @@ impl Group {
             CopyOp::Discard => return self.members[at].dir.copy.clear(),
         };
         self.note(|| format!("member {at} begins pass {number}: {order:?}"));
-        let Some(source) = self.dial_source(at, &order) else {
+        let Some((source, agreed)) = self.dial_source(at, &order) else {
             return self.tell_copy(at, number, CopyEvent::Ended(Err(gone())));
         };
         self.loans += 1;
         let (life, loan) = (self.members[source].life, CopyId(self.loans));
         let step_ms = [2, 30, 400][self.prng.below(3) as usize];
         self.members[at].pass =
-            Some(SimPass { number, order, source, life, loan, pass: None, step_ms });
+            Some(SimPass { number, order, source, life, loan, agreed, pass: None, step_ms });
         self.tell(source, Input::Lend { member: self.members[at].id(), copy: loan });
         self.after_ns(MS, at, Internal::CopyStep(number));
     }
 
-    /// The place of the source, if it is reached and accepts the call.
-    fn dial_source(&self, at: usize, order: &CopyOrder) -> Option<usize> {
+    /// The place of the source, if it is reached and accepts the call, and how far the logs agree.
+    fn dial_source(&self, at: usize, order: &CopyOrder) -> Option<(usize, RaftIndex)> {
         let source = self.place_of(order.source).filter(|at| !self.members[*at].refuses_copies)?;
         let is_there = order.peer_urls.contains(&self.members[source].address);
         let hello = Hello { copies_store: true, ..self.members[at].hello(order.source) };
         (is_there && self.reaches(at, source) && self.reaches(source, at)).then_some(())?;
         let (verdict, answer) = self.members[source].answer(&hello);
-        (verdict == Verdict::Accept && check_source(&hello, &answer).is_ok()).then_some(source)
+        let agreed = check_source(&hello, &answer).ok()?;
+        (verdict == Verdict::Accept).then_some((source, agreed))
     }
 
     /// The connection of a member's pass ends.
@@ -113,16 +116,13 @@ impl Group {
     }
 
     /// A source holds a checkpoint, or lends none now.
-    pub(super) fn lent(&mut self, source: usize, loan: CopyId, held: Option<Vec<HeldPages>>) {
+    pub(super) fn lent(&mut self, source: usize, loan: CopyId, held: Option<LentStore>) {
         let waits =
             |at: &usize| self.members[*at].pass.as_ref().is_some_and(|one| one.loan == loan);
         let Some(at) = (0..self.members.len()).find(waits) else {
             return self.tell(source, Input::TakeBack(loan));
         };
         let Some(held) = held else { return self.conclude_pass(at, Err(gone())) };
-        let superblocks = held.iter().map(|one| Bytes::copy_from_slice(&one.superblock.encode()));
-        let bytes = held.iter().map(|one| one.units * UNIT_BYTES).sum();
-        let store = Store { superblocks: superblocks.collect(), bytes };
         // Giving up its own pages damages a member.
         let has_spare = self.members[at].pass.as_ref().is_some_and(|pass| pass.order.has_spare);
         let is_tight = !self.members[at].has_room && self.may_lose() && has_spare;
@@ -132,7 +132,8 @@ impl Group {
             (false, false) => (u64::MAX, 0),
         };
         let pass = self.members[at].pass.as_mut().expect("it waits");
-        match CopyPass::begin(&pass.order, CLUSTER, &store, DiskSpace { free, own, copied: 0 }) {
+        let room = DiskSpace { free, own, copied: 0 };
+        match CopyPass::begin(&pass.order, CLUSTER, &held.offer(), pass.agreed, room) {
             Ok(begun) => pass.pass = Some(begun),
             Err(error) => {
                 self.tell(source, Input::TakeBack(loan));

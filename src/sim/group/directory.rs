@@ -57,6 +57,8 @@ impl SimDirectory {
                 self.marks.has_peers = roster.members.voters().any(|id| id != own);
                 self.marks.roster = Some(roster.clone());
             }
+            Mark::Digests(saved) => self.marks.digests = Some(saved.clone()),
+            Mark::Cleared => self.marks.suspicion = None,
             // Seeds damage a member more often than a real one may be repaired.
             Mark::Repair | Mark::Scrubbed => {}
         }

@@ -12,12 +12,22 @@ impl Group {
     pub(super) fn redial(&mut self, at: usize) {
         for other in (0..self.members.len()).filter(|other| *other != at) {
             if self.network.linked.contains(&(at, other)) && self.is_unwelcome(other, at) {
-                self.network.unlink(|from, to| [(at, other), (other, at)].contains(&(from, to)));
-                self.tell(at, Input::Disconnected(self.members[other].id()));
-                self.tell(other, Input::Disconnected(self.members[at].id()));
+                self.hang_up(at, self.members[other].id());
             }
             self.dial(at, other);
             self.dial(other, at);
+        }
+    }
+
+    /// A member ends its connections to another one.
+    pub(super) fn hang_up(&mut self, at: usize, member: MemberId) {
+        let is_linked = |other: &usize| {
+            self.members[*other].id() == member && self.network.linked.contains(&(at, *other))
+        };
+        for other in (0..self.members.len()).filter(is_linked).collect::<Vec<_>>() {
+            self.network.unlink(|from, to| [(at, other), (other, at)].contains(&(from, to)));
+            self.tell(at, Input::Disconnected(member));
+            self.tell(other, Input::Disconnected(self.members[at].id()));
         }
     }
 
@@ -46,9 +56,13 @@ impl Group {
         }
         self.report.refused_peers += 1;
         for (at, verdict) in verdicts {
-            if let Verdict::Stop(stop) = verdict {
-                stop.add_to(&mut self.members[at].running().stop);
-                self.wake(at, CoreId(0), 0);
+            match verdict {
+                Verdict::Stop(stop) => {
+                    stop.add_to(&mut self.members[at].running().stop);
+                    self.wake(at, CoreId(0), 0);
+                }
+                Verdict::Dispute(_, dispute) => self.tell(at, Input::Disputed(dispute)),
+                Verdict::Accept | Verdict::Refuse(_) | Verdict::Dismiss => {}
             }
         }
     }

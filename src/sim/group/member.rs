@@ -12,7 +12,7 @@ use crate::base::prng::Prng;
 use crate::base::shared::RingIndex;
 use crate::base::{CoreId, MemberId, RaftIndex, Revision, ShardId, Term, Tick};
 use crate::node::{
-    Boot, Input, LogRead, Loss, Mail, Mark, Replica, StartupPlan, StoreState, ToOrderer,
+    Boot, Core, Input, LogRead, Loss, Mail, Mark, Replica, StartupPlan, StoreState, ToOrderer,
 };
 use crate::peers::{Handshake, Hello, Verdict};
 use crate::shard::disk::{DiskFault, Token};
@@ -215,8 +215,9 @@ impl SimMember {
         let fixed =
             Hello { cluster, from: from.0, life, name, peer_urls, client_urls, ..Hello::default() };
         let fixed = Hello { lineage: Some(self.dir.lineage), ..fixed };
-        let own = self.machine.as_ref().and_then(Machine::introduction).unwrap_or_default();
-        look(Handshake { fixed: &fixed, own, members: &self.told, set_aside: "" })
+        let core = self.machine.as_ref().map(Machine::first_core);
+        let own = core.and_then(Core::introduction).unwrap_or_default();
+        look(Handshake { fixed: &fixed, own, core, members: &self.told, set_aside: "" })
     }
 
     /// What it says of itself.

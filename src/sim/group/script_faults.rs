@@ -122,6 +122,7 @@ impl Script {
             term: Term(term.0 + 1),
             log_term: term,
             index: last,
+            digest: 0,
             commit: RaftIndex(0),
             commit_term: Term(0),
             reject: false,

@@ -44,8 +44,10 @@ impl Group {
             let marks = Marks { is_restarted, copy: copy.take(), ..dir.marks.clone() };
             match dir.plan(plan, marks) {
                 Ok(StartupPlan::Boot(boot)) => return boot,
-                Ok(StartupPlan::Switch { superblocks, .. }) => {
+                Ok(StartupPlan::Switch { superblocks, keeps_own, digests, .. }) => {
                     dir.adopt(&superblocks);
+                    dir.marks.digests = digests.or(dir.marks.digests.take());
+                    self.report.set_aside += usize::from(keeps_own);
                     plan.reshard(superblocks[0].identity.shards);
                     self.report.copies += 1;
                     let index = superblocks[0].state.applied.index;
@@ -86,6 +88,7 @@ impl Group {
         let out = std::mem::take(self.members[at].running().first_outbox());
         out.notices.into_iter().for_each(|notice| self.see_notice(at, notice));
         self.report.tokens_shared += out.token_receivers.len();
+        out.hang_up.into_iter().for_each(|member| self.hang_up(at, member));
         for mark in out.marks {
             self.members[at].marks.push_back(mark);
             let delay_ns = 100 * US + self.delay_ns(20, 300 * MS);
@@ -117,7 +120,9 @@ impl Group {
             Notice::NoProgress(_) => self.report.stalled_leaders += 1,
             Notice::Admitted(leader) => self.admitted_by(leader),
             Notice::LastStoreDamaged(_) | Notice::NoSource => self.report.salvage_advised += 1,
-            Notice::HashDiffers(..) => panic!("{notice:?}"),
+            Notice::HashDiffers(..) | Notice::Mismatch(_) | Notice::Forked(..) => {
+                panic!("{notice:?}")
+            }
             _ => {}
         }
     }
@@ -149,7 +154,11 @@ impl Group {
                 self.report.rejoined += 1;
                 None
             }
-            Stop::Fault(_) | Stop::Differs(_) | Stop::Split(_) => {
+            Stop::Fault(_)
+            | Stop::Differs(_)
+            | Stop::Split(_)
+            | Stop::Suspect(_)
+            | Stop::Diverged(_) => {
                 panic!("a member stops without a fault: {stop:?}")
             }
         };

@@ -157,6 +157,6 @@ impl Host {
             takes_strangers: (members.len() > 1 || store.revision == 0) && self.leader.is_none(),
             ..Introduction::default()
         };
-        look(Handshake { fixed: &fixed, own, members, set_aside: "mv" })
+        look(Handshake { fixed: &fixed, own, core: None, members, set_aside: "mv" })
     }
 }

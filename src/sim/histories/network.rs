@@ -140,6 +140,7 @@ impl Datacenter {
         let (own, theirs) = (self.store(at), self.store(other));
         match rejoin.cause {
             RejoinCause::Empty => assert_eq!(own.history, None, "a member with data is emptied"),
+            RejoinCause::Diverged => unreachable!("the model compares no logs"),
             RejoinCause::RolledBack => {
                 assert!(self.is_past(at, other), "a member yields that was not rolled back");
                 self.report.rolled_back += 1;

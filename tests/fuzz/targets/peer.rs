@@ -79,6 +79,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         term,
         log_term: Term(2),
         index: RaftIndex(10),
+        digest: 77,
         commit: RaftIndex(10),
         commit_term: Term(2),
         reject: false,

@@ -76,6 +76,7 @@ impl MockPeers {
             term: if kind == Kind::ReadIndex { Term(0) } else { term },
             log_term,
             index,
+            digest: 0,
             commit: index,
             commit_term: log_term,
             reject: false,
@@ -391,9 +392,9 @@ fn a_read_index_below_the_own_commit_is_never_served() {
         let context = asked.expect("the member repeats its question").clone();
         let mut answer = Message { context, ..peers.raft(Kind::ReadIndexResponse, MemberId(1)) };
         answer.index.0 -= behind;
-        let stop = peers.send_raft(answer).err();
-        assert_eq!(peers.group.reply(call, 0).is_some(), behind == 0, "{stop:?}");
-        assert_eq!(stop.is_some_and(|stop| stop.fault().is_some()), behind == 1);
+        peers.send_raft(answer).and_then(|()| peers.deliver(&[], 100)).expect("no stop");
+        assert_eq!(matches!(peers.group.reply(call, 0), Some(Ok(_))), behind == 0);
+        assert_eq!(peers.group.replica(1).metrics().forked_members.value() > 0, behind == 1);
     }
 }
 

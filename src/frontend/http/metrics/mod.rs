@@ -59,6 +59,8 @@ pub struct Sample {
     pub dropped_spans: Option<u64>,
     /// The group and its log.
     pub group: GroupSample,
+    /// Whether the members agree.
+    pub agreement: AgreementSample,
     /// The store.
     pub store: StoreSample,
     /// Compactions.
@@ -71,6 +73,17 @@ pub struct Sample {
     pub disk: DiskSample,
     /// The process.
     pub process: ProcessSample,
+}
+
+/// What a scrape shows of whether the members agree.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct AgreementSample {
+    /// Members whose logs have forked from this member's.
+    pub forked_members: i64,
+    /// Whether a quorum has contradicted this member.
+    pub is_suspect: bool,
+    /// Folders with data that is set aside.
+    pub set_aside_folders: i64,
 }
 
 /// What a scrape shows of the group.

@@ -29,6 +29,8 @@ fn full() -> Sample {
     sync.observe_ns(u64::from(u32::MAX) * 10);
     let buckets = Buckets::in_s(&sync);
     Sample {
+        core_stalls: 0,
+        agreement: AgreementSample::default(),
         member_id: MemberId(0x8e9e_05c5_2164_694d),
         io: Some(("epoll", "seccomp")),
         command_line: Vec::new(),

@@ -9,7 +9,8 @@
 //! | yes | there | there | removes `shards`, then goes on as below |
 //! | yes | gone | there | moves `copy-<n>` to `shards` |
 //!
-//! Nothing is removed before what replaces it is durable.
+//! Nothing is removed before what replaces it is durable. If a folder `set-aside-<n>` was prepared,
+//! `shards` is moved there instead.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -18,15 +19,18 @@ use std::path::{Path, PathBuf};
 
 use prost::Message as _;
 
+use super::aside::ASIDE;
 use super::identity::{Copied, Identity};
 use super::marks::DAMAGED;
 use super::{DataDir, Folders, make_folder, page_files, random, sync_folder};
 use crate::base::limits::SHARDS_MAX;
-use crate::base::{MemberId, ShardId};
+use crate::base::{MemberId, RaftIndex, ShardId};
 use crate::node::StoreCopy;
 use crate::node::copy::DiskSpace;
+use crate::orderer::LogDigests;
 use crate::runtime::storage::direct;
 use crate::shard::pages::{FileId, HEAD_BYTES, Superblock};
+use crate::wire::peer as pb;
 
 const PREFIX: &str = "copy-";
 const SHARDS: &str = "ringbolt/shards";
@@ -43,6 +47,10 @@ struct SwitchFile {
     bytes: u64,
     #[prost(uint64, optional, tag = "4")]
     fetched: Option<u64>,
+    #[prost(message, optional, tag = "5")]
+    digests: Option<pb::LogDigests>,
+    #[prost(uint64, tag = "6")]
+    agreed: u64,
 }
 
 /// Leaves a copy to the start that follows.
@@ -51,8 +59,10 @@ struct SwitchFile {
 /// The file cannot be written.
 pub fn mark_switch(root: &Path, copy: &StoreCopy) -> Result<(), String> {
     let superblocks = copy.superblocks.iter().map(|one| one.encode().to_vec()).collect();
-    let StoreCopy { source, bytes, fetched, .. } = *copy;
-    let file = SwitchFile { source: source.0, superblocks, bytes, fetched };
+    let StoreCopy { source, bytes, fetched, agreed, .. } = *copy;
+    let digests = copy.digests.as_ref().map(LogDigests::encode);
+    let file =
+        SwitchFile { source: source.0, superblocks, bytes, fetched, digests, agreed: agreed.0 };
     Folders::new(root).write_atomically("ringbolt", SWITCH, &file.encode_to_vec())
 }
 
@@ -62,7 +72,31 @@ pub fn mark_switch(root: &Path, copy: &StoreCopy) -> Result<(), String> {
 /// Its folder cannot be removed.
 pub fn discard_copy(root: &Path) -> Result<(), String> {
     let folders = Folders::new(root);
-    folders.copies()?.iter().try_for_each(|name| folders.remove(&format!("ringbolt/{name}")))
+    for name in folders.copies()? {
+        // A switch may have been interrupted.
+        if let Some(number) = number_of(&name) {
+            let removed = folders.remove_prepared(&aside_name(number));
+            removed.map_err(|why| folders.failed("discard the copy in", "ringbolt", &why))?;
+        }
+        folders.remove(&format!("ringbolt/{name}"))?;
+    }
+    Ok(())
+}
+
+/// The number of a copy, from the name of its folder.
+fn number_of(name: &str) -> Option<u64> {
+    u64::from_str_radix(name.strip_prefix(PREFIX)?, 16).ok()
+}
+
+/// The folder for the store that a copy replaces.
+fn aside_name(number: u64) -> String {
+    format!("{ASIDE}{:08x}", number >> 32)
+}
+
+/// The free space of a folder's disk.
+pub(super) fn free_bytes(folder: &Path) -> io::Result<u64> {
+    let disk = nix::sys::statvfs::statvfs(folder)?;
+    Ok(disk.blocks_available().saturating_mul(disk.fragment_size()))
 }
 
 /// A folder for page files that are on their way.
@@ -79,11 +113,14 @@ impl CopyFolder {
     /// Whatever the file system says.
     pub fn open(root: &Path) -> io::Result<CopyFolder> {
         let folders = Folders::new(root);
-        let number_of = |name: &String| u64::from_str_radix(name.strip_prefix(PREFIX)?, 16).ok();
         let new = random().map_err(io::Error::other)?;
         let new = u64::from_le_bytes(new[..8].try_into().expect("eight bytes"));
-        let number =
-            folders.copies().map_err(io::Error::other)?.iter().find_map(number_of).unwrap_or(new);
+        let number = folders
+            .copies()
+            .map_err(io::Error::other)?
+            .iter()
+            .find_map(|name| number_of(name))
+            .unwrap_or(new);
         let path = folders.at(&format!("ringbolt/{PREFIX}{number:016x}"));
         make_folder(&path).map(|()| CopyFolder { number, path })
     }
@@ -97,10 +134,8 @@ impl CopyFolder {
             let bytes = |entry: io::Result<fs::DirEntry>| Ok(entry?.metadata()?.blocks() * 512);
             fs::read_dir(folder)?.map(bytes).sum::<io::Result<u64>>()
         };
-        let disk = nix::sys::statvfs::statvfs(&self.path)?;
-        let free = disk.blocks_available().saturating_mul(disk.fragment_size());
         Ok(DiskSpace {
-            free,
+            free: free_bytes(&self.path)?,
             own: taken(&self.path.with_file_name("shards"))?,
             copied: taken(&self.path)?,
         })
@@ -137,20 +172,35 @@ impl DataDir {
         let bytes = fs::read(self.scratch().join(SWITCH)).ok();
         Folders::new(&self.root).set_mark(SWITCH, None)?;
         Ok(bytes.and_then(|bytes| {
-            let SwitchFile { source, superblocks, bytes, fetched } =
+            let SwitchFile { source, superblocks, bytes, fetched, digests, agreed } =
                 SwitchFile::decode(&bytes[..]).ok()?;
             let superblocks = superblocks.iter().map(|unit| Superblock::decode(unit));
             let superblocks =
                 superblocks.collect::<Option<Vec<_>>>().filter(|all| !all.is_empty())?;
-            Some(StoreCopy { source: MemberId(source), superblocks, bytes, fetched })
+            let digests = digests.and_then(|digests| LogDigests::decode(&digests).ok());
+            let agreed = RaftIndex(agreed);
+            Some(StoreCopy {
+                source: MemberId(source),
+                superblocks,
+                bytes,
+                fetched,
+                digests,
+                agreed,
+            })
         }))
     }
 
-    /// Gives the copied files these superblocks, and makes them the store of this member.
+    /// Gives the copied files these superblocks, and makes them the store of this member. With
+    /// `keeps_own`, the store that they replace is set aside. Returns whether it was: that takes
+    /// room for a copy of the log.
     ///
     /// # Errors
     /// The disk fails. Whichever store is there then, it is whole.
-    pub fn adopt_copy(&mut self, superblocks: &[Superblock]) -> Result<(), String> {
+    pub fn adopt_copy(
+        &mut self,
+        superblocks: &[Superblock],
+        keeps_own: bool,
+    ) -> Result<bool, String> {
         let folders = Folders::new(&self.root);
         let failed = |why| folders.failed("complete the copy in", "ringbolt", &why);
         let copy = CopyFolder::open(&self.root).map_err(failed)?;
@@ -166,6 +216,20 @@ impl DataDir {
         let more = (store.shards..SHARDS_MAX).map(|shard| path(ShardId(shard)));
         more.filter(|path| path.exists()).try_for_each(fs::remove_file).map_err(failed)?;
         sync_folder(&copy.path).map_err(failed)?;
+        let aside = aside_name(copy.number);
+        folders.remove_prepared(&aside).map_err(failed)?;
+        let is_kept = match keeps_own.then(|| folders.prepare_aside(&aside)) {
+            Some(Err(why))
+                if matches!(
+                    why.kind(),
+                    io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+                ) =>
+            {
+                folders.remove_prepared(&aside).map_err(failed)?;
+                false
+            }
+            prepared => prepared.transpose().map_err(failed)?.is_some(),
+        };
         // The log after the copy lacks the changes of members that the copy covers.
         folders.forget_roster_index()?;
         let mut identity = self.identity.clone();
@@ -174,7 +238,7 @@ impl DataDir {
         identity.member.shards = store.shards;
         folders.write_atomically("ringbolt", "identity", identity.text().as_bytes())?;
         self.identity = identity;
-        folders.settle_copy(&self.identity, &mut Vec::new())
+        folders.settle_copy(&self.identity, &mut Vec::new()).map(|()| is_kept)
     }
 
     /// Gives up the member's own pages to make room for a copy. The superblocks stay, since they
@@ -208,6 +272,12 @@ impl Folders<'_> {
         let new = format!("ringbolt/{PREFIX}{number:016x}");
         if self.at(&new).exists() {
             self.set_mark(DAMAGED, None)?;
+            let aside = self.at("ringbolt").join(aside_name(number));
+            if aside.exists() && self.at(SHARDS).exists() {
+                let moved = fs::rename(self.at(SHARDS), aside.join("shards"));
+                let moved = moved.and_then(|()| sync_folder(&aside));
+                moved.map_err(|why| self.failed("set aside", SHARDS, &why))?;
+            }
             self.remove(SHARDS)?;
             let moved = fs::rename(self.at(&new), self.at(SHARDS));
             let moved = moved.and_then(|()| sync_folder(&self.at("ringbolt")));
@@ -220,8 +290,8 @@ impl Folders<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::mark_damaged;
     use super::super::tests::{Scratch, member};
+    use super::super::{mark_damaged, set_aside_folders};
     use super::*;
     use crate::node::Damage;
     use crate::shard::pages::FileIdentity;
@@ -257,6 +327,8 @@ mod tests {
             superblocks: vec![superblock],
             bytes: 9,
             fetched: Some(8),
+            digests: Some(LogDigests::unknown(RaftIndex(4), crate::base::Term(2))),
+            agreed: RaftIndex(3),
         };
         assert_eq!(DataDir::peek_shards(&dir.root.join("missing")), None);
         assert_eq!(DataDir::peek_shards(&dir.root), Some(dir.identity.member.shards));
@@ -265,7 +337,8 @@ mod tests {
         assert_eq!(DataDir::peek_shards(&dir.root), Some(16));
         mark_switch(&dir.root, &finished).expect("a mark");
         assert_eq!([dir.take_switch(), dir.take_switch()], [Ok(Some(finished)), Ok(None)]);
-        dir.adopt_copy(&[superblock]).expect("a store");
+        assert_eq!(dir.adopt_copy(&[superblock], false), Ok(false));
+        assert!(set_aside_folders(&dir.root).is_empty());
         assert!(dir.marks(0).damage.is_none() && !copied.path.exists());
         assert_eq!(
             fs::read(dir.shards().join("0.pages")).expect("the copy"),
@@ -277,6 +350,37 @@ mod tests {
         assert_eq!(again.identity, identity);
         assert_eq!((again.identity.store_id(), again.identity.key_hash_seed), (99, 5));
         assert_ne!(again.identity.data_dir_id, 99, "the log keeps its id");
+    }
+
+    #[test]
+    fn a_store_that_is_kept_survives_a_crash_during_the_switch() {
+        for is_switched in [false, true] {
+            let scratch = Scratch::new(&format!("copy-keeps-{is_switched}"));
+            let dir = open(&scratch.data()).expect("a new directory");
+            fs::write(dir.shards().join("0.pages"), "own").expect("a store");
+            fs::write(dir.wal().join("0-1.seg"), "log").expect("a log");
+            let number = copy(&dir).number;
+            let folders = Folders::new(&dir.root);
+            folders.prepare_aside(&aside_name(number)).expect("a folder");
+            let before = dir.identity.clone();
+            if is_switched {
+                let mut identity = before.clone();
+                identity.copied = Some(Copied { number, store: 99 });
+                identity.member.shards = 1;
+                let text = identity.text();
+                folders.write_atomically("ringbolt", "identity", text.as_bytes()).expect("a file");
+            }
+            drop(dir);
+
+            let dir = open(&scratch.data()).expect("the old store or the new one");
+            discard_copy(&dir.root).expect("no copy is left");
+            assert_eq!(set_aside_folders(&dir.root).len(), usize::from(is_switched));
+            let aside = dir.scratch().join(aside_name(number));
+            let own = DataDir::open_to_read(if is_switched { &aside } else { &dir.root });
+            let own = if is_switched { own.expect("a data directory") } else { dir };
+            assert_eq!(fs::read(own.shards().join("0.pages")).expect("the store"), b"own");
+            assert!(own.wal().join("0-1.seg").exists() && own.identity == before);
+        }
     }
 
     #[test]

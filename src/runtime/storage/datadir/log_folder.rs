@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use super::rejoin::ASIDE;
+use super::aside::ASIDE;
 use super::takeover::BEFORE;
 use super::{DataDir, Folders, Identity, failed, make_folder, sync_folder, used_mark};
 

@@ -7,6 +7,9 @@
 //! scrubbed when the last check of all pages has ended: seconds since 1970
 //! peers    `<id> <peer URLs>` for each other voter; `history <id>`; `member <record>` for each
 //!          member; `as-of <index> <CRC-32C of the member lines>`
+//! log-digests  CRC-32C of the rest u32, checksum of a frame u32, `peer.LogDigests`
+//! suspect  `fork`: why a quorum has contradicted the member
+//! rejoined when it has last set its data aside for that: seconds since 1970
 //! ```
 //!
 //! Earlier releases look only whether `lost` and `behind` exist. They read the first kind of line
@@ -20,17 +23,25 @@ use std::sync::{Arc, Mutex};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Buf as _;
+use prost::Message as _;
 
+use super::copied::free_bytes;
 use super::{DataDir, Folders, sync_folder};
 use crate::base::crc::{crc32c, crc32c_append};
 use crate::base::members::{Member, MemberChange, MemberRole, Members};
 use crate::base::{MemberId, RaftIndex, ShardId, Term};
-use crate::node::{Damage, Loss, Mark, Marks, Roster};
+use crate::node::{Damage, Loss, Mark, Marks, Roster, SavedDigests, Suspicion};
+use crate::orderer::LogDigests;
 use crate::shard::pages::PageRef;
+use crate::wire::peer as pb;
 
 pub(super) const DAMAGED: &str = "behind";
 pub(super) const LOST: &str = "lost";
 pub(super) const PEERS: &str = "peers";
+pub(super) const DIGESTS: &str = "log-digests";
+pub(super) const SUSPECT: &str = "suspect";
+pub(super) const REJOINED: &str = "rejoined";
 const REPAIRS: &str = "repairs";
 const SCRUBBED: &str = "scrubbed";
 
@@ -61,6 +72,8 @@ pub fn save_mark(root: &Path, own: MemberId, mark: &Mark, now_s: u64) -> Result<
             folders.set_mark(REPAIRS, Some(&lines.concat()))
         }
         Mark::Scrubbed => folders.set_mark(SCRUBBED, Some(&format!("{now_s}\n"))),
+        Mark::Digests(saved) => folders.write_atomically("ringbolt", DIGESTS, &digests_file(saved)),
+        Mark::Cleared => folders.set_mark(SUSPECT, None),
     }
 }
 
@@ -75,6 +88,17 @@ pub fn mark_damaged(root: &Path, damage: Damage) -> Result<(), String> {
     let page =
         damage.page.map(|(shard, page)| format!(" {shard} {}", BASE64.encode(page.encode())));
     Folders::new(root).set_mark(DAMAGED, Some(&format!("damaged{}\n", page.unwrap_or_default())))
+}
+
+/// Notes, durably, that a quorum has contradicted the member.
+///
+/// # Errors
+/// The file cannot be written.
+pub fn mark_suspect(root: &Path, suspicion: &Suspicion) -> Result<(), String> {
+    let text = match suspicion {
+        Suspicion::Fork => "fork\n",
+    };
+    Folders::new(root).set_mark(SUSPECT, Some(text))
 }
 
 impl DataDir {
@@ -96,6 +120,10 @@ impl DataDir {
             damage: folders.read_mark(DAMAGED).and_then(|text| read_damage(&text)),
             has_partial_copy: folders.copies().is_ok_and(|copies| !copies.is_empty()),
             repairs: folders.repairs(now_s).len(),
+            digests: fs::read(folders.store().join(DIGESTS)).ok().and_then(|it| read_digests(&it)),
+            suspicion: folders.read_mark(SUSPECT).map(|_| Suspicion::Fork),
+            rejoin_wait_ms: folders.rejoin_wait_s(now_s) * 1_000,
+            free_bytes: free_bytes(&folders.store()).ok(),
             ..Marks::default()
         }
     }
@@ -149,12 +177,33 @@ impl Folders<'_> {
             .map_err(|why| self.failed("shorten", "ringbolt/peers", &why))
     }
 
+    /// Seconds until a day has passed since the member has last rejoined because it differed. If
+    /// the clock was set back by more than a day, it has.
+    fn rejoin_wait_s(&self, now_s: u64) -> u64 {
+        let at_s = self.read_mark(REJOINED).and_then(|text| text.trim().parse::<u64>().ok());
+        at_s.map_or(0, |at_s| DAY_S.saturating_sub(at_s.abs_diff(now_s)))
+    }
+
     /// The times of the repairs within the last day.
     fn repairs(&self, now_s: u64) -> Vec<u64> {
         let text = self.read_mark(REPAIRS).unwrap_or_default();
         let times = text.lines().filter_map(|line| line.parse().ok());
         times.filter(|at: &u64| at.abs_diff(now_s) < DAY_S).collect()
     }
+}
+
+fn digests_file(saved: &SavedDigests) -> Vec<u8> {
+    let mut rest = saved.frame_checksum.to_le_bytes().to_vec();
+    rest.extend(saved.digests.encode().encode_to_vec());
+    [&crc32c(&rest).to_le_bytes()[..], &rest].concat()
+}
+
+/// A damaged file counts as none.
+fn read_digests(mut file: &[u8]) -> Option<SavedDigests> {
+    file.try_get_u32_le().ok().filter(|checksum| *checksum == crc32c(file))?;
+    let frame_checksum = file.try_get_u32_le().ok()?;
+    let digests = LogDigests::decode(&pb::LogDigests::decode(file).ok()?).ok()?;
+    Some(SavedDigests { digests, frame_checksum })
 }
 
 fn read_loss(text: &str) -> Loss {
@@ -285,6 +334,19 @@ mod tests {
             let found = read_roster(text, MemberId(1));
             assert_eq!((found.as_of, found.history), (None, roster(MemberId(1)).history));
             assert_eq!(found.members.voters().collect::<Vec<_>>(), [1, 22].map(MemberId));
+        }
+    }
+
+    #[test]
+    fn damaged_digests_count_as_none() {
+        let digests = LogDigests::unknown(RaftIndex(8), Term(3));
+        let saved = SavedDigests { digests, frame_checksum: 5 };
+        let file = digests_file(&saved);
+        assert_eq!(read_digests(&file), Some(saved));
+        for at in 0..file.len() {
+            let mut changed = file.clone();
+            changed[at] ^= 1;
+            assert_eq!((read_digests(&changed), read_digests(&file[..at])), (None, None));
         }
     }
 

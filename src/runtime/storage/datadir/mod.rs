@@ -29,6 +29,8 @@
 //! <data-dir>/ringbolt/behind    exists while the member's pages are known to be damaged
 //! <data-dir>/ringbolt/lost      exists while the member may have forgotten what it acknowledged
 //! <data-dir>/ringbolt/peers     the members; `repairs`: when the member was repaired
+//! <data-dir>/ringbolt/log-digests  with which members compare their logs
+//! <data-dir>/ringbolt/suspect   a quorum has contradicted the member; `rejoined`: when it gave way
 //! <data-dir>/ringbolt/scrubbed  when all pages were last checked
 //! <data-dir>/ringbolt/copy-*    page files on their way from another member
 //! <data-dir>/ringbolt/switch    names a finished copy, while the member restarts to take it
@@ -37,6 +39,7 @@
 //! ```
 
 mod advice;
+mod aside;
 mod copied;
 mod filesystem;
 mod identity;
@@ -57,12 +60,13 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::{Path, PathBuf};
 
 pub use advice::{name_data_dir, set_aside_command};
+pub use aside::set_aside_folders;
 pub use copied::{CopyFolder, discard_copy, mark_switch};
 pub use identity::{Identity, NewMember};
 pub(crate) use layout::STORE;
 pub use lineage::{Inheritance, save_lineage};
 pub use log_folder::DataLocation;
-pub use marks::{mark_damaged, save_mark};
+pub use marks::{mark_damaged, mark_suspect, save_mark};
 pub use rejoin::mark_rejoin;
 pub use staging::Staged;
 pub use takeover::{BEFORE, BOLT, MOVE_FOLDER, end_move};

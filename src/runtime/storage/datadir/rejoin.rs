@@ -6,31 +6,26 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use super::advice::path_word;
+use super::aside::ASIDE;
 use super::identity::{Identity, NewMember};
-use super::layout::STORE;
 use super::lineage::{self, LINEAGE, NEXT_LINEAGE};
-use super::log_folder::LOG_ID;
-use super::marks::{DAMAGED, LOST, PEERS};
+use super::marks::{DAMAGED, DIGESTS, LOST, PEERS, REJOINED, SUSPECT};
 use super::{Folders, make_folder, random, sync_folder};
 use crate::config::Founder;
 use crate::node::{Rejoin, RejoinCause};
-use crate::shard::wal::SegmentId;
 
 /// The next identity of a member that has data of its own, and of one that has none.
 const REJOIN: &str = "rejoin";
 const REJOIN_EMPTY: &str = "rejoin-empty";
-/// Begins the names of the folders for its old data.
-pub(super) const ASIDE: &str = "set-aside-";
 
-/// Notes, durably, that the next start rejoins.
+/// Notes, durably, that the next start rejoins. `now_s` counts from 1970.
 ///
 /// # Errors
 /// The identity cannot be read, or the next one cannot be written.
-pub fn mark_rejoin(root: &Path, rejoin: &Rejoin) -> Result<(), String> {
+pub fn mark_rejoin(root: &Path, rejoin: &Rejoin, now_s: u64) -> Result<(), String> {
     let folders = Folders::new(root);
     let (id, peer_urls) = (rejoin.member, rejoin.peer_urls.clone());
     let mut member = NewMember { shards: 1, has_joined: true, ..folders.read_identity()?.member };
@@ -44,6 +39,9 @@ pub fn mark_rejoin(root: &Path, rejoin: &Rejoin) -> Result<(), String> {
     let identity = Identity { birth: rejoin.birth, ..Identity::new(member, random()?) };
     let lineage = rejoin.lineage.as_ref().map(lineage::text).unwrap_or_default();
     folders.set_mark(NEXT_LINEAGE, Some(&lineage))?;
+    if rejoin.cause == RejoinCause::Diverged {
+        folders.set_mark(REJOINED, Some(&format!("{now_s}\n")))?;
+    }
     let mark = if rejoin.cause == RejoinCause::Empty { REJOIN_EMPTY } else { REJOIN };
     folders.set_mark(mark, Some(&identity.text()))
 }
@@ -87,10 +85,8 @@ impl Folders<'_> {
     /// disk, so it gets a folder of its own.
     fn set_aside(&self, name: &str) -> io::Result<()> {
         let (own, wal) = (self.at("ringbolt"), self.at("ringbolt/wal"));
-        let is_log = |name: &String| name == LOG_ID || SegmentId::from_file_name(name).is_some();
-        let log = self.names("ringbolt/wal").map_err(io::Error::other)?.into_iter().filter(is_log);
-        let store = ["shards", "used", LOST, DAMAGED, PEERS].map(str::to_owned);
-        for (folder, names) in [(&own, store.to_vec()), (&wal, log.collect())] {
+        let store = ["shards", "used", LOST, DAMAGED, PEERS, DIGESTS, SUSPECT].map(str::to_owned);
+        for (folder, names) in [(&own, store.to_vec()), (&wal, self.log_files()?)] {
             let aside = folder.join(name);
             make_folder(&aside)?;
             for name in names {
@@ -101,18 +97,7 @@ impl Folders<'_> {
             }
             sync_folder(&aside).and_then(|()| sync_folder(folder))?;
         }
-        // With these the offline tools read the folder as a data directory.
-        let aside = own.join(name);
-        make_folder(&aside.join("member"))?;
-        for (link, target) in [(STORE, "..".to_owned()), ("wal", format!("../wal/{name}"))] {
-            if !aside.join(link).is_symlink() {
-                symlink(target, aside.join(link))?;
-            }
-        }
-        fs::File::create(aside.join("lock"))?;
-        fs::copy(own.join("identity"), aside.join("identity"))?;
-        fs::File::open(aside.join("identity"))?.sync_all()?;
-        sync_folder(&aside.join("member")).and_then(|()| sync_folder(&aside))
+        self.make_readable(name)
     }
 }
 
@@ -141,7 +126,7 @@ mod tests {
                 lineage: None,
                 cause: RejoinCause::RolledBack,
             };
-            mark_rejoin(&dir.root, &rejoin).expect("a mark");
+            mark_rejoin(&dir.root, &rejoin, 0).expect("a mark");
             let (folders, before) = (Folders::new(&dir.root), dir.identity.clone());
             let aside = format!("set-aside-{:08x}", before.data_dir_id >> 96);
             let done: [&dyn Fn() -> bool; 2] = [&|| folders.set_aside(&aside).is_ok(), &|| {

@@ -1,0 +1,107 @@
+//! How this member compares its log with the others: in handshakes, in raft's messages, and with
+//! each tick. `orderer/digests.rs` has the digests, and `divergence.rs` what follows from a fork.
+
+use super::Replica;
+use crate::base::shared::Shared;
+use crate::base::shell::SET_ASIDE;
+use crate::base::{MemberId, RaftIndex};
+use crate::node::{Mark, Outbox, PeerMessage, SavedDigests, StepContext, Stop};
+use crate::orderer::{Fork, LogPoint};
+use crate::wire::peer::Standing;
+
+impl Replica {
+    /// What this member tells another one in a handshake.
+    pub(in crate::node) fn standing(&self, to: MemberId, shared: &Shared) -> Standing {
+        let orderer = &self.log.orderer;
+        let leader =
+            if self.role.term().is_some() { Some(self.state.own) } else { self.role.followed() };
+        Standing {
+            committed: orderer.digests().milestones().map(LogPoint::encode).collect(),
+            last: orderer.point(self.log.last()).map(LogPoint::encode),
+            leader: MemberId::to_field(leader),
+            term: orderer.term().0,
+            wants_rejoin: self.divergence.is_expelled(),
+            grants_rejoin: self.divergence.grants_rejoin(to),
+            store_bytes: shared.store.bytes_in_use(),
+            ..Standing::default()
+        }
+    }
+
+    /// An entry at which the log of a member differs from this one's, if either of them knows one.
+    #[must_use]
+    pub fn fork_with(&self, theirs: &Standing) -> Option<RaftIndex> {
+        let orderer = &self.log.orderer;
+        let mut committed = theirs.committed.iter().map(LogPoint::decode);
+        let last = theirs.last.as_ref().map(LogPoint::decode);
+        let found = committed.find(|point| orderer.contradicts(*point));
+        let found = found.or(last.filter(|last| orderer.differs_at(*last)));
+        found.map(|point| point.index).or(theirs.forked_at.map(RaftIndex))
+    }
+
+    /// Whether a fork with a member was proven lately. `life` names the start of that member.
+    #[must_use]
+    pub fn remembers_fork(&self, member: MemberId, life: u64) -> bool {
+        self.divergence.has_fork_with(member, life, self.stepped)
+    }
+
+    /// The newest committed entry of another member that this member's log provably has.
+    #[must_use]
+    pub fn agreed_with(&self, theirs: &Standing) -> RaftIndex {
+        let known = theirs.committed.iter().map(LogPoint::decode).filter(|it| it.digest != 0);
+        let mut same = known.filter(|point| self.log.orderer.point(point.index) == Some(*point));
+        same.next_back().map_or(RaftIndex(0), |point| point.index)
+    }
+
+    /// Tells the other members how far this one has committed, if that has changed.
+    pub(super) fn tell_committed(&mut self, out: &mut Outbox) {
+        let head = self.log.orderer.digests().head();
+        for id in self.state.connected.keys() {
+            if self.peers.tell(*id, head.index) {
+                out.peers.push((*id, PeerMessage::Committed(head)));
+            }
+        }
+        let members = &self.state.members;
+        self.log.orderer.digests_mut().keep_positions(|id| members.get(id).is_some());
+    }
+
+    /// Another member has committed an entry.
+    pub(super) fn heard_committed(
+        &mut self,
+        ctx: &StepContext,
+        member: MemberId,
+        point: LogPoint,
+        out: &mut Outbox,
+    ) {
+        if self.log.orderer.contradicts(point) {
+            let why = "another member has committed other entries than this one";
+            return self.forked(ctx, Fork { member, index: point.index, why }, out);
+        }
+        self.log.orderer.digests_mut().note_position(member, point.index);
+    }
+
+    /// A message has shown a fork. A member of an earlier release would never tell who is right.
+    pub(super) fn forked(&mut self, ctx: &StepContext, fork: Fork, out: &mut Outbox) {
+        let Fork { member, index, why } = fork;
+        let peer = self.peers.get(member);
+        if peer.has_digests {
+            return self.shun(member, peer.life, index, ctx.now, out);
+        }
+        out.stop(Stop::Fault(format!(
+            "{why}: this member or another one has lost data, or runs on an old copy of its \
+             directory. This member may have writes that the cluster lacks, so save them with \
+             `ringbolt utl snapshot save FILE --data-dir DATA_DIR`. To rejoin, then run {SET_ASIDE}"
+        )));
+    }
+
+    /// Saves the digests for the next start. A lone member begins a new term with each start, so it
+    /// has no use for them.
+    pub(super) fn save_digests(&mut self, out: &mut Outbox) {
+        let digests = self.log.orderer.digests();
+        let frame = self.log.wal.point(digests.head().index);
+        if let Some(frame) = frame.filter(|_| self.state.members.len() > 1) {
+            let saved = SavedDigests { digests: digests.clone(), frame_checksum: frame.checksum };
+            out.marks.push(Mark::Digests(saved));
+            self.log.checkpoints.await_digests();
+        }
+    }
+}
