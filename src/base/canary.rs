@@ -96,6 +96,8 @@ pub enum Canary {
     DigestIgnoresEffects,
     /// A copy replaces a store that it is not proven to continue.
     UnprovenStoreDeleted,
+    /// A member counts for the quorum although it has not answered at its peer URL.
+    CloneCounts,
     /// A switch is ordered although the operator has withdrawn the request.
     WithdrawnSwitchGoesOn,
     /// After a failed switch the new store is discarded, even if etcd is fenced already.

@@ -140,6 +140,8 @@ pub struct Greeting {
     pub life: u64,
     /// Its name.
     pub name: String,
+    /// It has made this connection, which does not show that it runs at its peer URL.
+    pub has_called: bool,
     /// Where it serves clients.
     pub client_urls: Vec<String>,
     /// Whether its log has entries.

@@ -17,6 +17,7 @@ use crate::base::format::StorageFormat;
 use crate::base::members::Members;
 use crate::base::{MemberId, RaftIndex};
 use crate::node::{Core, Dispute, Greeting, Introduction, Stop, described};
+use crate::wire::peer::Standing;
 
 /// What follows from a handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,6 +98,17 @@ impl Handshake<'_> {
         }
     }
 
+    /// Where to call back a member that has called, to see that it is no clone: at the peer URLs in
+    /// the newer one of the two logs.
+    #[must_use]
+    pub fn address_of(&self, theirs: &Hello) -> Vec<String> {
+        let head = |standing: &Standing| standing.committed.last().map(|point| point.index);
+        let own = self.core.and_then(|core| core.standing(theirs.sender()));
+        let is_ahead = theirs.standing.as_ref().and_then(head) > own.as_ref().and_then(head);
+        let known = self.members.get(theirs.sender()).filter(|_| !is_ahead);
+        known.map_or(&theirs.peer_urls, |member| &member.peer_urls).clone()
+    }
+
     /// The answer to a member that calls.
     #[must_use]
     pub fn answer(&self, theirs: &Hello, verdict: &Verdict) -> Hello {
@@ -175,13 +187,14 @@ pub fn check_source(own: &Hello, theirs: &Hello) -> Result<RaftIndex, String> {
     if theirs.refusal.is_empty() { Ok(RaftIndex(agreed)) } else { Err(theirs.refusal.clone()) }
 }
 
-/// What the replica hears of an accepted member.
+/// What the replica hears of an accepted member. `has_called`: that member has made the connection.
 #[must_use]
-pub fn greeting(hello: &Hello) -> Greeting {
+pub fn greeting(hello: &Hello, has_called: bool) -> Greeting {
     Greeting {
         member: hello.sender(),
         life: hello.life,
         name: hello.name.clone(),
+        has_called,
         client_urls: hello.client_urls.clone(),
         has_entries: hello.has_entries,
         has_reports: hello.version >= 2,

@@ -265,12 +265,26 @@ fn a_rolling_restart_fails_no_request_of_the_load_generator() {
 }
 
 #[test]
-fn a_member_at_a_new_address_works_before_the_others_know() {
+fn a_member_at_a_new_address_serves_at_once_and_counts_after_its_update() {
     let mut cluster = Cluster::started("moved");
+    let id = run(cluster.status(2)).header.expect("a header").member_id;
     cluster.kill(2);
     cluster.ports[2] = member::Ports::free();
     cluster.start(&[2]);
     run(cluster.write_and_read(&ALL, "moved"));
+    cluster.member(0).wait_logged("does not answer at its peer URL");
+    assert!(cluster.member(0).metrics().contains("\nringbolt_unverified_members 1\n"));
+
+    // It could be a clone, so it makes no quorum with one other member.
+    cluster.kill(1);
+    let first = cluster.ports[0].client.clone();
+    assert!(member::ctl(&first, &["--command-timeout=3s", "put", "alone", "1"]).is_err());
+    cluster.start(&[1]);
+    run(cluster.write_and_read(&ALL, "back"));
+    let urls = format!("--peer-urls={}", cluster.peer_url(2));
+    member::ctl(&first, &["member", "update", &format!("{id:x}"), &urls]).expect("an update");
+    cluster.kill(1);
+    run(cluster.write_and_read(&[0, 2], "updated"));
 }
 
 #[test]

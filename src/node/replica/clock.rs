@@ -6,6 +6,9 @@ use crate::base::canary::{Canary, is_planted};
 use crate::base::{RaftIndex, Tick};
 use crate::node::{Mark, Notice, Outbox, PeerMessage, StepContext, StoreState};
 
+/// Election timeouts after which a member that does not answer at its peer URL is reported.
+const UNVERIFIED_TIMEOUTS: usize = 3;
+
 impl Replica {
     /// A step begins, before it takes any input. This core steps with every tick of raft's clock at
     /// least. If an election timeout has passed since the last step, the process stood still: a
@@ -107,6 +110,7 @@ impl Replica {
         self.watch_headroom(ctx, out);
         self.watch_divergence(ctx, out);
         self.tell_committed(out);
+        self.note_unverified(ctx, out);
         self.defragmenting.answer(ctx, out);
         self.rounds.ask(&mut self.log);
         self.forwarded.tick(ctx, leader, out);
@@ -163,6 +167,18 @@ impl Replica {
             is_in_doubt: self.divergence.is_in_doubt(),
         };
         self.copying.tick(ctx.now, election_ms, own, out);
+    }
+
+    /// Tells the operator of members that are connected, and do not answer at their peer URLs.
+    fn note_unverified(&mut self, ctx: &StepContext, out: &mut Outbox) {
+        let patience = UNVERIFIED_TIMEOUTS * ctx.config.election_ticks;
+        let mut count = 0;
+        for id in self.state.connected.keys() {
+            let ticks = self.peers.tick_unverified(*id);
+            count += i64::from(ticks >= patience);
+            out.notices.extend((ticks == patience).then_some(Notice::Unverified(*id)));
+        }
+        self.state.metrics.unverified_members.set(count);
     }
 
     /// A member that cannot apply sends its clients away.

@@ -55,10 +55,10 @@ impl Replica {
             Err(Reject::LeaderUnfit)
         } else if target == ctx.config.member {
             Ok(Answer::LeaderMoved)
-        } else if !self.could_lead(target) {
-            Err(Reject::LeaderUnfit)
         } else if !self.state.reaches(target) {
             Err(Reject::Timeout)
+        } else if !self.could_lead(target) {
+            Err(Reject::LeaderUnfit)
         } else if self.hand_over.target.is_some_and(|other| other != target) {
             Err(Reject::TooManyRequests)
         } else {
@@ -69,9 +69,10 @@ impl Replica {
         ctx.answer(origin, reply, out);
     }
 
-    /// Whether another member has space, and a store that no quorum has contradicted.
+    /// Whether another member is verified, has space, and has a store that no quorum contradicts.
     pub(super) fn could_lead(&self, member: MemberId) -> bool {
-        !self.full_disks.contains(member)
+        self.peers.get(member).is_verified
+            && !self.full_disks.contains(member)
             && !self.peers.get(member).report().lacks_store
             && !self.peers.get(member).report().is_suspect
             && !self.backfills.needs_store(member)

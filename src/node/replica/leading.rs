@@ -8,7 +8,7 @@ use super::health::VoterCounts;
 use super::role::TermRole;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::members::{Member, MemberRole};
-use crate::base::{MemberId, RaftIndex};
+use crate::base::{MemberId, RaftIndex, Tick};
 use crate::node::copy::CopyOrder;
 use crate::node::{LeaderReport, Notice, Obstacle, Outbox, PeerMessage, StepContext};
 
@@ -19,6 +19,9 @@ impl Replica {
     /// With each tick of a leader.
     pub(super) fn lead(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
         assert!(self.log.orderer.leading().is_some(), "a follower sends a leader's reports");
+        if self.leans_on_unverified(ctx) {
+            return self.step_down(ctx, out);
+        }
         // A member that was added and has never started will copy a newer store anyway.
         let needs_log = |(id, member): &(MemberId, &Member)| {
             *id == self.state.own || self.state.reaches(*id) || !member.name.is_empty()
@@ -71,8 +74,9 @@ impl Replica {
                 continue;
             }
             // A vote that costs nothing comes first, so that it counts during the copy.
-            let awaits_vote =
-                member.role == MemberRole::Joining && self.state.members.has_free_vote();
+            let awaits_vote = member.role == MemberRole::Joining
+                && peer.is_verified
+                && self.state.members.has_free_vote();
             let needs_store = (is_out_of_reach || peer.report().lacks_store) && !awaits_vote;
             // A damaged member that takes entries counts for the quorum without its copy.
             let can_wait = !is_out_of_reach && !peer.report().refuses_entries;
@@ -163,7 +167,23 @@ impl Replica {
     /// The other voters that answer heartbeats.
     fn heard_voters(&self, ctx: &StepContext) -> impl Iterator<Item = MemberId> {
         let (now, ms) = (ctx.now, (ctx.config.election_ms() / 2).max(2 * ctx.config.tick_ms));
-        self.state.members.voters().filter(move |id| self.peers.get(*id).is_heard(now, ms))
+        self.voters_heard_within(now, ms)
+    }
+
+    fn voters_heard_within(&self, now: Tick, ms: u64) -> impl Iterator<Item = MemberId> {
+        self.state.members.voters().filter(move |id| {
+            let peer = self.peers.get(*id);
+            peer.is_verified && peer.is_heard(now, ms)
+        })
+    }
+
+    /// Whether raft hears a quorum only because it counts members that are not verified.
+    fn leans_on_unverified(&self, ctx: &StepContext) -> bool {
+        let members = &self.state.members;
+        let is_unverified =
+            |id| self.state.connected.contains_key(&id) && !self.peers.get(id).is_verified;
+        let heard = self.voters_heard_within(ctx.now, ctx.config.election_ms()).count();
+        members.voters().any(is_unverified) && heard + 1 < members.quorum()
     }
 
     fn give_up_lead(&mut self, obstacle: Obstacle, ctx: &mut StepContext, out: &mut Outbox) {
@@ -213,7 +233,8 @@ impl Replica {
 
     /// Notes which members without a vote could get one.
     pub(super) fn look_at_learners(&mut self) {
-        let learners = || self.state.members.learners().filter(|id| self.state.reaches(*id));
+        let counts = |id: &MemberId| self.state.reaches(*id) && self.peers.get(*id).is_verified;
+        let learners = || self.state.members.learners().filter(counts);
         let has_caught_up = |id: &MemberId| {
             self.log.orderer.is_in_sync(*id) && !self.peers.get(*id).report().lacks_store
         };

@@ -56,7 +56,9 @@ impl Replica {
     fn greeted(&mut self, greeting: Greeting, out: &mut Outbox) {
         let has_promised = self.log.orderer.has_voted() || self.log.last() > RaftIndex(0);
         self.admission.greeted(&greeting, has_promised);
-        self.peers.greeted(&greeting);
+        if self.peers.greeted(&greeting) && self.role.term().is_some() {
+            self.forget_progress(greeting.member);
+        }
         self.divergence.greeted(greeting.member, greeting.life, self.stepped);
         // A fork may have come to light during the handshake.
         out.hang_up.extend(self.divergence.shuns(greeting.member).then_some(greeting.member));
@@ -159,6 +161,7 @@ impl Replica {
 
     fn receive_raft(&mut self, ctx: &StepContext, message: Message) {
         self.peers.heard(&message, ctx.now);
+        let Some(message) = self.peers.discount(message, self.log.committed()) else { return };
         let is_vote = matches!(message.kind, MessageKind::Vote | MessageKind::PreVote);
         let is_wanted = match message.kind {
             MessageKind::Append => {
@@ -251,13 +254,19 @@ impl Replica {
 
     /// A lost member asks this one, which answers if it leads.
     fn asked_admission(&mut self, member: MemberId) {
-        let Some(leadership) = self.role.leadership_mut() else { return };
-        if self.admission.asked(member, self.log.last()) {
-            self.log.orderer.forget(member);
-            self.peers.forget(member);
-            self.backfills.forget(member);
-            self.state.in_sync.remove(&member);
-            self.state.present.remove(&member);
+        if self.is_open() && self.admission.asked(member, self.log.last()) {
+            self.forget_progress(member);
+        }
+    }
+
+    /// This leader forgets what a member has acknowledged, and appends a barrier entry.
+    fn forget_progress(&mut self, member: MemberId) {
+        self.log.orderer.forget(member);
+        self.peers.forget(member);
+        self.backfills.forget(member);
+        self.state.in_sync.remove(&member);
+        self.state.present.remove(&member);
+        if let Some(leadership) = self.role.leadership_mut() {
             leadership.proposals.want_barrier();
         }
     }

@@ -1,7 +1,12 @@
 //! What this member knows of the others from their greetings and messages.
+//!
+//! A clone of a member's machine has that member's ID and certificate. Only the address tells the two
+//! apart. So a member counts for the quorum only after this start of it has answered at its peer
+//! URL. Until then it may follow and serve, as a member does that has moved.
 
 use std::collections::BTreeMap;
 
+use crate::base::canary::{Canary, is_planted};
 use crate::base::{MemberId, RaftIndex, Tick};
 use crate::node::{FollowerReport, Greeting};
 use crate::orderer::{Message, MessageKind};
@@ -10,6 +15,12 @@ use crate::orderer::{Message, MessageKind};
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Peer {
     pub(super) life: u64,
+    /// It has answered at its peer URL.
+    pub(super) is_verified: bool,
+    /// It has acknowledged entries before that. Another start of it may not have them.
+    has_stood_in: bool,
+    /// Ticks for which it has been connected without being verified.
+    unverified_ticks: usize,
     /// Whether it sends and takes reports.
     pub(super) has_reports: bool,
     /// Whether it compares logs.
@@ -47,11 +58,52 @@ impl PeerTable {
         self.0.get(&member).copied().unwrap_or_default()
     }
 
-    pub(super) fn greeted(&mut self, greeting: &Greeting) {
-        let Greeting { member, life, has_reports, has_digests, history, .. } = *greeting;
-        let known = Some(self.get(member)).filter(|known| known.life == life).unwrap_or_default();
-        self.0
-            .insert(member, Peer { life, has_reports, has_digests, told: None, history, ..known });
+    /// Returns whether what the member has acknowledged so far has to be forgotten.
+    pub(super) fn greeted(&mut self, greeting: &Greeting) -> bool {
+        let Greeting { member, life, has_called, has_reports, has_digests, history, .. } =
+            *greeting;
+        let before = self.get(member);
+        let known = Some(before).filter(|known| known.life == life).unwrap_or_default();
+        let is_verified = known.is_verified || !has_called || is_planted(Canary::CloneCounts);
+        let peer =
+            Peer { life, is_verified, has_reports, has_digests, told: None, history, ..known };
+        self.0.insert(member, peer);
+        before.life != life && before.has_stood_in && !before.is_verified
+    }
+
+    /// What raft may see of a message. Nothing of an unverified member counts for a quorum.
+    /// `committed` is this member's commit index.
+    pub(super) fn discount(
+        &mut self,
+        mut message: Message,
+        committed: RaftIndex,
+    ) -> Option<Message> {
+        let Some(peer) = self.0.get_mut(&message.from).filter(|peer| !peer.is_verified) else {
+            return Some(message);
+        };
+        match message.kind {
+            MessageKind::Vote
+            | MessageKind::VoteResponse
+            | MessageKind::PreVote
+            | MessageKind::PreVoteResponse => return None,
+            MessageKind::AppendResponse if !message.reject => {
+                peer.has_stood_in = true;
+                if message.index > committed {
+                    (message.index, message.digest) = (committed, 0);
+                }
+            }
+            // The context would confirm a read.
+            MessageKind::HeartbeatResponse => message.context.clear(),
+            _ => {}
+        }
+        Some(message)
+    }
+
+    /// Counts a tick for a connected member. Returns for how many it has been unverified.
+    pub(super) fn tick_unverified(&mut self, member: MemberId) -> usize {
+        let Some(peer) = self.0.get_mut(&member).filter(|peer| !peer.is_verified) else { return 0 };
+        peer.unverified_ticks += 1;
+        peer.unverified_ticks
     }
 
     /// Returns whether a member has to be told that this one has committed an entry.

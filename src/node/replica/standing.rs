@@ -76,7 +76,9 @@ impl Replica {
             let why = "another member has committed other entries than this one";
             return self.forked(ctx, Fork { member, index: point.index, why }, out);
         }
-        self.log.orderer.digests_mut().note_position(member, point.index);
+        if self.peers.get(member).is_verified {
+            self.log.orderer.digests_mut().note_position(member, point.index);
+        }
     }
 
     /// A message has shown a fork. A member of an earlier release would never tell who is right.

@@ -56,6 +56,8 @@ pub struct MemberMetrics {
     pub forked_members: Gauge,
     /// 1 while this member does not serve because a quorum has contradicted it.
     pub is_suspect: Gauge,
+    /// Connected members that do not answer at their peer URLs.
+    pub unverified_members: Gauge,
     alarms: Mutex<Vec<(MemberId, AlarmKind)>>,
 }
 
@@ -83,6 +85,7 @@ impl Default for MemberMetrics {
             needs_disarm: Gauge::default(),
             forked_members: Gauge::default(),
             is_suspect: Gauge::default(),
+            unverified_members: Gauge::default(),
             alarms: Mutex::default(),
         }
     }

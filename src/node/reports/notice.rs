@@ -29,6 +29,8 @@ pub enum Notice {
     Expelled,
     /// It was contradicted in an earlier run, and agrees with a quorum now.
     Cleared,
+    /// This member is connected, but does not answer at its peer URL.
+    Unverified(MemberId),
     /// It begins to copy the store of this member.
     CopyBegins(MemberId),
     /// The log has reached it again, so it gives up the copy.

@@ -47,6 +47,13 @@ pub(super) fn log(own: MemberId, notice: Notice) {
             );
         }
         Notice::Cleared => log!(Warn, "this member agrees with a quorum again, and may serve"),
+        Notice::Unverified(member) => {
+            log!(Warn, "a member is connected, but does not answer at its peer URL; it does not count \
+                        for the quorum",
+                 "remote-peer-id" => format!("{member:x}"),
+                 "remedy" => "if it has moved, run `etcdctl member update`; if it is a clone, stop \
+                     it; otherwise let this member reach that URL");
+        }
         Notice::CopyBegins(source) => {
             log!(Info, "copying the store of another member",
                  "remote-peer-id" => format!("{source:x}"));

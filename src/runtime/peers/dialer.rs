@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Weak};
-use std::thread;
+use std::thread::{self, Thread};
 use std::time::Duration;
 
 use rustls::ClientConnection;
@@ -56,11 +56,12 @@ pub(super) struct Dialer {
 
 impl Dialer {
     /// Starts the thread. It makes each connection that it is asked for, however long that takes.
-    pub(super) fn start(self) -> io::Result<Sender<Channel>> {
+    /// Unparking it ends its pause between two attempts.
+    pub(super) fn start(self) -> io::Result<(Sender<Channel>, Thread)> {
         let (ask, asked) = mpsc::channel();
         let name = "ringbolt-dial".to_owned();
-        thread::Builder::new().name(name).spawn(move || self.run(&asked))?;
-        Ok(ask)
+        let started = thread::Builder::new().name(name).spawn(move || self.run(&asked))?;
+        Ok((ask, started.thread().clone()))
     }
 
     fn run(&self, asked: &Receiver<Channel>) {
@@ -80,7 +81,7 @@ impl Dialer {
                     }
                     Err(_) => {}
                 }
-                thread::sleep(Duration::from_millis(pause_ms));
+                thread::park_timeout(Duration::from_millis(pause_ms));
                 if self.member.strong_count() == 0 {
                     return;
                 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
+use std::thread::Thread;
 
 use super::copier::Copier;
 use super::dialer::Dialer;
@@ -55,6 +56,7 @@ struct Other {
 struct Dialing {
     urls: Vec<String>,
     ask: Sender<Channel>,
+    thread: Thread,
     _alive: Arc<()>,
 }
 
@@ -167,8 +169,8 @@ impl Links {
         let (address, alive) = (self.setup.address(member, urls)?, Arc::new(()));
         let mailboxes = Arc::clone(&self.mailboxes);
         let dialer = Dialer { address, mailboxes, member: Arc::downgrade(&alive) };
-        let ask = dialer.start().map_err(|error| error.to_string())?;
-        let dialing = RefCell::new(Dialing { urls: urls.to_vec(), ask, _alive: alive });
+        let (ask, thread) = dialer.start().map_err(|error| error.to_string())?;
+        let dialing = RefCell::new(Dialing { urls: urls.to_vec(), ask, thread, _alive: alive });
         let other = known.inspect(|other| other.dialing.swap(&dialing)).unwrap_or_else(|| {
             let meters = self.setup.metrics.of(member);
             Rc::new(Other {
@@ -359,15 +361,15 @@ impl Links {
         accepted.map(|()| hello)
     }
 
-    /// Checks the limits for one more connection of a member, and dials it if it is a stranger.
+    /// Checks the limits for one more connection of a member, and calls that member back.
     fn make_room_for(&self, hello: &Hello) -> Result<(), String> {
         let from = hello.sender();
-        let other = match self.other(from) {
-            Some(other) => other,
-            // It was added while this member was away, and may lead. Each one takes a thread.
-            None if self.others.borrow().len() < OTHERS_MAX => self.dial(from, &hello.peer_urls)?,
-            None => return Err(format!("member {from:x} is one of too many unknown members")),
-        };
+        // A stranger was added while this member was away, and may lead. Each one takes a thread.
+        if self.other(from).is_none() && self.others.borrow().len() >= OTHERS_MAX {
+            return Err(format!("member {from:x} is one of too many unknown members"));
+        }
+        let other = self.dial(from, &self.handshake(|handshake| handshake.address_of(hello)))?;
+        other.dialing.borrow().thread.unpark();
         let links = other.links.borrow();
         if links.iter().any(|link| link.life != hello.life && !link.is_over()) {
             return Err(format!(
@@ -387,7 +389,7 @@ impl Links {
         let (member, life) = (hello.sender(), hello.life);
         other.links.borrow().iter().filter(|old| old.life != life).for_each(|old| old.end());
         other.links.borrow_mut().push(Rc::clone(&link));
-        self.tell(Input::Greeted(greeting(&hello)));
+        self.tell(Input::Greeted(greeting(&hello, !link.is_dialed)));
         self.note_reach(member, &other);
         let driver = LinkDriver::new(link.io(pipe), Arc::clone(&self.mailboxes), self.clock);
         driver.run(&link, |input| self.tell(input)).await;

@@ -272,6 +272,7 @@ impl Scraper {
         };
         AgreementSample {
             forked_members: member.forked_members.value(),
+            unverified_members: member.unverified_members.value(),
             is_suspect: member.is_suspect.value() > 0,
             set_aside_folders,
         }

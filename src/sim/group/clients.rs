@@ -148,7 +148,9 @@ impl Group {
         // A lost voter is admitted only by a quorum of the others.
         let is_voter = |member: &&super::SimMember| members.voters().any(|id| id == member.id());
         let are_whole = self.members.iter().filter(is_voter).all(super::SimMember::is_whole);
-        let may_go = members.voters().filter(stays).count() >= voters_min && are_whole;
+        let may_go = members.voters().filter(stays).count() >= voters_min
+            && are_whole
+            && self.are_addresses_known();
         // The same holds if a voter was lost after a removal was asked for.
         let may_add_voter = are_whole || !members.voters().any(|id| self.dismissed.contains(&id));
         Some(match self.prng.below(8) {

@@ -16,7 +16,9 @@ impl Group {
     /// Whether a member may forget all that it has. With a second bad disk, or with fewer voters, a
     /// quorum might forget.
     pub(super) fn may_lose(&self) -> bool {
-        self.voters_min != Some(1) && self.members.iter().all(SimMember::is_whole)
+        self.voters_min != Some(1)
+            && self.members.iter().all(SimMember::is_whole)
+            && self.are_addresses_known()
     }
 
     /// Whether a member may lose its pages: some other store can be brought up to date by the logs
@@ -34,6 +36,7 @@ impl Group {
             one.keeps_log() && one.dir.marks.roster.as_ref().is_some_and(|it| it.as_of.is_some())
         };
         self.voters_min != Some(1)
+            && self.are_addresses_known()
             && damaged().all(keeps_log)
             && others().any(|one| is_source(&one))
     }
@@ -52,14 +55,12 @@ impl Group {
             5 if may_lose => self.spoil_superblocks(at),
             6..8 if may_lose => self.spoil_log(at),
             8..10 if may_lose => self.wipe(at),
-            10 if may_lose && !self.members[at].is_full && self.are_addresses_known() => {
-                self.found_alone(at)
-            }
+            10 if may_lose && !self.members[at].is_full => self.found_alone(at),
             11 if may_lose && !self.members[at].has_joined => {
                 self.restore_earlier_cluster(at);
                 self.within_ms(5_000, GroupEvent::Relief(Relief::Wipe(at)));
             }
-            12..14 if may_lose && self.are_addresses_known() => self.move_away(at),
+            12..14 if may_lose => self.move_away(at),
             _ => return,
         }
         self.members[at].look_at_disks();
@@ -166,8 +167,9 @@ impl Group {
         }
     }
 
-    /// Whether all members know where the others are.
-    fn are_addresses_known(&self) -> bool {
+    /// Whether all members know where the others are. One that has moved counts for no quorum
+    /// before that.
+    pub(super) fn are_addresses_known(&self) -> bool {
         let is_right = |members: &Members| {
             self.present().all(|at| {
                 let member = &self.members[at];

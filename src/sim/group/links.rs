@@ -14,8 +14,10 @@ impl Group {
             if self.network.linked.contains(&(at, other)) && self.is_unwelcome(other, at) {
                 self.hang_up(at, self.members[other].id());
             }
-            self.dial(at, other);
-            self.dial(other, at);
+            // A member calls back one that has called it.
+            for (from, to) in [(at, other), (other, at), (at, other)] {
+                self.dial(from, to);
+            }
         }
     }
 
@@ -40,10 +42,15 @@ impl Group {
     /// A member dials the address that it knows for another one. Both may use the connection.
     fn dial(&mut self, from: usize, to: usize) {
         let (caller, called) = (&self.members[from], &self.members[to]);
-        let is_there =
-            caller.told.get(called.id()).is_some_and(|one| one.peer_urls.contains(&called.address));
         let is_up = self.reaches(from, to) && self.reaches(to, from) && !called.told.is_empty();
-        if !is_there || !is_up || self.network.linked.contains(&(from, to)) {
+        if !is_up || self.network.dialed.contains(&(from, to)) {
+            return;
+        }
+        let urls = match self.network.linked.contains(&(from, to)) {
+            true => Some(caller.address_of(&called.hello(caller.id()))),
+            false => caller.told.get(called.id()).map(|one| one.peer_urls.clone()),
+        };
+        if !urls.is_some_and(|urls| urls.contains(&called.address)) {
             return;
         }
         let hello = caller.hello(called.id());
@@ -51,6 +58,7 @@ impl Group {
         let verdicts = [(to, verdict), (from, caller.judge(called.id(), &answer))];
         if verdicts.iter().all(|(_, verdict)| *verdict == Verdict::Accept) {
             self.network.linked.extend([(from, to), (to, from)]);
+            self.network.dialed.insert((from, to));
             self.connect(from, to);
             return self.connect(to, from);
         }
@@ -70,11 +78,17 @@ impl Group {
     /// Messages of a member reach another one from now on, if the two have shaken hands.
     pub(super) fn connect(&mut self, from: usize, to: usize) {
         if self.network.linked.contains(&(from, to)) && self.reaches(from, to) {
-            let ids = (self.members[from].id(), self.members[to].id());
-            self.tell(from, Input::Greeted(greeting(&self.members[to].hello(ids.0))));
-            self.tell(from, Input::Connected(ids.1));
-            self.tell(to, Input::Greeted(greeting(&self.members[from].hello(ids.1))));
+            self.greet(from, to);
+            self.tell(from, Input::Connected(self.members[to].id()));
+            self.greet(to, from);
         }
+    }
+
+    /// A member hears the greeting of another one.
+    fn greet(&mut self, at: usize, other: usize) {
+        let hello = self.members[other].hello(self.members[at].id());
+        let has_called = !self.network.dialed.contains(&(at, other));
+        self.tell(at, Input::Greeted(greeting(&hello, has_called)));
     }
 
     pub(super) fn reaches(&self, from: usize, to: usize) -> bool {

@@ -93,7 +93,7 @@ impl Group {
         let talks = |from: usize, to: usize| {
             let is_held = |channel| self.network.held.contains(&(from, to, channel));
             let is_open = self.reaches(from, to) && !Channel::ALL.into_iter().any(is_held);
-            from == to || is_open && self.network.linked.contains(&(from, to))
+            from == to || is_open && self.network.dialed.contains(&(from, to))
         };
         // One of them needs a store that the logs of the damaged ones can bring up to date.
         let storeless = || members().filter(|one| one.store != StoreState::Whole);

@@ -225,6 +225,11 @@ impl SimMember {
         self.handshake(|handshake| handshake.hello(to))
     }
 
+    /// Where it calls back a member that has called.
+    pub(super) fn address_of(&self, theirs: &Hello) -> Vec<String> {
+        self.handshake(|handshake| handshake.address_of(theirs))
+    }
+
     /// Its verdict on a member that calls, and its answer.
     pub(super) fn answer(&self, theirs: &Hello) -> (Verdict, Hello) {
         self.handshake(|handshake| {

@@ -19,6 +19,8 @@ const RELEASE_NS: u64 = 50_000;
 pub(super) struct Network {
     /// Frames under way, each with the time of its arrival.
     frames: BTreeMap<Route, VecDeque<(Tick, BytesMut)>>,
+    /// Pairs of which the first has reached the second at its address.
+    pub(super) dialed: BTreeSet<(usize, usize)>,
     /// Pairs that have shaken hands in their present lives, each in both orders.
     pub(super) linked: BTreeSet<(usize, usize)>,
     /// Directions without a connection.
@@ -72,6 +74,7 @@ impl Network {
     /// Ends the connections between some senders and receivers.
     pub(super) fn unlink(&mut self, is_ended: impl Fn(usize, usize) -> bool) {
         self.linked.retain(|(from, to)| !is_ended(*from, *to));
+        self.dialed.retain(|(from, to)| !is_ended(*from, *to));
         self.lose(is_ended);
     }
 

@@ -77,7 +77,7 @@ impl Script {
         self.0.restore_earlier_cluster(at);
     }
 
-    /// A member that does not run gets another address.
+    /// A member gets another address. Its connections stay until it ends.
     pub fn move_away(&mut self, at: usize) -> String {
         self.0.move_away(at);
         self.0.members[at].address.clone()

@@ -280,24 +280,19 @@ fn a_learner_lends_its_store_when_no_voter_has_one() {
 
 #[test]
 fn a_member_copies_from_an_address_that_it_has_never_heard_of() {
-    for is_updated in [true, false] {
-        let mut group = Script::planned(3, short_log);
-        group.move_leader(1);
-        group.kill(2);
-        group.kill(0);
-        let peer_urls = vec![group.move_away(0)];
-        group.start(0);
-        fill(&mut group, 1, "a");
-        if is_updated {
-            let update = MemberRequest::Update { id: group.id(0), peer_urls };
-            group.ask(1, Request::ChangeMembers(update)).expect("a new address");
-        }
-        group.run(300);
-        group.kill(1);
-        group.start(2);
-        group.run(1_100);
-        group.expect_writes();
-    }
+    let mut group = Script::planned(3, short_log);
+    group.move_leader(1);
+    group.kill(2);
+    let update = MemberRequest::Update { id: group.id(0), peer_urls: vec![group.move_away(0)] };
+    group.ask(1, Request::ChangeMembers(update)).expect("a new address");
+    group.kill(0);
+    group.start(0);
+    fill(&mut group, 1, "a");
+    group.run(300);
+    group.kill(1);
+    group.start(2);
+    group.run(1_100);
+    group.expect_writes();
 }
 
 #[test]

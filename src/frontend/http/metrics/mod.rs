@@ -80,6 +80,8 @@ pub struct Sample {
 pub struct AgreementSample {
     /// Members whose logs have forked from this member's.
     pub forked_members: i64,
+    /// Connected members that do not answer at their peer URLs.
+    pub unverified_members: i64,
     /// Whether a quorum has contradicted this member.
     pub is_suspect: bool,
     /// Folders with data that is set aside.

@@ -63,7 +63,7 @@ const fn empty_ms<const N: usize, const FIRST_MS: u64>(
 use From::{Count, Empty, Real, Signed, Truth};
 
 #[rustfmt::skip]
-const FAMILIES: [Family; 113] = [
+const FAMILIES: [Family; 114] = [
     gauge("etcd_server_has_leader", Truth(|s| s.group.has_leader),
         "Whether a leader is known: 1 or 0."),
     gauge("etcd_server_is_leader", Truth(|s| s.group.is_leader),
@@ -217,6 +217,8 @@ const FAMILIES: [Family; 113] = [
         "Times that an idle core took over the TLS of a very busy connection."),
     gauge("ringbolt_forked_members", Signed(|s| Some(s.agreement.forked_members)),
         "Running members whose logs have forked from this member's. It does not talk to them."),
+    gauge("ringbolt_unverified_members", Signed(|s| Some(s.agreement.unverified_members)),
+        "Connected members that do not answer at their peer URLs, and so do not count for the quorum."),
     gauge("ringbolt_suspect", Truth(|s| Some(s.agreement.is_suspect)),
         "1 while this member does not serve because a quorum of voters has contradicted it."),
     gauge("ringbolt_set_aside_folders", Signed(|s| Some(s.agreement.set_aside_folders)),
