@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
+use super::audit::{hash_entry, hash_numbers};
 use super::range::KeyRange;
 use super::record::Malformed;
 use super::secret::Secret;
@@ -224,6 +225,8 @@ pub struct Directory {
     pub roles: BTreeMap<String, Arc<Role>>,
     /// Bytes of all entries.
     pub bytes: usize,
+    /// The sum of all users and roles.
+    entries_sum: u64,
 }
 
 impl Directory {
@@ -253,6 +256,7 @@ impl Directory {
 
     /// Takes a change in. That of the state stands after what it counts.
     pub fn apply(&mut self, change: &AccessChange) {
+        self.entries_sum = self.entries_sum.wrapping_sub(self.hash_of(change));
         match change {
             AccessChange::State { enabled, revision } => {
                 if *enabled && !self.enabled {
@@ -286,6 +290,28 @@ impl Directory {
                 }
             }
         }
+        self.entries_sum = self.entries_sum.wrapping_add(self.hash_of(change));
+    }
+
+    /// The sum of all that it holds, for audits.
+    #[must_use]
+    pub fn sum(&self) -> u64 {
+        self.entries_sum.wrapping_add(hash_numbers([self.enabled.into(), self.revision]))
+    }
+
+    /// The hash of the user or role that a change names, as it is here; 0: there is none.
+    fn hash_of(&self, change: &AccessChange) -> u64 {
+        let held = match change {
+            AccessChange::State { .. } => return 0,
+            AccessChange::User(name, _) => {
+                let user = self.users.get(name).map(|account| User::clone(&account.user));
+                AccessChange::User(name.clone(), user)
+            }
+            AccessChange::Role(name, _) => {
+                AccessChange::Role(name.clone(), self.roles.get(name).map(|it| Role::clone(it)))
+            }
+        };
+        held.value().map_or(0, |value| hash_entry(&held.key(), &value))
     }
 }
 

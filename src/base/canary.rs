@@ -98,6 +98,8 @@ pub enum Canary {
     UnprovenStoreDeleted,
     /// A member counts for the quorum although it has not answered at its peer URL.
     CloneCounts,
+    /// An audit compares only the places and the lengths of versions.
+    AuditIgnoresValues,
     /// A switch is ordered although the operator has withdrawn the request.
     WithdrawnSwitchGoesOn,
     /// After a failed switch the new store is discarded, even if etcd is fenced already.

@@ -11,6 +11,7 @@
 pub mod access;
 pub mod alarms;
 pub mod answers;
+pub mod audit;
 pub mod batch;
 pub mod block;
 pub mod canary;

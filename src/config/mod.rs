@@ -336,6 +336,8 @@ pub struct Config {
     pub has_moved: bool,
     /// Rest between two passes over all pages; 0: there are none.
     pub page_scrub_interval_ms: u64,
+    /// The least time between two audits; 0: there are none.
+    pub audit_interval_ms: u64,
     /// The member exits if a core sleeps for so long while work waits; 0: never.
     pub core_stall_timeout_ms: u64,
     /// Changes after which a checkpoint is due.

@@ -360,6 +360,16 @@ fn members_are_found_in_one_way() {
 }
 
 #[test]
+fn the_audit_and_the_watchdog_are_on_unless_turned_off() {
+    assert_eq!(
+        (config(&[]).audit_interval_ms, config(&[]).core_stall_timeout_ms),
+        (60_000, 30_000)
+    );
+    let off = config(&["--audit-interval=0", "--core-stall-timeout=0"]);
+    assert_eq!((off.audit_interval_ms, off.core_stall_timeout_ms), (0, 0));
+}
+
+#[test]
 fn comparisons_with_other_members_are_off_unless_asked_for() {
     let times = |args: &[&str]| {
         let config = config(args);

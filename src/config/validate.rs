@@ -162,6 +162,7 @@ pub(super) fn config(
         initial_format: initial_format(settings),
         has_moved: false,
         page_scrub_interval_ms: ms_of(settings, "page-scrub-interval"),
+        audit_interval_ms: ms_of(settings, "audit-interval"),
         core_stall_timeout_ms: ms_of(settings, "core-stall-timeout"),
         checkpoint_records: uint_of(settings, "checkpoint-records").max(1),
     })

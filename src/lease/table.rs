@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::shared_deadline::after;
 use super::{Cause, LeaseMetrics, Renewal, SharedDeadline};
+use crate::base::audit::hash_numbers;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::limits::LEASES_MOVED_PER_PASS;
 use crate::base::{LeaseId, Tick};
@@ -52,6 +53,8 @@ struct Prolongation {
 #[derive(Debug)]
 pub struct LeaseTable {
     leases: BTreeMap<LeaseId, Lease>,
+    /// The sum of their IDs and TTLs, for audits.
+    sum: u64,
     /// Deadlines of the leases that are not going, as they were last looked at: one entry each.
     /// A renewal does not move it, which is done when its time has come.
     deadlines: BTreeSet<(Tick, LeaseId)>,
@@ -66,6 +69,7 @@ impl LeaseTable {
     pub fn new(metrics: Arc<LeaseMetrics>) -> LeaseTable {
         LeaseTable {
             leases: BTreeMap::new(),
+            sum: 0,
             deadlines: BTreeSet::new(),
             leading: false,
             prolongation: None,
@@ -83,6 +87,7 @@ impl LeaseTable {
         line.set(queued);
         let before = self.leases.insert(id, Lease { line, queued, going: None });
         assert!(before.is_none(), "a lease is granted once");
+        self.sum = self.sum.wrapping_add(hash_lease(id, ttl_s));
         self.deadlines.extend(queued.map(|deadline| (deadline, id)));
         self.metrics.granted.one();
         self.metrics.ttl.observe_ns(ttl_s.unsigned_abs().saturating_mul(1_000_000_000));
@@ -92,6 +97,7 @@ impl LeaseTable {
     pub fn revoke(&mut self, id: LeaseId) {
         let lease = self.leases.remove(&id);
         let lease = lease.expect("a revoke is of a lease that exists");
+        self.sum = self.sum.wrapping_sub(hash_lease(id, lease.line.ttl_s()));
         // Other cores may still have it.
         lease.line.end();
         self.unqueue(id, lease.queued);
@@ -271,6 +277,12 @@ impl LeaseTable {
         Some(i64::try_from(deadline.since(now) / 1_000_000_000).unwrap_or(REMAINING_FOREVER_S))
     }
 
+    /// The sum of all leases, for audits.
+    #[must_use]
+    pub fn sum(&self) -> u64 {
+        self.sum
+    }
+
     /// Name and TTL in seconds of every lease, by name.
     pub fn iter(&self) -> impl Iterator<Item = (LeaseId, i64)> {
         self.leases.iter().map(|(id, lease)| (*id, lease.line.ttl_s()))
@@ -289,6 +301,10 @@ impl LeaseTable {
             assert!(was, "a lease stands among the deadlines where it says");
         }
     }
+}
+
+fn hash_lease(id: LeaseId, ttl_s: i64) -> u64 {
+    hash_numbers([id.0, ttl_s].map(i64::cast_unsigned))
 }
 
 #[cfg(test)]

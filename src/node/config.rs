@@ -5,6 +5,7 @@ use crate::base::format::StorageFormat;
 use crate::base::members::Members;
 use crate::base::memory::MemoryBudget;
 use crate::config::Membership;
+use crate::node::audit::AuditSettings;
 use crate::shard::store;
 
 /// What is fixed for the whole process.
@@ -48,6 +49,8 @@ pub struct NodeConfig {
     pub membership: Membership,
     /// When members compare their hashes.
     pub hash_checks: HashCheckSettings,
+    /// How this member audits.
+    pub audit: AuditSettings,
     /// Whether tokens are simple ones, which other members have to be told.
     pub shares_tokens: bool,
     /// Records, or bytes of log, after which a checkpoint is due.

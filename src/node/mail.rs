@@ -9,6 +9,7 @@ use super::copy::CopyEvent;
 use super::start::marks::Mark;
 use crate::auth::Rights;
 use crate::base::answers::Reservation;
+use crate::base::audit::{AuditSpan, SpanSum};
 use crate::base::change::{HistoryFilter, HistoryWindow};
 use crate::base::effect::Effect;
 use crate::base::record::Record;
@@ -109,6 +110,8 @@ pub enum ReadWhat {
     Range(ShardAsk, bool),
     /// What a hash sums up.
     Hash(HashOf),
+    /// The sum of a span for an audit.
+    Audit(Box<AuditAsk>),
     /// Keys and bytes by prefix.
     Usage(UsageQuery),
     /// For a snapshot: records of keys after `after` that are live at a revision.
@@ -131,6 +134,17 @@ pub enum ReadWhat {
     LargeValues(Vec<LargeValue>),
 }
 
+/// What an audit sums up.
+#[derive(Clone, Debug)]
+pub struct AuditAsk {
+    /// The span.
+    pub span: AuditSpan,
+    /// The keys are read at this revision.
+    pub revision: Revision,
+    /// The span ends early after about so much work. `None`: it is read whole.
+    pub work_ns_max: Option<u64>,
+}
+
 /// A shard's share of a read.
 #[derive(Clone, Debug)]
 pub enum ReadShare {
@@ -142,6 +156,8 @@ pub enum ReadShare {
     NoRoom,
     /// To `Hash`: what counts, in order.
     Hash(Vec<HashedVersion>),
+    /// To `Audit`.
+    Audit(Box<SpanSum>),
     /// To `Usage`.
     Usage(Box<UsageTable>),
     /// To `Live`: the next versions.
@@ -371,6 +387,8 @@ pub enum ToOrderer {
     Reclaimed(ShardId),
     /// A record of this revision did not follow its key's last version.
     Mismatch(Revision),
+    /// The sum of a span for an audit. `None`: a compaction has taken a part of it.
+    Audited(Option<Box<SpanSum>>),
     /// A page found no space, so the alarm is due.
     DiskFull,
     /// A client wants the next part of a snapshot.
@@ -410,6 +428,8 @@ pub enum ToCore {
     SharedDeadline(LeaseId, Arc<SharedDeadline>),
     /// Answer with the HashKV at a revision.
     Hash(Origin, Revision),
+    /// Sum up a span for an audit, and tell the orderer.
+    Audit(Box<AuditAsk>),
     /// Wakes the core, so that it reads the committed and the visible position again.
     Ring,
 }

@@ -14,6 +14,7 @@
 
 pub(crate) mod access;
 pub(crate) mod applier;
+pub mod audit;
 mod config;
 pub(crate) mod copy;
 mod downgrade;
@@ -513,6 +514,7 @@ impl Core {
             ToCore::SharedDeadline(id, deadline) => self.renewer.know(id, deadline),
             ToCore::ReleaseReaders(below) => self.reader.release_readers(&mut self.ctx, below, out),
             ToCore::Hash(origin, at) => self.reader.hash_kv(&mut self.ctx, origin, at, out),
+            ToCore::Audit(ask) => self.reader.audit(&mut self.ctx, *ask, out),
             ToCore::Ring => {}
         }
     }

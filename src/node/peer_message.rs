@@ -1,5 +1,6 @@
 //! What members say to each other, as plain values.
 
+use super::audit::AuditMessage;
 use super::copy::CopyOrder;
 use super::mail::SharedToken;
 use super::stop::Rejoin;
@@ -54,6 +55,8 @@ pub enum PeerMessage {
     Follower(FollowerReport),
     /// The newest entry that the sender has committed. Version 3.
     Committed(LogPoint),
+    /// A message of an audit. Version 3.
+    Audit(Box<AuditMessage>),
 }
 
 /// What a leader tells a follower besides raft's messages.
@@ -127,6 +130,7 @@ impl PeerMessage {
                 | Self::Admitted(..)
                 | Self::Leader(_)
                 | Self::Follower(_)
+                | Self::Audit(_)
         )
     }
 }
@@ -150,6 +154,8 @@ pub struct Greeting {
     pub has_reports: bool,
     /// Whether it speaks version 3.
     pub has_digests: bool,
+    /// Whether it takes part in audits.
+    pub audits: bool,
     /// Its cluster's history ID; 0: not known.
     pub history: u64,
     /// Whether its log says that this member has run.

@@ -3,7 +3,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message as _;
 
-use super::{answer, call, log, needed, reports};
+use super::{answer, audit, call, log, needed, reports};
 use crate::base::crc::crc32c;
 use crate::base::kv_hashes::KvHash;
 use crate::base::limits::{PEER_FRAME_BYTES_MAX, REQUEST_BYTES_CEILING};
@@ -155,6 +155,7 @@ fn encode_message(message: PeerMessage, entries: &mut Vec<Entry>) -> Message {
         PeerMessage::Leader(report) => Message::Leader(reports::encode_leader(*report)),
         PeerMessage::Follower(report) => Message::Follower(reports::encode_follower(report)),
         PeerMessage::Committed(point) => Message::Committed(point.encode()),
+        PeerMessage::Audit(message) => audit::encode(&message),
     }
 }
 
@@ -319,6 +320,10 @@ impl RawFrame {
             }
             Message::Follower(report) => PeerMessage::Follower(reports::decode_follower(report)),
             Message::Committed(point) => PeerMessage::Committed(LogPoint::decode(&point)),
+            message @ (Message::AuditQuestion(_)
+            | Message::AuditAnswer(_)
+            | Message::AuditResult(_)
+            | Message::AuditRequest(_)) => PeerMessage::Audit(Box::new(audit::decode(message)?)),
             Message::Ping(number) => return Ok(PeerFrame::Ping(number)),
             Message::Pong(number) => return Ok(PeerFrame::Pong(number)),
             Message::Store(store) => return Ok(PeerFrame::Store(store)),

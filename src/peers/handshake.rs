@@ -199,6 +199,7 @@ pub fn greeting(hello: &Hello, has_called: bool) -> Greeting {
         has_entries: hello.has_entries,
         has_reports: hello.version >= 2,
         has_digests: hello.version >= 3,
+        audits: hello.audits,
         history: hello.history,
         knows_receiver: hello.knows_receiver,
         newest_format: StorageFormat::of(hello.newest_format.max(1))

@@ -18,6 +18,7 @@
 //! Tests: here; tests/sim/group.rs sends all messages of simulated members through it; tests/fuzz.
 
 mod answer;
+mod audit;
 mod call;
 mod forks;
 mod frame;

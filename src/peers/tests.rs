@@ -5,6 +5,7 @@ use bytes::{Bytes, BytesMut};
 use super::*;
 use crate::auth::Rights;
 use crate::base::access::Permission;
+use crate::base::audit::AuditSpan;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::kv_hashes::KvHash;
 use crate::base::log::Entry;
@@ -14,10 +15,11 @@ use crate::base::reject::{AuthReject, Reject};
 use crate::base::secret::Secret;
 use crate::base::{LeaseId, MemberId, RaftIndex, Revision, ShardId, Sub, Term};
 use crate::frontend::sniff::{Protocol, sniff};
+use crate::node::audit::{AuditAnswer, AuditMessage, AuditQuestion};
 use crate::node::copy::{CopyOrder, DamagedPage};
 use crate::node::{FollowerReport, LeaderReport};
 use crate::node::{ForwardedCall, PeerMessage, SharedToken, Warrant};
-use crate::orderer::{Descriptor, Message, MessageKind};
+use crate::orderer::{Descriptor, LogPoint, Message, MessageKind};
 use crate::shard::pages::{Extent, PageRef};
 use crate::wire::auth::{AuthAnswer, AuthRequest, Caller, Password, Proof};
 use crate::wire::call::{
@@ -169,6 +171,27 @@ fn answers() -> Vec<PeerMessage> {
         .collect()
 }
 
+fn audits() -> Vec<PeerMessage> {
+    let question = |span, pass| AuditQuestion {
+        number: 3,
+        index: RaftIndex(9),
+        revision: Revision(7),
+        span,
+        pass,
+    };
+    let answer =
+        |sums| AuditAnswer { number: 3, member: FROM, life: 4, release: 5, sums, cost_ns: 6 };
+    let keys = AuditSpan::Keys { after: "a".into(), upto: "b".into() };
+    let answers = vec![answer(None), answer(Some([1, 2, 3, 4, 5, 6]))];
+    let all = [
+        AuditMessage::Question(question(keys, Some(Revision(2)))),
+        AuditMessage::Answer(answers[1]),
+        AuditMessage::Result(question(AuditSpan::Nothing, None), answers),
+        AuditMessage::Request(AuditSpan::of_revision(Revision(4))),
+    ];
+    all.map(|message| PeerMessage::Audit(Box::new(message))).to_vec()
+}
+
 fn all() -> Vec<PeerFrame> {
     let mut all = vec![
         append(),
@@ -176,6 +199,7 @@ fn all() -> Vec<PeerFrame> {
         PeerMessage::Admit,
         PeerMessage::Admitted(Term(5), RaftIndex(9)),
         PeerMessage::DiskFull,
+        PeerMessage::Committed(LogPoint { index: RaftIndex(9), term: Term(5), digest: 3 }),
         PeerMessage::AskHash(Revision(8)),
         PeerMessage::Hash(Revision(8), None),
         PeerMessage::Hash(
@@ -217,6 +241,7 @@ fn all() -> Vec<PeerFrame> {
     ];
     all.extend(calls());
     all.extend(answers());
+    all.extend(audits());
     let wanted = PeerFrame::Wanted(ShardId(1), vec![Extent { unit: 9, units: 2 }]);
     let page = PageRef { unit: 9, units: 1, stored: 100, logical: 200, checksum: 5 };
     let damaged = PeerFrame::DamagedPage(DamagedPage { shard: ShardId(1), page, has_spare: true });
@@ -300,7 +325,7 @@ fn members_of_other_protocols_are_told_apart() {
     let (head, rest) = bytes.split_first_chunk::<{ Preamble::BYTES }>().expect("a preamble");
     assert_eq!(Preamble::decode(head).map(|preamble| preamble.hello_len), Ok(rest.len()));
     let mut newer = *head;
-    newer[8..12].copy_from_slice(&[3, 0, 9, 0]);
+    newer[8..12].copy_from_slice(&[4, 0, 9, 0]);
     assert!(Preamble::decode(&newer).expect_err("newer").0.contains("no version"));
     assert!(Preamble::decode(b"HTTP/1.1 400 Bad").expect_err("HTTP").0.contains("no member"));
     let mut large = *head;

@@ -77,6 +77,7 @@ impl MachinePlan {
                 log_retention_bytes: 4 << 30,
                 membership: crate::config::Membership::default(),
                 hash_checks: crate::node::HashCheckSettings::default(),
+                audit: crate::node::audit::AuditSettings::default(),
                 shares_tokens: false,
                 quota_bytes: None,
                 tick_ms: 100,

@@ -56,13 +56,15 @@ pub struct PeerCall {
     pub number: u32,
 }
 
-/// The calls that a member makes while it compares its hash with the others.
+/// The calls that a member makes while it compares its state with the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum InternalCall {
     /// Computes this member's HashKV.
     Hash,
     /// Raises the CORRUPT alarm.
     Alarm,
+    /// Sums up a span for an audit.
+    Audit,
 }
 
 /// What a client asks, checked as far as the request alone allows.

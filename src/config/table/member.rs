@@ -81,7 +81,7 @@ pub(super) const MEMBER: [Flag; 31] = [
 ];
 
 #[rustfmt::skip]
-pub(super) const OWN: [Flag; 25] = [
+pub(super) const OWN: [Flag; 26] = [
     Flag::new("cores", Uint32Or("auto"), "auto", Own,
         "Cores to run on. 0: all that the process may use.\n\
          auto: the same, but at most 16, and at most one for each 128 MiB of memory.\n\
@@ -148,6 +148,9 @@ pub(super) const OWN: [Flag; 25] = [
          until `ringbolt utl move --switch`. No effect without etcd's data."),
     Flag::new("page-scrub-interval", Duration, "24h", Own,
         "Pause between two checks of all pages on disk. 0: no checks."),
+    Flag::new("audit-interval", Duration, "1m", Own,
+        "Least time between two audits, in which the members compare their state.\n\
+         A large store takes longer, since an audit uses at most 2 % of a core. 0: no audits."),
     Flag::new("core-stall-timeout", Duration, "30s", Own,
         "The server exits with code 70 if a core sleeps for so long while work waits for it.\n\
          0: it only logs a warning."),

@@ -8,7 +8,7 @@ use crate::node::mail::{ToCore, ToOrderer};
 use crate::node::{Damage, Notice, Outbox, StepContext, Stop, Topology};
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::mvcc::source::ReadStop;
-use crate::shard::pages::{FileId, PageFault, PageOp, ReadOutcome};
+use crate::shard::pages::{FileId, PageFault, PageOp, PageRef, ReadOutcome};
 use crate::shard::store::{CheckpointEnd, WorkError};
 use crate::shard::wal::ChainPoint;
 
@@ -91,6 +91,14 @@ impl ShardState {
                 None
             }
         }
+    }
+
+    /// Requests the pages that an audit lacks.
+    pub(super) fn borrow_pages(&mut self, pages: &[PageRef], out: &mut Outbox) -> Awaited {
+        let mut ops = Vec::new();
+        let is_taken = self.store.borrow_pages(pages, &mut ops);
+        self.begin(ops, out);
+        pages.first().copied().filter(|_| is_taken)
     }
 
     fn begin(&self, ops: Vec<PageOp>, out: &mut Outbox) {

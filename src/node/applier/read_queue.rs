@@ -9,6 +9,7 @@ use super::{Applier, Awaited, is_due};
 use crate::base::kube_key::{Class, KeyFlow};
 use crate::node::writes::classes::ClassQueues;
 use crate::node::{Outbox, StepContext};
+use crate::shard::mvcc::source::ReadStop;
 
 /// A whole slice, in the unit of the budget.
 const SLICE: usize = 1_000;
@@ -105,7 +106,12 @@ impl Applier {
                 return self.reads.insert(FLOW_READS_MAX - 1, read);
             }
             Err(stop) => {
-                let awaited = self.shard.request_pages(stop, out);
+                let awaited = match (&read.job, stop) {
+                    (ReadJob::Audit(..), ReadStop::Wanted(pages)) => {
+                        self.shard.borrow_pages(&pages, out)
+                    }
+                    (_, stop) => self.shard.request_pages(stop, out),
+                };
                 self.reads.waiting.push((awaited, read));
                 TURN_WAITING
             }

@@ -18,8 +18,8 @@ use crate::shard::mvcc::cursor::Budget;
 use crate::shard::mvcc::run::{ShardRange, SliceProgress};
 use crate::shard::mvcc::source::{AsOf, ReadStop};
 use crate::shard::store::{
-    HashList, HistoryCursor, LeaseKeysAt, LiveRecords, NewestHead, OldVersionCursor, Store,
-    UsageScan, ValueCursor,
+    AuditScan, HashList, HistoryCursor, LeaseKeysAt, LiveRecords, NewestHead, OldVersionCursor,
+    Store, UsageScan, ValueCursor,
 };
 
 /// What a shard gathers of one answer in any case, and so many records however large they are.
@@ -44,6 +44,7 @@ pub(super) enum ReadJob {
     Asks(ReadId, Box<Asks>),
     Range(ReadId, Box<RangePart>),
     Hash(ReadId, Box<HashList>),
+    Audit(ReadId, Box<AuditScan>),
     Usage(ReadId, Box<UsageScan>),
     HistoryWindow(CoreId, u64, Box<HistoryCursor>),
     Live(ReadId, Box<LiveRecords>),
@@ -75,6 +76,7 @@ fn flow_of(what: &ReadWhat, prefix: &str) -> Option<KeyFlow> {
             ReadKey::Key(_) | ReadKey::Head(_) => None,
         }),
         ReadWhat::Hash(_)
+        | ReadWhat::Audit(_)
         | ReadWhat::Usage(_)
         | ReadWhat::Live { .. }
         | ReadWhat::History { .. }
@@ -239,6 +241,11 @@ impl Applier {
                 )
             }
             ReadWhat::Hash(of) => ReadJob::Hash(ask.id, Box::new(HashList::new(of))),
+            ReadWhat::Audit(audit) => {
+                let work_ns_max = audit.work_ns_max.unwrap_or(u64::MAX);
+                let scan = AuditScan::new(audit.span, audit.revision, work_ns_max);
+                ReadJob::Audit(ask.id, Box::new(scan))
+            }
             ReadWhat::Usage(query) => {
                 ReadJob::Usage(ask.id, Box::new(UsageScan::new(query, ask.at)))
             }
@@ -295,6 +302,10 @@ impl Applier {
                 }
                 false => None,
             },
+            ReadJob::Audit(id, scan) => {
+                let sum = scan.step(&self.shard.store)?;
+                sum.and_then(|sum| share(*id, ReadShare::Audit(Box::new(sum))))
+            }
             ReadJob::Usage(id, scan) => {
                 let table = scan.step(&self.shard.store, keys * USAGE_KEYS_PER_RECORD)?;
                 table.and_then(|table| share(*id, ReadShare::Usage(Box::new(table))))

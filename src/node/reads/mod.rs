@@ -5,6 +5,7 @@
 //!
 //! Tests: tests/sim/member.rs, tests/sim/group.rs.
 
+mod audit_read;
 pub(super) mod confirmations;
 pub(super) mod insight;
 pub(super) mod lease_read;

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use super::audit_read::AuditRead;
 use super::lease_read::{LeaseRead, LeaseReadEnd};
 use super::txn_read::{TxnRead, TxnReadStep};
+use crate::base::audit::{AuditSpan, SpanSum};
 use crate::base::kv_hashes::KvHash;
 use crate::base::limits::LIST_PIECE_KEYS;
 use crate::base::range::KeyRange;
@@ -15,7 +17,8 @@ use crate::base::shared::{ReadHolds, RingIndex, RingPoint};
 use crate::base::usage::{UsageQuery, UsageTable};
 use crate::base::{LeaseId, Revision, ShardId, Tick};
 use crate::node::mail::{
-    Guard, LeaseAsk, Origin, ReadAsk, ReadId, ReadShare, ReadWhat, Submission, ToOrderer, ToShard,
+    AuditAsk, Guard, LeaseAsk, Origin, ReadAsk, ReadId, ReadShare, ReadWhat, Submission, ToOrderer,
+    ToShard,
 };
 use crate::node::shards::shards_of_ask;
 use crate::node::{Outbox, StepContext};
@@ -25,7 +28,7 @@ use crate::shard::mvcc::range::{self, RangeGather};
 use crate::shard::mvcc::remaining::Remaining;
 use crate::shard::mvcc::run::{Content, ShardAsk, ShardRun};
 use crate::shard::mvcc::source::AsOf;
-use crate::wire::call::{Answer, CallId, Reply, Request};
+use crate::wire::call::{Answer, CallId, InternalCall, Reply, ReplyTo, Request};
 use crate::wire::etcdserverpb::request_op::Request as Op;
 use crate::wire::etcdserverpb::{RangeRequest, TxnRequest};
 use crate::wire::insight::{InsightAnswer, InsightFinding};
@@ -46,6 +49,7 @@ enum ReadKind {
     HashList(HashOf, WhichHash, Vec<Vec<HashedVersion>>),
     HashSum(HashOf, WhichHash, Box<HashSum>),
     Usage(Box<UsageTable>),
+    Audit(Box<AuditRead>),
     /// A shard has no room for its share.
     NoRoom,
 }
@@ -220,6 +224,27 @@ impl Reader {
         self.begin(ctx, reading, asks, out);
     }
 
+    /// Sums up a span for an audit.
+    pub(in crate::node) fn audit(
+        &mut self,
+        ctx: &mut StepContext,
+        ask: AuditAsk,
+        out: &mut Outbox,
+    ) {
+        let RingPoint { revision: at, position, compact, .. } = ctx.begin_read();
+        let held = ask.span.floor(ask.revision);
+        let is_future = matches!(ask.span, AuditSpan::History { upto, .. } if upto.0 > at);
+        if held < compact || held.max(ask.revision) > at || is_future {
+            return ctx.send_orderer(ToOrderer::Audited(None), out);
+        }
+        let reply_to = ReplyTo::Internal(InternalCall::Audit);
+        let origin = Origin { reply_to, access: ctx.shared.access.committed() };
+        let kind = ReadKind::Audit(Box::new(AuditRead::new(ask)));
+        let begun = ctx.now;
+        let reading = OpenRead { origin, kind, at, position, compact, held, awaited: 0, begun };
+        self.begin(ctx, reading, Vec::new(), out);
+    }
+
     /// Counts keys and bytes by prefix. Each key counts as it is when its shard comes to it.
     pub(in crate::node) fn usage(
         &mut self,
@@ -264,6 +289,7 @@ impl Reader {
                 given.into_iter().for_each(|(_, given)| read.give(given));
             }
             (ReadKind::Usage(sum), ReadShare::Usage(table)) => sum.merge(*table),
+            (ReadKind::Audit(read), ReadShare::Audit(share)) => read.add(*share),
             (kind, ReadShare::NoRoom) => *kind = ReadKind::NoRoom,
             (ReadKind::NoRoom, _) => {}
             (kind, share) => unreachable!("{kind:?} was answered with {share:?}"),
@@ -375,6 +401,10 @@ impl Reader {
                     break;
                 }
                 ReadStep::End(reply) => return self.end(ctx, reading, reply, out),
+                ReadStep::Audited(sum) => {
+                    ctx.send_orderer(ToOrderer::Audited(Some(Box::new(sum))), out);
+                    return self.let_go(ctx, reading, out);
+                }
                 ReadStep::Renew(id) => {
                     let request = Request::LeaseKeepAlive(id);
                     let submission = Submission::Coordinate(reading.origin, request);
@@ -445,6 +475,10 @@ impl Reader {
                     finding,
                 }))))
             }
+            ReadKind::Audit(read) => match read.next_ask(ctx) {
+                Some(ask) => ReadStep::Ask(vec![ask]),
+                None => ReadStep::Audited(read.finish(reading.begun, ctx.now)),
+            },
             ReadKind::NoRoom => ReadStep::End(Err(Reject::NoRoom)),
         }
     }
@@ -528,6 +562,8 @@ enum ReadStep {
     End(Reply),
     /// The caller may renew the lease.
     Renew(LeaseId),
+    /// The orderer gets this sum.
+    Audited(SpanSum),
 }
 
 /// The oldest revision that a transaction's ranges name and may read; one below the compact

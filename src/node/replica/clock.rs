@@ -104,13 +104,13 @@ impl Replica {
         }
         let leader = self.log.orderer.leader();
         self.state.tick(leader.is_some());
-        out.notices.extend(self.state.mismatch.take().map(Notice::Mismatch));
         self.full_disks.tick(ctx.now, &self.state, &self.log.wal, out);
         self.act_on_full_disks(ctx, out);
         self.watch_headroom(ctx, out);
         self.watch_divergence(ctx, out);
         self.tell_committed(out);
         self.note_unverified(ctx, out);
+        self.audit(ctx, out);
         self.defragmenting.answer(ctx, out);
         self.rounds.ask(&mut self.log);
         self.forwarded.tick(ctx, leader, out);

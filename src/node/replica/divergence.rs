@@ -2,10 +2,10 @@
 //! and only a quorum of voters can say which of them is the odd one.
 //!
 //! ```text
-//!          a quorum contradicts it             again                the leader gives it its turn
-//! serving ------------------------> suspect ---------> expelled -------------------------------> rejoins
-//!    ^       restarts in place         |   talks to no member |  too soon, or no room
-//!    '------- agrees with a quorum ----'                      '--------------------------------> exits
+//!       a quorum contradicts it         again            the leader gives it its turn
+//! serving --------------------> suspect -----> expelled -----------------------------> rejoins
+//!    ^     restarts in place       |              |  talks to no member
+//!    '--- agrees with a quorum ----'              '------- too soon, or no room -----> exits
 //! ```
 //!
 //! A suspect votes and stores entries, but it serves no client, evaluates nothing and lends no
@@ -22,9 +22,9 @@ use crate::node::{
     Dispute, Mark, Marks, Notice, Outbox, RejoinObstacle, StepContext, Stop, Suspicion,
 };
 
-/// What a member has said in a failed handshake counts for so long. It is dialed every second. After
-/// so long without new proof of a fork, the two may talk again: the entries that differed may have
-/// been uncommitted, and replaced since.
+/// What a member has said in a failed handshake counts for so long. It is dialed every second.
+/// After so long without new proof of a fork, the two may talk again: the entries that differed may
+/// have been uncommitted, and replaced since.
 const DISPUTE_MS: u64 = 5_000;
 /// A turn to rejoin lasts so long after the member's last request. By then it has restarted, and
 /// reports that it has no store. A new leader waits half as long before it gives any turn.
@@ -221,7 +221,9 @@ impl Replica {
 
     /// With each tick.
     pub(super) fn watch_divergence(&mut self, ctx: &StepContext, out: &mut Outbox) {
-        if self.divergence.suspicion == Some(Suspicion::Fork) && self.takes_part() {
+        // Without the audit, nothing could clear a member that it has found to differ.
+        let is_fork = self.divergence.suspicion == Some(Suspicion::Fork);
+        if (is_fork || ctx.config.audit.interval_ms == 0) && self.takes_part() {
             self.divergence.clear(out);
         }
         let is_open = self.is_open();

@@ -3,12 +3,17 @@
 //! One member asks all that are connected for the hash at its own revision. Two hashes can only be
 //! compared if they have the same compact revision. A difference raises the CORRUPT alarm, or keeps
 //! a starting member from serving. Nothing is repaired: the majority may be wrong.
+//!
+//! Members of release 0.2.0 know no audit, but answer these questions. So while one is connected, a
+//! comparison stands in for the audit. It only warns.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::audit::AuditPart;
 use crate::base::kv_hashes::KvHash;
 use crate::base::{MemberId, Revision, Tick};
 use crate::node::PeerMessage;
+use crate::node::audit::{AuditAnswer, AuditFinding, Standpoint, judge};
 use crate::node::mail::{Origin, Submission, ToCore};
 use crate::node::member_state::MemberState;
 use crate::node::reports::notice::{HashCheck, Notice};
@@ -22,6 +27,10 @@ const INITIAL_CHECK_MS: u64 = 10_000;
 const ANSWERS_MS: u64 = 600_000;
 /// Time for a member to reach the revision that it is asked about.
 const CATCH_UP_MS: u64 = 2_000;
+
+/// After a comparison that stands in for the audit, a member rests so many times as long for each
+/// member that may ask too.
+const AUDIT_REST_FACTOR: u64 = 60;
 
 /// A comparison of this member that is under way.
 #[derive(Debug)]
@@ -46,6 +55,13 @@ pub(super) struct HashChecks {
     asked: BTreeMap<MemberId, (Revision, Tick)>,
     /// The revision that this member hashes. It hashes one at a time.
     hashing: Option<Revision>,
+    /// The starts of the connected members that know no audit.
+    earlier: Vec<u64>,
+    /// The revision at which all have agreed last, and those starts at that time.
+    audited: Option<(Revision, Vec<u64>)>,
+    /// When the next comparison may stand in for the audit; `None`: no member has needed one yet.
+    audit_at: Option<Tick>,
+    finding: Option<(AuditFinding, Revision)>,
 }
 
 impl HashChecks {
@@ -56,6 +72,16 @@ impl HashChecks {
     /// Whether the member must not serve yet.
     pub(super) fn holds_start(&self) -> bool {
         self.holds_start
+    }
+
+    /// These starts of members that know no audit are connected.
+    pub(super) fn note_earlier(&mut self, lives: impl Iterator<Item = u64>) {
+        self.earlier = lives.collect();
+    }
+
+    /// What the last comparison has found that stood in for the audit, and at which revision.
+    pub(super) fn take_finding(&mut self) -> Option<(AuditFinding, Revision)> {
+        self.finding.take()
     }
 
     /// Begins a comparison if one is due, and ends one that has all its answers. Returns the alarms
@@ -87,7 +113,7 @@ impl HashChecks {
             one.awaited.is_empty() || one.begun.plus_ms(ANSWERS_MS) < ctx.now
         };
         let over = self.comparison.take_if(is_over);
-        over.map_or_else(Vec::new, |comparison| self.conclude(ctx, &comparison, out))
+        over.map_or_else(Vec::new, |comparison| self.conclude(ctx, state, &comparison, out))
     }
 
     fn due(
@@ -119,12 +145,67 @@ impl HashChecks {
         let ((looked, compared), compact) = (&mut self.last_compaction, state.compact);
         let is_due = has_passed(looked, settings.compaction_period_ms)
             && std::mem::replace(compared, compact) < compact;
-        is_due.then_some(HashCheck::Compaction)
+        if is_due {
+            return Some(HashCheck::Compaction);
+        }
+        (takes_part && self.is_audit_due(ctx)).then_some(HashCheck::Audit)
+    }
+
+    fn is_audit_due(&mut self, ctx: &StepContext) -> bool {
+        if self.earlier.is_empty() {
+            return false;
+        }
+        let next_at = ctx.now.plus_ms(ctx.config.audit.interval_ms);
+        if ctx.now < *self.audit_at.get_or_insert(next_at) {
+            return false;
+        }
+        self.audit_at = Some(next_at);
+        let revision = ctx.shared.ring.visible().revision;
+        let is_known =
+            |(at, lives): &(Revision, Vec<u64>)| *at == revision && *lives == self.earlier;
+        if self.audited.as_ref().is_some_and(is_known) {
+            let standpoint = Standpoint::WithQuorum;
+            let (agreeing, differing, parts) = Default::default();
+            self.finding =
+                Some((AuditFinding { standpoint, agreeing, differing, parts }, revision));
+            return false;
+        }
+        true
+    }
+
+    /// Ends a comparison that stands in for the audit.
+    fn conclude_audit(
+        &mut self,
+        ctx: &StepContext,
+        state: &MemberState,
+        comparison: &Comparison,
+        hashes: &[(MemberId, u32)],
+    ) {
+        let rest_ns = ctx.now.since(comparison.begun) * AUDIT_REST_FACTOR * hashes.len() as u64;
+        self.audit_at = self.audit_at.max(Some(ctx.now.plus_ns(rest_ns)));
+        let answer = |(member, hash): &(MemberId, u32)| AuditAnswer {
+            number: 0,
+            member: *member,
+            life: 0,
+            // So no two members have the same.
+            release: member.0,
+            sums: Some(
+                AuditPart::ALL.map(|part| if part == AuditPart::Keys { (*hash).into() } else { 0 }),
+            ),
+            cost_ns: 0,
+        };
+        let answers: Vec<AuditAnswer> = hashes.iter().map(answer).collect();
+        let Some(finding) = judge(state.own, &answers, &state.members) else { return };
+        let is_complete = finding.standpoint == Standpoint::WithQuorum
+            && finding.agreeing.len() > state.connected.len();
+        self.audited = is_complete.then(|| (comparison.revision, self.earlier.clone()));
+        self.finding = Some((finding, comparison.revision));
     }
 
     fn conclude(
         &mut self,
         ctx: &mut StepContext,
+        state: &MemberState,
         comparison: &Comparison,
         out: &mut Outbox,
     ) -> Vec<Submission> {
@@ -133,6 +214,10 @@ impl HashChecks {
         let compact = hashes.get(&own).map(|hash| hash.compact);
         let comparable = hashes.iter().filter(|(_, hash)| Some(hash.compact) == compact);
         let hashes: Vec<(MemberId, u32)> = comparable.map(|(id, hash)| (*id, hash.hash)).collect();
+        if *kind == HashCheck::Audit {
+            self.conclude_audit(ctx, state, comparison, &hashes);
+            return Vec::new();
+        }
         let differing = differing(&hashes);
         if self.holds_start && differing.iter().any(|id| [MemberId(0), own].contains(id)) {
             self.has_failed_start = true;

@@ -54,6 +54,7 @@ impl Replica {
                 self.lacks_space(ctx, out);
             }
             ToOrderer::Mismatch(revision) => self.state.mismatch = Some(Mismatch::Key(revision)),
+            ToOrderer::Audited(found) => self.summed_up(ctx, found.map(|found| *found), out),
             ToOrderer::WantsCheckpoint => self.log.checkpoints.want(),
             ToOrderer::Defragment(origin) => self.defragmenting.begin(ctx, origin, out),
             ToOrderer::Defragmented(shard) => self.defragmenting.ended(ctx, shard, out),

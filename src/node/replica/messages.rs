@@ -107,6 +107,7 @@ impl Replica {
             PeerMessage::Raft(message) => self.receive_raft(ctx, message),
             PeerMessage::Leader(report) => self.leader_reported(ctx, member, *report, out),
             PeerMessage::Follower(report) => self.peers.reported(member, report),
+            PeerMessage::Audit(message) => self.audit_message(ctx, member, *message, out),
             PeerMessage::Committed(point) => self.heard_committed(ctx, member, point, out),
             PeerMessage::Admit => self.asked_admission(member),
             PeerMessage::Admitted(term, barrier) => {

@@ -8,7 +8,7 @@
 //! | `role`, `terms`, `hand_over`, `leading` | who leads |
 //! | `rounds`, `pruning`, `defragmenting`, `logins`, `hash_checks` | what calls wait for |
 //! | `admission`, `backfill`, `copying`, `lending` | members that are new, lost or far behind |
-//! | `standing`, `divergence` | members that disagree |
+//! | `standing`, `auditing`, `divergence` | members that disagree |
 //! | `health`, `full_disks`, `peers` | whether members make progress |
 //! | `space` | a store near its quota |
 //! | `messages`, `mail`, `clock` | input from members, from cores, and from time |
@@ -26,6 +26,7 @@
 //! Tests: tests/sim/member.rs, tests/sim/group.rs, tests/sim/write_path.rs.
 
 mod admission;
+mod auditing;
 mod backfill;
 mod checkpoints;
 mod clock;
@@ -61,6 +62,7 @@ use crate::base::record::Malformed;
 use crate::base::shared::Shared;
 use crate::base::{MemberId, RaftIndex, Revision, Term, Tick};
 use crate::lease::LeaseMetrics;
+use crate::node::audit::Standpoint;
 use crate::node::leadership::Leadership;
 use crate::node::member_state::{MemberState, SnapshotMeta};
 use crate::node::reports::member_metrics::MemberMetrics;
@@ -73,6 +75,7 @@ use crate::shard::disk::{DiskFault, REMEDY, Token};
 use crate::shard::wal::{Retention, Wal};
 
 use admission::Admission;
+use auditing::Auditing;
 use backfill::Backfills;
 use copying::Copying;
 use defragmenting::Defragmenting;
@@ -143,6 +146,7 @@ pub struct Replica {
     copying: Copying,
     lending: Lending,
     divergence: Divergence,
+    auditing: Auditing,
     /// No member needs the entries up to this one.
     unneeded: RaftIndex,
     /// What the data directory says of the members, or will say when so many marks are written.
@@ -192,6 +196,8 @@ impl Replica {
             (is_new || config.has_moved) && config.initial_format == StorageFormat::NEWEST;
         let format_ms = if may_upgrade { NEW_CLUSTER_FORMAT_MS } else { 0 };
         let divergence = Divergence::new(&boot.marks, now);
+        let auditing =
+            Auditing::new(&state, boot.covered, divergence.suspicion(), config.seed, now);
         let is_trusted = store == StoreState::Whole && boot.marks.suspicion.is_none();
         let log = MemberLog::new(boot, wal, &state.members, config, topology);
         let wait_ms = if is_trusted { 0 } else { config.election_ms() };
@@ -220,6 +226,7 @@ impl Replica {
             copying,
             lending: Lending::default(),
             divergence,
+            auditing,
             unneeded: RaftIndex(0),
             roster,
             unsaved_rosters: 0,
@@ -339,6 +346,8 @@ impl Replica {
     ) -> Result<(), Malformed> {
         // Without a store, only the members are known as of the entry before.
         let has_store = self.has_store();
+        let mut has_changed = false;
+        let mut has_members = false;
         for placed in batch
             .effects
             .outline()
@@ -347,6 +356,8 @@ impl Replica {
             if !self.state.apply(batch.index, &placed.effect, ctx.now)? {
                 continue;
             }
+            has_changed |= !matches!(placed.effect, Effect::Record(_));
+            has_members |= matches!(placed.effect, Effect::Member(_));
             match &placed.effect {
                 Effect::Compact { at } => self.pruning.compacted(ctx, *at),
                 Effect::Upgrade(format) => out.notices.push(Notice::Upgraded(*format)),
@@ -362,6 +373,9 @@ impl Replica {
             if let Some(leadership) = self.role.leadership_mut() {
                 leadership.committed(&mut self.state, ctx, &placed.effect, out);
             }
+        }
+        if has_changed {
+            self.auditing.sums.note(batch.index, &self.state, has_members);
         }
         Ok(())
     }
@@ -407,6 +421,12 @@ impl Replica {
         let (leads, takes_part) = (self.is_open(), self.takes_part());
         for alarm in self.hash_checks.poll(ctx, &self.state, leads, takes_part, out) {
             self.submit(ctx, alarm, out);
+        }
+        if let Some((finding, revision)) = self.hash_checks.take_finding() {
+            // HashKV covers too little to clear a suspect.
+            let has_agreed = finding.standpoint == Standpoint::WithQuorum && self.is_trusted();
+            self.audit_ended(ctx.now, has_agreed, finding.differing.is_empty(), out);
+            self.note_difference(finding, revision, ctx.now, out);
         }
     }
 

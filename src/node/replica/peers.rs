@@ -1,8 +1,8 @@
 //! What this member knows of the others from their greetings and messages.
 //!
-//! A clone of a member's machine has that member's ID and certificate. Only the address tells the two
-//! apart. So a member counts for the quorum only after this start of it has answered at its peer
-//! URL. Until then it may follow and serve, as a member does that has moved.
+//! A clone of a member's machine has that member's ID and certificate. Only the address tells the
+//! two apart. So a member counts for the quorum only after this start of it has answered at its
+//! peer URL. Until then it may follow and serve, as a member does that has moved.
 
 use std::collections::BTreeMap;
 
@@ -25,6 +25,8 @@ pub(super) struct Peer {
     pub(super) has_reports: bool,
     /// Whether it compares logs.
     pub(super) has_digests: bool,
+    /// Whether it takes part in audits.
+    pub(super) audits: bool,
     /// The newest committed entry of this member that it was told of.
     told: Option<RaftIndex>,
     /// Its cluster's history ID; 0: not known.
@@ -65,8 +67,16 @@ impl PeerTable {
         let before = self.get(member);
         let known = Some(before).filter(|known| known.life == life).unwrap_or_default();
         let is_verified = known.is_verified || !has_called || is_planted(Canary::CloneCounts);
-        let peer =
-            Peer { life, is_verified, has_reports, has_digests, told: None, history, ..known };
+        let peer = Peer {
+            life,
+            is_verified,
+            has_reports,
+            has_digests,
+            audits: greeting.audits,
+            told: None,
+            history,
+            ..known
+        };
         self.0.insert(member, peer);
         before.life != life && before.has_stood_in && !before.is_verified
     }

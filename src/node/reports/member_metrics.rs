@@ -58,6 +58,14 @@ pub struct MemberMetrics {
     pub is_suspect: Gauge,
     /// Connected members that do not answer at their peer URLs.
     pub unverified_members: Gauge,
+    /// 1 while this member takes part in audits, and has others to compare with.
+    pub is_auditing: Gauge,
+    /// The tick at which the last audit ended in which it agreed with a quorum; 0 before the first.
+    pub last_audit: Gauge,
+    /// Spans that it has compared with other members.
+    pub audited_spans: Counter,
+    /// 1 from a difference between any members until an audit without one.
+    pub audit_differs: Gauge,
     alarms: Mutex<Vec<(MemberId, AlarmKind)>>,
 }
 
@@ -86,6 +94,10 @@ impl Default for MemberMetrics {
             forked_members: Gauge::default(),
             is_suspect: Gauge::default(),
             unverified_members: Gauge::default(),
+            is_auditing: Gauge::default(),
+            last_audit: Gauge::default(),
+            audited_spans: Counter::default(),
+            audit_differs: Gauge::default(),
             alarms: Mutex::default(),
         }
     }

@@ -2,10 +2,11 @@
 
 use crate::base::format::StorageFormat;
 use crate::base::{LeaseId, MemberId, RaftIndex, Revision, ShardId, Term};
+use crate::node::audit::AuditFinding;
 use crate::node::copy::DamagedPage;
 
 /// One event. The runtime puts it into words.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
     /// This member knows the leader of a term.
     Elected(MemberId, Term),
@@ -31,6 +32,8 @@ pub enum Notice {
     Cleared,
     /// This member is connected, but does not answer at its peer URL.
     Unverified(MemberId),
+    /// An audit has found that members differ at a revision.
+    AuditDiffers(Box<AuditFinding>, Revision),
     /// It begins to copy the store of this member.
     CopyBegins(MemberId),
     /// The log has reached it again, so it gives up the copy.
@@ -97,4 +100,6 @@ pub enum HashCheck {
     Periodic,
     /// There was a compaction.
     Compaction,
+    /// It stands in for the audit, since a member runs an earlier release.
+    Audit,
 }

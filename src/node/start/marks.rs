@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::base::audit::AuditSpan;
 use crate::base::members::Members;
 use crate::base::{MemberId, RaftIndex, ShardId, Term};
 use crate::orderer::LogDigests;
@@ -63,6 +64,8 @@ impl SavedDigests {
 pub enum Suspicion {
     /// Its log has forked from theirs.
     Fork,
+    /// An audit has found its state to differ, while it compared this span.
+    Audit(AuditSpan),
 }
 
 /// A change that the runtime makes durable, and then reports back.

@@ -4,6 +4,7 @@ use crate::base::format::StorageFormat;
 use crate::base::shell::SET_ASIDE;
 use crate::base::{MemberId, Revision};
 use crate::log;
+use crate::node::audit::{AuditFinding, Standpoint};
 use crate::node::{HashCheck, Mismatch, Notice, Obstacle, QuotaAlarmEvent};
 
 const SALVAGE: &str = "start any member that is down; if none has an intact store, stop all, copy \
@@ -48,12 +49,13 @@ pub(super) fn log(own: MemberId, notice: Notice) {
         }
         Notice::Cleared => log!(Warn, "this member agrees with a quorum again, and may serve"),
         Notice::Unverified(member) => {
-            log!(Warn, "a member is connected, but does not answer at its peer URL; it does not count \
-                        for the quorum",
+            log!(Warn, "a member is connected, but does not answer at its peer URL; it does not \
+                        count for the quorum",
                  "remote-peer-id" => format!("{member:x}"),
                  "remedy" => "if it has moved, run `etcdctl member update`; if it is a clone, stop \
                      it; otherwise let this member reach that URL");
         }
+        Notice::AuditDiffers(finding, revision) => log_difference(&finding, revision),
         Notice::CopyBegins(source) => {
             log!(Info, "copying the store of another member",
                  "remote-peer-id" => format!("{source:x}"));
@@ -104,8 +106,38 @@ fn log_hashes(check: HashCheck, revision: Revision, members: usize) {
         HashCheck::Initial => "finished initial corruption check",
         HashCheck::Periodic => "finished peer corruption check",
         HashCheck::Compaction => "finished compaction hash check",
+        HashCheck::Audit => return,
     };
     log!(Info, text, "revision" => revision.0, "number-of-peers-checked" => members);
+}
+
+fn log_difference(finding: &AuditFinding, revision: Revision) {
+    let compare = "save a snapshot of each side with `etcdctl snapshot save`, and compare them \
+        with `ringbolt utl diff`";
+    let (text, remedy) = match finding.standpoint {
+        Standpoint::WithQuorum => (
+            "the audit has found a member whose data differs; this member agrees with a quorum",
+            "read the log of that member",
+        ),
+        Standpoint::Contradicted => (
+            "the audit has found that this member's data differs from that of a quorum",
+            "none: this member stops serving, and rejoins if it differs again",
+        ),
+        Standpoint::AgainstOtherRelease => (
+            "the audit has found that this member's data differs from that of a quorum; it goes \
+             on, since they do not all run the same release",
+            compare,
+        ),
+        Standpoint::Undecided => (
+            "the audit has found that members differ, and no quorum agrees; all keep their data",
+            compare,
+        ),
+    };
+    let ids = |ids: &[MemberId]| ids.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>();
+    let parts: Vec<String> = finding.parts.iter().map(|part| part.name().to_owned()).collect();
+    log!(Error, text, "revision" => revision.0, "differs-in" => parts,
+         "same-as-this-member" => ids(&finding.agreeing), "different" => ids(&finding.differing),
+         "remedy" => remedy);
 }
 
 fn log_mismatch(mismatch: Mismatch) {

@@ -17,7 +17,6 @@ use crate::runtime::core::mailbox::{Arrival, Mailboxes};
 use crate::runtime::net::acceptor::{Acceptor, Give};
 use crate::runtime::net::listener::is_secure;
 use crate::runtime::process::metrics::PeerMetrics;
-use crate::runtime::process::signals;
 use crate::runtime::storage::datadir::{DataDir, set_aside_command};
 
 /// What connects a member with others, if there are others.
@@ -29,13 +28,15 @@ pub(in crate::runtime) struct PeerPort {
     copier: Copier,
 }
 
-/// How to reach the other members, and how this member describes itself to them.
+/// How to reach the other members, and how this member describes itself to them. `life` names this
+/// start of the member.
 ///
 /// # Errors
 /// A sentence about what is missing in the configuration.
 pub(in crate::runtime) fn peer_setup(
     config: &Config,
     data_dir: &DataDir,
+    life: u64,
     metrics: &PeerMetrics,
 ) -> Result<Setup, String> {
     let member = &data_dir.identity.member;
@@ -43,7 +44,7 @@ pub(in crate::runtime) fn peer_setup(
     let hello = Hello {
         cluster: member.cluster_id,
         from: member.member_id.0,
-        life: signals::random_seed(),
+        life,
         release: crate::base::VERSION.to_owned(),
         name: config.name.clone(),
         client_urls: config.client_urls(),
@@ -51,6 +52,7 @@ pub(in crate::runtime) fn peer_setup(
         birth: data_dir.identity.birth,
         lineage: data_dir.lineage,
         token: config.group.token_hash(),
+        audits: config.audit_interval_ms > 0,
         ..Hello::default()
     };
     let (tls, root) = (config.peer_dial_tls.clone(), data_dir.root.clone());

@@ -237,17 +237,21 @@ impl Scraper {
         }
     }
 
+    /// Seconds from 1970 to the tick in a gauge; 0 if it has none.
+    fn unix_s_at(&self, tick: &Gauge) -> u64 {
+        match u64::try_from(tick.value()) {
+            Ok(0) | Err(_) => 0,
+            Ok(tick) => unix_s().saturating_sub(self.clock.now().since(Tick(tick)) / 1_000_000_000),
+        }
+    }
+
     fn compaction(&self) -> CompactionSample {
         let Some((_, leader)) = self.metrics.leader.get() else {
             return CompactionSample::default();
         };
-        let last = leader.last_compaction.value();
         CompactionSample {
             forgotten: Some(self.nodes().map(|(_, node)| node.forgotten.value()).sum()),
-            last_s: Some(u64::try_from(last).map_or(0, |last| match last {
-                0 => 0,
-                last => unix_s().saturating_sub(self.clock.now().since(Tick(last)) / 1_000_000_000),
-            })),
+            last_s: Some(self.unix_s_at(&leader.last_compaction)),
             took_ms: Some(Buckets::in_ms(&leader.compactions)),
         }
     }
@@ -274,6 +278,10 @@ impl Scraper {
             forked_members: member.forked_members.value(),
             unverified_members: member.unverified_members.value(),
             is_suspect: member.is_suspect.value() > 0,
+            is_auditing: member.is_auditing.value() > 0,
+            last_audit_s: self.unix_s_at(&member.last_audit),
+            audited_spans: member.audited_spans.value(),
+            audit_differs: member.audit_differs.value() > 0,
             set_aside_folders,
         }
     }

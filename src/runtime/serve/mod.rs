@@ -142,7 +142,8 @@ pub fn serve(
     };
     // A member that is alone may have a port that it cannot serve. It keeps it all the same, so
     // that no other process takes it.
-    let (peers, idle) = match peer_setup(&config, data_dir, &start.metrics.peers) {
+    let life = start.node.audit.life;
+    let (peers, idle) = match peer_setup(&config, data_dir, life, &start.metrics.peers) {
         Ok(setup) => {
             peers.iter().flat_map(Listener::bound).for_each(|url| announce_url(&url));
             let acceptor = accept(&start, peers, peer_tls, give_orderer(&start.mailboxes))?;

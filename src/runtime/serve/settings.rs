@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use super::ServerContext;
 use crate::base::answers::AnswerBudget;
+use crate::base::audit::hash_entry;
 use crate::base::limits::{
     CACHE_PAGES_MIN, READ_SLICE_RECORDS, REQUEST_OVERHEAD_BYTES, RING_BATCHES, WRITES_WAITING_MAX,
     request_timeout_ms,
@@ -12,6 +13,7 @@ use crate::base::limits::{
 use crate::base::members::{Member, Members};
 use crate::base::memory::{MEMORY_BYTES_MIN, MemoryBudget};
 use crate::base::shared::Shared;
+use crate::base::{COMMIT, VERSION};
 use crate::compactor::Mode;
 use crate::config::{AutoCompaction, Config, TokenConfig};
 use crate::frontend::budget::BufferBudget;
@@ -19,6 +21,7 @@ use crate::frontend::http::GatewayAccess;
 use crate::frontend::settings::FrontendSettings;
 use crate::frontend::spans::Tracer;
 use crate::log;
+use crate::node::audit::AuditSettings;
 use crate::node::{Boot, HashCheckSettings, NodeConfig, StoreState, Topology};
 use crate::runtime::auth::logins::PasswordHasher;
 use crate::runtime::clock::Clock;
@@ -37,6 +40,8 @@ use crate::wire::ringbolt::MemberSettings;
 const CHECKPOINT_PAUSE_NS: u64 = 2_000_000;
 /// Bytes that a pass over all pages reads per second and shard.
 const SCRUB_BYTES_PER_S: u64 = 4 << 20;
+/// The work of one span of an audit, by the estimates of the shards: about 15,000 keys.
+const AUDIT_SPAN_NS: u64 = 50_000_000;
 
 /// What the executors have in common.
 pub(super) fn start(
@@ -167,6 +172,12 @@ fn node_config(config: &Config, data_dir: &DataDir, cores: u16) -> NodeConfig {
             at_start: config.gates.is_on("InitialCorruptCheck"),
             period_ms: config.corrupt_check_ms,
             compaction_period_ms: config.compact_hash_check_ms,
+        },
+        audit: AuditSettings {
+            interval_ms: config.audit_interval_ms,
+            span_ns: AUDIT_SPAN_NS,
+            release: hash_entry(VERSION.as_bytes(), COMMIT.as_bytes()),
+            life: signals::random_seed(),
         },
         shares_tokens: matches!(config.tokens, TokenConfig::Simple { .. }),
         tick_ms: config.heartbeat_ms,

@@ -8,6 +8,8 @@
 //!
 //! A **passing** page leaves soon even if there is room, unless it was read before. So a scan of
 //! all values reuses a little memory, where fresh memory would cost it a third of its time.
+//!
+//! A **borrowed** page always leaves after a few others. So an audit does not fill the cache.
 
 use std::cell::Cell;
 use std::collections::{HashMap, VecDeque};
@@ -24,6 +26,8 @@ const SMALL_SHARE: usize = 10;
 const GONE_MAX: usize = 64;
 /// Passing pages that stay at a time. A list needs one of each checkpoint that wrote its values.
 const PASSING_MAX: usize = 1_024;
+/// Borrowed pages that stay at a time: more than the ways from the roots to one version.
+const BORROWED_MAX: usize = 48;
 /// A passing page of more bytes holds a single huge value. No reader needs two of these at a time,
 /// so they do not share the protection of the pages that a reader needs.
 const HUGE_PAGE_BYTES: usize = 4 << 20;
@@ -54,6 +58,7 @@ pub(super) struct Cache {
     small: VecDeque<(u32, u64)>,
     large: VecDeque<(u32, u64)>,
     passing: VecDeque<(u32, u64)>,
+    borrowed: VecDeque<(u32, u64)>,
     huge: VecDeque<(u32, u64)>,
     /// Checksums of pages that have passed, each at a place that follows from it.
     passed: Vec<u32>,
@@ -71,6 +76,7 @@ impl Cache {
             small: VecDeque::new(),
             large: VecDeque::new(),
             passing: VecDeque::new(),
+            borrowed: VecDeque::new(),
             huge: VecDeque::new(),
             passed: vec![0; 1 + bytes_max / BYTES_PER_PASSED],
             entries: 0,
@@ -130,6 +136,22 @@ impl Cache {
             && self.by_unit.get(&unit).is_some_and(|slot| slot.entry == entry)
         {
             self.remove(unit);
+        }
+    }
+
+    /// Puts in a page for a scan that does not come back to it.
+    pub(super) fn put_borrowed(&mut self, at: PageRef, bytes: Bytes) {
+        if self.borrowed.len() == BORROWED_MAX
+            && let Some((unit, entry)) = self.borrowed.pop_front()
+            && self.by_unit.get(&unit).is_some_and(|slot| slot.entry == entry)
+        {
+            self.remove(unit);
+        }
+        let is_huge = bytes.len() > HUGE_PAGE_BYTES;
+        self.put(at, bytes);
+        self.borrowed.push_back((at.unit, self.entries));
+        if is_huge {
+            self.note_huge(at);
         }
     }
 
@@ -260,6 +282,16 @@ mod tests {
             cache.bytes() / 100
         };
         assert_eq!([scan(), scan()], [PASSING_MAX, 5_000]);
+    }
+
+    #[test]
+    fn borrowed_pages_never_fill_the_cache() {
+        let mut cache = Cache::new(1 << 30, 0);
+        for at in (4..5_004).chain(4..5_004).map(reference) {
+            cache.put_borrowed(at, Bytes::from(vec![0; 100]));
+            assert!(cache.get(at).is_some());
+        }
+        assert_eq!(cache.bytes(), 100 * BORROWED_MAX);
     }
 
     #[test]

@@ -209,6 +209,11 @@ impl PageFile {
         self.holds(at) || self.reader.request_page(at, ReadPurpose::Wish)
     }
 
+    /// The same for a scan that does not come back to the page.
+    pub fn borrow_page(&mut self, at: PageRef) -> bool {
+        self.holds(at) || self.reader.request_page(at, ReadPurpose::Borrow)
+    }
+
     /// Asks for pages, the first of them above all, and says whether that was taken on: else it is
     /// to be asked for again when any read has ended.
     pub fn wish_ahead(&mut self, wanted: &[PageRef]) -> bool {
@@ -316,6 +321,10 @@ impl PageFile {
         let page = page.map_err(|damage| self.fail(PageFault::Damaged { file, at, damage }))?;
         Ok(match reading.purpose {
             ReadPurpose::Check => ReadOutcome::Checked(at),
+            ReadPurpose::Borrow => {
+                self.cache.put_borrowed(at, page);
+                ReadOutcome::Page(at)
+            }
             ReadPurpose::Wish | ReadPurpose::Ahead => {
                 match (self.is_passing)(&page) {
                     true => self.cache.put_passing(at, page),

@@ -20,6 +20,8 @@ pub(super) enum ReadPurpose {
     Wish,
     /// A request will probably come to it.
     Ahead,
+    /// A scan waits for it, and does not come back to it.
+    Borrow,
     /// To see whether it is intact; it does not enter the cache.
     Check,
 }
@@ -45,7 +47,7 @@ impl PageReader {
     /// Asks for a page. False: too many are asked for; again when a read has ended.
     pub(super) fn request_page(&mut self, at: PageRef, purpose: ReadPurpose) -> bool {
         if self.wished.contains(&at) {
-            if purpose == ReadPurpose::Wish {
+            if purpose != ReadPurpose::Ahead {
                 self.promote(at);
             }
             return true;
@@ -141,7 +143,9 @@ impl PageReader {
             return;
         }
         match reading.purpose {
-            ReadPurpose::Wish | ReadPurpose::Ahead => drop(self.wished.remove(&reading.at)),
+            ReadPurpose::Wish | ReadPurpose::Ahead | ReadPurpose::Borrow => {
+                self.wished.remove(&reading.at);
+            }
             ReadPurpose::Check => self.is_checking = false,
         }
     }

@@ -13,6 +13,7 @@
 //! tests/sim/member.rs.
 
 mod allocator_scan;
+mod audit;
 mod checkpoint;
 mod delta;
 mod hash;
@@ -58,6 +59,7 @@ use crate::shard::pages::{
 use crate::shard::tree::{self, Root, TreeKind, TreeReader};
 
 pub use allocator_scan::WorkError;
+pub use audit::AuditScan;
 pub use checkpoint::CheckpointEnd;
 pub use hash::HashList;
 pub use history_window::HistoryCursor;
@@ -419,6 +421,13 @@ impl Store {
         let is_taken = self.file.wish_ahead(wanted);
         self.file.submit_pending(out);
         is_taken
+    }
+
+    /// The same for a scan that does not come back to them. They soon leave the cache again.
+    pub fn borrow_pages(&mut self, wanted: &[PageRef], out: &mut Vec<PageOp>) -> bool {
+        let are_taken: Vec<bool> = wanted.iter().map(|at| self.file.borrow_page(*at)).collect();
+        self.file.submit_pending(out);
+        are_taken.first() == Some(&true)
     }
 
     /// Whether a page is in memory.

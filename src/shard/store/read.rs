@@ -134,7 +134,10 @@ impl Store {
 
     /// The newest version of a key below the layers, a tombstone included, and its chain. A copy:
     /// a caller that keeps a version must not keep its page.
-    fn current(&self, key: &[u8]) -> Result<Option<(StoredVersion, UndoChain)>, ReadStop> {
+    pub(super) fn current(
+        &self,
+        key: &[u8],
+    ) -> Result<Option<(StoredVersion, UndoChain)>, ReadStop> {
         let Some(value) = self.tree(TreeKind::Current).get(key)? else { return Ok(None) };
         self.version(&Bytes::copy_from_slice(&value)).map(Some)
     }

@@ -190,8 +190,9 @@ impl SimMember {
         self.resume();
         let (now, boot) = (self.clock.read(now), self.stored.take().expect("a plan"));
         self.store = boot.store;
-        self.machine = Some(Machine::start(&self.plan, *boot, now));
         self.life += 1;
+        self.plan.node.audit.life = self.life.into();
+        self.machine = Some(Machine::start(&self.plan, *boot, now));
         self.post = CoreMail::default();
         self.stepping.fill(false);
         self.waking.fill(None);
@@ -214,7 +215,8 @@ impl SimMember {
         let (cluster, from, life) = (super::CLUSTER, self.id(), self.life.into());
         let fixed =
             Hello { cluster, from: from.0, life, name, peer_urls, client_urls, ..Hello::default() };
-        let fixed = Hello { lineage: Some(self.dir.lineage), ..fixed };
+        let audits = self.plan.node.audit.interval_ms > 0;
+        let fixed = Hello { lineage: Some(self.dir.lineage), audits, ..fixed };
         let core = self.machine.as_ref().map(Machine::first_core);
         let own = core.and_then(Core::introduction).unwrap_or_default();
         look(Handshake { fixed: &fixed, own, core, members: &self.told, set_aside: "" })

@@ -120,7 +120,10 @@ impl Group {
             Notice::NoProgress(_) => self.report.stalled_leaders += 1,
             Notice::Admitted(leader) => self.admitted_by(leader),
             Notice::LastStoreDamaged(_) | Notice::NoSource => self.report.salvage_advised += 1,
-            Notice::HashDiffers(..) | Notice::Mismatch(_) | Notice::Forked(..) => {
+            Notice::HashDiffers(..)
+            | Notice::Mismatch(_)
+            | Notice::Forked(..)
+            | Notice::AuditDiffers(..) => {
                 panic!("{notice:?}")
             }
             _ => {}

@@ -9,10 +9,13 @@
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use ringbolt::base::audit::AuditSpan;
 use ringbolt::base::log::Entry;
 use ringbolt::base::record::{PutFields, Record};
 use ringbolt::base::{LeaseId, MemberId, RaftIndex, Revision, Sub, Term};
+use ringbolt::node::audit::{AuditAnswer, AuditMessage, AuditQuestion};
 use ringbolt::node::{ForwardedCall, PeerMessage, Warrant};
+use ringbolt::orderer::LogPoint;
 use ringbolt::orderer::{Descriptor, Message, MessageKind};
 use ringbolt::peers::{FrameDecoder, PeerFrame, encode};
 use ringbolt::wire::auth::{AuthRequest, Caller};
@@ -93,7 +96,14 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let grant = AuthRequest::UserGrantRole { user: "ada".to_owned(), role: "root".to_owned() };
     let op = OpAnswer::Put(PutAnswer { revision: last, previous: Some(Arc::new(record)) });
     let answer = TxnAnswer { revision: last, succeeded: true, ops: vec![op] };
+    let span = AuditSpan::of_revision(last);
+    let question =
+        AuditQuestion { number: 1, index: RaftIndex(11), revision: last, span, pass: None };
+    let (member, sums) = (MemberId(1), Some([7; 6]));
+    let found = AuditAnswer { number: 1, member, life: 2, release: 3, sums, cost_ns: 4 };
     let all = [
+        PeerMessage::Audit(Box::new(AuditMessage::Result(question, vec![found]))),
+        PeerMessage::Committed(LogPoint { index: RaftIndex(11), term, digest: 5 }),
         PeerMessage::Raft(append),
         call(Warrant::None, Request::Put(put)),
         call(Warrant::Caller(Caller::Anonymous), Request::Auth(grant)),

@@ -84,6 +84,14 @@ pub struct AgreementSample {
     pub unverified_members: i64,
     /// Whether a quorum has contradicted this member.
     pub is_suspect: bool,
+    /// Whether it takes part in audits, and has others to compare with.
+    pub is_auditing: bool,
+    /// When it has last agreed with a quorum on a whole audit, in seconds since 1970; 0: never.
+    pub last_audit_s: u64,
+    /// Spans that it has compared.
+    pub audited_spans: u64,
+    /// Whether the last audit has found a difference.
+    pub audit_differs: bool,
     /// Folders with data that is set aside.
     pub set_aside_folders: i64,
 }

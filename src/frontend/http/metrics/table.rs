@@ -63,7 +63,7 @@ const fn empty_ms<const N: usize, const FIRST_MS: u64>(
 use From::{Count, Empty, Real, Signed, Truth};
 
 #[rustfmt::skip]
-const FAMILIES: [Family; 114] = [
+const FAMILIES: [Family; 118] = [
     gauge("etcd_server_has_leader", Truth(|s| s.group.has_leader),
         "Whether a leader is known: 1 or 0."),
     gauge("etcd_server_is_leader", Truth(|s| s.group.is_leader),
@@ -215,14 +215,22 @@ const FAMILIES: [Family; 114] = [
     counter("ringbolt_client_tls_offloads_total",
         |s| Some(s.meters.iter().map(|core| core.tls_offloads.value()).sum()),
         "Times that an idle core took over the TLS of a very busy connection."),
+    gauge("ringbolt_audit_enabled", Truth(|s| Some(s.agreement.is_auditing)),
+        "1 if this member takes part in audits, and its cluster has other members."),
+    gauge("ringbolt_audit_last_agreed_timestamp_seconds", Count(|s| Some(s.agreement.last_audit_s)),
+        "When this member last agreed with a quorum on all of its state; 0: not since its start."),
+    counter("ringbolt_audit_spans_total", |s| Some(s.agreement.audited_spans),
+        "Parts of the store that this member has compared with other members."),
+    gauge("ringbolt_audit_differs", Truth(|s| Some(s.agreement.audit_differs)),
+        "1 from when an audit finds that any members differ until a whole audit finds none."),
     gauge("ringbolt_forked_members", Signed(|s| Some(s.agreement.forked_members)),
         "Running members whose logs have forked from this member's. It does not talk to them."),
     gauge("ringbolt_unverified_members", Signed(|s| Some(s.agreement.unverified_members)),
-        "Connected members that do not answer at their peer URLs, and so do not count for the quorum."),
+        "Connected members that do not answer at their peer URLs. They count for no quorum."),
     gauge("ringbolt_suspect", Truth(|s| Some(s.agreement.is_suspect)),
         "1 while this member does not serve because a quorum of voters has contradicted it."),
     gauge("ringbolt_set_aside_folders", Signed(|s| Some(s.agreement.set_aside_folders)),
-        "Folders with data that this member has set aside. They may have writes that the cluster lacks."),
+        "Folders with data that this member has set aside. The cluster may lack their writes."),
     counter("ringbolt_core_stalls_total", |s| Some(s.core_stalls),
         "Times that a core stood still for a third of --core-stall-timeout while work waited."),
     counter("ringbolt_core_moves_total",

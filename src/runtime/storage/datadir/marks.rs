@@ -8,7 +8,7 @@
 //! peers    `<id> <peer URLs>` for each other voter; `history <id>`; `member <record>` for each
 //!          member; `as-of <index> <CRC-32C of the member lines>`
 //! log-digests  CRC-32C of the rest u32, checksum of a frame u32, `peer.LogDigests`
-//! suspect  `fork`: why a quorum has contradicted the member
+//! suspect  `fork`, or `audit <peer.AuditSpan in base64>`: why a quorum has contradicted the member
 //! rejoined when it has last set its data aside for that: seconds since 1970
 //! ```
 //!
@@ -28,9 +28,11 @@ use prost::Message as _;
 
 use super::copied::free_bytes;
 use super::{DataDir, Folders, sync_folder};
+use crate::base::audit::AuditSpan;
 use crate::base::crc::{crc32c, crc32c_append};
 use crate::base::members::{Member, MemberChange, MemberRole, Members};
 use crate::base::{MemberId, RaftIndex, ShardId, Term};
+use crate::node::audit::{decode_span, encode_span};
 use crate::node::{Damage, Loss, Mark, Marks, Roster, SavedDigests, Suspicion};
 use crate::orderer::LogDigests;
 use crate::shard::pages::PageRef;
@@ -96,9 +98,12 @@ pub fn mark_damaged(root: &Path, damage: Damage) -> Result<(), String> {
 /// The file cannot be written.
 pub fn mark_suspect(root: &Path, suspicion: &Suspicion) -> Result<(), String> {
     let text = match suspicion {
-        Suspicion::Fork => "fork\n",
+        Suspicion::Fork => "fork\n".to_owned(),
+        Suspicion::Audit(span) => {
+            format!("audit {}\n", BASE64.encode(encode_span(span).encode_to_vec()))
+        }
     };
-    Folders::new(root).set_mark(SUSPECT, Some(text))
+    Folders::new(root).set_mark(SUSPECT, Some(&text))
 }
 
 impl DataDir {
@@ -121,7 +126,7 @@ impl DataDir {
             has_partial_copy: folders.copies().is_ok_and(|copies| !copies.is_empty()),
             repairs: folders.repairs(now_s).len(),
             digests: fs::read(folders.store().join(DIGESTS)).ok().and_then(|it| read_digests(&it)),
-            suspicion: folders.read_mark(SUSPECT).map(|_| Suspicion::Fork),
+            suspicion: folders.read_mark(SUSPECT).map(|text| read_suspicion(&text)),
             rejoin_wait_ms: folders.rejoin_wait_s(now_s) * 1_000,
             free_bytes: free_bytes(&folders.store()).ok(),
             ..Marks::default()
@@ -204,6 +209,18 @@ fn read_digests(mut file: &[u8]) -> Option<SavedDigests> {
     let frame_checksum = file.try_get_u32_le().ok()?;
     let digests = LogDigests::decode(&pb::LogDigests::decode(file).ok()?).ok()?;
     Some(SavedDigests { digests, frame_checksum })
+}
+
+/// A mark that cannot be read is cleared only by a whole audit.
+fn read_suspicion(text: &str) -> Suspicion {
+    if text.trim() == "fork" {
+        return Suspicion::Fork;
+    }
+    let span = text.strip_prefix("audit ").and_then(|span| {
+        let span = pb::AuditSpan::decode(&BASE64.decode(span.trim()).ok()?[..]).ok()?;
+        decode_span(span).ok()
+    });
+    Suspicion::Audit(span.unwrap_or(AuditSpan::Nothing))
 }
 
 fn read_loss(text: &str) -> Loss {
@@ -303,7 +320,15 @@ mod tests {
             mark_damaged(&dir.root, damage).expect("a mark");
             assert_eq!(dir.marks(0).damage, Some(damage));
         }
-        assert!(!dir.marks(0).has_peers);
+        let span = AuditSpan::Keys { after: "a".into(), upto: "b".into() };
+        for suspicion in
+            [Suspicion::Fork, Suspicion::Audit(span), Suspicion::Audit(AuditSpan::Nothing)]
+        {
+            mark_suspect(&dir.root, &suspicion).expect("a mark");
+            assert_eq!(dir.marks(0).suspicion, Some(suspicion));
+        }
+        save(Mark::Cleared);
+        assert!(dir.marks(0).suspicion.is_none() && !dir.marks(0).has_peers);
         save(Mark::Roster(roster(own)));
         assert_eq!((dir.marks(0).roster, dir.marks(0).has_peers), (Some(roster(own)), true));
         (0..3).for_each(|_| save(Mark::Repair));

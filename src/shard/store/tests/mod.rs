@@ -1,6 +1,7 @@
 //! A store whose page file lies in memory, for tests of everything that reads one.
 
 mod allocator_scan;
+mod audits;
 mod base;
 mod chains;
 mod deletions;
