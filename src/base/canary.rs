@@ -4,6 +4,9 @@
 //! They exist only in builds with debug assertions. Elsewhere the compiler removes them.
 
 use std::cell::Cell;
+use std::sync::Arc;
+
+use super::record::{PutFields, Record};
 
 /// A planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,8 +113,18 @@ pub enum Canary {
     RetentionTrustsTheClock,
 }
 
+/// A planted bug that strikes once, in one member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ApplyBug {
+    /// A put is stored with another value of the same length.
+    WrongValue,
+    /// A put is not stored.
+    LostPut,
+}
+
 thread_local! {
     static PLANTED: Cell<Option<Canary>> = const { Cell::new(None) };
+    static APPLY_BUG: Cell<Option<ApplyBug>> = const { Cell::new(None) };
 }
 
 /// Whether this bug is there.
@@ -123,4 +136,25 @@ pub fn is_planted(canary: Canary) -> bool {
 /// Plants a bug for everything that this thread runs from now on, or none.
 pub fn plant(canary: Option<Canary>) {
     PLANTED.set(canary);
+}
+
+/// Plants a bug for the next put that this thread applies. Returns the one that has not struck yet.
+pub fn swap_apply_bug(bug: Option<ApplyBug>) -> Option<ApplyBug> {
+    APPLY_BUG.replace(bug)
+}
+
+/// What a shard stores for a committed record: the record itself, unless a bug strikes.
+#[must_use]
+pub fn as_applied(record: &Arc<Record>) -> Option<Arc<Record>> {
+    let may_strike = cfg!(debug_assertions) && !record.value().is_empty();
+    match may_strike.then(|| APPLY_BUG.take()).flatten() {
+        None => Some(Arc::clone(record)),
+        Some(ApplyBug::LostPut) => None,
+        Some(ApplyBug::WrongValue) => {
+            let Record { revision, sub, create, version, lease, .. } = **record;
+            let (key, value) = (record.key(), &vec![b'?'; record.value().len()]);
+            let fields = PutFields { key, value, revision, sub, create, version, lease };
+            Some(Arc::new(Record::put(fields)))
+        }
+    }
 }

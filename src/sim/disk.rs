@@ -43,6 +43,13 @@ pub struct SimLogDisk {
 }
 
 impl SimLogDisk {
+    /// A copy of the files as they are now, without the operations under way.
+    #[must_use]
+    pub fn image(&self) -> SimLogDisk {
+        let (files, renamed) = (self.files.clone(), self.renamed.clone());
+        SimLogDisk { files, renamed, pending: BTreeMap::new() }
+    }
+
     /// Takes an operation on.
     pub fn begin(&mut self, op: LogOp) {
         let mut others = self.pending.values();

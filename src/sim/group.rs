@@ -4,13 +4,16 @@
 //! `ledger` checks safety at each moment, `clients` checks each answer, and `liveness` checks that
 //! writes resume while faults last. Handshakes, starts and copies are the server's own. After the
 //! last fault the group has a leader within three election timeouts, and all members come to the
-//! same store. [`Script`] drives the same group by hand.
+//! same store. [`Script`] drives the same group by hand, and [`forks`] makes its members disagree.
 
 mod clients;
 mod copies;
 mod damage;
 mod directory;
 mod faults;
+pub mod forks;
+mod history;
+mod images;
 mod ledger;
 mod links;
 mod liveness;
@@ -35,6 +38,7 @@ use crate::wire::auth::Caller;
 use crate::wire::call::{Answer, CallId, Request};
 use clients::GroupClient;
 use faults::Relief;
+use forks::Forks;
 use ledger::Ledger;
 use member::SimMember;
 use network::{Network, Route};
@@ -48,6 +52,9 @@ const EVENTS_MAX: u64 = 3_000_000;
 const CLUSTER: u64 = 1;
 /// Time between two attempts of all members to make their missing connections.
 const REDIAL_MS: u64 = 1_000;
+
+/// A hash of a store, and the revision that it is of.
+type StoreHash = (u32, Revision);
 
 /// What happens next.
 #[derive(Clone, Copy, Debug)]
@@ -131,8 +138,24 @@ pub struct GroupReport {
     pub cut: usize,
     /// Members that got another address.
     pub moved: usize,
-    /// Members that had founded a second cluster and rejoined.
+    /// Members that set their data aside and rejoined.
     pub rejoined: usize,
+    /// Clones that ran at another address.
+    pub clones: usize,
+    /// Members that were rolled back to an image.
+    pub rollbacks: usize,
+    /// Times that a member found another one's log forked from its own.
+    pub forks_found: usize,
+    /// Times that a member found a difference in an audit.
+    pub audits_differed: usize,
+    /// Members that a quorum contradicted.
+    pub suspects: usize,
+    /// Suspects that agreed with a quorum afterwards.
+    pub cleared: usize,
+    /// Odd members that could not rejoin.
+    pub stayed_stopped: usize,
+    /// 1 if in the end nobody could know who is right.
+    pub undecided: usize,
     /// Handshakes that were refused.
     pub refused_peers: usize,
     /// Leaders that gave up because they made no progress.
@@ -166,6 +189,8 @@ struct Group {
     /// Members that a client has asked to remove.
     dismissed: BTreeSet<MemberId>,
     ledger: Ledger,
+    /// If members may come to disagree.
+    forks: Option<Forks>,
     report: GroupReport,
     sink: Option<fn(&str)>,
 }
@@ -177,10 +202,20 @@ struct Group {
 #[must_use]
 pub fn run(seed: u64, sink: Option<fn(&str)>) -> GroupReport {
     let mut prng = Prng::new(seed);
+    let plans = draw_founders(seed, &mut prng);
+    let voters_min = [None, None, Some(3), Some(1)][prng.below(4) as usize];
+    let mut group = Group { sink, voters_min, has_faults: true, ..Group::new(plans, prng) };
+    group.suffer();
+    group.recover();
+    group.compare();
+    group.report
+}
+
+fn draw_founders(seed: u64, prng: &mut Prng) -> Vec<MachinePlan> {
     let count = if prng.percent(75) { 3 } else { 5 };
-    let mut plans = founders(count, &mut prng);
+    let mut plans = founders(count, prng);
     for plan in &mut plans {
-        vary(plan, &mut prng);
+        vary(plan, prng);
         plan.draw_load(seed);
         plan.draw_many_cores(seed);
         plan.node.audit.interval_ms = 300 + 400 * (seed % 3);
@@ -188,12 +223,7 @@ pub fn run(seed: u64, sink: Option<fn(&str)>) -> GroupReport {
         // A leader of near members forms fewer entries.
         plan.round_trip_ns = if seed.is_multiple_of(4) { 200_000 } else { 0 };
     }
-    let voters_min = [None, None, Some(3), Some(1)][prng.below(4) as usize];
-    let mut group = Group { sink, voters_min, has_faults: true, ..Group::new(plans, prng) };
-    group.suffer();
-    group.recover();
-    group.compare();
-    group.report
+    plans
 }
 
 fn founders(count: u64, prng: &mut Prng) -> Vec<MachinePlan> {
@@ -254,6 +284,7 @@ impl Group {
             loans: 0,
             voters_min: None,
             dismissed: BTreeSet::new(),
+            forks: None,
             report: GroupReport::default(),
             sink: None,
         };
@@ -315,16 +346,25 @@ impl Group {
         }
         self.report.entries_from_files +=
             self.members.iter().map(SimMember::entries_from_files).sum::<u64>();
-        let mut hashes = BTreeSet::new();
-        for at in self.present().collect::<Vec<_>>() {
-            let call = self.call(at, Caller::Member, Request::HashKv(Revision(0)));
-            self.turn_until(5_000, |group| group.members[at].replies.contains_key(&call));
-            match self.members[at].replies.remove(&call) {
-                Some(Ok(Answer::HashKv { hash, hashed, .. })) => hashes.insert((hash, hashed)),
-                other => panic!("member {at} answers HashKV with {other:?}"),
-            };
-        }
+        let present: Vec<usize> = self.present().collect();
+        let hash = |at| self.hash_of(at).unwrap_or_else(|| panic!("member {at} has no hash"));
+        let hashes: BTreeSet<StoreHash> = present.into_iter().map(hash).collect();
         assert_eq!(hashes.len(), 1, "members differ: {hashes:?}");
+    }
+
+    /// What a member that runs answers to `HashKV`.
+    fn hash_of(&mut self, at: usize) -> Option<StoreHash> {
+        match self.ask(at, Request::HashKv(Revision(0)))? {
+            Answer::HashKv { hash, hashed, .. } => Some((hash, hashed)),
+            other => panic!("member {at} answers HashKV with {other:?}"),
+        }
+    }
+
+    /// The answer of a member that runs, if it gives one in time and does not refuse.
+    fn ask(&mut self, at: usize, request: Request) -> Option<Answer> {
+        let call = self.call(at, Caller::Member, request);
+        self.turn_until(5_000, |group| group.members[at].replies.contains_key(&call));
+        self.members[at].replies.remove(&call)?.ok()
     }
 
     fn describe(&self) -> Vec<String> {
@@ -372,6 +412,12 @@ impl Group {
     /// Sets an event for any moment within a time.
     fn within_ms(&mut self, ms: u64, event: GroupEvent) {
         self.clock.after_ns(self.prng.below(ms * MS), event);
+    }
+
+    fn pass_ms(&mut self, ms: u64) {
+        // The clock stands at the last event, so the time ends with one that does nothing.
+        self.clock.after_ns(ms * MS, GroupEvent::Nothing);
+        self.turn_until(ms, |_| false);
     }
 
     /// Lets time pass until something holds. False if it does not within `ms`.

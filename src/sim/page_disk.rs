@@ -111,7 +111,7 @@ fn grow(file: &mut Vec<u8>, end: usize) {
     file[before..].chunks_mut(SECTOR_BYTES).for_each(|sector| sector.copy_from_slice(&NOISE));
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct SimPageFile {
     seen: Vec<u8>,
     durable: Vec<u8>,
@@ -180,6 +180,12 @@ impl SimPageDisk {
         let files =
             files.map(|seen| SimPageFile { durable: seen.clone(), seen, unsynced: Vec::new() });
         SimPageDisk { files: RefCell::new(files.collect()), pending: BTreeMap::new() }
+    }
+
+    /// A copy of the files as they are now, without the operations under way.
+    #[must_use]
+    pub fn image(&self) -> SimPageDisk {
+        SimPageDisk { files: self.files.clone(), pending: BTreeMap::new() }
     }
 
     /// Takes an operation on.

@@ -18,7 +18,7 @@ use ringbolt::sim::{group, world};
 
 use crate::seeds::first_line;
 
-const CANARIES: [Canary; 19] = [
+const CANARIES: [Canary; 22] = [
     Canary::AcknowledgedBeforeSync,
     Canary::SuperblockBeforePages,
     Canary::LogReleasedEarly,
@@ -38,31 +38,34 @@ const CANARIES: [Canary; 19] = [
     Canary::HistoriesMix,
     Canary::AdmittedMemberDoesNotVote,
     Canary::StalledLeaderStays,
+    Canary::CloneCounts,
+    Canary::DigestIgnoresEffects,
+    Canary::AuditIgnoresValues,
 ];
 
-/// Whether it takes several members to find it.
-fn needs_group(canary: Canary) -> bool {
-    matches!(
-        canary,
+/// Runs a seed of the simulation that can find this bug.
+fn run(canary: Canary, seed: u64) {
+    match canary {
         Canary::AcknowledgementOvertakesEntry
-            | Canary::VoteBeforeDurable
-            | Canary::ReplacedEntryAnswered
-            | Canary::CopyingMemberDoesNotVote
-            | Canary::CopyDropsLog
-            | Canary::HistoriesMix
-            | Canary::AdmittedMemberDoesNotVote
-            | Canary::StalledLeaderStays
-    )
+        | Canary::VoteBeforeDurable
+        | Canary::ReplacedEntryAnswered
+        | Canary::CopyingMemberDoesNotVote
+        | Canary::CopyDropsLog
+        | Canary::HistoriesMix
+        | Canary::AdmittedMemberDoesNotVote
+        | Canary::StalledLeaderStays
+        | Canary::CloneCounts => drop(group::run(seed, None)),
+        Canary::DigestIgnoresEffects | Canary::AuditIgnoresValues => {
+            drop(group::forks::run(seed, None));
+        }
+        _ => drop(world::run(seed, None)),
+    }
 }
 
 /// What a seed finds wrong with this bug planted, or with none.
 fn found(canary: Canary, is_planted: bool, seed: u64) -> Option<String> {
     plant(is_planted.then_some(canary));
-    let run = || match needs_group(canary) {
-        true => drop(group::run(seed, None)),
-        false => drop(world::run(seed, None)),
-    };
-    let ended = catch_unwind(AssertUnwindSafe(run));
+    let ended = catch_unwind(AssertUnwindSafe(|| run(canary, seed)));
     plant(None);
     ended.err().map(|why| first_line(&*why))
 }

@@ -13,6 +13,7 @@ use std::ops::Range;
 use ringbolt::sim::group::{self, GroupReport};
 
 mod bad_days;
+mod forks;
 mod interleavings;
 mod invalid_messages;
 mod overload;
@@ -55,6 +56,7 @@ fn seeds_keep_members_in_agreement() {
         ("logs damaged", sum(|report| report.damaged_logs), 5),
         ("stores cut for a copy", sum(|report| report.cut), 1),
         ("addresses changed", sum(|report| report.moved), 5),
+        ("clones", sum(|report| report.clones), 5),
         ("founders rejoined", sum(|report| report.rejoined), 3),
         ("handshakes refused", sum(|report| report.refused_peers), 50),
         ("leaders stalled", sum(|report| report.stalled_leaders), 10),

@@ -3,11 +3,10 @@
 //! A large batch takes many steps. Meanwhile the store holds a part of its revision, which no read
 //! may see. So a read at that revision waits, unless the batch cannot change any of its keys.
 
-use std::sync::Arc;
-
 use super::{Applier, ShardState, check_next_version};
 use crate::base::alarms::Alarms;
 use crate::base::batch::{Batch, Placed};
+use crate::base::canary::as_applied;
 use crate::base::effect::{AlarmKind, Effect};
 use crate::base::limits::ENTRY_EFFECTS_MAX;
 use crate::base::range::KeyRange;
@@ -192,7 +191,9 @@ impl Applier {
                     self.progress.previous_bytes += before.as_ref().map_or(0, |it| it.log().len());
                     drop(placed.previous.set(before));
                 }
-                store.apply(Arc::clone(record));
+                if let Some(record) = as_applied(record) {
+                    store.apply(record);
+                }
                 if is_new {
                     count(ctx, record, alarms);
                 }

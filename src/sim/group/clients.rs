@@ -55,6 +55,11 @@ impl GroupClient {
     pub(super) fn is_idle(&self) -> bool {
         self.awaited.is_none()
     }
+
+    /// It gives up all calls.
+    pub(super) fn forget_calls(&mut self) {
+        (self.calls, self.awaited) = (Vec::new(), None);
+    }
 }
 
 /// Keys of all three classes.
@@ -94,7 +99,7 @@ impl Group {
         if self.is_busy && client.is_idle() && self.members[member].takes_calls() {
             let (asked, request) = self.choose(at);
             let id = self.call(member, Caller::Anonymous, request);
-            let (life, seen) = (self.members[member].life, self.ledger.seen);
+            let (life, seen) = (self.members[member].life, self.seen_by_clients_of(member));
             self.clients[at].calls.push(SimCall { member, life, id, asked, begun: now, seen });
             self.clients[at].awaited = Some(id);
         }
@@ -132,7 +137,8 @@ impl Group {
 
     /// Tells the cluster the address of a member that has moved.
     fn change_of_address(&self) -> Option<MemberRequest> {
-        self.present().map(|at| &self.members[at]).find_map(|member| {
+        let members = self.present().map(|at| &self.members[at]);
+        members.filter(|member| member.original.is_none()).find_map(|member| {
             let (id, peer_urls) = (member.id(), vec![member.address.clone()]);
             (self.ledger.members.get(id)?.peer_urls != peer_urls)
                 .then_some(MemberRequest::Update { id, peer_urls })
@@ -200,7 +206,10 @@ impl Group {
                 self.note(|| {
                     format!("member {at} answers {}: {:?}", call.id.call, reply.as_ref().err())
                 });
-                self.judge(client, &call, reply);
+                match self.has_forked() {
+                    true => self.judge_after_fork(at, call.seen, reply),
+                    false => self.judge(client, &call, reply),
+                }
             }
         }
     }

@@ -169,6 +169,8 @@ impl Group {
             }
             Ok(true) => {
                 let copy = pass.copy().clone();
+                member.dir.copied_history = lender.dir.history.clone();
+                member.dir.copied_history.keep_upto(copy.index());
                 self.conclude_pass(at, Ok(copy));
             }
             Err(error) => {

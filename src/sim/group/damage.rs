@@ -43,6 +43,9 @@ impl Group {
 
     /// Perhaps does something to the directory of a member that has just crashed.
     pub(super) fn afflict(&mut self, at: usize) {
+        if self.forks.is_some() {
+            return;
+        }
         let (may_lose, may_damage) = (self.may_lose(), self.may_damage(at));
         // A second fault during a repair is what operators fear.
         let is_repairing = self.members.iter().any(|one| one.store == StoreState::Damaged);
@@ -61,6 +64,7 @@ impl Group {
                 self.within_ms(5_000, GroupEvent::Relief(Relief::Wipe(at)));
             }
             12..14 if may_lose => self.move_away(at),
+            14..16 if may_lose => self.clone_member(at),
             _ => return,
         }
         self.members[at].look_at_disks();

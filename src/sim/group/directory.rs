@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::history::TrueHistory;
 use crate::base::{MemberId, ShardId};
 use crate::node::{Disks, Mark, Marks, Refused, StartupPlan, startup_plan};
 use crate::peers::Lineage;
@@ -23,6 +24,9 @@ pub(super) struct SimDirectory {
     pub(super) lineage: Lineage,
     /// Its history is not that of the cluster.
     pub(super) is_foreign: bool,
+    /// What it has committed, and what the source of its copy had.
+    pub(super) history: TrueHistory,
+    pub(super) copied_history: TrueHistory,
 }
 
 impl SimDirectory {
@@ -38,6 +42,21 @@ impl SimDirectory {
             has_latent_damage: false,
             lineage: Lineage { id: 1, since_ms: 1, ..Lineage::default() },
             is_foreign: false,
+            history: TrueHistory::default(),
+            copied_history: TrueHistory::default(),
+        }
+    }
+
+    /// What a snapshot of the volume holds.
+    pub(super) fn image(&self) -> SimDirectory {
+        SimDirectory {
+            log: self.log.image(),
+            pages: self.pages.image(),
+            marks: self.marks.clone(),
+            copy: self.copy.clone(),
+            history: self.history.clone(),
+            copied_history: self.copied_history.clone(),
+            ..*self
         }
     }
 
@@ -74,12 +93,14 @@ impl SimDirectory {
         }));
         (self.marks.lacks_store, self.marks.damage, self.has_latent_damage) = (false, None, false);
         self.marks.roster.iter_mut().for_each(|roster| roster.as_of = None);
+        self.history = std::mem::take(&mut self.copied_history);
     }
 
     /// Only the superblocks stay.
     pub(super) fn cut_pages(&mut self, shards: u16) {
         let head = |shard| self.pages.read(FileId(ShardId(shard)), HEAD).expect("a page file");
         self.pages = SimPageDisk::holding((0..shards).map(head));
+        self.history = TrueHistory::default();
     }
 }
 

@@ -20,6 +20,8 @@ pub(super) enum Relief {
     Space(usize),
     /// The operator empties a directory of another cluster.
     Wipe(usize),
+    /// A clone is thrown away, and its original comes back.
+    EndClone(usize),
 }
 
 impl Group {
@@ -69,6 +71,7 @@ impl Group {
             23 => return self.crash_for(at, 10_000),
             // A lone member stops when its disk stays full. Damaged members need their held logs.
             16 if self.voters_min != Some(1)
+                && self.forks.is_none()
                 && !self.members[at].dir.is_foreign
                 && self.members.iter().filter(|one| !one.is_whole()).count() < 2 =>
             {
@@ -134,6 +137,7 @@ impl Group {
                 self.start(at);
             }
             Relief::Wipe(_) => {}
+            Relief::EndClone(at) => self.end_clone(at),
         }
     }
 
@@ -151,6 +155,7 @@ impl Group {
             self.relieve(Relief::Resume(at));
             self.relieve(Relief::Space(at));
             self.relieve(Relief::Wipe(at));
+            self.relieve(Relief::EndClone(at));
             (self.members[at].disk_ms, self.members[at].is_copy_held) = (0, false);
             self.start(at);
         }

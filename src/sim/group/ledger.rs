@@ -6,6 +6,9 @@
 //! - No lease ends before its time.
 //! - A member serves only after it has caught up, and never with the history of another cluster.
 //! - No start deletes an acknowledged entry that its member had (`starts.rs`).
+//! - A clone never leads, and its disk counts for no quorum.
+//!
+//! After a rollback most of this cannot hold, and `forks.rs` checks the group instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -81,10 +84,17 @@ impl Group {
         }
         while let Some(batch) = self.members[at].observe() {
             if !batch.freezes {
-                self.see_batch(at, &batch);
+                self.extend_history(at, &batch);
+                if !self.has_forked() {
+                    self.see_batch(at, &batch);
+                }
             }
         }
         let Some(term) = self.members[at].leading() else { return };
+        assert!(self.members[at].original.is_none(), "a clone leads");
+        if self.see_leader(at, term) {
+            return;
+        }
         if let Some(leader) = self.ledger.leaders.insert(term, at) {
             return assert_eq!(leader, at, "term {term:?} has two leaders");
         }
@@ -190,7 +200,8 @@ impl Group {
     /// Looks at the disk of a member that has crashed.
     pub(super) fn see_disk(&self, at: usize) {
         let member = &self.members[at];
-        let Some(boot) = member.stored.as_ref().filter(|_| !member.dir.is_foreign) else { return };
+        let has_one_history = !member.dir.is_foreign && !self.has_forked();
+        let Some(boot) = member.stored.as_ref().filter(|_| has_one_history) else { return };
         let log = &boot.recovered;
         let is_kept = self.ledger.votes.get(&at).is_none_or(|vote| log.hard_state.covers(vote));
         assert!(is_kept, "member {at} has forgotten its vote");
@@ -208,11 +219,9 @@ impl Group {
     pub(super) fn expect_on_quorum(&self, index: RaftIndex) {
         let (term, _) = self.ledger.log[&index];
         // A wiped disk may have had it, and the newest change of members may not have counted.
-        let stored = self
-            .members
-            .iter()
-            .filter(|member| !member.dir.is_foreign && member.stores(index, term))
-            .count();
+        let stores =
+            |at: &usize| self.counts_for(*at, index) && self.members[*at].stores(index, term);
+        let stored = (0..self.members.len()).filter(stores).count();
         let voters = self.ledger.voters.range(..index).rev().take(2).map(|(_, count)| *count).min();
         let is_enough = voters.is_some_and(|voters| stored + self.report.wiped > voters / 2);
         assert!(is_enough, "entry {index} was answered and is on {stored} disks");

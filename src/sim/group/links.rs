@@ -57,6 +57,7 @@ impl Group {
         let (verdict, answer) = called.answer(&hello);
         let verdicts = [(to, verdict), (from, caller.judge(called.id(), &answer))];
         if verdicts.iter().all(|(_, verdict)| *verdict == Verdict::Accept) {
+            self.expect_one_history(from, to);
             self.network.linked.extend([(from, to), (to, from)]);
             self.network.dialed.insert((from, to));
             self.connect(from, to);

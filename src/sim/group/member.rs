@@ -6,7 +6,9 @@ use std::sync::Arc;
 use super::Internal;
 use super::copies::SimPass;
 use super::directory::SimDirectory;
+use super::images::SimImage;
 use crate::base::batch::Batch;
+use crate::base::canary::{ApplyBug, swap_apply_bug};
 use crate::base::members::{Member, Members};
 use crate::base::prng::Prng;
 use crate::base::shared::RingIndex;
@@ -58,6 +60,11 @@ pub(super) struct SimMember {
     pub(super) dir: SimDirectory,
     /// Where it listens.
     pub(super) address: String,
+    /// If it is a clone: the machine that it was made of, and the end of that one's log.
+    pub(super) original: Option<Box<SimImage>>,
+    pub(super) cloned_at: RaftIndex,
+    /// It will apply its next put wrongly.
+    pub(super) apply_bug: Option<ApplyBug>,
     /// Whether it was added later. Then its first store is a copy.
     pub(super) has_joined: bool,
     /// It was told that it is removed, and never starts again.
@@ -116,6 +123,9 @@ impl SimMember {
             clock: DriftingClock { last: (Tick(0), Tick(0)), percent, is_frozen: false },
             dir: SimDirectory::new(&plan, has_joined),
             address: own.peer_urls[0].clone(),
+            original: None,
+            cloned_at: RaftIndex(0),
+            apply_bug: None,
             has_room: true,
             plan,
             has_joined,
@@ -190,6 +200,7 @@ impl SimMember {
         self.resume();
         let (now, boot) = (self.clock.read(now), self.stored.take().expect("a plan"));
         self.store = boot.store;
+        self.dir.history.keep_upto(boot.covered.max(boot.recovered.hard_state.commit));
         self.life += 1;
         self.plan.node.audit.life = self.life.into();
         self.machine = Some(Machine::start(&self.plan, *boot, now));
@@ -343,7 +354,10 @@ impl SimMember {
     pub(super) fn step(&mut self, core: CoreId, now: Tick) -> Again {
         self.stepping[usize::from(core.0)] = false;
         let now = self.clock.read(now);
+        swap_apply_bug(self.apply_bug);
         let again = self.running().step(core, now);
+        let planted = std::mem::replace(&mut self.apply_bug, swap_apply_bug(None));
+        self.dir.history.is_misapplied |= planted != self.apply_bug;
         for (_, call, reply) in std::mem::take(&mut self.running().replies) {
             self.replies.insert(call, reply);
         }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::clients::failing_compare;
 use super::faults::Relief;
 use super::member::SimMember;
-use super::{Group, GroupEvent, GroupReport, MS, founders};
+use super::{Group, GroupReport, founders};
 use crate::base::prng::Prng;
 use crate::base::{MemberId, RaftIndex, Revision};
 use crate::node::Damage;
@@ -60,9 +60,7 @@ impl Script {
 
     /// Lets time pass.
     pub fn run(&mut self, ms: u64) {
-        // The clock stands at the last event, so the time ends with one that does nothing.
-        self.0.clock.after_ns(ms * MS, GroupEvent::Nothing);
-        self.0.turn_until(ms, |_| false);
+        self.0.pass_ms(ms);
     }
 
     /// Makes a call without waiting for its answer.

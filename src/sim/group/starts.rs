@@ -5,8 +5,10 @@ use super::member::SimMember;
 use super::{Group, GroupEvent, Internal, MS, US};
 use crate::base::members::{Member, Members};
 use crate::base::{CoreId, MemberId, RaftIndex};
-use crate::node::{Boot, Marks, Notice, StartupPlan, Stop, StoreCopy, StoreState};
+use crate::node::{Boot, Marks, Notice, RejoinCause, StartupPlan, Stop, StoreCopy, StoreState};
 use crate::sim::disk::CrashKind;
+
+const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 impl Group {
     /// Starts a member, unless it runs or has left.
@@ -27,7 +29,9 @@ impl Group {
         let after = self.acknowledged_on(at);
         assert!(after >= before, "the start of member {at} deletes acknowledged entry {before}");
         self.disconnect(at);
-        let (now, seed, seen) = (self.clock.now(), self.prng.next_u64(), self.ledger.seen);
+        self.forget_clients_of(at);
+        let (now, seed, seen) =
+            (self.clock.now(), self.prng.next_u64(), self.seen_by_clients_of(at));
         self.members[at].start(now, seed, seen);
         self.note(|| format!("member {at} starts"));
         (0..self.members[at].plan.cores).for_each(|core| self.wake(at, CoreId(core), 0));
@@ -40,11 +44,17 @@ impl Group {
         mut copy: Option<StoreCopy>,
     ) -> Box<Boot> {
         loop {
-            let SimMember { dir, plan, .. } = &mut self.members[at];
-            let marks = Marks { is_restarted, copy: copy.take(), ..dir.marks.clone() };
+            let SimMember { dir, plan, has_room, .. } = &mut self.members[at];
+            let (copy, free_bytes) = (copy.take(), (!*has_room).then_some(0));
+            let marks = Marks { is_restarted, copy, free_bytes, ..dir.marks.clone() };
             match dir.plan(plan, marks) {
                 Ok(StartupPlan::Boot(boot)) => return boot,
                 Ok(StartupPlan::Switch { superblocks, keeps_own, digests, .. }) => {
+                    let is_lost = !keeps_own && dir.history.has_forked_from(&dir.copied_history);
+                    assert!(
+                        !is_lost,
+                        "member {at} deletes a store that its copy does not continue"
+                    );
                     dir.adopt(&superblocks);
                     dir.marks.digests = digests.or(dir.marks.digests.take());
                     self.report.set_aside += usize::from(keeps_own);
@@ -54,6 +64,7 @@ impl Group {
                     self.note(|| format!("member {at} takes a store as of entry {index}"));
                 }
                 Ok(StartupPlan::MakeRoom { .. }) => {
+                    assert!(dir.marks.suspicion.is_none(), "a suspect deletes its store");
                     dir.cut_pages(plan.shards);
                     self.members[at].has_room = true;
                     self.report.cut += 1;
@@ -114,18 +125,23 @@ impl Group {
         if !matches!(notice, Notice::Compacted(_)) {
             self.note(|| format!("member {at}: {notice:?}"));
         }
+        let is_foreign = |at: usize| self.members[at].dir.is_foreign;
         match notice {
+            Notice::Forked(id, _)
+                if is_foreign(at) || self.place_of(id).is_some_and(is_foreign) => {}
             Notice::DiskFull(true) => self.report.full += 1,
             Notice::HashesCompared(_, _, others) => self.report.compared += others,
             Notice::NoProgress(_) => self.report.stalled_leaders += 1,
             Notice::Admitted(leader) => self.admitted_by(leader),
             Notice::LastStoreDamaged(_) | Notice::NoSource => self.report.salvage_advised += 1,
+            Notice::Forked(..) if self.has_forked() => self.report.forks_found += 1,
+            Notice::AuditDiffers(..) if self.has_forked() => self.report.audits_differed += 1,
+            Notice::Mismatch(_) if self.has_forked() => {}
+            Notice::Cleared => self.report.cleared += 1,
             Notice::HashDiffers(..)
             | Notice::Mismatch(_)
             | Notice::Forked(..)
-            | Notice::AuditDiffers(..) => {
-                panic!("{notice:?}")
-            }
+            | Notice::AuditDiffers(..) => panic!("{notice:?}"),
             _ => {}
         }
     }
@@ -134,7 +150,10 @@ impl Group {
     fn stop(&mut self, at: usize, stop: Stop) {
         self.note(|| format!("member {at} stops: {:.80}", format!("{stop:?}")));
         self.crash(at, CrashKind::Killed);
-        let member = &mut self.members[at];
+        if self.has_forked() {
+            self.see_verdict(at, &stop);
+        }
+        let (has_forked, member) = (self.has_forked(), &mut self.members[at]);
         let copy = match stop {
             Stop::Removed => {
                 assert!(self.ledger.members.is_removed(member.id()), "a member leaves unremoved");
@@ -148,14 +167,28 @@ impl Group {
             }
             Stop::Switch(copy) => Some(*copy),
             Stop::Rejoin(rejoin) => {
-                assert!(member.dir.is_foreign, "a member of the cluster sets its store aside");
+                let is_odd = member.dir.is_foreign || has_forked;
+                assert!(is_odd, "a member of the cluster sets its store aside");
                 let own = (member.id(), super::member_at(member.id(), &member.address));
                 let caller = (rejoin.member, super::member_at(rejoin.member, &rejoin.peer_urls[0]));
                 member.plan.node.founders = Members::founding([own, caller]);
                 member.has_joined = true;
                 member.wipe();
+                if rejoin.cause == RejoinCause::Diverged {
+                    member.dir.marks.rejoin_wait_ms = DAY_MS;
+                }
+                self.ledger.votes.remove(&at);
                 self.report.rejoined += 1;
                 None
+            }
+            Stop::Suspect(suspicion) if has_forked => {
+                member.dir.marks.suspicion = Some(suspicion);
+                self.report.suspects += 1;
+                None
+            }
+            Stop::Diverged(_) if has_forked => {
+                member.has_left = true;
+                return self.report.stayed_stopped += 1;
             }
             Stop::Fault(_)
             | Stop::Differs(_)

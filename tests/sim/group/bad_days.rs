@@ -485,7 +485,7 @@ fn a_late_founder_waits_for_a_quorum_or_for_the_flag() {
 
 #[test]
 fn a_directory_of_an_earlier_cluster_is_refused() {
-    needs(Canary::HistoriesMix, "of another history", || {
+    needs(Canary::HistoriesMix, "stops without a fault: Suspect", || {
         let mut group = Script::new(3);
         group.kill(2);
         group.restore_earlier_cluster(2);

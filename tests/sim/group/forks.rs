@@ -1,0 +1,45 @@
+//! Groups whose members come to disagree, each from a seed.
+//!
+//! ```text
+//! SEED=7 cargo test --test sim forks::seeds -- --nocapture       one seed, with its trace
+//! SEEDS=1..10001 cargo test --profile seeds --test sim forks::   many seeds, optimised
+//! ```
+
+use std::ops::Range;
+
+use ringbolt::sim::group::{GroupReport, forks};
+
+use crate::seeds;
+
+const SEEDS: Range<u64> = 1..31;
+
+#[test]
+fn seeds_find_members_that_disagree() {
+    if let Ok(seed) = std::env::var("SEED") {
+        let report = forks::run(seed.parse().expect("a number"), Some(|line| println!("{line}")));
+        println!("{report:?}");
+        return;
+    }
+    let begun = seeds::cpu_s();
+    let all = seeds::chosen_and_known(SEEDS, include_str!("fork_seeds.txt"));
+    let (failed, reports) = seeds::run_all(all, |seed| forks::run(seed, None));
+    let cpu_s = seeds::cpu_s() - begun;
+    let sum = |count: fn(&GroupReport) -> usize| reports.iter().map(count).sum::<usize>();
+    // What happened, how often, and how often it has to in 200 seeds.
+    let counts = [
+        ("rollbacks", sum(|report| report.rollbacks), 200),
+        ("forks found", sum(|report| report.forks_found), 100),
+        ("audits that differed", sum(|report| report.audits_differed), 50),
+        ("suspects", sum(|report| report.suspects), 50),
+        ("suspects cleared", sum(|report| report.cleared), 3),
+        ("members rejoined", sum(|report| report.rejoined), 20),
+        ("members stayed stopped", sum(|report| report.stayed_stopped), 3),
+        ("groups undecided", sum(|report| report.undecided), 1),
+    ];
+    let told = counts.map(|(what, count, _)| format!("{count} {what}")).join(", ");
+    println!("{} seeds in {cpu_s:.0} s of CPU: {told}", reports.len());
+    assert!(failed.is_empty(), "seeds that fail: {failed:?}");
+    for (what, count, least) in counts {
+        assert!(reports.len() < 200 || count >= least, "the seeds reach too few {what}");
+    }
+}
