@@ -7,6 +7,7 @@ mod member;
 
 mod busy_links;
 mod discovery;
+mod divergence;
 mod faults;
 mod membership;
 mod peer_tls;
