@@ -1,7 +1,60 @@
-# Each alert of the backup is silent at the first time, and fires at the second.
+# Each of these alerts is silent at the first time, and fires at the second.
 #   promtool test rules tests/alerts.yaml
 rule_files: [../docs/deploy/alerts.yaml]
 tests:
+  - name: RingboltMembersDisagree
+    interval: 1m
+    input_series:
+      - { series: ringbolt_forked_members, values: 0x10 }
+      - { series: ringbolt_audit_differs, values: 0x4 1x5 }
+      - { series: ringbolt_suspect, values: 0x10 }
+    alert_rule_test:
+      - { alertname: RingboltMembersDisagree, eval_time: 4m }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="RingboltMembersDisagree", alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - name: RingboltDataIsSetAside
+    interval: 1m
+    input_series:
+      - { series: ringbolt_set_aside_folders, values: 0x4 1x5 }
+    alert_rule_test:
+      - { alertname: RingboltDataIsSetAside, eval_time: 4m }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="RingboltDataIsSetAside", alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - name: RingboltAuditDoesNotFinish
+    interval: 1m
+    input_series:
+      - { series: ringbolt_audit_last_agreed_timestamp_seconds, values: 0+60x30 1800x150 }
+      - { series: ringbolt_audit_enabled, values: 1x180 }
+    alert_rule_test:
+      - { alertname: RingboltAuditDoesNotFinish, eval_time: 140m }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="RingboltAuditDoesNotFinish", alertstate="firing"})
+        eval_time: 155m
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - name: RingboltMemberIsUnverified
+    interval: 1m
+    input_series:
+      - { series: ringbolt_unverified_members, values: 1x10 }
+    alert_rule_test:
+      - { alertname: RingboltMemberIsUnverified, eval_time: 4m }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="RingboltMemberIsUnverified", alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - name: RingboltCoreStoodStill
+    interval: 1m
+    input_series:
+      - { series: ringbolt_core_stalls_total, values: 0x4 1x5 }
+    alert_rule_test:
+      - { alertname: RingboltCoreStoodStill, eval_time: 4m }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="RingboltCoreStoodStill", alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{ labels: "{}", value: 1 }]
   - name: RingboltBackupLags
     interval: 1m
     input_series:

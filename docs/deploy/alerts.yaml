@@ -22,6 +22,39 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has lost its data, and does not vote."
           description: It waits for a quorum of the other members. See docs/clusters.md.
+      - alert: RingboltMembersDisagree
+        expr: ringbolt_forked_members + ringbolt_audit_differs + ringbolt_suspect > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has found that members have different data."
+          description: Its log says who differs, and what to do. See docs/divergence.md.
+      - alert: RingboltDataIsSetAside
+        expr: ringbolt_set_aside_folders > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has set data aside, which may have writes that the cluster lacks."
+          description: Its log names the folder. Compare it with `ringbolt utl diff`, then remove it. See docs/divergence.md.
+      - alert: RingboltAuditDoesNotFinish
+        # An audit takes longer with a larger store, and with a longer --audit-interval.
+        expr: time() - ringbolt_audit_last_agreed_timestamp_seconds > 3600 and ringbolt_audit_enabled > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has not agreed with a quorum in a whole audit for an hour or more."
+          description: Check that a quorum runs, and that no member has --audit-interval=0. See docs/divergence.md.
+      - alert: RingboltMemberIsUnverified
+        expr: ringbolt_unverified_members > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} does not count a member that does not answer at its peer URL."
+          description: It is a clone, has moved, or is behind a firewall. See docs/divergence.md.
+      - alert: RingboltCoreStoodStill
+        expr: increase(ringbolt_core_stalls_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "A core of {{ $labels.instance }} stood still while work waited."
+          description: Its log says whether the core slept, computed or waited for the disk. See docs/operations.md.
       - alert: RingboltRefusesCalls
         expr: rate(ringbolt_resource_refusals_total[5m]) > 0
         for: 10m
