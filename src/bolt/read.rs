@@ -116,6 +116,8 @@ struct ReadNode {
     next: usize,
     /// Bytes that its entries may still have.
     left: usize,
+    /// Where the value of the last entry begins.
+    value_at: usize,
 }
 
 impl<S: BoltSource> BoltReader<S> {
@@ -232,6 +234,22 @@ impl<S: BoltSource> BoltReader<S> {
         Ok(None)
     }
 
+    /// Where in the file the value of the cursor's last entry begins. `None`: the bucket is so
+    /// small that it has no page of its own.
+    #[must_use]
+    pub fn value_offset(&self, cursor: &BucketCursor) -> Option<u64> {
+        let node = cursor.path.last().filter(|node| node.id != 0)?;
+        Some(node.id * u64::from(self.meta.page_bytes) + node.value_at as u64)
+    }
+
+    /// Reads a value again, by its offset and its length.
+    ///
+    /// # Errors
+    /// [`BoltError::Unreadable`].
+    pub fn value(&self, offset: u64, len: usize) -> Result<Bytes, BoltError> {
+        self.source.read(offset, len).map(Bytes::from).map_err(BoltError::Unreadable)
+    }
+
     fn load(&self, page: u64) -> Result<ReadNode, BoltError> {
         let broken = |what| BoltError::Page { page, what };
         let page_bytes = u64::from(self.meta.page_bytes);
@@ -287,7 +305,7 @@ impl ReadNode {
             return Err(broken("it stands in a bucket and holds no keys"));
         }
         let left = bytes.len() - PAGE_HEADER_BYTES;
-        Ok(ReadNode { id, bytes, kind, count: count.into(), next: 0, left })
+        Ok(ReadNode { id, bytes, kind, count: count.into(), next: 0, left, value_at: 0 })
     }
 
     fn broken(&self, what: &'static str) -> BoltError {
@@ -319,6 +337,7 @@ impl ReadNode {
         }
         let left = self.left.checked_sub(ELEMENT_BYTES + key_len + value_len);
         self.left = left.ok_or(self.broken("its keys and values overlap"))?;
+        self.value_at = value_at;
         let (key, value) = (self.bytes.slice(key_at..value_at), self.bytes.slice(value_at..end));
         Ok(BoltEntry { key, value, is_bucket })
     }

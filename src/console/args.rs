@@ -21,8 +21,8 @@ const SHORT: [(char, &str); 5] = [
     ('l', "listen"),
     ('w', "write-out"),
 ];
-/// Commands that etcdctl lacks. They cannot be cut short, so `t` stays `txn` and `s` `snapshot`.
-const SPELLED_OUT: [&str; 3] = ["du", "slow", "top"];
+/// Commands that etcd's tools lack. They cannot be cut short, so `t` stays `txn` and `d` `defrag`.
+const SPELLED_OUT: [&str; 4] = ["diff", "du", "slow", "top"];
 const HELP: ToolFlag = flag("help", "false", "say how a command is used");
 /// A command is suggested for a word within this edit distance of its name.
 const TYPOS_MAX: usize = 2;

@@ -1,4 +1,4 @@
-//! Work on a store that no member runs: import from etcd, reshard, save and salvage.
+//! Work on a store that no member runs: import from etcd, reshard, save, salvage and diff.
 //!
 //! Invariants:
 //! - Only `shell` does I/O. The rest decides, so the simulator runs it.
@@ -6,6 +6,7 @@
 //!
 //! Tests: in its folders; tests/server/reshard.rs.
 
+pub(crate) mod diff;
 pub mod import;
 pub(crate) mod reshard;
 pub(crate) mod salvage;

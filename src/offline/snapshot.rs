@@ -34,7 +34,7 @@ use crate::shard::store::{HistoryCursor, LiveRecords, Store};
 /// Each shard's pages in memory. The log's end stays in memory as a whole, as at a start.
 const MEMORY: Memory = Memory { cache_bytes: 32 << 20, memtable_bytes: u64::MAX / 1_024 };
 /// What is read before it is handed on.
-const SLICE: Budget = Budget { keys: 10_000, bytes: 2 << 20 };
+pub(super) const SLICE: Budget = Budget { keys: 10_000, bytes: 2 << 20 };
 
 /// Takes records, in no order. An error ends the reading.
 pub type RecordSink<'a> = dyn FnMut(&[Arc<Record>]) -> Result<(), String> + 'a;
@@ -50,21 +50,40 @@ pub fn read_snapshot(
     files: &dyn PageMedium,
     sink: &mut RecordSink<'_>,
 ) -> Result<(Contents, Revision), String> {
-    let opened = ReplayedShard::open_all(&boot, MEMORY.settings(whose.hash_seed));
-    let shards = opened.map_err(|why| why.to_string())?;
-    let router = Router::new(whose.hash_seed, whose.shards);
-    let (oldest, last) = (boot.oldest().state.revision, boot.recovered.last());
-    let mut meta = ReplayedMeta::of(&boot.starts[0]);
-    let batches = log_end(boot, last.index, whose.member, router);
-    let batches = Vec::from(batches.map_err(|why| why.to_string())?);
-    let revision = batches.last().map_or(oldest, |batch| batch.last);
-
-    meta.apply(&batches);
+    let last = boot.recovered.last();
+    let StoppedStore { shards, batches, revision, meta } =
+        StoppedStore::open(boot, whose).map_err(|why| why.to_string())?;
     let mut compact = Revision(-1);
     for shard in shards {
         compact = read_shard(shard, (&batches, revision), files, sink)?;
     }
     Ok((meta.into_contents((last.index, last.term), &founders, compact), revision))
+}
+
+/// The store of a stopped member, with its whole log.
+pub(super) struct StoppedStore {
+    /// As of their checkpoints.
+    pub(super) shards: Vec<ReplayedShard>,
+    /// What the shards still have to apply.
+    pub(super) batches: Vec<Arc<Batch>>,
+    /// The revision after the log.
+    pub(super) revision: Revision,
+    /// As of the end of the log.
+    pub(super) meta: ReplayedMeta,
+}
+
+impl StoppedStore {
+    pub(super) fn open(boot: Boot, whose: &Ownership) -> Result<StoppedStore, ReshardError> {
+        let shards = ReplayedShard::open_all(&boot, MEMORY.settings(whose.hash_seed))?;
+        let router = Router::new(whose.hash_seed, whose.shards);
+        let oldest = boot.oldest().state.revision;
+        let last = boot.recovered.last().index;
+        let mut meta = ReplayedMeta::of(&boot.starts[0]);
+        let batches = Vec::from(log_end(boot, last, whose.member, router)?);
+        let revision = batches.last().map_or(oldest, |batch| batch.last);
+        meta.apply(&batches);
+        Ok(StoppedStore { shards, batches, revision, meta })
+    }
 }
 
 /// Leases, alarms, users, roles and members, as a checkpoint and the log after it have them.
@@ -115,6 +134,11 @@ impl ReplayedMeta {
             }
             self.index = batch.index;
         }
+    }
+
+    /// The granted TTL of each lease.
+    pub(super) fn into_lease_ttls(self) -> BTreeMap<LeaseId, i64> {
+        self.leases
     }
 
     /// Adds a lease unless it exists. True if it was added.
@@ -178,7 +202,7 @@ fn read_shard(
 }
 
 /// Repeats a step of a read until it has all of its pages.
-fn with_pages<T>(
+pub(super) fn with_pages<T>(
     store: &mut Store,
     (file, files): (FileId, &dyn PageMedium),
     mut step: impl FnMut(&Store) -> Result<T, ReadStop>,

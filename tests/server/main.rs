@@ -9,6 +9,7 @@ mod auth;
 mod bench;
 mod crash;
 mod damage;
+mod diff;
 mod full_disk;
 mod large;
 mod limits;

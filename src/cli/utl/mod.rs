@@ -2,13 +2,15 @@
 //!
 //! Invariants:
 //! - Commands, flags and exit codes are etcdutl's. Exit code 0: done. 1: failed, with the reason.
-//!   4: unknown output format. 128: the arguments make no sense.
+//!   4: unknown output format. 128: the arguments make no sense. Only `diff` follows diff(1)
+//!   instead, with 1 for differences and 2 for a failure.
 //! - Results go to standard output, everything else to standard error.
 //!
 //! Must not: work on the files of a running server.
 //!
-//! Tests: in each file, tests/server/reshard.rs, tests/go.
+//! Tests: in each file, tests/server/reshard.rs, tests/server/diff.rs, tests/go.
 
+mod diff;
 mod live_move;
 mod print;
 mod reshard;
@@ -41,6 +43,7 @@ struct UtlOutput<'s> {
 #[derive(Debug)]
 struct UtlError {
     code: i32,
+    /// Empty if the command's output says it all.
     text: String,
 }
 
@@ -77,7 +80,14 @@ const GROUPS: [(&str, &[UtlCommand]); 2] = [
     ),
     (
         "Commands of Ringbolt",
-        &[snapshot::SAVE, salvage::COMMAND, snapshot::IMPORT, live_move::COMMAND, reshard::COMMAND],
+        &[
+            snapshot::SAVE,
+            salvage::COMMAND,
+            diff::COMMAND,
+            snapshot::IMPORT,
+            live_move::COMMAND,
+            reshard::COMMAND,
+        ],
     ),
 ];
 
@@ -107,7 +117,9 @@ pub fn main(
     (out, err): (&mut dyn Write, &mut dyn Write),
     is_terminal: bool,
 ) -> i32 {
-    let mut words = words.map(OsString::into_encoded_bytes).peekable();
+    let words: Vec<_> = words.map(OsString::into_encoded_bytes).collect();
+    let names_diff = words.iter().any(|word| word == diff::COMMAND.name.as_bytes());
+    let mut words = words.into_iter().peekable();
     let program = program();
     let done = if words.next_if(|first| first == b"__complete").is_some() {
         Ok(program.complete(words))
@@ -117,6 +129,8 @@ pub fn main(
             Ok(Invocation::Run(place, args)) => {
                 run(place, &args, &mut UtlOutput { out, err, is_terminal })
             }
+            // A mistyped flag must not look like a difference.
+            Err(why) if names_diff => Err(diff::trouble(why)),
             Err(why) => Err(why.into()),
         }
     };
@@ -126,6 +140,7 @@ pub fn main(
             let _ = out.write_all(text.as_bytes());
             0
         }
+        Err(UtlError { code, text }) if text.is_empty() => code,
         Err(UtlError { code, text }) => {
             let _ = writeln!(err, "Error: {text}");
             code

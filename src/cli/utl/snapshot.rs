@@ -109,7 +109,7 @@ pub(super) const IMPORT: UtlCommand = UtlCommand {
 };
 
 /// Between two lines of progress, for a person who watches and for a file.
-const INTERVALS_MS: [u64; 2] = [200, 5_000];
+pub(super) const INTERVALS_MS: [u64; 2] = [200, 5_000];
 
 fn run_status(args: &Args, _: &mut UtlOutput<'_>) -> Result<String, UtlError> {
     let one = || UtlError::of_words("snapshot status requires exactly one argument");
@@ -211,7 +211,7 @@ fn member(args: &Args) -> Result<NewMember, String> {
     new_member::from_flags(&config, config.cores.choose(machine::size(), config.shards).cores)
 }
 
-fn line(first: &str, done: OfflineProgress, ns: u64) -> String {
+pub(super) fn line(first: &str, done: OfflineProgress, ns: u64) -> String {
     let (bytes, time) = (units::bytes(done.bytes as f64), units::time(ns as f64));
     let Some(total) = done.bytes_total else {
         return format!("{first}, {bytes}, {time}");

@@ -345,7 +345,7 @@ pub(super) fn place_of(
     }
 }
 
-fn change_of(entry: &BoltEntry) -> Result<ImportedChange, ImportError> {
+pub(super) fn change_of(entry: &BoltEntry) -> Result<ImportedChange, ImportError> {
     let wrong = |what| ImportError::Entry { bucket: "key", what };
     let (revision, sub, is_tombstone) = place_of(&entry.key, "key")?;
     let bytes = entry.key.len() + entry.value.len();

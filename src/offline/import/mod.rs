@@ -17,6 +17,7 @@
 mod cluster;
 mod etcd;
 mod hash;
+mod live;
 mod log;
 mod status;
 #[cfg(test)]
@@ -48,6 +49,7 @@ pub(crate) use cluster::{checked_member, member_of};
 pub(crate) use etcd::check_size;
 pub use etcd::{EtcdFile, Facts, record_of_event};
 pub use hash::{FileHash, hash_kv};
+pub(crate) use live::{FileIndex, FileKeys};
 pub use log::{EtcdEntry, EtcdLog, EtcdTail, LogFileState};
 pub use status::{FileStatus, status};
 pub(crate) use value_hashes::ValueHashes;

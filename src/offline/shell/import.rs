@@ -194,13 +194,13 @@ pub(super) fn open(path: &Path) -> Result<(File, u64), String> {
 
 /// Whether a snapshot's checksum is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Hash {
+pub(super) enum Hash {
     Needed,
     IfThere,
     Ignored,
 }
 
-fn open_snapshot(
+pub(super) fn open_snapshot(
     path: &Path,
     hash: Hash,
     pace: &mut ProgressReporter<'_>,

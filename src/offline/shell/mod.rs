@@ -5,6 +5,7 @@
 //!
 //! Tests: tests/server/reshard.rs.
 
+pub(crate) mod diff;
 pub(crate) mod etcd_files;
 pub(crate) mod import;
 pub(crate) mod reshard;
