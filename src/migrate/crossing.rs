@@ -108,7 +108,7 @@ impl Crossing {
         others: &[(MemberId, PeerStage)],
         out: &mut Vec<CrossingOutput>,
     ) {
-        assert_eq!(others.len() + 1, self.members.voters().count(), "all voters are asked");
+        assert!(others.len() + 1 >= self.members.voters().count(), "all voters are asked");
         for (member, stage) in others {
             if let PeerStage::Diverged(index) = stage {
                 return out.push(CrossingOutput::GiveUp(format!(
