@@ -1,41 +1,16 @@
 //! Decides when a member that has imported etcd's files may fence etcd.
 //!
 //! A member could cross at any time. It waits for the others only to keep the way back open, and to
-//! compare its state with theirs. Members whose states differ never decide to fence.
+//! compare its state with theirs. `agreement` judges the data, and no flag overrides its verdict.
 
+use super::agreement::DataVerdict;
 use crate::base::members::Members;
-use crate::base::{MemberId, RaftIndex, Term, Tick};
+use crate::base::{MemberId, Tick};
 use crate::config::TakeOver;
-use crate::wire::peer::{Digests, Hello};
+use crate::wire::peer::Hello;
 
 /// Time until a member says whom it waits for, and between two such lines.
 const WAITING_MS: (u64, u64) = (1_000, 10_000);
-/// Digests of the newest entries that a member keeps. They have to fit a hello.
-const DIGESTS_MAX: usize = 3_000;
-
-/// Adds the digest after the next entry.
-pub fn add_digest(digests: &mut Digests, (index, term): (RaftIndex, Term), digest: u64) {
-    if digests.sums.len() == DIGESTS_MAX {
-        digests.terms.remove(0);
-        digests.sums.remove(0);
-    }
-    digests.last = index.0;
-    digests.terms.push(term.0);
-    digests.sums.push(digest);
-}
-
-/// The newest entry that two members both have, if their states after it differ.
-#[must_use]
-pub fn divergence(own: &Digests, theirs: &Digests) -> Option<RaftIndex> {
-    let at = |digests: &Digests, index: u64| {
-        let back = usize::try_from(digests.last.checked_sub(index)?).ok()?;
-        digests.terms.iter().copied().zip(digests.sums.iter().copied()).nth_back(back)
-    };
-    let indexes = (0..=own.last.min(theirs.last)).rev();
-    let mut pairs = indexes.map_while(|index| Some((index, at(own, index)?, at(theirs, index)?)));
-    let (index, own, theirs) = pairs.find(|(_, own, theirs)| own.0 == theirs.0)?;
-    (own != theirs).then_some(RaftIndex(index))
-}
 
 /// What a member finds at the peer URL of another one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,8 +23,6 @@ pub enum PeerStage {
     Ready,
     /// It has fenced its etcd.
     Fenced,
-    /// It has imported, and its state after this entry is not ours.
-    Diverged(RaftIndex),
 }
 
 impl PeerStage {
@@ -63,11 +36,8 @@ impl PeerStage {
             }
             None if answer.takes_over => absent("it imports"),
             None => absent("it runs Ringbolt, but not on the data of etcd"),
-            Some(theirs) => match own.digests.as_ref().and_then(|own| divergence(own, theirs)) {
-                None if answer.takes_over => PeerStage::Ready,
-                None => PeerStage::Fenced,
-                Some(index) => PeerStage::Diverged(index),
-            },
+            Some(_) if answer.takes_over => PeerStage::Ready,
+            Some(_) => PeerStage::Fenced,
         }
     }
 }
@@ -77,6 +47,13 @@ impl PeerStage {
 pub enum CrossingOutput {
     /// Log that it waits for these.
     Report(String),
+    /// Log that the data keeps it from going on.
+    ReportObstacle {
+        /// What is wrong, and the remedy.
+        why: String,
+        /// The voters that it waits for.
+        missing: String,
+    },
     /// Ask them again.
     AskAgain,
     /// Fence etcd.
@@ -101,42 +78,53 @@ impl Crossing {
         Crossing { members, wanted, deadline, report_at: now.plus_ms(WAITING_MS.0) }
     }
 
-    /// Takes the answers of all other voters.
+    /// Takes the answers of all other voters, and the verdict on the data of those that are known.
     pub fn step(
         &mut self,
         now: Tick,
         others: &[(MemberId, PeerStage)],
+        verdict: &DataVerdict,
         out: &mut Vec<CrossingOutput>,
     ) {
         assert!(others.len() + 1 >= self.members.voters().count(), "all voters are asked");
-        for (member, stage) in others {
-            if let PeerStage::Diverged(index) = stage {
-                return out.push(CrossingOutput::GiveUp(format!(
-                    "this member and member {member:x} have different data after entry {index}: \
-                     find the damaged one with `etcdctl endpoint hashkv`, and replace it"
-                )));
+        let obstacle = match verdict {
+            DataVerdict::Agreed if may_fence(&self.members, others, self.wanted) => {
+                return out.push(CrossingOutput::Fence);
             }
-        }
-        if may_fence(&self.members, others, self.wanted) {
-            return out.push(CrossingOutput::Fence);
-        }
+            DataVerdict::Differs { why, is_final } if *is_final || !self.waits_for_all() => {
+                return out.push(CrossingOutput::GiveUp(why.clone()));
+            }
+            DataVerdict::Differs { why, .. } | DataVerdict::Uncompared(why) => Some(why.clone()),
+            DataVerdict::Agreed | DataVerdict::TooFew | DataVerdict::Awaits(_) => None,
+        };
+        let missing = self.missing(others, verdict);
         if self.deadline.is_some_and(|deadline| now >= deadline) {
-            let why = format!("waited in vain for {}", self.missing(others));
+            let why = obstacle.unwrap_or_else(|| format!("waited in vain for {missing}"));
             return out.push(CrossingOutput::GiveUp(why));
         }
         if self.deadline.is_none() && now >= self.report_at {
             self.report_at = now.plus_ms(WAITING_MS.1);
-            out.push(CrossingOutput::Report(self.missing(others)));
+            out.push(match obstacle {
+                Some(why) => CrossingOutput::ReportObstacle { why, missing },
+                None => CrossingOutput::Report(missing),
+            });
         }
         out.push(CrossingOutput::AskAgain);
     }
 
-    fn missing(&self, others: &[(MemberId, PeerStage)]) -> String {
+    /// Such a member stays after it has found a difference. The voters that are still to come show
+    /// which data is that of the majority.
+    fn waits_for_all(&self) -> bool {
+        self.wanted == TakeOver::All && self.deadline.is_none()
+    }
+
+    fn missing(&self, others: &[(MemberId, PeerStage)], verdict: &DataVerdict) -> String {
         let missing = others.iter().filter_map(|(id, stage)| {
             let why = match stage {
                 PeerStage::Etcd => "it runs etcd",
                 PeerStage::Absent(why) => why,
-                PeerStage::Ready | PeerStage::Fenced | PeerStage::Diverged(_) => return None,
+                PeerStage::Ready if *verdict == DataVerdict::Awaits(*id) => "it compares the data",
+                PeerStage::Ready | PeerStage::Fenced => return None,
             };
             Some(format!("{} ({id:x}): {why}", self.members.get(*id)?.name))
         });
@@ -157,25 +145,6 @@ mod tests {
     use super::*;
     use crate::base::members::Member;
 
-    fn digests(first: u64, entries: &[(u64, u64)]) -> Digests {
-        let mut digests = Digests::default();
-        for (index, (term, digest)) in (first..).zip(entries) {
-            add_digest(&mut digests, (RaftIndex(index), Term(*term)), *digest);
-        }
-        digests
-    }
-
-    #[test]
-    fn members_compare_at_the_newest_entry_that_both_have() {
-        let own = digests(5, &[(1, 50), (1, 60), (2, 70)]);
-        let found = |first, entries: &[_]| divergence(&own, &digests(first, entries));
-        assert_eq!(found(6, &[(1, 60), (1, 71), (1, 81)]), None, "a new leader has replaced 7");
-        assert_eq!(found(6, &[(1, 61), (1, 71)]), Some(RaftIndex(6)));
-        assert_eq!(found(7, &[(2, 71), (2, 81)]), Some(RaftIndex(7)));
-        assert_eq!([found(2, &[(1, 20)]), found(8, &[(2, 80)]), found(0, &[])], [None; 3]);
-        assert_eq!(digests(1, &[(1, 1); DIGESTS_MAX + 9]).sums.len(), DIGESTS_MAX);
-    }
-
     #[test]
     fn a_majority_goes_ahead_only_if_asked_and_if_no_etcd_answers() {
         use PeerStage::{Etcd, Fenced, Ready};
@@ -193,5 +162,28 @@ mod tests {
                 [TakeOver::All, TakeOver::Majority].map(|it| may_fence(&members, &others, it));
             assert_eq!(found, expected, "{others:?}");
         }
+    }
+
+    #[test]
+    fn only_agreed_data_is_fenced_and_an_obstacle_replaces_the_hint_at_a_majority() {
+        use CrossingOutput::{AskAgain, Fence, GiveUp, ReportObstacle};
+        let members = Members::founding([1, 2, 3].map(|id| (MemberId(id), Member::default())));
+        let others = [(MemberId(2), PeerStage::Fenced), (MemberId(3), PeerStage::Etcd)];
+        let step = |wanted, verdict| {
+            let mut out = Vec::new();
+            let mut crossing = Crossing::new(Tick(0), members.clone(), wanted, None);
+            crossing.step(Tick(0).plus_ms(WAITING_MS.0), &others, &verdict, &mut out);
+            out
+        };
+        let why = || "why".to_owned();
+        let differs = |is_final| DataVerdict::Differs { why: why(), is_final };
+        let missing = " (3): it runs etcd".to_owned();
+        let waits = [ReportObstacle { why: why(), missing }, AskAgain];
+        assert_eq!(step(TakeOver::All, DataVerdict::Agreed), [Fence]);
+        assert_eq!(step(TakeOver::Majority, DataVerdict::TooFew).last(), Some(&AskAgain));
+        assert_eq!(step(TakeOver::Majority, DataVerdict::Uncompared(why())), waits);
+        assert_eq!(step(TakeOver::All, differs(false)), waits);
+        assert_eq!(step(TakeOver::All, differs(true)), [GiveUp(why())]);
+        assert_eq!(step(TakeOver::Majority, differs(false)), [GiveUp(why())]);
     }
 }

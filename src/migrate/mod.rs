@@ -17,12 +17,14 @@
 //!
 //! Invariants:
 //! - At most one of etcd and Ringbolt can start on a data directory, after a crash at any step.
+//! - A member fences only if the data that can win an election is that of a quorum (`agreement`).
 //! - A translator that fails does not stop etcd.
 //! - No decision depends on the text of an error.
 //!
 //! Tests: tests/sim/migration.rs (seeds); tests/go/live_move_test.go and move_past_test.go
 //! (real processes); in its files.
 
+pub(crate) mod agreement;
 pub(crate) mod attempt;
 pub(crate) mod back;
 pub(crate) mod back_steps;
@@ -33,6 +35,7 @@ pub(crate) mod fence;
 pub(crate) mod findings;
 pub(crate) mod note;
 pub(crate) mod resources;
+mod rewind;
 pub mod shell;
 pub(crate) mod status;
 pub(crate) mod supervisor;

@@ -7,6 +7,7 @@ use super::fence::Fence;
 use super::log_files::LogFiles;
 use crate::base::members::{MemberChange, Members};
 use crate::config::EtcdRelease;
+use crate::migrate::agreement::EntryDigest;
 use crate::migrate::v2_store::V2Store;
 use crate::offline::import::{EtcdEntry, EtcdFile, EtcdLog, EtcdSnap, ImportError, LogFileState};
 use crate::offline::shell::etcd_files::{files_of, read_bolt, read_log};
@@ -29,6 +30,13 @@ pub(super) fn read_store(fence: &Fence<'_>) -> Result<(EtcdFile<Bytes>, EtcdLog)
         Some(index) => read(fence.snapshot_folder().join(format!("{index:016x}.snap.db"))),
         None => Ok((file, log)),
     }
+}
+
+/// The committed entries that follow this one in the log of a stopped etcd, if it still has them.
+pub(super) fn entries_after(fence: &Fence<'_>, entry: EntryDigest) -> Option<Vec<EtcdEntry>> {
+    let mut log = read_log(&[&fence.log_folder()], entry.index.0).ok()??;
+    log.follow(entry.term).ok()?;
+    log.take_committed().ok().map(|(entries, _)| entries)
 }
 
 /// etcd's newest raft snapshot, and its v2 store.

@@ -285,7 +285,9 @@ impl Follower<'_> {
         let digests = self.takeover.seal(translator, members)?;
         log!(Info, "translated the last entries of etcd; waiting for the other members",
              "took-ms" => clock.now().since(begun) / 1_000_000);
-        rendezvous.wait(config, members, digests, TakeOver::All, Some(SWITCH_PATIENCE_MS))?;
+        let patience_ms = Some(SWITCH_PATIENCE_MS);
+        let digests = rendezvous.wait(config, members, digests, TakeOver::All, patience_ms)?;
+        self.takeover.data_dir().save_digests(&digests)?;
         fence.cross(checksum)
     }
 }

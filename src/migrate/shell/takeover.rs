@@ -164,6 +164,10 @@ impl<'a> Takeover<'a> {
         &self.data_dir.identity.member
     }
 
+    pub(super) fn data_dir(&self) -> &DataDir {
+        &self.data_dir
+    }
+
     /// The folder of the page files, and their number.
     pub(super) fn page_files(&self) -> (PathBuf, u16) {
         (self.data_dir.shards(), self.member().shards)
@@ -205,10 +209,11 @@ impl<'a> Takeover<'a> {
         let digests = self.seal(translator, members)?;
         // The import has taken space, and time.
         rehearse(self.config, shards)?;
-        match self.config.membership.is_forced {
-            true => Ok(()),
-            false => rendezvous.wait(self.config, members, digests, wanted, None),
+        if self.config.membership.is_forced {
+            return Ok(());
         }
+        let digests = rendezvous.wait(self.config, members, digests, wanted, None)?;
+        self.data_dir.save_digests(&digests)
     }
 
     /// Writes the page files, and translates what follows them.

@@ -18,7 +18,7 @@ mod tests;
 mod writer;
 
 pub use error::TranslateError;
-pub(in crate::migrate) use request::note_of;
+pub(in crate::migrate) use request::{may_write, note_of};
 pub use writer::LogWriter;
 
 use std::collections::VecDeque;
@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::crossing::add_digest;
+use super::agreement::{add_digest, digest_of};
 use super::note::Note;
 use crate::auth::Policy;
 use crate::base::access::Directory;
@@ -49,7 +49,7 @@ use crate::shard::mvcc::cursor::Budget;
 use crate::shard::reshard::{ReshardError, ReshardOp, Side};
 use crate::shard::store::LiveRecords;
 use crate::shard::wal::{self, ChainPoint};
-use crate::wire::peer::Digests;
+use crate::wire::peer::{CheckpointState, Digests};
 use apply::{EtcdState, Outcome, Undecided};
 use doubts::{Doubt, Doubts};
 use hashing::Hashing;
@@ -92,10 +92,14 @@ pub struct Translator {
     base: ChainPoint,
     data_dir: u128,
     state: EtcdState,
-    /// Sum of the hashes of live keys, leases, users, roles and voters.
-    sum: u64,
+    /// Sum of the hashes of live keys.
+    keys_sum: u64,
+    /// Sum of the hashes of leases, users, roles and voters.
+    rest_sum: u64,
+    /// Sum of the hashes of users and roles.
+    accounts_sum: u64,
     large: ValueHashes,
-    /// The shards whose small values that sum lacks, the current one last.
+    /// The shards whose small values `keys_sum` lacks, the current one last.
     unsummed: Vec<LiveRecords>,
     summed_bytes: u64,
     untranslated: VecDeque<EtcdEntry>,
@@ -136,11 +140,13 @@ impl Translator {
         let ImportedStore { file, shards, router, start, data_dir, imported, large, .. } = store;
         let restore_marks = store.restore_marks;
         let mut directory = Directory::new();
-        let mut sum = members.voters().fold(0, |sum, id| xxh3_64_with_seed(b"voter", sum ^ id.0));
+        let voters_sum =
+            members.voters().fold(0, |sum, id| xxh3_64_with_seed(b"voter", sum ^ id.0));
+        let mut accounts_sum = 0_u64;
         for effect in file.access()? {
             let Effect::Access(change) = effect else { continue };
             // Members of old releases have hashed the same password differently.
-            sum = sum.wrapping_add(xxh3_64(&change.key()));
+            accounts_sum = accounts_sum.wrapping_add(xxh3_64(&change.key()));
             directory.apply(&change);
         }
         let state = EtcdState {
@@ -161,7 +167,9 @@ impl Translator {
             base: start,
             data_dir,
             state,
-            sum: sum.wrapping_add(large.sum()),
+            keys_sum: large.sum(),
+            rest_sum: voters_sum.wrapping_add(accounts_sum),
+            accounts_sum,
             large,
             summed_bytes: 0,
             untranslated: tail.entries.into(),
@@ -219,8 +227,8 @@ impl Translator {
     fn take_effect(&mut self, effect: &Effect) {
         let hash = |id: LeaseId| xxh3_64_with_seed(b"lease", id.0.cast_unsigned());
         match *effect {
-            Effect::Grant { id, .. } => self.sum = self.sum.wrapping_add(hash(id)),
-            Effect::Revoke { id } => self.sum = self.sum.wrapping_sub(hash(id)),
+            Effect::Grant { id, .. } => self.rest_sum = self.rest_sum.wrapping_add(hash(id)),
+            Effect::Revoke { id } => self.rest_sum = self.rest_sum.wrapping_sub(hash(id)),
             _ => {}
         }
         if let (Some(hashing), Effect::Grant { id, .. } | Effect::Revoke { id }) =
@@ -232,8 +240,22 @@ impl Translator {
     }
 
     fn digest(&self) -> u64 {
-        let numbers = [self.state.revision.0.cast_unsigned(), self.state.policy.directory().word()];
-        xxh3_64_with_seed(numbers.map(u64::to_le_bytes).as_flattened(), self.sum)
+        digest_of(&self.summary())
+    }
+
+    /// The present state, as that of the newest checkpoint.
+    fn summary(&self) -> CheckpointState {
+        let directory = self.state.policy.directory();
+        CheckpointState {
+            index: self.base.index.0,
+            term: self.base.term.0,
+            revision: self.state.revision.0,
+            keys: self.keys_sum,
+            rest: self.rest_sum,
+            accounts: self.accounts_sum,
+            auth_revision: directory.revision,
+            has_auth: directory.enabled,
+        }
     }
 
     fn sum_keys(&mut self, out: &mut Vec<ReshardOp>) -> Result<(), ReshardError> {
@@ -247,7 +269,7 @@ impl Translator {
             Ok(None) => {}
             Ok(Some(portion)) => {
                 for record in portion.records.iter().filter(|it| !ValueHashes::is_large(it)) {
-                    self.sum = self.sum.wrapping_add(ValueHashes::hash(record));
+                    self.keys_sum = self.keys_sum.wrapping_add(ValueHashes::hash(record));
                     self.summed_bytes += record.kv().len() as u64;
                 }
                 self.unsummed.truncate(place + usize::from(portion.more_after.is_some()));
@@ -256,6 +278,7 @@ impl Translator {
         if self.unsummed.is_empty() {
             let digest = self.digest();
             add_digest(&mut self.log.digests, (self.base.index, self.base.term), digest);
+            self.log.digests.checkpoint = Some(self.summary());
         }
         Ok(())
     }
@@ -358,7 +381,7 @@ impl Translator {
                 let previous = previous.get().expect("a small value is read with its key");
                 previous.as_deref().map_or(0, ValueHashes::hash)
             });
-            self.sum = self.sum.wrapping_sub(replaced).wrapping_add(hash);
+            self.keys_sum = self.keys_sum.wrapping_sub(replaced).wrapping_add(hash);
             self.state.revision = record.revision;
             let shard = self.router.shard_of(record.key());
             let effect = Effect::Record(record);
@@ -407,6 +430,7 @@ impl Translator {
         self.log.entries.clear();
         (self.is_checkpoint_due, self.bytes_since_checkpoint) = (false, 0);
         self.base = ChainPoint::made(self.data_dir, self.last.0, self.last.1, 0);
+        self.log.digests.checkpoint = Some(self.summary());
         for shard in &mut self.shards {
             // A hash needs the history that it began with.
             if self.hashing.is_none() {

@@ -85,6 +85,16 @@ pub(super) fn decode(
     checked.map(|()| Some((header, request))).map_err(|_| "a request that Ringbolt's API refuses")
 }
 
+/// False if an entry certainly makes no revision.
+pub(in crate::migrate) fn may_write(entry: &EtcdEntry) -> bool {
+    match decode(entry) {
+        Ok(None | Some((_, Request::Compact(_) | Request::LeaseGrant(_) | Request::Alarm(_)))) => {
+            false
+        }
+        _ => !entry.changes_members,
+    }
+}
+
 /// The first key that a request writes.
 fn key_of(request: &Request) -> Option<Bytes> {
     fn in_txn(txn: &pb::TxnRequest) -> Option<Bytes> {

@@ -5,7 +5,8 @@ use prost::Message;
 
 use super::*;
 use crate::base::prng::Prng;
-use crate::migrate::crossing::divergence;
+use crate::migrate::agreement::{Likeness, likeness};
+use crate::migrate::rewind::Rewind;
 use crate::offline::import::EtcdFile;
 use crate::offline::import::tests::{Etcd, finished};
 use crate::offline::reshard::tests::{plan, put};
@@ -49,8 +50,20 @@ fn translated(
     requests: &[Bytes],
     committed: u64,
 ) -> Result<TranslatedLog, TranslateError> {
-    let (file, members, term) = (store(keys).file(), Members::default(), Term(2));
-    let base = RaftIndex(1 + keys.cast_unsigned());
+    translated_after(&store(keys), RaftIndex(1 + keys.cast_unsigned()), shards, requests, committed)
+}
+
+/// The same for any store, which holds the entries up to `base`.
+fn translated_after(
+    etcd: &Etcd,
+    base: RaftIndex,
+    shards: u16,
+    requests: &[Bytes],
+    committed: u64,
+) -> Result<TranslatedLog, TranslateError> {
+    let file = etcd.file();
+    let members = Members::default();
+    let term = Term(2);
     let entry = |(index, data): (u64, &Bytes)| EtcdEntry {
         index: RaftIndex(index),
         term,
@@ -78,8 +91,82 @@ fn members_agree_wherever_their_imports_began_and_notice_another_value() {
         translated((4, 3), &requests, 3).expect("a log")
     };
     assert_eq!(early("value").entries[1..], late.entries);
-    assert_eq!(divergence(&early("value").digests, &late.digests), None);
-    assert_eq!(divergence(&early("other").digests, &late.digests), Some(RaftIndex(8)));
+    assert_eq!(likeness(&early("value").digests, &late.digests), Likeness::Equal);
+    assert_eq!(likeness(&early("other").digests, &late.digests), Likeness::Different(RaftIndex(8)));
+}
+
+/// The digests of an etcd whose store ends at this entry, and whose log has nothing more.
+fn stopped(etcd: &Etcd, index: u64) -> Digests {
+    translated_after(etcd, RaftIndex(index), 1, &[], 0).expect("a log").digests
+}
+
+/// What the etcd that stopped at entry `index` finds out about a member with other digests.
+fn rewound(etcd: &Etcd, index: u64, theirs: &Digests, entries: &[EtcdEntry]) -> Likeness {
+    let own = stopped(etcd, index);
+    assert_eq!(likeness(&own, theirs), Likeness::Unknown, "they have an entry in common");
+    let file = etcd.file();
+    let file = EtcdFile::open(&file, file.bytes.len() as u64).expect("a file");
+    Rewind::of(&own, theirs).expect("it is ahead").compare(&file, entries).expect("a history")
+}
+
+/// Changes the key that was put at `revision`, or deletes it.
+fn change(etcd: &mut Etcd, revision: i64, at: i64, value: Option<&'static str>) {
+    let key = KeyValue { key: format!("key/{revision:05}").into(), ..KeyValue::default() };
+    let put = |value: &'static str| KeyValue {
+        value: value.into(),
+        create_revision: revision,
+        mod_revision: at,
+        version: 2,
+        ..key.clone()
+    };
+    etcd.push((at, 0), value.is_none(), &value.map_or_else(|| key.clone(), put));
+}
+
+#[test]
+fn a_member_that_is_ahead_compares_its_history_with_one_that_stopped_earlier() {
+    let until_7 = |value| {
+        let mut etcd = store(5);
+        change(&mut etcd, 3, 7, Some(value));
+        etcd
+    };
+    let mut ahead = until_7("usual");
+    change(&mut ahead, 6, 8, Some("later"));
+    change(&mut ahead, 3, 9, None);
+    let same = stopped(&until_7("usual"), 7);
+    let odd = stopped(&until_7("odd"), 7);
+    assert_eq!(rewound(&ahead, 9, &same, &[]), Likeness::Equal);
+    assert_eq!(rewound(&ahead, 9, &odd, &[]), Likeness::Different(RaftIndex(7)));
+    assert_eq!(rewound(&ahead, 9, &stopped(&store(0), 1), &[]), Likeness::Equal);
+
+    // Release 0.2.0 sends only digests. Other leases would change them too.
+    let released = |digests: &Digests| Digests { checkpoint: None, ..digests.clone() };
+    assert_eq!(rewound(&ahead, 9, &released(&same), &[]), Likeness::Equal);
+    assert_eq!(rewound(&ahead, 9, &released(&odd), &[]), Likeness::Unknown);
+
+    let mut other_users = same.clone();
+    other_users.checkpoint.as_mut().expect("a checkpoint").accounts += 1;
+    assert_eq!(rewound(&ahead, 9, &other_users, &[]), Likeness::Different(RaftIndex(7)));
+
+    assert_eq!(rewound(&ahead.clone().compacted(7), 9, &same, &[]), Likeness::Equal);
+    assert_eq!(rewound(&ahead.compacted(8), 9, &same, &[]), Likeness::Unknown);
+}
+
+#[test]
+fn revisions_that_the_entries_between_two_members_cannot_have_made_are_a_difference() {
+    let behind = stopped(&store(5), 20);
+    let differs = Likeness::Different(RaftIndex(20));
+    assert_eq!(rewound(&store(4), 22, &behind, &[]), differs, "it has gone back");
+    assert_eq!(rewound(&store(8), 22, &behind, &[]), differs, "two entries, three revisions");
+    let entry = |index, data| EtcdEntry {
+        index: RaftIndex(index),
+        term: Term(2),
+        changes_members: false,
+        data,
+    };
+    let puts = [entry(21, put_of(7, "value")), entry(22, put_of(8, "value"))];
+    assert_eq!(rewound(&store(7), 22, &behind, &puts), Likeness::Equal);
+    let one_put = [entry(21, Bytes::new()), entry(22, put_of(8, "value"))];
+    assert_eq!(rewound(&store(7), 22, &behind, &one_put), differs);
 }
 
 #[test]

@@ -38,6 +38,13 @@ impl Etcd {
         file_of(&[("alarm", alarm), ("auth", auth), ("key", key), ("lease", lease), ("meta", meta)])
     }
 
+    /// With a compaction that is scheduled, and has not removed anything yet.
+    pub(crate) fn compacted(mut self, revision: i64) -> Etcd {
+        let (key, len) = bucket_key((Revision(revision), Sub(0)), false);
+        self.meta.push((b"scheduledCompactRev".to_vec(), key[..len].to_vec()));
+        self
+    }
+
     /// One version of a key.
     pub(crate) fn push(&mut self, at: (i64, u32), is_gone: bool, kv: &KeyValue) {
         let (key, len) = bucket_key((Revision(at.0), Sub(at.1)), is_gone);

@@ -3,6 +3,7 @@
 use super::MoveSite;
 use crate::base::{MemberId, Tick};
 use crate::config::TakeOver;
+use crate::migrate::agreement::DataVerdict;
 use crate::migrate::crossing::{Crossing, CrossingOutput};
 use crate::migrate::fence::{FenceFacts, FenceStage, FenceStep};
 use crate::migrate::status::MoveReport;
@@ -114,11 +115,14 @@ impl ModelTakeover {
                 let others = site.members.voters().filter(|id| *id != own);
                 let others: Vec<_> = others.map(|id| (id, site.stage_of(is_cut_off, id))).collect();
                 let mut out = Vec::new();
-                crossing.step(site.now, &others, &mut out);
+                // The etcds of the model have the same data.
+                crossing.step(site.now, &others, &DataVerdict::Agreed, &mut out);
                 match out.pop().expect("each step has an output") {
                     CrossingOutput::GiveUp(why) => return Err(why),
                     CrossingOutput::Fence => *self = Self::Fencing(FenceStage::Open.steps()),
-                    CrossingOutput::AskAgain | CrossingOutput::Report(_) => {}
+                    CrossingOutput::AskAgain
+                    | CrossingOutput::Report(_)
+                    | CrossingOutput::ReportObstacle { .. } => {}
                 }
                 Ok(false)
             }
