@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"net/http"
 	"os"
@@ -483,6 +484,39 @@ func TestBackupOfRelease(t *testing.T) {
 	newest := restoredByUtl(t, a.restore())
 	holdsState(t, newest, 0, "\"a\"=\"2\" 2 4 2 0\n\"c\"=\"leased\" 6 6 1 7\n")
 	if ttl, err := newest.client().TimeToLive(t.Context(), 7); err != nil || ttl.GrantedTTL != 5000 {
+		t.Errorf("the lease: %v: %v", err, ttl)
+	}
+}
+
+// TestBackupOfFormat2 restores an archive of release 0.2.0. Its files are never replaced.
+func TestBackupOfFormat2(t *testing.T) {
+	t.Parallel()
+	const lease = 0x2ec2a1937b33f44a
+	// The state after so many puts of 30 pods, each at the next revision. Every third value is large.
+	state := func(puts int, deletedPrefix string) string {
+		lines := map[string]string{}
+		for i := 1; i <= puts; i++ {
+			key, digits := fmt.Sprint("/registry/pods/p", i*7%30), 9
+			if i%3 == 0 {
+				digits = 10000
+			}
+			if !strings.HasPrefix(key, deletedPrefix) {
+				lines[key] = fmt.Sprintf("%q=\"%0*d\" %d %d %d 0\n", key, digits, i, 4+(i-1)%30, 3+i, 1+(i-1)/30)
+			}
+		}
+		text := fmt.Sprintf("\"/first\"=\"v\" 2 2 1 0\n\"/leased\"=\"v\" 3 3 1 %x\n", lease)
+		for _, key := range slices.Sorted(maps.Keys(lines)) {
+			text += lines[key]
+		}
+		return text
+	}
+	a := newArchive(t)
+	a.env = []string{"RINGBOLT_ARCHIVE=../released/archive-2/objects", "RINGBOLT_KEY_FILE=../released/archive-2/key"}
+	succeed(t, a.command("verify"))
+	holdsState(t, restoredByUtl(t, a.restore("--revision=40")), 0, state(37, "none"))
+	newest := restoredByUtl(t, a.restore())
+	holdsState(t, newest, 0, state(80, "/registry/pods/p1"))
+	if ttl, err := newest.client().TimeToLive(t.Context(), lease); err != nil || ttl.GrantedTTL != 9000000 {
 		t.Errorf("the lease: %v: %v", err, ttl)
 	}
 }

@@ -40,7 +40,7 @@ struct Release {
     cluster_hash: Option<u32>,
 }
 
-const RELEASES: [Release; 3] = [
+const RELEASES: [Release; 4] = [
     Release {
         commit: "788cb58",
         format: 1,
@@ -61,6 +61,13 @@ const RELEASES: [Release; 3] = [
         hashes: [(COMPACTED, 870_369_982), (600, 2_014_608_487)],
         kinds: [("killed", 3_922_278_004), ("stopped", 3_806_050_709), ("shards", 2_410_593_297)],
         cluster_hash: Some(4_247_886_914),
+    },
+    Release {
+        commit: "9c34ee7",
+        format: 3,
+        hashes: [(COMPACTED, 870_369_982), (600, 2_014_608_487)],
+        kinds: [("killed", 968_577_210), ("stopped", 3_712_808_591), ("shards", 1_265_199_019)],
+        cluster_hash: Some(3_530_995_916),
     },
 ];
 
@@ -163,7 +170,8 @@ fn released_directories_open_whole_and_convert_when_asked() {
         member.kill();
         let mut member = Member::start(&folder.path, &ports, &[]);
         let said = |verb| ctl(&ports.client, &["storage", verb]).expect("an answer");
-        let status = format!("Storage format {};", release.format);
+        let rest = if release.format == 3 { ", the newest" } else { ";" };
+        let status = format!("Storage format {}{rest}", release.format);
         assert!(said("status").starts_with(&status), "it stays as it was");
         thread::scope(|scope| {
             let upgrade = scope.spawn(|| {
