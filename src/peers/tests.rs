@@ -189,7 +189,7 @@ fn audits() -> Vec<PeerMessage> {
         AuditMessage::Result(question(AuditSpan::Nothing, None), answers),
         AuditMessage::Request(AuditSpan::of_revision(Revision(4))),
     ];
-    all.map(|message| PeerMessage::Audit(Box::new(message))).to_vec()
+    all.map(|message| PeerMessage::Audit(Box::new(message))).into()
 }
 
 fn all() -> Vec<PeerFrame> {

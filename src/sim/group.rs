@@ -154,7 +154,7 @@ pub struct GroupReport {
     pub cleared: usize,
     /// Odd members that could not rejoin.
     pub stayed_stopped: usize,
-    /// 1 if in the end nobody could know who is right.
+    /// 1 if in the end no quorum agreed.
     pub undecided: usize,
     /// Handshakes that were refused.
     pub refused_peers: usize,

@@ -10,8 +10,8 @@ use crate::member::cluster::{ALL, Cluster};
 use crate::member::{Member, Ports, READY, STOP_LIMIT, ctl, run, tool, wait_for};
 
 const FORKED: &str = "the log of a member has forked from this member's";
-const SUSPECT: &str = "a quorum of voters contradicts this member";
-const EXPELLED: &str = "has contradicted this member a second time";
+const SUSPECT: &str = "a quorum of voters contradicts this member; it stops serving";
+const EXPELLED: &str = "contradicts this member a second time";
 const REJOINS: &str = "it sets its own data aside and rejoins";
 const DIFFERS: &str = "this member's data differs from that of a quorum";
 const OFTEN: &str = "--audit-interval=200ms";
@@ -222,9 +222,9 @@ fn the_audit_covers_leases_members_and_alarms() {
 
 #[test]
 fn members_with_other_numbers_of_shards_agree_and_a_flag_turns_the_audit_off() {
-    let mut cluster = Cluster::new("audit-agrees", "http", &[OFTEN]);
-    cluster.launch_more(0, &["--shards=1"]);
-    cluster.launch_more(1, &["--shards=3"]);
+    let mut cluster = Cluster::new("audit-agrees", "http", &[]);
+    cluster.launch_more(0, &["--shards=1", OFTEN]);
+    cluster.launch_more(1, &["--shards=3", OFTEN]);
     cluster.launch_more(2, &["--audit-interval=0"]);
     ALL.into_iter().for_each(|at| cluster.member(at).wait_logged(READY));
     if run(cluster.leader()) == 2 {

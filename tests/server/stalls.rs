@@ -69,7 +69,8 @@ fn a_sleeping_core_only_causes_a_warning_if_the_timeout_is_off() {
     let flags = ["--io=epoll", "--cores=2", "--core-stall-timeout=0"];
     let stalling = Stalling::start("sleep", 36_000, &flags);
     stalling.stall();
-    stalling.member.wait_logged_after(WARNING, "a core that stood still works again");
+    wait_for("the core", || stalling.member.has_logged("a core that stood still works again"));
+    assert!(stalling.member.has_logged(WARNING));
     stalling.expect_service();
 }
 

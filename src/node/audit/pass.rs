@@ -14,19 +14,19 @@ pub(in crate::node) type Lives = BTreeMap<MemberId, u64>;
 
 /// All before this place is compared.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Place {
+enum PassPosition {
     Key(Bytes),
     Change(ChangeId),
     End,
 }
 
-const BEGINNING: Place = Place::Key(Bytes::new());
+const BEGINNING: PassPosition = PassPosition::Key(Bytes::new());
 
 #[derive(Debug)]
-struct Pass {
+struct AuditPass {
     /// The revision at which it began. Its history ends there.
     revision: Revision,
-    place: Place,
+    place: PassPosition,
     /// Those that have agreed with this member and a quorum on every span so far.
     agreeing: Lives,
     is_unanimous: bool,
@@ -43,7 +43,7 @@ pub(in crate::node) struct PassEnd {
 
 #[derive(Debug, Default)]
 pub(in crate::node) struct Passes {
-    current: Option<Pass>,
+    current: Option<AuditPass>,
     /// The revision at which the last pass began, and who has agreed on all of it.
     last: Option<(Revision, Lives)>,
 }
@@ -51,11 +51,11 @@ pub(in crate::node) struct Passes {
 impl Passes {
     /// What is left of the pass under way, and the revision at which it began.
     pub(in crate::node) fn rest(&self) -> Option<(AuditSpan, Revision)> {
-        let Pass { revision, place, .. } = self.current.as_ref()?;
+        let AuditPass { revision, place, .. } = self.current.as_ref()?;
         let span = match place.clone() {
-            Place::Key(after) => AuditSpan::Keys { after, upto: Bytes::new() },
-            Place::Change(after) => AuditSpan::History { after, upto: end_of(*revision) },
-            Place::End => unreachable!("a pass that has ended is not under way"),
+            PassPosition::Key(after) => AuditSpan::Keys { after, upto: Bytes::new() },
+            PassPosition::Change(after) => AuditSpan::History { after, upto: end_of(*revision) },
+            PassPosition::End => unreachable!("a pass that has ended is not under way"),
         };
         Some((span, *revision))
     }
@@ -83,9 +83,9 @@ impl Passes {
     ) -> Option<PassEnd> {
         let revision = question.pass?;
         let (from, to) = bounds(&question.span, revision);
-        let is_next = |pass: &Pass| {
-            let compacted = Place::Change(end_of(compact.max(Revision(0))));
-            let has_keys = matches!(pass.place, Place::Change(_));
+        let is_next = |pass: &AuditPass| {
+            let compacted = PassPosition::Change(end_of(compact.max(Revision(0))));
+            let has_keys = matches!(pass.place, PassPosition::Change(_));
             pass.revision == revision && (from <= pass.place || has_keys && from <= compacted)
         };
         let earlier = match self.current.take() {
@@ -99,8 +99,8 @@ impl Passes {
         let (mut all, was_unanimous) = earlier.unwrap_or_default();
         all.retain(|id, life| agreeing.get(id) == Some(life));
         let is_unanimous = is_unanimous && was_unanimous;
-        if to != Place::End {
-            self.current = Some(Pass { revision, place: to, agreeing: all, is_unanimous });
+        if to != PassPosition::End {
+            self.current = Some(AuditPass { revision, place: to, agreeing: all, is_unanimous });
             return None;
         }
         let has_agreed = !all.is_empty();
@@ -110,17 +110,19 @@ impl Passes {
 }
 
 /// Where a span begins and ends, in a pass that began at `revision`.
-fn bounds(span: &AuditSpan, revision: Revision) -> (Place, Place) {
+fn bounds(span: &AuditSpan, revision: Revision) -> (PassPosition, PassPosition) {
     match span.clone() {
         AuditSpan::Keys { after, upto } if upto.is_empty() => {
-            (Place::Key(after), Place::Change(end_of(Revision(0))))
+            (PassPosition::Key(after), PassPosition::Change(end_of(Revision(0))))
         }
-        AuditSpan::Keys { after, upto } => (Place::Key(after), Place::Key(upto)),
+        AuditSpan::Keys { after, upto } => (PassPosition::Key(after), PassPosition::Key(upto)),
         AuditSpan::History { after, upto } if upto >= end_of(revision) => {
-            (Place::Change(after), Place::End)
+            (PassPosition::Change(after), PassPosition::End)
         }
-        AuditSpan::History { after, upto } => (Place::Change(after), Place::Change(upto)),
-        AuditSpan::Nothing => (BEGINNING, Place::End),
+        AuditSpan::History { after, upto } => {
+            (PassPosition::Change(after), PassPosition::Change(upto))
+        }
+        AuditSpan::Nothing => (BEGINNING, PassPosition::End),
     }
 }
 

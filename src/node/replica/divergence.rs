@@ -109,7 +109,7 @@ impl Divergence {
     /// The member agrees with a quorum.
     pub(super) fn clear(&mut self, out: &mut Outbox) {
         if !self.is_expelled && self.suspicion.take().is_some() {
-            out.marks.push(Mark::Cleared);
+            out.marks.push(Mark::Suspicion(None));
             out.notices.push(Notice::Cleared);
         }
     }

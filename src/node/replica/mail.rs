@@ -90,7 +90,7 @@ impl Replica {
                 self.unsaved_rosters -= 1;
             }
             (Mark::Digests(_), _) => self.log.checkpoints.digests_saved(ctx, out),
-            (Mark::Repair | Mark::Scrubbed | Mark::Cleared, _) => {}
+            (Mark::Repair | Mark::Scrubbed | Mark::Suspicion(_), _) => {}
         }
     }
 

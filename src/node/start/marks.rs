@@ -81,8 +81,8 @@ pub enum Mark {
     Scrubbed,
     /// The digests of the log.
     Digests(SavedDigests),
-    /// The member agrees with a quorum again.
-    Cleared,
+    /// Why a quorum contradicts the member. `None`: it agrees with one again.
+    Suspicion(Option<Suspicion>),
 }
 
 /// The store of another member, at the end of a copy.

@@ -2,7 +2,7 @@
 
 use crate::base::format::StorageFormat;
 use crate::base::shell::SET_ASIDE;
-use crate::base::{MemberId, Revision};
+use crate::base::{MemberId, RaftIndex, Revision};
 use crate::log;
 use crate::node::audit::{AuditFinding, Standpoint};
 use crate::node::{HashCheck, Mismatch, Notice, Obstacle, QuotaAlarmEvent};
@@ -10,6 +10,8 @@ use crate::node::{HashCheck, Mismatch, Notice, Obstacle, QuotaAlarmEvent};
 const SALVAGE: &str = "start any member that is down; if none has an intact store, stop all, copy \
     their data directories to one machine, run `ringbolt utl snapshot salvage salvaged.db \
     --data-dir DIR1 --data-dir DIR2 ...`, and restore the cluster from that snapshot";
+const EXPELLED: &str =
+    "a quorum of voters contradicts this member a second time; it waits for its turn to rejoin";
 
 pub(super) fn log(own: MemberId, notice: Notice) {
     match notice {
@@ -29,32 +31,12 @@ pub(super) fn log(own: MemberId, notice: Notice) {
         Notice::DiskFull(false) => log!(Info, "the disk has space again"),
         Notice::QuotaAlarm(event) => log_quota_alarm(event),
         Notice::HashesCompared(check, revision, members) => log_hashes(check, revision, members),
-        Notice::HashDiffers(member, revision) => {
-            log!(Error, "found different hash values from remote peer",
-                "member-id" => format!("{member:x}"), "revision" => revision.0,
-                "remedy" => format!("stop the member that differs, move its data aside with \
-                    {SET_ASIDE}, start it, and then disarm the CORRUPT alarm"));
-        }
+        Notice::HashDiffers(member, revision) => log_other_hash(member, revision),
         Notice::Mismatch(mismatch) => log_mismatch(mismatch),
-        Notice::Forked(member, index) => {
-            log!(Error, "the log of a member has forked from this member's; the two do not talk",
-                 "remote-peer-id" => format!("{member:x}"), "index" => index.0);
-        }
-        Notice::Expelled => {
-            log!(
-                Error,
-                "a quorum of voters has contradicted this member a second time; it waits \
-                         for its turn to rejoin"
-            );
-        }
+        Notice::Forked(member, index) => log_fork(member, index),
+        Notice::Expelled => log!(Error, EXPELLED),
         Notice::Cleared => log!(Warn, "this member agrees with a quorum again, and may serve"),
-        Notice::Unverified(member) => {
-            log!(Warn, "a member is connected, but does not answer at its peer URL; it does not \
-                        count for the quorum",
-                 "remote-peer-id" => format!("{member:x}"),
-                 "remedy" => "if it has moved, run `etcdctl member update`; if it is a clone, stop \
-                     it; otherwise let this member reach that URL");
-        }
+        Notice::Unverified(member) => log_unverified(member),
         Notice::AuditDiffers(finding, revision) => log_difference(&finding, revision),
         Notice::CopyBegins(source) => {
             log!(Info, "copying the store of another member",
@@ -109,6 +91,26 @@ fn log_hashes(check: HashCheck, revision: Revision, members: usize) {
         HashCheck::Audit => return,
     };
     log!(Info, text, "revision" => revision.0, "number-of-peers-checked" => members);
+}
+
+fn log_other_hash(member: MemberId, revision: Revision) {
+    log!(Error, "found different hash values from remote peer",
+        "member-id" => format!("{member:x}"), "revision" => revision.0,
+        "remedy" => format!("stop the member that differs, move its data aside with \
+            {SET_ASIDE}, start it, and then disarm the CORRUPT alarm"));
+}
+
+fn log_fork(member: MemberId, index: RaftIndex) {
+    log!(Error, "the log of a member has forked from this member's; the two do not talk",
+         "remote-peer-id" => format!("{member:x}"), "index" => index.0);
+}
+
+fn log_unverified(member: MemberId) {
+    log!(Warn, "a member is connected, but does not answer at its peer URL; it does not count for \
+                the quorum",
+         "remote-peer-id" => format!("{member:x}"),
+         "remedy" => "if it has moved, run `etcdctl member update`; if it is a clone, stop it; \
+             otherwise let this member reach that URL");
 }
 
 fn log_difference(finding: &AuditFinding, revision: Revision) {

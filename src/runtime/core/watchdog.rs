@@ -80,10 +80,10 @@ impl Stall {
 
 /// The work that a core is given: it clears this flag.
 #[derive(Debug, Default)]
-struct Probe(AtomicBool);
+struct CoreProbe(AtomicBool);
 
-impl Wake for Probe {
-    fn wake(self: Arc<Probe>) {
+impl Wake for CoreProbe {
+    fn wake(self: Arc<CoreProbe>) {
         self.0.store(false, Ordering::Relaxed);
     }
 }
@@ -102,7 +102,8 @@ impl Watchdog {
         let timeout_ms = if self.timeout_ms == 0 { USUAL_TIMEOUT_MS } else { self.timeout_ms };
         let tick_ms = timeout_ms.div_ceil(TIMEOUT_TICKS.into()).max(TICK_MS_MIN);
         let watch = move || {
-            let mut probes = Vec::from_iter(cores.iter().map(|_| <(Arc<Probe>, Stall)>::default()));
+            let mut probes =
+                Vec::from_iter(cores.iter().map(|_| <(Arc<CoreProbe>, Stall)>::default()));
             loop {
                 thread::sleep(Duration::from_millis(tick_ms));
                 for (core, (probe, stall)) in cores.iter().zip(&mut probes) {
@@ -113,7 +114,7 @@ impl Watchdog {
         thread::Builder::new().name("ringbolt-watch".to_owned()).spawn(watch).map(drop)
     }
 
-    fn look_at(&self, core: CoreId, probe: &Arc<Probe>, stall: &mut Stall, tick_ms: u64) {
+    fn look_at(&self, core: CoreId, probe: &Arc<CoreProbe>, stall: &mut Stall, tick_ms: u64) {
         let bell = self.mailboxes.bell(core);
         let number = u64::from(core.0);
         if !probe.0.swap(true, Ordering::Relaxed) {

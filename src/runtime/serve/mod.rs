@@ -128,7 +128,7 @@ pub fn serve(
     memory::give_back(start.node.memory)
         .map_err(|error| format!("cannot start the thread that gives memory back: {error}"))?;
     let (snapshot_writer, mark_writer) = writers(&start, data_dir)?;
-    watch_cores(&start, &config)?;
+    watch_cores(&start, &config).map_err(|error| format!("cannot start the watchdog: {error}"))?;
     if let (Some(tracing), Some(tracer)) = (&config.tracing, &start.settings.tracer) {
         export_spans(tracing, Arc::clone(tracer), clock)?;
     }
@@ -184,15 +184,13 @@ fn writers(
     Ok((snapshots, marks))
 }
 
-fn watch_cores(start: &ServerContext, config: &Config) -> Result<(), String> {
+fn watch_cores(start: &ServerContext, config: &Config) -> std::io::Result<()> {
     let watchdog = Watchdog {
         mailboxes: Arc::clone(&start.mailboxes),
         metrics: Arc::clone(&start.metrics),
         timeout_ms: config.core_stall_timeout_ms,
     };
-    watchdog
-        .start(start.topology.all_cores().collect())
-        .map_err(|error| format!("cannot start the thread that watches the cores: {error}"))
+    watchdog.start(start.topology.all_cores().collect())
 }
 
 /// Starts the executors of all cores. The orderer's is the last, since it lets clients in: a member

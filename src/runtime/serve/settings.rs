@@ -143,6 +143,15 @@ fn member_settings(config: &Config) -> MemberSettings {
     }
 }
 
+fn audit_settings(config: &Config) -> AuditSettings {
+    AuditSettings {
+        interval_ms: config.audit_interval_ms,
+        span_ns: AUDIT_SPAN_NS,
+        release: hash_entry(VERSION.as_bytes(), COMMIT.as_bytes()),
+        life: signals::random_seed(),
+    }
+}
+
 fn node_config(config: &Config, data_dir: &DataDir, cores: u16) -> NodeConfig {
     let member = &data_dir.identity.member;
     let own = Member {
@@ -173,12 +182,7 @@ fn node_config(config: &Config, data_dir: &DataDir, cores: u16) -> NodeConfig {
             period_ms: config.corrupt_check_ms,
             compaction_period_ms: config.compact_hash_check_ms,
         },
-        audit: AuditSettings {
-            interval_ms: config.audit_interval_ms,
-            span_ns: AUDIT_SPAN_NS,
-            release: hash_entry(VERSION.as_bytes(), COMMIT.as_bytes()),
-            life: signals::random_seed(),
-        },
+        audit: audit_settings(config),
         shares_tokens: matches!(config.tokens, TokenConfig::Simple { .. }),
         tick_ms: config.heartbeat_ms,
         election_ticks: usize::try_from(ticks).unwrap_or(10),

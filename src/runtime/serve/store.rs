@@ -23,7 +23,7 @@ pub(super) fn open(
     let own = data_dir.identity.member.member_id;
     if config.membership.is_forced {
         // The operator has chosen this member's data.
-        save_mark(&data_dir.root, own, &Mark::Cleared, 0)?;
+        save_mark(&data_dir.root, own, &Mark::Suspicion(None), 0)?;
     }
     loop {
         let (now_s, finished) = (Clock::unix_ms() / 1_000, copy.take());

@@ -9,7 +9,9 @@ use super::store::log_damage;
 use crate::base::shell::SET_ASIDE;
 use crate::config::{Config, Scheme, Url};
 use crate::log;
-use crate::node::{Core, Damage, Rejoin, RejoinCause, RejoinObstacle, Replica, Stop, Topology};
+use crate::node::{
+    Core, Damage, Mark, Rejoin, RejoinCause, RejoinObstacle, Replica, Stop, Topology,
+};
 use crate::runtime::clock::Clock;
 use crate::runtime::core::event_loop::EventLoop;
 use crate::runtime::core::mailbox::Serves;
@@ -18,8 +20,8 @@ use crate::runtime::net::acceptor::Acceptor;
 use crate::runtime::net::listener::{BoundUrl, is_secure};
 use crate::runtime::process::{notify, signals};
 use crate::runtime::storage::datadir::{
-    end_move, mark_damaged, mark_rejoin, mark_suspect, mark_switch, mark_used, name_data_dir,
-    save_lineage, set_aside_command,
+    end_move, mark_damaged, mark_rejoin, mark_switch, mark_used, name_data_dir, save_lineage,
+    save_mark, set_aside_command,
 };
 
 /// Exit code of a member that its disk or an invariant stopped.
@@ -221,8 +223,9 @@ async fn leave(
                          restarts in place to compare its data once more",
                  "revision" => start.shared.ring.visible().revision.0,
                  "keys" => start.shared.store.keys());
-            let root = start.data_dir.clone();
-            restart(reactor::blocking(move || mark_suspect(&root, &suspicion)).await)
+            let (root, own) = (start.data_dir.clone(), start.node.member);
+            let mark = Mark::Suspicion(Some(suspicion));
+            restart(reactor::blocking(move || save_mark(&root, own, &mark, 0)).await)
         }
         Stop::Diverged(obstacle) => {
             log_divergence(start, obstacle);

@@ -37,12 +37,12 @@ const PAGES_AT_A_TIME: usize = 2;
 
 /// The sum so far, and its cost.
 #[derive(Debug, Default)]
-struct Tally {
+struct RunningSum {
     sum: u64,
     work_ns: u64,
 }
 
-impl Tally {
+impl RunningSum {
     /// The hash of a live version. `value` stands for a value that the record lacks.
     fn hash(&mut self, record: &Record, value: Option<ValueRef>) -> u64 {
         if let Some(value) = value {
@@ -83,7 +83,7 @@ pub struct AuditScan {
     revision: Revision,
     /// The span ends early after so much work.
     work_ns_max: u64,
-    tally: Tally,
+    running: RunningSum,
 }
 
 impl AuditScan {
@@ -95,7 +95,7 @@ impl AuditScan {
             asked: span,
             revision,
             work_ns_max,
-            tally: Tally::default(),
+            running: RunningSum::default(),
         }
     }
 
@@ -104,14 +104,14 @@ impl AuditScan {
     /// # Errors
     /// [`ReadStop`] when a page is missing or damaged; the next step goes on from there.
     pub fn step(&mut self, store: &Store) -> Result<Option<SpanSum>, ReadStop> {
-        let AuditScan { asked, rest, revision, work_ns_max, tally } = self;
-        let slice_end_ns = (tally.work_ns + SLICE_NS).min(*work_ns_max);
+        let AuditScan { asked, rest, revision, work_ns_max, running } = self;
+        let slice_end_ns = (running.work_ns + SLICE_NS).min(*work_ns_max);
         let walked = match rest {
             AuditSpan::Keys { after, upto } => {
-                store.sum_keys(after, upto, *revision, tally, slice_end_ns)
+                store.sum_keys(after, upto, *revision, running, slice_end_ns)
             }
             AuditSpan::History { after, upto } => {
-                store.sum_history(after, *upto, tally, slice_end_ns)
+                store.sum_history(after, *upto, running, slice_end_ns)
             }
             AuditSpan::Nothing => Ok(Walk::Ended),
         };
@@ -119,12 +119,12 @@ impl AuditScan {
             let ReadStop::Wanted(mut pages) = stop else { return stop };
             pages.truncate(PAGES_AT_A_TIME);
             let cost = |page: &PageRef| PAGE_NS + u64::from(page.logical) * PAGE_BYTE_NS;
-            tally.work_ns += pages.iter().map(cost).sum::<u64>();
+            running.work_ns += pages.iter().map(cost).sum::<u64>();
             ReadStop::Wanted(pages)
         })?;
         let span = match (asked.clone(), &*rest) {
             (span, _) if walked == Walk::Ended => span,
-            _ if tally.work_ns < *work_ns_max => return Ok(None),
+            _ if running.work_ns < *work_ns_max => return Ok(None),
             (_, AuditSpan::Keys { after, .. }) if after.len() > BOUND_BYTES_MAX => return Ok(None),
             (AuditSpan::Keys { after, .. }, AuditSpan::Keys { after: upto, .. }) => {
                 AuditSpan::Keys { after, upto: upto.clone() }
@@ -134,13 +134,13 @@ impl AuditScan {
             }
             _ => unreachable!("the rest of a span is of its kind"),
         };
-        Ok(Some(SpanSum { span, sum: tally.sum, work_ns: tally.work_ns }))
+        Ok(Some(SpanSum { span, sum: running.sum, work_ns: running.work_ns }))
     }
 }
 
 /// Ends a walk once the slice has done its work.
-fn go_on(tally: &Tally, slice_end_ns: u64) -> ControlFlow<()> {
-    if tally.work_ns < slice_end_ns { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+fn go_on(running: &RunningSum, slice_end_ns: u64) -> ControlFlow<()> {
+    if running.work_ns < slice_end_ns { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
 }
 
 impl Store {
@@ -150,7 +150,7 @@ impl Store {
         after: &mut Bytes,
         upto: &[u8],
         revision: Revision,
-        tally: &mut Tally,
+        running: &mut RunningSum,
         slice_end_ns: u64,
     ) -> Result<Walk, ReadStop> {
         let (mut reached, mut is_beyond) = (Vec::new(), false);
@@ -159,11 +159,11 @@ impl Store {
             if is_beyond {
                 return ControlFlow::Break(());
             }
-            tally.work_ns += ITEM_NS;
-            let hash = live.map_or(0, |record| tally.hash(record, value));
-            tally.sum = tally.sum.wrapping_add(hash);
+            running.work_ns += ITEM_NS;
+            let hash = live.map_or(0, |record| running.hash(record, value));
+            running.sum = running.sum.wrapping_add(hash);
             key.clone_into(&mut reached);
-            go_on(tally, slice_end_ns)
+            go_on(running, slice_end_ns)
         };
         let from = Some(&after[..]).filter(|key| !key.is_empty());
         let wanted = (AsOf::At(revision), Content::Keys);
@@ -179,7 +179,7 @@ impl Store {
         &self,
         after: &mut ChangeId,
         upto: ChangeId,
-        tally: &mut Tally,
+        running: &mut RunningSum,
         slice_end_ns: u64,
     ) -> Result<Walk, ReadStop> {
         if *after < end_of(self.tree_revision).min(upto) {
@@ -192,15 +192,15 @@ impl Store {
                 let replaced = match &undone.replaced {
                     Replaced::Nothing => None,
                     Replaced::Whole { version, .. } => {
-                        tally.hash_if_live(&version.record, version.separated)
+                        running.hash_if_live(&version.record, version.separated)
                     }
                     Replaced::Delta(old) => {
                         Some(hash_version(old.at(), old.kv_crc, old.kv_len.into()))
                     }
                 };
-                tally.add_change(place, undone.turn == KeyTransition::Deleted, replaced);
+                running.add_change(place, undone.turn == KeyTransition::Deleted, replaced);
                 *after = place;
-                go_on(tally, slice_end_ns)
+                go_on(running, slice_end_ns)
             })?;
             if walked == Walk::Broken {
                 return Ok(if is_beyond { Walk::Ended } else { Walk::Broken });
@@ -214,15 +214,15 @@ impl Store {
         for ((record, versions), below) in changes {
             let below = below.and_then(|layer| layer.versions_of(record.key())?.last());
             let replaced = match version_before(versions, record).or(below) {
-                Some(version) => tally.hash_if_live(version, None),
+                Some(version) => running.hash_if_live(version, None),
                 None => {
                     let stored = self.current(record.key())?;
-                    stored.and_then(|(it, _)| tally.hash_if_live(&it.record, it.separated))
+                    stored.and_then(|(it, _)| running.hash_if_live(&it.record, it.separated))
                 }
             };
-            tally.add_change(record.at(), record.is_tombstone(), replaced);
+            running.add_change(record.at(), record.is_tombstone(), replaced);
             *after = record.at();
-            if go_on(tally, slice_end_ns).is_break() {
+            if go_on(running, slice_end_ns).is_break() {
                 return Ok(Walk::Broken);
             }
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::history::TrueHistory;
+use super::history::CommittedHistory;
 use crate::base::{MemberId, ShardId};
 use crate::node::{Disks, Mark, Marks, Refused, StartupPlan, startup_plan};
 use crate::peers::Lineage;
@@ -25,8 +25,8 @@ pub(super) struct SimDirectory {
     /// Its history is not that of the cluster.
     pub(super) is_foreign: bool,
     /// What it has committed, and what the source of its copy had.
-    pub(super) history: TrueHistory,
-    pub(super) copied_history: TrueHistory,
+    pub(super) history: CommittedHistory,
+    pub(super) copied_history: CommittedHistory,
 }
 
 impl SimDirectory {
@@ -42,8 +42,8 @@ impl SimDirectory {
             has_latent_damage: false,
             lineage: Lineage { id: 1, since_ms: 1, ..Lineage::default() },
             is_foreign: false,
-            history: TrueHistory::default(),
-            copied_history: TrueHistory::default(),
+            history: CommittedHistory::default(),
+            copied_history: CommittedHistory::default(),
         }
     }
 
@@ -77,7 +77,7 @@ impl SimDirectory {
                 self.marks.roster = Some(roster.clone());
             }
             Mark::Digests(saved) => self.marks.digests = Some(saved.clone()),
-            Mark::Cleared => self.marks.suspicion = None,
+            Mark::Suspicion(suspicion) => self.marks.suspicion.clone_from(suspicion),
             // Seeds damage a member more often than a real one may be repaired.
             Mark::Repair | Mark::Scrubbed => {}
         }
@@ -100,7 +100,7 @@ impl SimDirectory {
     pub(super) fn cut_pages(&mut self, shards: u16) {
         let head = |shard| self.pages.read(FileId(ShardId(shard)), HEAD).expect("a page file");
         self.pages = SimPageDisk::holding((0..shards).map(head));
-        self.history = TrueHistory::default();
+        self.history = CommittedHistory::default();
     }
 }
 

@@ -276,7 +276,7 @@ impl Group {
             || had_two_leaders(log.last().term)
     }
 
-    /// The members come to agree, unless nobody can know who is right.
+    /// The members come to agree, unless no quorum agrees.
     fn expect_agreement(&mut self) {
         let mut hashes = BTreeMap::new();
         for _ in 0..PAUSES {

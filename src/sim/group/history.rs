@@ -8,14 +8,14 @@ use crate::base::audit::hash_numbers;
 use crate::base::batch::Batch;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct TrueHistory {
+pub(super) struct CommittedHistory {
     /// For each batch, a hash of it and of all before it.
     chain: BTreeMap<RaftIndex, u64>,
     /// An entry was applied wrongly, here or in the store that this one is a copy of.
     pub(super) is_misapplied: bool,
 }
 
-impl TrueHistory {
+impl CommittedHistory {
     /// Takes a committed batch. Returns the hash of the history up to it.
     pub(super) fn push(&mut self, batch: &Batch) -> u64 {
         let before = self.chain.range(..batch.index).next_back().map_or(0, |(_, hash)| *hash);
@@ -33,8 +33,8 @@ impl TrueHistory {
     }
 
     /// Whether neither history continues the other.
-    pub(super) fn has_forked_from(&self, other: &TrueHistory) -> bool {
-        let lacks = |longer: &TrueHistory, shorter: &TrueHistory| {
+    pub(super) fn has_forked_from(&self, other: &CommittedHistory) -> bool {
+        let lacks = |longer: &CommittedHistory, shorter: &CommittedHistory| {
             let last = shorter.chain.last_key_value();
             last.is_some_and(|(index, hash)| longer.chain.get(index) != Some(hash))
         };

@@ -75,7 +75,9 @@ pub fn save_mark(root: &Path, own: MemberId, mark: &Mark, now_s: u64) -> Result<
         }
         Mark::Scrubbed => folders.set_mark(SCRUBBED, Some(&format!("{now_s}\n"))),
         Mark::Digests(saved) => folders.write_atomically("ringbolt", DIGESTS, &digests_file(saved)),
-        Mark::Cleared => folders.set_mark(SUSPECT, None),
+        Mark::Suspicion(suspicion) => {
+            folders.set_mark(SUSPECT, suspicion.as_ref().map(suspicion_text).as_deref())
+        }
     }
 }
 
@@ -92,18 +94,13 @@ pub fn mark_damaged(root: &Path, damage: Damage) -> Result<(), String> {
     Folders::new(root).set_mark(DAMAGED, Some(&format!("damaged{}\n", page.unwrap_or_default())))
 }
 
-/// Notes, durably, that a quorum has contradicted the member.
-///
-/// # Errors
-/// The file cannot be written.
-pub fn mark_suspect(root: &Path, suspicion: &Suspicion) -> Result<(), String> {
-    let text = match suspicion {
+fn suspicion_text(suspicion: &Suspicion) -> String {
+    match suspicion {
         Suspicion::Fork => "fork\n".to_owned(),
         Suspicion::Audit(span) => {
             format!("audit {}\n", BASE64.encode(encode_span(span).encode_to_vec()))
         }
-    };
-    Folders::new(root).set_mark(SUSPECT, Some(&text))
+    }
 }
 
 impl DataDir {
@@ -324,10 +321,10 @@ mod tests {
         for suspicion in
             [Suspicion::Fork, Suspicion::Audit(span), Suspicion::Audit(AuditSpan::Nothing)]
         {
-            mark_suspect(&dir.root, &suspicion).expect("a mark");
+            save(Mark::Suspicion(Some(suspicion.clone())));
             assert_eq!(dir.marks(0).suspicion, Some(suspicion));
         }
-        save(Mark::Cleared);
+        save(Mark::Suspicion(None));
         assert!(dir.marks(0).suspicion.is_none() && !dir.marks(0).has_peers);
         save(Mark::Roster(roster(own)));
         assert_eq!((dir.marks(0).roster, dir.marks(0).has_peers), (Some(roster(own)), true));

@@ -66,7 +66,7 @@ pub use identity::{Identity, NewMember};
 pub(crate) use layout::STORE;
 pub use lineage::{Inheritance, save_lineage};
 pub use log_folder::DataLocation;
-pub use marks::{mark_damaged, mark_suspect, save_mark};
+pub use marks::{mark_damaged, save_mark};
 pub use rejoin::mark_rejoin;
 pub use staging::Staged;
 pub use takeover::{BEFORE, BOLT, MOVE_FOLDER, end_move};
