@@ -47,6 +47,13 @@ pub enum Input {
     Greeted(Greeting),
     /// A handshake has failed, because the two members disagree.
     Disputed(Box<Dispute>),
+    /// A member that has called is found to run at its peer URL.
+    Located {
+        /// The member.
+        member: MemberId,
+        /// Names its start.
+        life: u64,
+    },
     /// A connection to a member is made.
     Connected(MemberId),
     /// The connection to a member broke. What was sent on it may be lost.

@@ -28,6 +28,7 @@ impl Replica {
             }
             Input::Greeted(greeting) => self.greeted(greeting, out),
             Input::Disputed(dispute) => self.disputed(ctx, *dispute, out),
+            Input::Located { member, life } => self.peers.verify(member, life),
             Input::Connected(member) => {
                 self.state.connected.entry(member).or_insert(ctx.now);
                 self.logins.update_receivers(ctx, &self.state, out);

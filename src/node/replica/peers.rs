@@ -2,7 +2,8 @@
 //!
 //! A clone of a member's machine has that member's ID and certificate. Only the address tells the
 //! two apart. So a member counts for the quorum only after this start of it has answered at its
-//! peer URL. Until then it may follow and serve, as a member does that has moved.
+//! peer URL, or has called from there. Until then it may follow and serve, as a member does that
+//! has moved.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use crate::orderer::{Message, MessageKind};
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Peer {
     pub(super) life: u64,
-    /// It has answered at its peer URL.
+    /// It runs at its peer URL.
     pub(super) is_verified: bool,
     /// It has acknowledged entries before that. Another start of it may not have them.
     has_stood_in: bool,
@@ -79,6 +80,13 @@ impl PeerTable {
         };
         self.0.insert(member, peer);
         before.life != life && before.has_stood_in && !before.is_verified
+    }
+
+    /// A start of a member runs at its peer URL.
+    pub(super) fn verify(&mut self, member: MemberId, life: u64) {
+        if let Some(peer) = self.0.get_mut(&member).filter(|peer| peer.life == life) {
+            peer.is_verified = true;
+        }
     }
 
     /// What raft may see of a message. Nothing of an unverified member counts for a quorum.

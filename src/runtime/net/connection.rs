@@ -105,7 +105,7 @@ impl ConnectionServer {
         match (protocol, self.sites.of(&facts)) {
             (Protocol::Member, _) => {
                 if let Some(links) = self.links.as_ref().filter(|_| facts.serves == Serves::Peers) {
-                    links.accept(pipe).await;
+                    links.accept(pipe, facts.address).await;
                 }
             }
             (Protocol::Http2, http) if facts.serves.speaks_http2() => {

@@ -5,7 +5,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
@@ -27,6 +27,9 @@ use crate::runtime::net::tls::{Secure, TlsSide, client, reason_of_io};
 const PEER_DIAL_MS: u64 = 2_000;
 /// Pause before a member is dialed again: the first one, and the longest.
 const PEER_REDIAL_MS: (u64, u64) = (50, 1_000);
+
+/// A connection, or why there is none.
+type DialResult = Result<(TcpStream, Option<Box<Secure>>), String>;
 
 /// A member, where it is reached, and how.
 pub(super) struct PeerAddress {
@@ -50,8 +53,8 @@ pub(super) fn local_address(config: &Config) -> Option<IpAddr> {
 pub(super) struct Dialer {
     pub(super) address: PeerAddress,
     pub(super) mailboxes: Arc<Mailboxes>,
-    /// Gone with the member: then dialing stops.
-    pub(super) member: Weak<()>,
+    /// What the member's URLs have last resolved to. Gone with the member: then dialing stops.
+    pub(super) resolved: Weak<Mutex<Vec<SocketAddr>>>,
 }
 
 impl Dialer {
@@ -70,7 +73,12 @@ impl Dialer {
             let (least_ms, most_ms) = PEER_REDIAL_MS;
             let mut pause_ms = least_ms;
             let (stream, secure) = loop {
-                match self.address.dial() {
+                let mut resolved = Vec::new();
+                let dialed = self.address.dial_noting(&mut resolved);
+                if let Some(shared) = self.resolved.upgrade() {
+                    *shared.lock().expect("no panic") = resolved;
+                }
+                match dialed {
                     Ok(connection) => break connection,
                     // Said once, and again when it changes.
                     Err(why) if why != known => {
@@ -82,7 +90,7 @@ impl Dialer {
                     Err(_) => {}
                 }
                 thread::park_timeout(Duration::from_millis(pause_ms));
-                if self.member.strong_count() == 0 {
+                if self.resolved.strong_count() == 0 {
                     return;
                 }
                 pause_ms = (2 * pause_ms).min(most_ms);
@@ -96,7 +104,11 @@ impl Dialer {
 
 impl PeerAddress {
     /// Tries all addresses.
-    pub(super) fn dial(&self) -> Result<(TcpStream, Option<Box<Secure>>), String> {
+    pub(super) fn dial(&self) -> DialResult {
+        self.dial_noting(&mut Vec::new())
+    }
+
+    fn dial_noting(&self, resolved: &mut Vec<SocketAddr>) -> DialResult {
         let mut faults = Vec::new();
         for url in &self.urls {
             let failed = |why: String| format!("{}: {why}", url.as_str());
@@ -107,6 +119,7 @@ impl PeerAddress {
                     continue;
                 }
             };
+            resolved.extend(addresses.iter().filter_map(SockAddr::as_socket));
             for address in addresses {
                 match self.connect(&address).and_then(|stream| self.greet(url, stream)) {
                     Ok(connection) => return Ok(connection),
@@ -138,11 +151,7 @@ impl PeerAddress {
     }
 
     /// Makes a connection ready for the executor, with TLS if the URL asks for it.
-    fn greet(
-        &self,
-        url: &Url,
-        mut stream: TcpStream,
-    ) -> Result<(TcpStream, Option<Box<Secure>>), String> {
+    fn greet(&self, url: &Url, mut stream: TcpStream) -> DialResult {
         let plain = |error: io::Error| error.to_string();
         let mut secure = None;
         if is_secure(url) {

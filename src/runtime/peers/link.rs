@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, Waker};
 
+use super::caller::CallerAddress;
 use super::link_io::{LinkEnd, LinkIo, ReceivedFrames};
 use super::long_frames::{ConvertedFrame, LongFrames, is_long};
 use crate::base::{MemberId, Tick};
@@ -31,6 +32,8 @@ pub(super) struct Link {
     pub(super) channel: Channel,
     /// Whether this member has dialed it.
     pub(super) is_dialed: bool,
+    /// Otherwise where it comes from, until that has matched the other member's peer URL.
+    pub(super) caller: RefCell<Option<CallerAddress>>,
     /// When something last came on it.
     pub(super) heard: Cell<Tick>,
     /// The shortest round trip so far: that of the path, without queues.
@@ -61,6 +64,7 @@ impl Link {
             history: hello.history,
             channel,
             is_dialed,
+            caller: RefCell::default(),
             heard: Cell::new(clock.now()),
             round_trip_ns: Cell::new(None),
             is_receiving: Cell::new(false),

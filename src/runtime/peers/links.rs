@@ -2,11 +2,13 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
-use std::sync::Arc;
 use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex};
 use std::thread::Thread;
 
+use super::caller::CallerAddress;
 use super::copier::Copier;
 use super::dialer::Dialer;
 use super::greeting::{Setup, read_hello, write_hello};
@@ -57,7 +59,8 @@ struct Dialing {
     urls: Vec<String>,
     ask: Sender<Channel>,
     thread: Thread,
-    _alive: Arc<()>,
+    /// The addresses that it has tried last.
+    resolved: Arc<Mutex<Vec<SocketAddr>>>,
 }
 
 impl Other {
@@ -70,6 +73,14 @@ impl Other {
 
     fn has_dialed(&self, channel: Channel) -> bool {
         self.route(channel).is_some_and(|link| link.is_dialed)
+    }
+
+    /// Whether a connection that the member has dialed turns out to come from its peer URL.
+    fn locates(&self, link: &Link) -> bool {
+        let dialing = self.dialing.borrow();
+        let resolved = dialing.resolved.lock().expect("no panic");
+        let is_there = |caller: &mut CallerAddress| resolved.iter().any(|at| caller.is_at(*at));
+        link.caller.borrow_mut().take_if(is_there).is_some()
     }
 
     fn dial(&self, channel: Channel) {
@@ -166,11 +177,11 @@ impl Links {
         if let Some(other) = known.as_ref().filter(|other| other.dialing.borrow().urls == urls) {
             return Ok(Rc::clone(other));
         }
-        let (address, alive) = (self.setup.address(member, urls)?, Arc::new(()));
+        let (address, resolved) = (self.setup.address(member, urls)?, Arc::default());
         let mailboxes = Arc::clone(&self.mailboxes);
-        let dialer = Dialer { address, mailboxes, member: Arc::downgrade(&alive) };
+        let dialer = Dialer { address, mailboxes, resolved: Arc::downgrade(&resolved) };
         let (ask, thread) = dialer.start().map_err(|error| error.to_string())?;
-        let dialing = RefCell::new(Dialing { urls: urls.to_vec(), ask, thread, _alive: alive });
+        let dialing = RefCell::new(Dialing { urls: urls.to_vec(), ask, thread, resolved });
         let other = known.inspect(|other| other.dialing.swap(&dialing)).unwrap_or_else(|| {
             let meters = self.setup.metrics.of(member);
             Rc::new(Other {
@@ -251,6 +262,7 @@ impl Links {
         loop {
             reactor::sleep(PING_MS).await;
             let (now, own) = (self.clock.now(), self.handshake(|handshake| handshake.own));
+            self.locate_callers();
             self.others.borrow_mut().retain(|id, other| {
                 let is_named = own.takes_strangers || self.members.borrow().get(*id).is_some();
                 other.unnamed_pings.set(if is_named { 0 } else { other.unnamed_pings.get() + 1 });
@@ -273,6 +285,17 @@ impl Links {
             });
             self.tell_round_trip();
         }
+    }
+
+    /// Verifies the members that this one cannot call back, but that call from their peer URLs.
+    fn locate_callers(&self) {
+        let mut located = Vec::new();
+        for (id, other) in self.others.borrow().iter() {
+            let links = other.links.borrow();
+            let found = links.iter().filter(|link| !link.is_over() && other.locates(link));
+            located.extend(found.map(|link| Input::Located { member: *id, life: link.life }));
+        }
+        located.into_iter().for_each(|input| self.tell(input));
     }
 
     /// Tells the shards how far away the farthest member is.
@@ -298,7 +321,7 @@ impl Links {
         reactor::spawn(async move {
             match reactor::within(PEER_GREETING_MS, links.greet(&mut pipe, member, channel)).await {
                 Some(Ok(hello)) if !other.has_dialed(channel) => {
-                    links.carry(hello, (channel, true), pipe).await;
+                    links.carry(hello, (channel, true), None, pipe).await;
                 }
                 Some(Err(why)) => {
                     log!(Warn, "a member refuses this one, hangs up, or is another than expected",
@@ -333,7 +356,11 @@ impl Links {
     }
 
     /// Serves a connection that another member has dialed, until it ends.
-    pub(in crate::runtime) async fn accept(&self, mut pipe: SocketPipe) {
+    pub(in crate::runtime) async fn accept(
+        &self,
+        mut pipe: SocketPipe,
+        source: Option<SocketAddr>,
+    ) {
         let hello = match reactor::within(PEER_GREETING_MS, self.answer(&mut pipe)).await {
             Some(Ok(hello)) if !hello.asks_members => hello,
             Some(Err(why)) => return log!(Warn, "a member is not let in", "error" => why),
@@ -344,7 +371,8 @@ impl Links {
             return self.lender.lend(&hello, pipe, &meters, |input| self.tell(input)).await;
         }
         let channel = if hello.is_talk { Channel::Talk } else { Channel::Load };
-        self.carry(hello, (channel, false), pipe).await;
+        let caller = source.map(|source| CallerAddress::new(&hello, source.ip()));
+        self.carry(hello, (channel, false), caller, pipe).await;
     }
 
     /// Reads the caller's `Hello`, checks it and replies with ours.
@@ -383,9 +411,16 @@ impl Links {
     }
 
     /// Uses a connection until it ends.
-    async fn carry(&self, hello: Hello, kind: (Channel, bool), pipe: SocketPipe) {
+    async fn carry(
+        &self,
+        hello: Hello,
+        kind: (Channel, bool),
+        caller: Option<CallerAddress>,
+        pipe: SocketPipe,
+    ) {
         let Some(other) = self.other(hello.sender()) else { return };
         let link = Rc::new(Link::new(&hello, kind, &other.meters, self.clock));
+        link.caller.replace(caller);
         let (member, life) = (hello.sender(), hello.life);
         other.links.borrow().iter().filter(|old| old.life != life).for_each(|old| old.end());
         other.links.borrow_mut().push(Rc::clone(&link));

@@ -10,6 +10,7 @@
 //! Tests: tests/cluster/faults.rs, tests/cluster/membership.rs, tests/cluster/repair.rs.
 
 mod call;
+mod caller;
 mod copier;
 mod dialer;
 mod greeting;

@@ -1,5 +1,6 @@
 //! Where a member meets the others: who they are, and the port where it lets them in.
 
+use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use super::copier::Copier;
 use super::dialer::local_address;
 use super::greeting::Setup;
 use crate::base::shared::Shared;
-use crate::config::Config;
+use crate::config::{Config, Url};
 use crate::node::Topology;
 use crate::peers::Hello;
 use crate::runtime::clock::Clock;
@@ -53,6 +54,7 @@ pub(in crate::runtime) fn peer_setup(
         lineage: data_dir.lineage,
         token: config.group.token_hash(),
         audits: config.audit_interval_ms > 0,
+        listens_at: config.listen_peer.iter().filter_map(socket_address).collect(),
         ..Hello::default()
     };
     let (tls, root) = (config.peer_dial_tls.clone(), data_dir.root.clone());
@@ -67,6 +69,12 @@ pub(in crate::runtime) fn peer_setup(
         metrics: metrics.clone(),
         election_ms: config.election_ms,
     })
+}
+
+/// The IP address and the port of a URL to listen at, as text.
+fn socket_address(url: &Url) -> Option<String> {
+    let host = if url.host() == "localhost" { "127.0.0.1" } else { url.host() };
+    Some(SocketAddr::new(host.parse().ok()?, url.port()).to_string())
 }
 
 /// Refuses a peer URL with TLS for which there is no certificate.
