@@ -97,8 +97,6 @@ pub enum Canary {
     SleepsThoughNotified,
     /// The digest of an entry depends only on its index and its term.
     DigestIgnoresEffects,
-    /// A copy replaces a store that it is not proven to continue.
-    UnprovenStoreDeleted,
     /// A member counts for the quorum although it has not answered at its peer URL.
     CloneCounts,
     /// An audit compares only the places and the lengths of versions.

@@ -105,6 +105,9 @@ pub struct LogDigests {
     points: Vec<KeptPoint>,
     /// Where the logs of other members may end.
     positions: BTreeSet<(MemberId, RaftIndex)>,
+    /// The member has agreed with a quorum on all of its state at this entry, so earlier digests
+    /// need not be known. `None`: an audit has found a difference since, and no quorum on its side.
+    pub audited: Option<RaftIndex>,
 }
 
 impl std::fmt::Debug for LogDigests {
@@ -119,7 +122,7 @@ impl LogDigests {
     pub fn unknown(index: RaftIndex, term: Term) -> LogDigests {
         let point = LogPoint { index, term, digest: 0 };
         let points = vec![KeptPoint { point, is_milestone: true }];
-        LogDigests { points, positions: BTreeSet::new() }
+        LogDigests { points, positions: BTreeSet::new(), audited: Some(RaftIndex(0)) }
     }
 
     /// The newest committed entry.
@@ -213,7 +216,8 @@ impl LogDigests {
         let is_milestone = self.points.iter().any(|kept| kept.point == last && kept.is_milestone);
         let earlier = self.points.iter().copied().take_while(|kept| kept.point.index < index);
         let points = earlier.chain([KeptPoint { point: last, is_milestone }]).collect();
-        LogDigests { points, positions: self.positions.clone() }
+        let audited = self.audited.map(|audited| audited.min(index));
+        LogDigests { points, positions: self.positions.clone(), audited }
     }
 
     /// The digests for a file, or for a member that copies the store.
@@ -228,6 +232,7 @@ impl LogDigests {
             is_milestone: self.points.iter().map(|kept| kept.is_milestone).collect(),
             members: self.positions.iter().map(|(member, _)| member.0).collect(),
             positions: self.positions.iter().map(|(_, index)| index.0).collect(),
+            audited: self.audited.map(|index| index.0),
         }
     }
 
@@ -236,7 +241,8 @@ impl LogDigests {
     /// # Errors
     /// [`Malformed`]: the lists are empty, out of order, or out of range.
     pub fn decode(digests: &pb::LogDigests) -> Result<LogDigests, Malformed> {
-        let pb::LogDigests { indexes, terms, digests, is_milestone, members, positions } = digests;
+        let pb::LogDigests { indexes, terms, digests, is_milestone, members, positions, audited } =
+            digests;
         let lengths = [terms.len(), digests.len(), is_milestone.len()];
         let is_valid = !indexes.is_empty()
             && lengths == [indexes.len(); 3]
@@ -258,8 +264,29 @@ impl LogDigests {
         Ok(LogDigests {
             points: (0..indexes.len()).map(point).collect(),
             positions: members.zip(positions.iter().copied().map(RaftIndex)).collect(),
+            audited: audited.map(RaftIndex),
         })
     }
+}
+
+/// The newest milestone of another log up to which this log is proven to be the same. The chain
+/// begins anew with each term, so the end of every term after `audited` has to match. `own` looks
+/// an entry up in this log.
+pub fn proven_equal(
+    theirs: &[LogPoint],
+    audited: RaftIndex,
+    own: impl Fn(RaftIndex) -> Option<LogPoint>,
+) -> RaftIndex {
+    let mut proven = RaftIndex(0);
+    for (place, point) in theirs.iter().enumerate().filter(|(_, point)| point.index >= audited) {
+        let ends_term = theirs.get(place + 1).is_some_and(|next| next.term != point.term);
+        if point.digest != 0 && own(point.index) == Some(*point) {
+            proven = point.index;
+        } else if ends_term && point.index > audited {
+            break;
+        }
+    }
+    proven
 }
 
 #[cfg(test)]
@@ -347,5 +374,15 @@ mod tests {
         encoded.indexes.swap(0, 1);
         assert!(LogDigests::decode(&encoded).is_err());
         assert!(LogDigests::decode(&pb::LogDigests::default()).is_err());
+    }
+
+    #[test]
+    fn a_term_with_unknown_digests_is_proven_only_by_an_audit() {
+        let mut digests = LogDigests::unknown(RaftIndex(5), Term(2));
+        grow(&mut digests, 2, 3, 7);
+        grow(&mut digests, 3, 4, 7);
+        let milestones: Vec<LogPoint> = digests.milestones().collect();
+        let proven = |audited| proven_equal(&milestones, RaftIndex(audited), |at| digests.at(at));
+        assert_eq!([0, 7, 8, 12].map(|audited| proven(audited).0), [0, 0, 12, 12]);
     }
 }

@@ -41,7 +41,7 @@ use crate::base::{MemberId, RaftIndex, Revision, ShardId, Term};
 use crate::wire::call::{Reply, ReplyTo};
 
 pub use descriptor::Descriptor;
-pub use digests::{LogDigests, LogPoint, MILESTONES_MAX};
+pub use digests::{LogDigests, LogPoint, MILESTONES_MAX, proven_equal};
 pub use guard::{Fork, RAFT_NUMBER_MAX};
 pub use message::{Message, MessageKind};
 pub use proposals::{EntryDraft, Proposals};

@@ -166,6 +166,20 @@ fn the_audit_finds_an_odd_history_where_logs_cannot_be_compared() {
     wait_for("a clean audit", || metric(cluster.member(1), "ringbolt_audit_differs") == 0.0);
 }
 
+#[test]
+fn a_copy_keeps_a_store_with_a_term_that_was_never_compared() {
+    let mut cluster = fork("unproven", &typing("put lost 1"), &typing("put other 1"));
+    forget_digests(&cluster);
+    cluster.flags.push("--audit-interval=0".to_owned());
+    cluster.start(&[0]);
+    type_in(&cluster, 0, "put later 1; defrag");
+    cluster.kill(0);
+    fs::write(cluster.store(0).join("behind"), "damaged\n").expect("a mark");
+    cluster.start(&[0]);
+    assert!(cluster.member(0).has_logged("not proven to continue this member's own"));
+    wait_for("the metric", || metric(cluster.member(0), "ringbolt_set_aside_folders") == 1.0);
+}
+
 /// The audit names the part of the state in which member 0 differs, and that member stops serving.
 fn expect_difference(
     part: &str,

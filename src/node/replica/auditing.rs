@@ -394,6 +394,7 @@ impl Replica {
         if has_agreed {
             metrics.last_audit.set(i64::try_from(now.0).unwrap_or(i64::MAX));
             self.divergence.clear(out);
+            self.note_audit(true, out);
         }
     }
 
@@ -409,6 +410,9 @@ impl Replica {
             return;
         }
         self.state.metrics.audit_differs.set(1);
+        if matches!(finding.standpoint, Standpoint::Undecided | Standpoint::AgainstOtherRelease) {
+            self.note_audit(false, out);
+        }
         let is_said = |(logged, at): &(AuditFinding, Tick)| {
             *logged == finding && now < at.plus_ms(LOG_REPEAT_MS)
         };

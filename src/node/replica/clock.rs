@@ -164,7 +164,8 @@ impl Replica {
             is_disk_full: self.full_disks.contains(self.state.own),
             has_caught_up: self.rounds.has_caught_up(),
             is_cluster_still: self.health.is_cluster_still(),
-            is_in_doubt: self.divergence.is_in_doubt(),
+            is_in_doubt: self.divergence.is_in_doubt()
+                || self.log.orderer.digests().audited.is_none(),
         };
         self.copying.tick(ctx.now, election_ms, own, out);
     }

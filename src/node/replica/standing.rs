@@ -6,7 +6,7 @@ use crate::base::shared::Shared;
 use crate::base::shell::SET_ASIDE;
 use crate::base::{MemberId, RaftIndex};
 use crate::node::{Mark, Outbox, PeerMessage, SavedDigests, StepContext, Stop};
-use crate::orderer::{Fork, LogPoint};
+use crate::orderer::{Fork, LogPoint, proven_equal};
 use crate::wire::peer::Standing;
 
 impl Replica {
@@ -23,6 +23,7 @@ impl Replica {
             wants_rejoin: self.divergence.is_expelled(),
             grants_rejoin: self.divergence.grants_rejoin(to),
             store_bytes: shared.store.bytes_in_use(),
+            audited: orderer.digests().audited.map(|index| index.0),
             ..Standing::default()
         }
     }
@@ -47,9 +48,9 @@ impl Replica {
     /// The newest committed entry of another member that this member's log provably has.
     #[must_use]
     pub fn agreed_with(&self, theirs: &Standing) -> RaftIndex {
-        let known = theirs.committed.iter().map(LogPoint::decode).filter(|it| it.digest != 0);
-        let mut same = known.filter(|point| self.log.orderer.point(point.index) == Some(*point));
-        same.next_back().map_or(RaftIndex(0), |point| point.index)
+        let Some(audited) = theirs.audited.map(RaftIndex) else { return RaftIndex(0) };
+        let committed: Vec<LogPoint> = theirs.committed.iter().map(LogPoint::decode).collect();
+        proven_equal(&committed, audited, |index| self.log.orderer.point(index))
     }
 
     /// Tells the other members how far this one has committed, if that has changed.
@@ -93,6 +94,17 @@ impl Replica {
              directory. This member may have writes that the cluster lacks, so save them with \
              `ringbolt utl snapshot save FILE --data-dir DATA_DIR`. To rejoin, then run {SET_ASIDE}"
         )));
+    }
+
+    /// Notes whether a quorum has confirmed this member's state. Without that, no copy deletes it.
+    pub(super) fn note_audit(&mut self, has_agreed: bool, out: &mut Outbox) {
+        let digests = self.log.orderer.digests_mut();
+        let audited = has_agreed.then_some(digests.head().index);
+        let before = std::mem::replace(&mut digests.audited, audited);
+        // A later index can wait for the next checkpoint.
+        if before.map(|index| index.0 > 0) != audited.map(|index| index.0 > 0) {
+            self.save_digests(out);
+        }
     }
 
     /// Saves the digests for the next start. A lone member begins a new term with each start, so it

@@ -184,7 +184,7 @@ impl FoundStore {
             StoreState::Missing => false,
             StoreState::Whole | StoreState::Damaged => {
                 let needed = self.covered().max(replaced).max(RaftIndex(1));
-                copy.agreed >= needed && !is_suspect || is_planted(Canary::UnprovenStoreDeleted)
+                copy.agreed >= needed && !is_suspect
             }
         }
     }
