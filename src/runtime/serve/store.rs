@@ -90,8 +90,8 @@ fn log_unproven(is_kept: bool) {
             "the copied store is not proven to continue this member's own, so that is set aside"
         }
         false => {
-            "the copied store is not proven to continue this member's own, but the disk has no \
-                  room to keep both; the own store is deleted"
+            "the copied store is not proven to continue this member's own, so that is set aside; \
+             the disk has no room to keep the log with it, so it lacks its newest changes"
         }
     };
     log!(Warn, text);

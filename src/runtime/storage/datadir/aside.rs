@@ -2,12 +2,13 @@
 //!
 //! ```text
 //! ringbolt/set-aside-<number>/       the store; the offline tools read it as a data directory
-//! ringbolt/wal/set-aside-<number>/   its log, which may be on another disk
+//! ringbolt/wal/set-aside-<number>/   after a rejoin: its log, which may be on another disk
 //! ```
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
+use std::io::ErrorKind::{QuotaExceeded, StorageFull};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
@@ -38,11 +39,12 @@ impl AsideFolder {
     #[must_use]
     pub fn remedy(&self) -> String {
         let store = path_word(&self.store);
+        let log = self.log.exists().then(|| format!(" {}", path_word(&self.log)));
         format!(
             "save a snapshot of the cluster with `etcdctl snapshot save now.db`, and list the keys \
              that differ with `ringbolt utl diff {store} now.db`; when you have what you need, run \
-             `rm -r {store} {}`",
-            path_word(&self.log)
+             `rm -r {store}{}`",
+            log.unwrap_or_default()
         )
     }
 }
@@ -78,7 +80,7 @@ impl Folders<'_> {
         let aside = own.join(name);
         make_folder(&aside.join("member"))?;
         for (link, target) in [(STORE, "..".to_owned()), ("wal", format!("../wal/{name}"))] {
-            if !aside.join(link).is_symlink() {
+            if aside.join(link).symlink_metadata().is_err() {
                 symlink(target, aside.join(link))?;
             }
         }
@@ -88,16 +90,20 @@ impl Folders<'_> {
     }
 
     /// Makes a folder of this name for the pages, with a copy of the log. The log itself stays,
-    /// since it has the member's vote, and perhaps entries that a quorum depends on.
-    pub(super) fn prepare_aside(&self, name: &str) -> io::Result<()> {
-        let wal = self.at("ringbolt/wal");
-        make_folder(&self.at("ringbolt").join(name))?;
-        make_folder(&wal.join(name))?;
-        for file in self.log_files()? {
-            copy_durably(&wal.join(&file), &wal.join(name).join(&file))?;
+    /// since it has the member's vote, and perhaps entries that a quorum depends on. Returns false
+    /// if the disk has no room for all of that copy.
+    pub(super) fn prepare_aside(&self, name: &str) -> io::Result<bool> {
+        let (aside, wal) = (self.at("ringbolt").join(name), self.at("ringbolt/wal"));
+        let copied = aside.join("wal");
+        make_folder(&aside).and_then(|()| make_folder(&copied))?;
+        self.make_readable(name)?;
+        let copy = |file: &String| copy_durably(&wal.join(file), &copied.join(file));
+        match self.log_files()?.iter().try_for_each(copy) {
+            Err(why) if matches!(why.kind(), StorageFull | QuotaExceeded) => {
+                fs::remove_dir_all(&copied).and_then(|()| make_folder(&copied)).map(|()| false)
+            }
+            done => done.and_then(|()| sync_folder(&copied)).map(|()| true),
         }
-        sync_folder(&wal.join(name))?;
-        self.make_readable(name)
     }
 
     /// Removes such a folder, unless it has got its pages.
@@ -105,8 +111,7 @@ impl Folders<'_> {
         if self.at("ringbolt").join(name).join("shards").exists() {
             return Ok(());
         }
-        let remove = |tail: String| self.remove(&tail).map_err(io::Error::other);
-        remove(format!("ringbolt/wal/{name}")).and_then(|()| remove(format!("ringbolt/{name}")))
+        self.remove(&format!("ringbolt/{name}")).map_err(io::Error::other)
     }
 }
 

@@ -191,8 +191,8 @@ impl DataDir {
     }
 
     /// Gives the copied files these superblocks, and makes them the store of this member. With
-    /// `keeps_own`, the store that they replace is set aside. Returns whether it was: that takes
-    /// room for a copy of the log.
+    /// `keeps_own`, the store that they replace is set aside. Returns whether a copy of the log is
+    /// with it: that takes room.
     ///
     /// # Errors
     /// The disk fails. Whichever store is there then, it is whole.
@@ -218,18 +218,7 @@ impl DataDir {
         sync_folder(&copy.path).map_err(failed)?;
         let aside = aside_name(copy.number);
         folders.remove_prepared(&aside).map_err(failed)?;
-        let is_kept = match keeps_own.then(|| folders.prepare_aside(&aside)) {
-            Some(Err(why))
-                if matches!(
-                    why.kind(),
-                    io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-                ) =>
-            {
-                folders.remove_prepared(&aside).map_err(failed)?;
-                false
-            }
-            prepared => prepared.transpose().map_err(failed)?.is_some(),
-        };
+        let is_kept = keeps_own && folders.prepare_aside(&aside).map_err(failed)?;
         // The log after the copy lacks the changes of members that the copy covers.
         folders.forget_roster_index()?;
         let mut identity = self.identity.clone();
