@@ -117,7 +117,11 @@ impl Replica {
     /// With each tick.
     pub(super) fn audit(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
         let mismatch = self.state.mismatch.take();
-        out.notices.extend(mismatch.map(Notice::Mismatch));
+        if let Some(mismatch) = mismatch {
+            out.notices.push(Notice::Mismatch(mismatch));
+            // Counts of keys are wrong until the changes are in the trees.
+            self.log.checkpoints.want();
+        }
         let is_on = ctx.config.audit.interval_ms > 0;
         self.state.metrics.is_auditing.set((is_on && self.state.members.len() > 1).into());
         if !is_on {
@@ -418,6 +422,11 @@ impl Replica {
         };
         if !self.auditing.logged.as_ref().is_some_and(is_said) {
             self.auditing.logged = Some((finding.clone(), now));
+            // The odd member may have led, and its changes may have spoiled the counts of keys. The
+            // odd member itself must not write down what a restart could heal.
+            if finding.standpoint == Standpoint::WithQuorum {
+                self.log.checkpoints.want();
+            }
             out.notices.push(Notice::AuditDiffers(Box::new(finding), revision));
         }
     }

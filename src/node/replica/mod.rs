@@ -527,7 +527,10 @@ impl Replica {
         } else if !self.takes_part() {
             Some("the entries that it has missed")
         } else if self.divergence.suspicion().is_some() {
-            Some("a quorum that agrees with its data, since one has contradicted it")
+            Some(
+                "an audit that agrees, since a quorum has contradicted its data; only a leader \
+                  with --audit-interval above 0 starts one",
+            )
         } else {
             self.hash_checks.holds_start().then_some("the comparison of its store with the others")
         }
