@@ -12,6 +12,10 @@ use crate::node::{Dispute, RejoinCause};
 impl Handshake<'_> {
     /// The verdict, if the two logs have forked or one of the members waits to rejoin.
     pub(super) fn dispute(&self, own: &Hello, theirs: &Hello) -> Option<Verdict> {
+        // A member that has founded a cluster of its own has its own rule, and has applied it.
+        if theirs.history == 0 && theirs.voters == [theirs.from] && !theirs.refusal.is_empty() {
+            return None;
+        }
         let replica = self.core?.replica()?;
         let is_expelled = own.standing.as_ref().is_some_and(|standing| standing.wants_rejoin);
         let standing = theirs.standing.clone().unwrap_or_default();
