@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -189,6 +190,8 @@ func (f *fleet) observe(m *machine, text string) {
 		f.fail("%s wrote a line that is no JSON, as a panic does: %s", m.name, text)
 	} else if line.Level == "panic" && strings.Contains(line.Caller, ".rs:") {
 		f.fail("%s has panicked: %s", m.name, text)
+	} else if disagreement.MatchString(line.Msg) {
+		f.fail("%s raises a false alarm: %s", m.name, text)
 	}
 	f.locked(func() {
 		switch line.Msg {
@@ -201,6 +204,9 @@ func (f *fleet) observe(m *machine, text string) {
 		}
 	})
 }
+
+// disagreement matches what a member logs if it takes its log or its state for different from another one.
+var disagreement = regexp.MustCompile(`has forked|the audit has found|contradicts this member|does not fit this member's data`)
 
 // memtableBytes is small, so that checkpoints are frequent and memory soon reaches its plateau.
 func (s fleetSettings) memtableBytes() int64 {
@@ -221,6 +227,9 @@ func (f *fleet) flagsOf(m *machine) []string {
 	if strings.Contains(string(help), "--memtable-bytes") {
 		flags = append(flags, fmt.Sprint("--memtable-bytes=", f.settings.memtableBytes()),
 			fmt.Sprint("--page-cache-bytes=", pageCacheBytes))
+	}
+	if strings.Contains(string(help), "--audit-interval") {
+		flags = append(flags, "--audit-interval=1s")
 	}
 	if f.settings.hasShortLog && strings.Contains(string(help), "--log-retention-bytes") {
 		flags = append(flags, fmt.Sprint("--log-retention-bytes=", 16<<20))
