@@ -105,6 +105,12 @@ impl Replica {
             return None;
         }
         match message {
+            PeerMessage::Raft(message)
+                if self.has_lost(message.commit, message.term)
+                    && self.peers.get(member).has_digests =>
+            {
+                self.shun(member, self.peers.get(member).life, message.commit, ctx.now, out);
+            }
             PeerMessage::Raft(message) => self.receive_raft(ctx, message),
             PeerMessage::Leader(report) => self.leader_reported(ctx, member, *report, out),
             PeerMessage::Follower(report) => self.peers.reported(member, report),

@@ -4,7 +4,7 @@
 use super::Replica;
 use crate::base::shared::Shared;
 use crate::base::shell::SET_ASIDE;
-use crate::base::{MemberId, RaftIndex};
+use crate::base::{MemberId, RaftIndex, Term};
 use crate::node::{Mark, Outbox, PeerMessage, SavedDigests, StepContext, Stop};
 use crate::orderer::{Fork, LogPoint, proven_equal};
 use crate::wire::peer::Standing;
@@ -34,9 +34,16 @@ impl Replica {
         let orderer = &self.log.orderer;
         let mut committed = theirs.committed.iter().map(LogPoint::decode);
         let last = theirs.last.as_ref().map(LogPoint::decode);
-        let found = committed.find(|point| orderer.contradicts(*point));
+        let found = committed
+            .find(|point| orderer.contradicts(*point) || self.has_lost(point.index, point.term));
         let found = found.or(last.filter(|last| orderer.differs_at(*last)));
         found.map(|point| point.index).or(theirs.forked_at.map(RaftIndex))
+    }
+
+    /// Whether this member leads a term, and another one has committed more in it than this log
+    /// has. Then this member was rolled back, and was elected for the same term again.
+    pub(super) fn has_lost(&self, committed: RaftIndex, term: Term) -> bool {
+        self.role.term() == Some(term) && committed > self.log.last()
     }
 
     /// Whether a fork with a member was proven lately. `life` names the start of that member.

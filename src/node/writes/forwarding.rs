@@ -22,7 +22,7 @@ use crate::base::canary::{Canary, is_planted};
 use crate::base::kube_key::Class;
 use crate::base::limits::{REQUEST_BYTES_CEILING, REQUEST_OVERHEAD_BYTES, request_timeout_ms};
 use crate::base::reject::Reject;
-use crate::base::{MemberId, RaftIndex, Tick};
+use crate::base::{MemberId, RaftIndex, Revision, Tick};
 use crate::frontend::services::check;
 use crate::node::mail::{Origin, Submission};
 use crate::node::shards::route_write;
@@ -165,12 +165,25 @@ fn is_answer_to_txn(txn: &TxnRequest, answer: &TxnAnswer) -> bool {
         })
 }
 
+/// Whether the leader had lost revisions that this member has shown. Then this member would never
+/// show the write, although it has applied as many entries as the answer asks for.
+fn is_behind(answer: &Answer, visible: Revision) -> bool {
+    match answer {
+        Answer::Put(put) => put.revision <= visible,
+        Answer::DeleteRange(delete) => delete.revision < visible,
+        Answer::Txn(txn) => txn.revision < visible,
+        _ => false,
+    }
+}
+
 /// A call of this member that waits for the leader's answer.
 #[derive(Debug)]
 struct Forwarded {
     member: MemberId,
     submission: Submission,
     since: Tick,
+    /// The revision that this member's clients could see by then.
+    visible: Revision,
     /// Ticks that another member has led since.
     deposed_ticks: usize,
     place: Option<WindowPlace>,
@@ -304,9 +317,15 @@ impl ForwardedCalls {
             }
             _ => None,
         };
-        let since = ctx.now;
-        let call =
-            Forwarded { member, submission: submission.clone(), since, deposed_ticks: 0, place };
+        let (since, visible) = (ctx.now, ctx.shared.ring.visible().revision);
+        let call = Forwarded {
+            member,
+            submission: submission.clone(),
+            since,
+            visible,
+            deposed_ticks: 0,
+            place,
+        };
         let is_new = self.calls.insert(self.next, call).is_none();
         assert!(is_new, "two forwarded calls have the number {}", self.next);
         out.peers.push((member, PeerMessage::Call(ForwardedCall::new(self.next, submission))));
@@ -323,7 +342,9 @@ impl ForwardedCalls {
         out: &mut Outbox,
     ) {
         let Some(call) = self.take(member, number) else { return };
-        if reply.as_ref().is_ok_and(|answer| !is_answer_to(&call.submission, answer)) {
+        let is_wrong =
+            |answer| !is_answer_to(&call.submission, answer) || is_behind(answer, call.visible);
+        if reply.as_ref().is_ok_and(is_wrong) {
             // The outcome is unknown, as it is after a malformed frame.
             ctx.metrics.failed_proposals.one();
             return ctx.answer(call.submission.origin(), Err(Reject::ConnectionLost), out);

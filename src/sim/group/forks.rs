@@ -270,7 +270,9 @@ impl Group {
         let log = &self.members[at].stored.as_ref().expect("a member that does not run").recovered;
         let had_two_leaders = |term| forks.leaders.get(&term).is_some_and(|all| all.len() > 1);
         let misapplied = self.members.iter().filter(|one| one.dir.history.is_misapplied).count();
-        self.members[at].dir.history.is_misapplied
+        // A history lacks the entries of an unfinished operation, and of a member without a store.
+        self.members[at].dir.history.last_index() < log.hard_state.commit
+            || self.members[at].dir.history.is_misapplied
             || misapplied >= self.ledger.members.quorum()
             || (0..self.members.len()).any(|other| self.have_forked(at, other))
             || had_two_leaders(log.last().term)

@@ -27,6 +27,10 @@ impl CommittedHistory {
         hash
     }
 
+    pub(super) fn last_index(&self) -> RaftIndex {
+        self.chain.last_key_value().map_or(RaftIndex(0), |(index, _)| *index)
+    }
+
     /// Forgets what a start does not know to be committed.
     pub(super) fn keep_upto(&mut self, index: RaftIndex) {
         self.chain.retain(|kept, _| *kept <= index);
