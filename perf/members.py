@@ -1,4 +1,4 @@
-"""Members with TLS on this machine, for perf/cluster, perf/ceiling and perf/full-size."""
+"""Members with TLS on this machine, for the scripts in this folder."""
 
 import argparse
 import contextlib
