@@ -278,6 +278,9 @@ pub fn proven_equal(
     own: impl Fn(RaftIndex) -> Option<LogPoint>,
 ) -> RaftIndex {
     let mut proven = RaftIndex(0);
+    if theirs.first().is_none_or(|oldest| oldest.index > audited) {
+        return proven;
+    }
     for (place, point) in theirs.iter().enumerate().filter(|(_, point)| point.index >= audited) {
         let ends_term = theirs.get(place + 1).is_some_and(|next| next.term != point.term);
         if point.digest != 0 && own(point.index) == Some(*point) {
@@ -384,5 +387,7 @@ mod tests {
         let milestones: Vec<LogPoint> = digests.milestones().collect();
         let proven = |audited| proven_equal(&milestones, RaftIndex(audited), |at| digests.at(at));
         assert_eq!([0, 7, 8, 12].map(|audited| proven(audited).0), [0, 0, 12, 12]);
+        let newest = &milestones[milestones.len() - 2..];
+        assert_eq!(proven_equal(newest, RaftIndex(8), |at| digests.at(at)), RaftIndex(0));
     }
 }

@@ -372,7 +372,11 @@ impl Replica {
             if !self.is_open() {
                 self.auditing.pass_begun = ctx.now;
             }
-            self.audit_ended(ctx.now, end.has_agreed, end.is_unanimous, out);
+            self.count_audit(ctx.now, end.has_agreed, end.is_unanimous);
+            if end.has_agreed {
+                self.divergence.clear(out);
+                self.note_audit(true, out);
+            }
         }
         let Some(finding) = finding else { return };
         self.auditing.wanted.take_if(|_| question.pass.is_none());
@@ -383,22 +387,14 @@ impl Replica {
         }
     }
 
-    /// All of the state has been compared.
-    pub(super) fn audit_ended(
-        &mut self,
-        now: Tick,
-        has_agreed: bool,
-        is_unanimous: bool,
-        out: &mut Outbox,
-    ) {
+    /// Shows the end of an audit in the metrics.
+    pub(super) fn count_audit(&self, now: Tick, has_agreed: bool, is_unanimous: bool) {
         let metrics = &self.state.metrics;
         if is_unanimous {
             metrics.audit_differs.set(0);
         }
         if has_agreed {
             metrics.last_audit.set(i64::try_from(now.0).unwrap_or(i64::MAX));
-            self.divergence.clear(out);
-            self.note_audit(true, out);
         }
     }
 

@@ -423,9 +423,11 @@ impl Replica {
             self.submit(ctx, alarm, out);
         }
         if let Some((finding, revision)) = self.hash_checks.take_finding() {
-            // HashKV covers too little to clear a suspect.
-            let has_agreed = finding.standpoint == Standpoint::WithQuorum && self.is_trusted();
-            self.audit_ended(ctx.now, has_agreed, finding.differing.is_empty(), out);
+            // HashKV covers too little to clear a suspect, or to overrule what an audit has found.
+            if self.is_trusted() && self.log.orderer.digests().audited.is_some() {
+                let has_agreed = finding.standpoint == Standpoint::WithQuorum;
+                self.count_audit(ctx.now, has_agreed, finding.differing.is_empty());
+            }
             self.note_difference(finding, revision, ctx.now, out);
         }
     }
