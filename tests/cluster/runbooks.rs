@@ -383,7 +383,11 @@ impl Site {
             let Machine { process, folder, ports, .. } = self.machine(number);
             *process = Some(Member::launch_etcd(&etcd, &folder.path, ports, &format!("m{number}")));
         }
-        self.all().into_iter().for_each(|number| self.process(number).wait_logged(READY));
+        for number in self.all() {
+            self.process(number).wait_logged(READY);
+            // A cluster whose members start apart has version 3.0 for a few seconds.
+            self.process(number).wait_logged(r#"capabilities for version","cluster-version":"3.7"#);
+        }
         self.check();
         self.type_in("## Take over from etcd", self.all()[0], 0);
         self.stop_all();
