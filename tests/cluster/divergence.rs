@@ -91,9 +91,9 @@ fn forget_digests(cluster: &Cluster) {
 /// Member 0 rejoins with the data of the others. Returns the folder that has its own.
 fn expect_rejoin(cluster: &Cluster) -> String {
     let odd = cluster.member(0);
-    for words in [SUSPECT, EXPELLED, REJOINS] {
+    for (stage, words) in [("suspect", SUSPECT), ("expelled", EXPELLED), ("rejoins", REJOINS)] {
         odd.wait_logged(words);
-        run(cluster.write_and_read(&[1, 2], words));
+        run(cluster.write_and_read(&[1, 2], stage));
     }
     odd.wait_logged_after(REJOINS, READY);
     run(cluster.compare());
