@@ -27,24 +27,3 @@ pub fn run(words: &[Vec<u8>], env: &[(&str, String)]) -> Result<(), (i32, String
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_end_of_a_command_is_told() {
-        let run = |script: &str| {
-            let words = ["sh", "-c", script].map(|word| word.as_bytes().to_vec());
-            run(&words, &[("RINGBOLT_TEST", "a b".to_owned())])
-        };
-        assert_eq!(run("test \"$RINGBOLT_TEST\" = 'a b'"), Ok(()));
-        assert_eq!(run("exit 7"), Err((7, "exit status 7".to_owned())));
-        assert_eq!(run("kill -TERM $$"), Err((-1, "signal: terminated".to_owned())));
-        let (code, why) = super::run(&[b"/no/such/command".to_vec()], &[]).expect_err("none");
-        assert!(code == 1 && why.starts_with("cannot run /no/such/command: No such"), "{why}");
-        // What this thread does not hear, a command that it starts does.
-        signals::block().expect("blocked");
-        assert_eq!(run("kill -TERM $$"), Err((-1, "signal: terminated".to_owned())));
-    }
-}

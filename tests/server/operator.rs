@@ -259,3 +259,26 @@ fn a_core_is_pinned_to_one_processor_or_to_the_named_one() {
     let refused = Member::launch(&folder.path, &ports, &["--processors=1023"]);
     refused.wait_logged("--processors names 1023");
 }
+
+#[test]
+fn a_command_under_a_lock_passes_on_how_it_has_ended() {
+    let (folder, ports) = (Folder::new("locked"), Ports::free());
+    let _member = Member::start(&folder.path, &ports, &[]);
+    let under_lock = |words: &[&str]| {
+        let mut command = Command::new(member::binary());
+        command.args(["ctl", "--endpoints", &ports.client, "lock", "l", "--"]).args(words);
+        let done = command.output().expect("the binary");
+        (done.status.code(), String::from_utf8(done.stderr).expect("text"))
+    };
+    assert_eq!(under_lock(&["sh", "-c", "test -n \"$ETCD_LOCK_KEY\""]), (Some(0), String::new()));
+    let failures = [
+        (&["sh", "-c", "exit 7"][..], 7, "exit status 7"),
+        // The command hears the signals that `ctl` blocks.
+        (&["sh", "-c", "kill -TERM $$"], 255, "signal: terminated"),
+        (&["/no/such/command"], 1, "cannot run /no/such/command: No such"),
+    ];
+    for (words, code, why) in failures {
+        let (ended, said) = under_lock(words);
+        assert!(ended == Some(code) && said.contains(why), "{words:?}: {ended:?}, {said}");
+    }
+}

@@ -220,8 +220,7 @@ mod tests {
         let scratch = tempfile::tempdir().expect("a folder");
         let folder = scratch.path().to_owned();
         let at = |name: &str| folder.join(name).display().to_string();
-        let pipe = std::process::Command::new("mkfifo").arg(at("pipe")).status();
-        assert!(pipe.expect("mkfifo").success());
+        nix::unistd::mkfifo(at("pipe").as_str(), nix::sys::stat::Mode::S_IRWXU).expect("a pipe");
         assert_eq!(check_writable(&at("pipe")), Ok(()), "without a reader");
         fs::create_dir(at("folder")).expect("a folder");
         fs::write(at("target"), "kept").expect("a file");
