@@ -85,7 +85,7 @@ pub struct FollowerReport {
     pub was_stalled: bool,
     /// The leader is ahead, and no append arrives.
     pub is_starved: bool,
-    /// The voters that it is connected to, with itself and without the leader.
+    /// The voters that it is connected to, with itself, and without the leader and lost members.
     pub reached: u32,
     /// The member from which its copy fails again and again.
     pub failed_source: Option<MemberId>,

@@ -6,7 +6,7 @@ use super::Replica;
 use super::role::TermRole;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::members::histories_differ;
-use crate::base::{MemberId, RaftIndex};
+use crate::base::{MemberId, RaftIndex, Tick};
 use crate::node::copy::CopyOrder;
 use crate::node::mail::Submission;
 use crate::node::{
@@ -116,7 +116,7 @@ impl Replica {
             PeerMessage::Follower(report) => self.peers.reported(member, report),
             PeerMessage::Audit(message) => self.audit_message(ctx, member, *message, out),
             PeerMessage::Committed(point) => self.heard_committed(ctx, member, point, out),
-            PeerMessage::Admit => self.asked_admission(member),
+            PeerMessage::Admit => self.asked_admission(member, ctx.now),
             PeerMessage::Admitted(term, barrier) => {
                 if self.admission.admitted(term, barrier, out) {
                     self.state.adopt_history(self.peers.get(member).history);
@@ -224,9 +224,10 @@ impl Replica {
         self.copying.ordered(leader, report.copy.take());
         self.health.leader_reported(report);
 
-        let members = &self.state.members;
+        let is_lost = |id| self.peers.get(id).is_lost(ctx.now, ctx.config.election_ms());
         // The leader may be about to stop, so its vote does not count.
-        let reached = members.voters().filter(|id| *id != leader && self.state.reaches(*id));
+        let can_vote = |id: &MemberId| *id != leader && self.state.reaches(*id) && !is_lost(*id);
+        let reached = self.state.members.voters().filter(can_vote);
         let report = FollowerReport {
             reached: u32::try_from(reached.count()).unwrap_or(u32::MAX),
             failed_source: self.copying.failed_source(),
@@ -261,7 +262,8 @@ impl Replica {
     }
 
     /// A lost member asks this one, which answers if it leads.
-    fn asked_admission(&mut self, member: MemberId) {
+    fn asked_admission(&mut self, member: MemberId, now: Tick) {
+        self.peers.asked_admission(member, now);
         if self.is_open() && self.admission.asked(member, self.log.last()) {
             self.forget_progress(member);
         }

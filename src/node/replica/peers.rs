@@ -34,6 +34,8 @@ pub(super) struct Peer {
     pub(super) history: u64,
     /// When its last message of raft came.
     heard: Option<Tick>,
+    /// When it last asked to be admitted.
+    lost_at: Option<Tick>,
     /// The last entry that it knows to be committed.
     pub(super) commit: RaftIndex,
     /// Its newest report in this member's present term.
@@ -50,6 +52,11 @@ impl Peer {
     /// Whether it has taken part in raft within so many milliseconds.
     pub(super) fn is_heard(&self, now: Tick, ms: u64) -> bool {
         self.heard.is_some_and(|heard| heard.plus_ms(ms) >= now)
+    }
+
+    /// Whether it has asked to be admitted within so many milliseconds. It has no vote then.
+    pub(super) fn is_lost(&self, now: Tick, ms: u64) -> bool {
+        self.lost_at.is_some_and(|asked| asked.plus_ms(ms) >= now)
     }
 }
 
@@ -145,6 +152,12 @@ impl PeerTable {
         let Some(peer) = self.0.get_mut(&member) else { return };
         peer.report = Some(report);
         peer.failed_source = report.failed_source.or(peer.failed_source);
+    }
+
+    pub(super) fn asked_admission(&mut self, member: MemberId, now: Tick) {
+        if let Some(peer) = self.0.get_mut(&member) {
+            peer.lost_at = Some(now);
+        }
     }
 
     /// The member is lost, and silent until it is admitted.

@@ -242,6 +242,19 @@ fn a_member_votes_and_finds_another_source_when_its_source_dies() {
 }
 
 #[test]
+fn a_leader_does_not_give_way_to_a_lost_member_while_the_third_copies() {
+    let mut group = with_copy_under_way();
+    group.wipe(1);
+    group.start(1);
+    group.run(5_000);
+    let terms = group.report().terms;
+    group.run(20_000);
+    assert_eq!(group.report().terms, terms);
+    group.hold_copy(2, false);
+    group.expect_writes();
+}
+
+#[test]
 fn a_follower_whose_disk_stalls_is_not_the_source() {
     let mut group = Script::planned(3, short_log);
     group.move_leader(1);
