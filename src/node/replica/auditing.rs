@@ -106,6 +106,13 @@ impl Auditing {
         }
     }
 
+    /// The question to a member, or its answer, may be lost with the connection.
+    pub(super) fn disconnected(&mut self, member: MemberId) {
+        if let Some(open) = &mut self.open {
+            open.awaited.remove(&member);
+        }
+    }
+
     fn request(&mut self, span: AuditSpan) {
         if self.requests.len() < REQUESTS_MAX && !self.requests.contains(&span) {
             self.requests.push_back(span);

@@ -69,6 +69,7 @@ impl Replica {
         if self.callers.greeted(member, life) {
             self.admission.disconnected(member);
             self.backfills.forget(member);
+            self.auditing.disconnected(member);
             out.peers.retain(|(to, message)| *to != member || !message.is_for_one_life());
         }
         self.state.introduced.insert(member, (name, client_urls));
@@ -84,6 +85,7 @@ impl Replica {
         self.logins.update_receivers(ctx, &self.state, out);
         self.admission.disconnected(member);
         self.log.orderer.unreachable(member);
+        self.auditing.disconnected(member);
         self.forwarded.disconnected(ctx, member, out);
         // A call of this same step must not be sent to it.
         self.follow_term(ctx, out);

@@ -7,7 +7,8 @@
 
 use std::ops::Range;
 
-use ringbolt::sim::group::{GroupReport, forks};
+use ringbolt::peers::Channel;
+use ringbolt::sim::group::{GroupReport, Script, forks};
 
 use crate::seeds;
 
@@ -42,4 +43,21 @@ fn seeds_find_members_that_disagree() {
     for (what, count, least) in counts {
         assert!(reports.len() < 200 || count >= least, "the seeds reach too few {what}");
     }
+}
+
+#[test]
+fn an_audit_does_not_wait_for_an_answer_whose_connection_has_ended() {
+    let mut group = Script::planned(3, |plan| {
+        plan.node.audit.interval_ms = 500;
+        plan.node.audit.span_ns = 1_000_000;
+    });
+    let spans = |group: &Script| group.replica(0).metrics().audited_spans.value();
+    group.hold(0, 2, Channel::Load);
+    group.run(3_000);
+    let before = spans(&group);
+    group.partition(&[2]);
+    group.partition(&[]);
+    group.release(0, 2, Channel::Load);
+    group.run(3_000);
+    assert!(spans(&group) > before);
 }
