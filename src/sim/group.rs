@@ -331,6 +331,8 @@ impl Group {
         let is_served = |group: &Group| group.report.written > written + 3;
         let serves = self.turn_until(30_000, is_served);
         assert!(serves, "the group does not serve after its last fault: {:?}", self.describe());
+        // A member that has moved may not know where the leader is.
+        self.turn_until(30_000, |group| group.change_of_address().is_none());
         self.is_busy = false;
     }
 

@@ -136,7 +136,7 @@ impl Group {
     }
 
     /// Tells the cluster the address of a member that has moved.
-    fn change_of_address(&self) -> Option<MemberRequest> {
+    pub(super) fn change_of_address(&self) -> Option<MemberRequest> {
         let members = self.present().map(|at| &self.members[at]);
         members.filter(|member| member.original.is_none()).find_map(|member| {
             let (id, peer_urls) = (member.id(), vec![member.address.clone()]);

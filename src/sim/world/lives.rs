@@ -166,8 +166,12 @@ impl World {
         for round in 0..100 {
             let is_told =
                 |stream: &WatchedStream| stream.told == revision || !stream.may_progress(revision);
-            if round >= 3 && (self.hazards.is_none() || self.streams.values().all(is_told)) {
+            if round >= 3 && self.streams.values().all(is_told) {
                 break;
+            }
+            // The clock of an idle world stands still if its next event is far away.
+            if round >= 3 && !self.is_cut() {
+                self.turn();
             }
             let untold = self.streams.iter().filter(|(_, stream)| stream.told != revision);
             for call in untold.map(|(call, _)| *call).collect::<Vec<_>>() {
