@@ -112,9 +112,7 @@ func TestTakeOverRefusesOddData(t *testing.T) {
 				members[0].awaitLog("no majority shows which is right")
 				takeOver("--take-over", members[1])
 				blame := fmt.Sprintf("%s (%s) and the majority have different data", odd.name, odd.hex())
-				allRefuse(t, blame, members[1:]...)
-				// The first one may stop before it hears what the third has found in its history.
-				allRefuse(t, "have different data", members[0])
+				allRefuse(t, blame, members...)
 
 				takeOver("--take-over=majority", usual...)
 				for _, s := range usual {

@@ -88,6 +88,8 @@ impl Rendezvous {
                 digests.into_iter().for_each(|digests| agreement.hear(id, digests));
                 stages.push((id, stage));
             }
+            // A member that was just found gone may have called with its last findings.
+            shared.hear_calls(&own, &mut agreement);
             if let Some((member, rewind)) = agreement.next_rewind() {
                 agreement.record(member, compare_with_history(config, member, &rewind));
                 continue;
