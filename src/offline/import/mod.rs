@@ -7,7 +7,9 @@
 //!
 //! Invariants:
 //! - Every version is byte for byte what etcd hashes.
-//! - A file that contradicts itself is refused, even if its checksum is right.
+//! - A version that is out of order, or that no change makes, is refused even if the file's
+//!   checksum is right. One that only does not follow its key is taken, as a member takes it from
+//!   a leader with other data.
 //! - Memory use does not depend on the size of the file.
 //!
 //! Must not: do I/O except through `bolt::read::BoltSource`.
