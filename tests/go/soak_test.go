@@ -1,11 +1,15 @@
 package contract
 
 import (
+	"context"
 	"flag"
 	"fmt"
+	"io"
 	"math/rand/v2"
+	"net/http"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -88,6 +92,7 @@ func TestSoak(t *testing.T) {
 	s.run()
 	s.impair(s.machines...) // No client writes from here on.
 	s.finish()
+	s.awaitAudit()
 	s.checkUsage()
 	s.report()
 }
@@ -198,6 +203,32 @@ func (s *soak) measureOutages() {
 		}
 	}
 }
+
+// awaitAudit waits until each member has agreed in another whole audit. Without that, the absence
+// of false alarms would say nothing.
+func (s *soak) awaitAudit() {
+	since := float64(time.Now().Unix())
+	for _, m := range s.machines {
+		client := http.Client{Transport: &http.Transport{TLSClientConfig: m.tls}, Timeout: 15 * time.Second}
+		s.until(m.name+" has agreed in an audit", func(context.Context) error {
+			answer, err := client.Get("https://" + m.address + "/metrics")
+			if err != nil {
+				return err
+			}
+			defer answer.Body.Close()
+			text, err := io.ReadAll(answer.Body)
+			// A release without audits has no such row.
+			if row := lastAudit.FindSubmatch(text); err == nil && row != nil {
+				if agreed, _ := strconv.ParseFloat(string(row[1]), 64); agreed < since {
+					return fmt.Errorf("it last did at %v", time.Unix(int64(agreed), 0))
+				}
+			}
+			return err
+		})
+	}
+}
+
+var lastAudit = regexp.MustCompile(`(?m)^ringbolt_audit_last_agreed_timestamp_seconds (\S+)`)
 
 func (s *soak) report() {
 	fmt.Printf("\nseed %d, %d members, %v\n%s\n", s.seed, len(s.machines), s.now().Round(time.Second), s.summary())
