@@ -6,7 +6,7 @@
 //!   |--- Question(entry, span) ---------------->|  applies the log up to that entry
 //!   |<-- Answer(sums) --------------------------|  sums up the span
 //!   |--- Result(all answers) ------------------>|  judges itself
-//!   rests 60 times as long as that took
+//!   rests 50 times as long as that took
 //! ```
 //!
 //! A **pass** goes through all keys, and then through their history. Each span is compared at the

@@ -16,8 +16,8 @@ use crate::node::mail::{AuditAsk, ToCore};
 use crate::node::member_state::MemberState;
 use crate::node::{Mismatch, Notice, Outbox, PeerMessage, StepContext, Suspicion};
 
-/// The leader rests so many times as long as a span took the slowest member: 1.6 % of a core.
-const REST_FACTOR: u64 = 60;
+/// The leader rests so many times as long as a span took the slowest member: 2 % of a core.
+const REST_FACTOR: u64 = 50;
 /// The same while a suspect waits for a whole pass.
 const HURRIED_REST_FACTOR: u64 = 5;
 /// A suspect that so many passes have not cleared waits at the usual pace.
