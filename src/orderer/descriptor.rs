@@ -8,6 +8,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
+use crate::base::log::Entry;
 use crate::base::record::Malformed;
 use crate::base::{Revision, Term};
 
@@ -31,6 +32,17 @@ pub struct Descriptor {
 }
 
 impl Descriptor {
+    /// That of an entry, unless the entry is void.
+    pub(super) fn of(entry: &Entry) -> Option<Descriptor> {
+        let (head, _) = entry.chunks.first()?;
+        Descriptor::decode(head).ok().filter(|descriptor| descriptor.term == entry.term)
+    }
+
+    /// The store's revision after its entry, unless the operation goes on.
+    pub(super) fn revision(&self) -> Option<Revision> {
+        (!self.more).then_some(self.last)
+    }
+
     /// The 32 bytes.
     #[must_use]
     pub fn encode(&self) -> Bytes {

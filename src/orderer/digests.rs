@@ -3,6 +3,7 @@
 //! Raft takes two entries with the same index and term for equal. After a rollback they may not be.
 //! So each entry gets a **digest**: a hash of its checksums and of the digest before it. The chain
 //! begins anew with each term, so a member that has lost its digests has them again with the next.
+//! Until then it still knows the store's revision after each entry, and compares that.
 //!
 //! A member cannot keep all digests. It keeps these:
 //!
@@ -15,11 +16,11 @@
 
 use std::collections::BTreeSet;
 
-use super::RAFT_NUMBER_MAX;
+use super::{Descriptor, RAFT_NUMBER_MAX};
 use crate::base::canary::{Canary, is_planted};
 use crate::base::log::Entry;
 use crate::base::record::Malformed;
-use crate::base::{MemberId, RaftIndex, Term};
+use crate::base::{MemberId, RaftIndex, Revision, Term};
 use crate::wire::peer as pb;
 
 /// The newest entries that are all kept. Older ones are thinned out after as many more.
@@ -43,9 +44,17 @@ pub struct LogPoint {
     pub term: Term,
     /// Its digest; 0: this member has not seen the beginning of that term.
     pub digest: u64,
+    /// The store's revision after it. It is not known within an operation of several entries.
+    pub revision: Option<Revision>,
 }
 
 impl LogPoint {
+    /// An entry of which only the place is known.
+    #[must_use]
+    pub fn unknown(index: RaftIndex, term: Term) -> LogPoint {
+        LogPoint { index, term, digest: 0, revision: None }
+    }
+
     /// The point of the entry that follows this one.
     #[must_use]
     pub fn then(self, entry: &Entry) -> LogPoint {
@@ -57,27 +66,40 @@ impl LogPoint {
             0 => 0,
             _ => [index.0].into_iter().chain(checksums).fold(mix(before), fold).max(1),
         };
-        LogPoint { index, term, digest }
+        let revision = Descriptor::of(entry).map_or(self.revision, |batch| batch.revision());
+        LogPoint { index, term, digest, revision }
     }
 
     /// Whether two entries have the same place in raft's log, and are known to differ.
     #[must_use]
     pub fn differs_from(self, other: LogPoint) -> bool {
-        let are_known = self.digest != 0 && other.digest != 0;
-        (self.index, self.term) == (other.index, other.term) && are_known && self != other
+        let has_other_digest = self.digest != 0 && other.digest != 0 && self.digest != other.digest;
+        let has_other_revision = self.revision.zip(other.revision).is_some_and(|(a, b)| a != b);
+        (self.index, self.term) == (other.index, other.term)
+            && (has_other_digest || has_other_revision)
     }
 
     /// Reads a point that another member has sent.
     #[must_use]
     pub fn decode(point: &pb::LogPoint) -> LogPoint {
-        LogPoint { index: RaftIndex(point.index), term: Term(point.term), digest: point.digest }
+        LogPoint {
+            index: RaftIndex(point.index),
+            term: Term(point.term),
+            digest: point.digest,
+            revision: decode_revision(point.revision),
+        }
     }
 
     /// The point for another member.
     #[must_use]
     pub fn encode(self) -> pb::LogPoint {
-        pb::LogPoint { index: self.index.0, term: self.term.0, digest: self.digest }
+        let revision = self.revision.map_or(0, |revision| revision.0);
+        pb::LogPoint { index: self.index.0, term: self.term.0, digest: self.digest, revision }
     }
+}
+
+fn decode_revision(revision: i64) -> Option<Revision> {
+    (revision > 0).then_some(Revision(revision))
 }
 
 fn fold(digest: u64, word: u64) -> u64 {
@@ -117,10 +139,9 @@ impl std::fmt::Debug for LogDigests {
 }
 
 impl LogDigests {
-    /// Of a log of which only the index and the term of one entry are known.
+    /// Of a log of which only this entry is known.
     #[must_use]
-    pub fn unknown(index: RaftIndex, term: Term) -> LogDigests {
-        let point = LogPoint { index, term, digest: 0 };
+    pub fn new(point: LogPoint) -> LogDigests {
         let points = vec![KeptPoint { point, is_milestone: true }];
         LogDigests { points, positions: BTreeSet::new(), audited: Some(RaftIndex(0)) }
     }
@@ -212,7 +233,7 @@ impl LogDigests {
     /// The digests of a store that covers the log up to an entry.
     #[must_use]
     pub fn as_of(&self, index: RaftIndex, term: Term) -> LogDigests {
-        let last = self.at(index).unwrap_or(LogPoint { index, term, digest: 0 });
+        let last = self.at(index).unwrap_or(LogPoint::unknown(index, term));
         let is_milestone = self.points.iter().any(|kept| kept.point == last && kept.is_milestone);
         let earlier = self.points.iter().copied().take_while(|kept| kept.point.index < index);
         let points = earlier.chain([KeptPoint { point: last, is_milestone }]).collect();
@@ -229,6 +250,7 @@ impl LogDigests {
             indexes: list(|point| point.index.0),
             terms: list(|point| point.term.0),
             digests: list(|point| point.digest),
+            revisions: self.points.iter().map(|kept| kept.point.encode().revision).collect(),
             is_milestone: self.points.iter().map(|kept| kept.is_milestone).collect(),
             members: self.positions.iter().map(|(member, _)| member.0).collect(),
             positions: self.positions.iter().map(|(_, index)| index.0).collect(),
@@ -241,11 +263,19 @@ impl LogDigests {
     /// # Errors
     /// [`Malformed`]: the lists are empty, out of order, or out of range.
     pub fn decode(digests: &pb::LogDigests) -> Result<LogDigests, Malformed> {
-        let pb::LogDigests { indexes, terms, digests, is_milestone, members, positions, audited } =
-            digests;
-        let lengths = [terms.len(), digests.len(), is_milestone.len()];
+        let pb::LogDigests {
+            indexes,
+            terms,
+            digests,
+            revisions,
+            is_milestone,
+            members,
+            positions,
+            audited,
+        } = digests;
+        let lengths = [terms.len(), digests.len(), revisions.len(), is_milestone.len()];
         let is_valid = !indexes.is_empty()
-            && lengths == [indexes.len(); 3]
+            && lengths == [indexes.len(); 4]
             && indexes.is_sorted_by(|one, next| one < next)
             && terms.is_sorted()
             && indexes.iter().chain(positions).all(|index| *index <= RAFT_NUMBER_MAX);
@@ -257,6 +287,7 @@ impl LogDigests {
                 index: RaftIndex(indexes[place]),
                 term: Term(terms[place]),
                 digest: digests[place],
+                revision: decode_revision(revisions[place]),
             },
             is_milestone: is_milestone[place],
         };
@@ -283,7 +314,8 @@ pub fn proven_equal(
     }
     for (place, point) in theirs.iter().enumerate().filter(|(_, point)| point.index >= audited) {
         let ends_term = theirs.get(place + 1).is_some_and(|next| next.term != point.term);
-        if point.digest != 0 && own(point.index) == Some(*point) {
+        let is_same = |own: LogPoint| (own.term, own.digest) == (point.term, point.digest);
+        if point.digest != 0 && own(point.index).is_some_and(is_same) {
             proven = point.index;
         } else if ends_term && point.index > audited {
             break;
@@ -309,7 +341,7 @@ mod tests {
 
     /// A log of runs of entries: the term, the number of entries and their checksum.
     fn log(runs: &[(u64, u64, u32)]) -> LogDigests {
-        let mut digests = LogDigests::unknown(RaftIndex(0), Term(0));
+        let mut digests = LogDigests::new(LogPoint::unknown(RaftIndex(0), Term(0)));
         runs.iter().for_each(|(term, count, sum)| grow(&mut digests, *term, *count, *sum));
         digests
     }
@@ -361,7 +393,7 @@ mod tests {
 
     #[test]
     fn digests_are_unknown_until_the_next_term() {
-        let mut digests = LogDigests::unknown(RaftIndex(5), Term(2));
+        let mut digests = LogDigests::new(LogPoint::unknown(RaftIndex(5), Term(2)));
         grow(&mut digests, 2, 5, 9);
         assert!(!have_forked(&digests, &log(&[(2, 10, 1)])));
         grow(&mut digests, 3, 2, 1);
@@ -381,7 +413,7 @@ mod tests {
 
     #[test]
     fn a_term_with_unknown_digests_is_proven_only_by_an_audit() {
-        let mut digests = LogDigests::unknown(RaftIndex(5), Term(2));
+        let mut digests = LogDigests::new(LogPoint::unknown(RaftIndex(5), Term(2)));
         grow(&mut digests, 2, 3, 7);
         grow(&mut digests, 3, 4, 7);
         let milestones: Vec<LogPoint> = digests.milestones().collect();

@@ -2,7 +2,7 @@
 //! cannot be.
 
 use super::driver::Driver;
-use super::{LogDigests, LogPoint, Message, MessageKind, decode_body};
+use super::{Descriptor, LogDigests, LogPoint, Message, MessageKind, decode_body};
 use crate::base::record::Malformed;
 use crate::base::{MemberId, RaftIndex, ShardId, Term};
 
@@ -101,7 +101,7 @@ impl Driver {
     /// The first entry that a message names and that cannot be in this member's log.
     fn conflict(&self, message: &Message, digests: &LogDigests) -> Option<RaftIndex> {
         let Message { index, log_term, digest, .. } = *message;
-        let named = LogPoint { index, term: log_term, digest };
+        let named = LogPoint { digest, ..LogPoint::unknown(index, log_term) };
         let own = |index| self.tail().point(index).or_else(|| digests.at(index));
         let differs =
             |theirs: LogPoint| own(theirs.index).is_some_and(|it| it.differs_from(theirs));
@@ -124,7 +124,8 @@ impl Driver {
                 // Without the term before it, an entry's digest is not known.
                 let entries =
                     entries.map(|it| LogPoint { digest: before.map_or(0, |_| it.digest), ..it });
-                before.into_iter().chain(entries).find(conflicts).map(|point| point.index)
+                let found = before.into_iter().chain(entries).find(conflicts);
+                found.map(|point| point.index).or_else(|| other_revision(message, own))
             }
             MessageKind::Vote | MessageKind::PreVote => differs(named).then_some(index),
             MessageKind::AppendResponse if self.leading() == Some(message.term) => {
@@ -134,4 +135,26 @@ impl Driver {
             _ => None,
         }
     }
+}
+
+/// The first entry of an append that begins at another revision than this log has before it. Once
+/// committed, such an entry would stop this member at every start.
+fn other_revision(
+    append: &Message,
+    own: impl Fn(RaftIndex) -> Option<LogPoint>,
+) -> Option<RaftIndex> {
+    let mut before = LogPoint::unknown(append.index, append.log_term);
+    for entry in &append.entries {
+        let held = own(before.index).filter(|held| held.term == before.term);
+        let revision = held.unwrap_or(before).revision;
+        before = LogPoint::unknown(entry.index, entry.term);
+        match Descriptor::of(entry) {
+            Some(batch) if revision.is_some_and(|own| own != batch.before) => {
+                return Some(entry.index);
+            }
+            Some(_) => {}
+            None => before.revision = revision,
+        }
+    }
+    None
 }

@@ -225,13 +225,13 @@ impl Orderer {
         let place: ShardOf = Box::new(place);
         let logged = entries.into_iter().map(|entry| logged_of(entry, &place));
         let mut logged = logged.collect::<Result<VecDeque<TailEntry>, Malformed>>()?;
-        let digests = base.digests.unwrap_or_else(|| LogDigests::unknown(base.index, base.term));
-        let first = LogPoint { index: base.index, term: base.term, digest: 0 };
-        let first = digests.at(base.index).unwrap_or(first);
+        let unknown = LogPoint::unknown(base.index, base.term);
+        let digests = base.digests.unwrap_or_else(|| LogDigests::new(unknown));
+        let first = digests.at(base.index).unwrap_or(unknown);
         logged.iter_mut().fold(first, |before, next| {
-            let point = digests.at(next.entry.index).unwrap_or_else(|| before.then(&next.entry));
-            next.digest = point.digest;
-            point
+            next.point = before.then(&next.entry);
+            next.point.digest = digests.at(next.entry.index).unwrap_or(next.point).digest;
+            next.point
         });
         let cursor = RevisionCursor::new(base.revision);
         let mut replayed = cursor;
@@ -568,7 +568,7 @@ impl Orderer {
         let logged = TailEntry {
             entry: Entry { index: self.driver.last_index(), term, chunks },
             descriptor,
-            digest: 0,
+            point: LogPoint::default(),
             body: EntryBody::Effects { before, last, more, effects },
             answers: EntryAnswers { written: answers, unchanged, credit },
         };
@@ -695,7 +695,7 @@ impl Orderer {
         let logged = self.driver.tail_mut().get_mut(index);
         let logged = logged.expect("raft committed an entry that it was not given");
         assert_eq!(logged.entry.term, term, "raft committed another entry at {index}");
-        self.digests.push(logged.point());
+        self.digests.push(logged.point);
         let body = std::mem::take(&mut logged.body);
         let EntryAnswers { written, unchanged, credit } = std::mem::take(&mut logged.answers);
         let mut answers = written;

@@ -45,15 +45,9 @@ pub(super) struct TailEntry {
     /// What raft holds of it: the descriptor.
     pub(super) descriptor: Bytes,
     /// The tail sets it.
-    pub(super) digest: u64,
+    pub(super) point: LogPoint,
     pub(super) body: EntryBody,
     pub(super) answers: EntryAnswers,
-}
-
-impl TailEntry {
-    pub(super) fn point(&self) -> LogPoint {
-        LogPoint { index: self.entry.index, term: self.entry.term, digest: self.digest }
-    }
 }
 
 /// The tail.
@@ -101,7 +95,7 @@ impl Tail {
         if index == self.base.index {
             return Some(self.base);
         }
-        self.get(index).map(TailEntry::point)
+        self.get(index).map(|logged| logged.point)
     }
 
     /// The term of an entry, or of the base.
@@ -129,8 +123,8 @@ impl Tail {
         let replaced = self.truncate_from(logged.entry.index);
         assert_eq!(logged.entry.index, self.last().0.next(), "raft handed out entries with a gap");
         assert!(logged.entry.term >= self.last().1, "an entry follows one of a later term");
-        let last = self.entries.back().map_or(self.base, TailEntry::point);
-        logged.digest = last.then(&logged.entry).digest;
+        let last = self.entries.back().map_or(self.base, |logged| logged.point);
+        logged.point = last.then(&logged.entry);
         self.kept_bytes += self.weigh(&logged);
         self.entries.push_back(logged);
         replaced
@@ -156,7 +150,7 @@ impl Tail {
                 return;
             }
             self.kept_bytes -= self.weigh(first);
-            self.base = first.point();
+            self.base = first.point;
             self.entries.pop_front();
         }
     }
@@ -237,11 +231,8 @@ mod tests {
 
     #[test]
     fn a_replaced_entry_is_written_again() {
-        let mut tail = Tail::new(
-            LogPoint { index: RaftIndex(4), term: Term(1), digest: 0 },
-            VecDeque::new(),
-            1 << 20,
-        );
+        let mut tail =
+            Tail::new(LogPoint::unknown(RaftIndex(4), Term(1)), VecDeque::new(), 1 << 20);
         for index in 5..=8 {
             assert!(tail.append(logged(index, 1)).is_empty());
         }

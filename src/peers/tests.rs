@@ -199,7 +199,12 @@ fn all() -> Vec<PeerFrame> {
         PeerMessage::Admit,
         PeerMessage::Admitted(Term(5), RaftIndex(9)),
         PeerMessage::DiskFull,
-        PeerMessage::Committed(LogPoint { index: RaftIndex(9), term: Term(5), digest: 3 }),
+        PeerMessage::Committed(LogPoint {
+            index: RaftIndex(9),
+            term: Term(5),
+            digest: 3,
+            revision: Some(Revision(4)),
+        }),
         PeerMessage::AskHash(Revision(8)),
         PeerMessage::Hash(Revision(8), None),
         PeerMessage::Hash(

@@ -167,6 +167,16 @@ fn the_audit_finds_an_odd_history_where_logs_cannot_be_compared() {
 }
 
 #[test]
+fn logs_without_digests_are_compared_by_their_revisions() {
+    let mut cluster = fork("revisions", &typing("put k alice"), &typing("role add writer"));
+    forget_digests(&cluster);
+    cluster.flags.push("--audit-interval=0".to_owned());
+    cluster.launch(0);
+    cluster.member(0).wait_logged(FORKED);
+    expect_rejoin(&cluster);
+}
+
+#[test]
 fn a_copy_keeps_a_store_with_a_term_that_was_never_compared() {
     let mut cluster = fork("unproven", &typing("put lost 1"), &typing("put other 1"));
     forget_digests(&cluster);

@@ -16,8 +16,10 @@ use crate::base::shared::RingIndex;
 use crate::base::{CoreId, RaftIndex, Term};
 use crate::node::mail::ToCore;
 use crate::node::reports::member_metrics::{Applied, MemberMetrics};
-use crate::node::{Boot, NodeConfig, Outbox, StepContext, Topology};
-use crate::orderer::{Base, Committed, GroupConfig, Orderer, OrdererOutput, Prepared, Proposals};
+use crate::node::{Boot, NodeConfig, Outbox, StepContext, StoreState, Topology};
+use crate::orderer::{
+    Base, Committed, GroupConfig, LogDigests, LogPoint, Orderer, OrdererOutput, Prepared, Proposals,
+};
 use crate::shard::wal::{ChainPoint, Wal};
 use crate::wire::call::ReplyTo;
 
@@ -88,7 +90,11 @@ impl MemberLog {
         let ChainPoint { index, term, .. } = oldest.applied;
         let (hard_state, found) = (boot.recovered.hard_state, boot.recovered.last().index);
         let log = (found, boot.recovered.log_bytes);
-        let digests = boot.digests().cloned();
+        // Only a whole store tells the revision at which the log begins.
+        let is_known = boot.store == StoreState::Whole && index > RaftIndex(0);
+        let revision = is_known.then_some(oldest.revision);
+        let first = LogPoint { revision, ..LogPoint::unknown(index, term) };
+        let digests = Some(boot.digests().cloned().unwrap_or_else(|| LogDigests::new(first)));
         let base = Base { index, term, revision: oldest.revision, digests };
         let place = move |key: &[u8]| router.shard_of(key);
         let mut orderer = Orderer::recover(&group, hard_state, base, boot.entries, place)?;

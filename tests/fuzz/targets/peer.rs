@@ -103,7 +103,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let found = AuditAnswer { number: 1, member, life: 2, release: 3, sums, cost_ns: 4 };
     let all = [
         PeerMessage::Audit(Box::new(AuditMessage::Result(question, vec![found]))),
-        PeerMessage::Committed(LogPoint { index: RaftIndex(11), term, digest: 5 }),
+        PeerMessage::Committed(LogPoint { index: RaftIndex(11), term, digest: 5, revision: None }),
         PeerMessage::Raft(append),
         call(Warrant::None, Request::Put(put)),
         call(Warrant::Caller(Caller::Anonymous), Request::Auth(grant)),

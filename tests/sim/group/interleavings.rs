@@ -388,7 +388,7 @@ fn vote_from_an_earlier_life() {
 
 #[test]
 fn barrier_within_a_large_delete() {
-    needs(Canary::BarrierWithinOperation, "begins at another revision", || {
+    needs(Canary::BarrierWithinOperation, "Forked", || {
         let mut group = Script::new(3);
         (0..6).for_each(|number| write(&mut group, 0, &format!("k{number}")));
         group.stall_disk(0);

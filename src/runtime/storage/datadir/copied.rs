@@ -316,7 +316,10 @@ mod tests {
             superblocks: vec![superblock],
             bytes: 9,
             fetched: Some(8),
-            digests: Some(LogDigests::unknown(RaftIndex(4), crate::base::Term(2))),
+            digests: Some(LogDigests::new(crate::orderer::LogPoint::unknown(
+                RaftIndex(4),
+                crate::base::Term(2),
+            ))),
             agreed: RaftIndex(3),
         };
         assert_eq!(DataDir::peek_shards(&dir.root.join("missing")), None);

@@ -361,7 +361,7 @@ mod tests {
 
     #[test]
     fn damaged_digests_count_as_none() {
-        let digests = LogDigests::unknown(RaftIndex(8), Term(3));
+        let digests = LogDigests::new(crate::orderer::LogPoint::unknown(RaftIndex(8), Term(3)));
         let saved = SavedDigests { digests, frame_checksum: 5 };
         let file = digests_file(&saved);
         assert_eq!(read_digests(&file), Some(saved));
