@@ -20,6 +20,8 @@ use crate::node::{Rejoin, RejoinCause};
 /// The next identity of a member that has data of its own, and of one that has none.
 const REJOIN: &str = "rejoin";
 const REJOIN_EMPTY: &str = "rejoin-empty";
+/// Becomes [`REJOINED`] with the rejoin, so one that a crash has prevented does not count.
+const NEXT_REJOINED: &str = "rejoined-next";
 
 /// Notes, durably, that the next start rejoins. `now_s` counts from 1970.
 ///
@@ -40,7 +42,7 @@ pub fn mark_rejoin(root: &Path, rejoin: &Rejoin, now_s: u64) -> Result<(), Strin
     let lineage = rejoin.lineage.as_ref().map(lineage::text).unwrap_or_default();
     folders.set_mark(NEXT_LINEAGE, Some(&lineage))?;
     if rejoin.cause == RejoinCause::Diverged {
-        folders.set_mark(REJOINED, Some(&format!("{now_s}\n")))?;
+        folders.set_mark(NEXT_REJOINED, Some(&format!("{now_s}\n")))?;
     }
     let mark = if rejoin.cause == RejoinCause::Empty { REJOIN_EMPTY } else { REJOIN };
     folders.set_mark(mark, Some(&identity.text()))
@@ -64,8 +66,10 @@ impl Folders<'_> {
             self.remove(&format!("ringbolt/wal/{aside}"))?;
         }
         let own = self.at("ringbolt");
-        if own.join(NEXT_LINEAGE).exists() {
-            fs::rename(own.join(NEXT_LINEAGE), own.join(LINEAGE)).map_err(failed)?;
+        for (next, name) in [(NEXT_LINEAGE, LINEAGE), (NEXT_REJOINED, REJOINED)] {
+            if own.join(next).exists() {
+                fs::rename(own.join(next), own.join(name)).map_err(failed)?;
+            }
         }
         fs::rename(own.join(mark), own.join("identity"))
             .and_then(|()| sync_folder(&own))
@@ -146,6 +150,28 @@ mod tests {
             let NewMember { cluster_id, member_id, .. } = dir.identity.member;
             assert_eq!((cluster_id, member_id, dir.identity.birth), (8, MemberId(7), 3));
             assert_ne!(dir.identity.data_dir_id, before.data_dir_id);
+        }
+    }
+
+    #[test]
+    fn only_a_rejoin_that_has_begun_counts_for_the_day() {
+        for has_begun in [false, true] {
+            let scratch = Scratch::new(&format!("rejoin-counts-{has_begun}"));
+            let open = || DataDir::open(&scratch.data(), || Ok(member())).expect("a directory");
+            let rejoin = Rejoin {
+                cluster: 8,
+                own: MemberId(7),
+                member: MemberId(2),
+                peer_urls: vec!["http://a:1".to_owned()],
+                birth: 3,
+                lineage: None,
+                cause: RejoinCause::Diverged,
+            };
+            mark_rejoin(&open().root, &rejoin, 0).expect("a mark");
+            if !has_begun {
+                fs::remove_file(scratch.data().join("ringbolt").join(REJOIN)).expect("the mark");
+            }
+            assert_eq!(open().marks(0).rejoin_wait_ms > 0, has_begun);
         }
     }
 }
