@@ -230,8 +230,10 @@ impl Replica {
         let Divergence { suspicion, forks, leads_since, turn, .. } = &mut self.divergence;
         *leads_since = is_open.then(|| leads_since.unwrap_or(ctx.now));
         turn.take_if(|(_, asked)| !is_open || asked.plus_ms(TURN_MS) < ctx.now);
-        forks.retain(|id, _| !self.state.members.is_removed(*id));
-        let recent = forks.values().filter(|peer| peer.heard.plus_ms(DISPUTE_MS) > ctx.now);
+        let is_recent = |peer: &ForkedPeer| peer.heard.plus_ms(DISPUTE_MS) > ctx.now;
+        // A member that only this history has removed goes on calling.
+        forks.retain(|id, peer| is_recent(peer) || !self.state.members.is_removed(*id));
+        let recent = forks.values().filter(|peer| is_recent(peer));
         self.state.metrics.forked_members.set(recent.count() as i64);
         self.state.metrics.is_suspect.set(suspicion.is_some().into());
     }
