@@ -102,6 +102,7 @@ impl Checker {
 
     /// A write whose client was never answered.
     fn take_lost(&mut self, records: &[Arc<Record>], end: usize) {
+        let mut writers = Vec::new();
         for (id, op) in &self.ops {
             let may_write =
                 matches!(op.request, Request::Put(_) | Request::DeleteRange(_) | Request::Txn(_));
@@ -112,15 +113,16 @@ impl Checker {
             let is_it = self.model.execute(&op.request).is_ok()
                 && self.model.revision() == records[0].revision
                 && same(&self.model, records);
-            if is_it {
-                let id = *id;
-                self.ops.remove(&id);
-                self.done = end;
-                return;
-            }
+            writers.extend(is_it.then_some(*id));
             self.model.go_back(moment);
         }
-        panic!("no client asked for {records:?}");
+        let Some(first) = writers.first() else { panic!("no client asked for {records:?}") };
+        self.model.execute(&self.ops[first].request).expect("it has succeeded before");
+        // Of several deletions with this effect, any may still have another one later.
+        if writers.len() == 1 {
+            self.ops.remove(first);
+        }
+        self.done = end;
     }
 
     fn take_revoke(&mut self, id: LeaseId, end: usize, records: &[Arc<Record>]) {

@@ -218,7 +218,10 @@ impl Group {
                 );
             }
         }
-        let leader = self.members[at].log().and_then(|log| self.place_of(log.leader().0?));
+        // The news that an entry of an earlier term is committed may cross the next election.
+        let followed = self.members[at].log().map(Replica::leader);
+        let leader = followed.filter(|(_, term)| *term == batch.term);
+        let leader = leader.and_then(|(leader, _)| self.place_of(leader?));
         if let Some(leader) = leader.filter(|leader| self.network.linked.contains(&(at, *leader))) {
             assert!(!self.have_forked(at, leader), "member {at} follows a leader across a fork");
         }
