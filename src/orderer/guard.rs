@@ -49,6 +49,8 @@ pub struct Fork {
     pub index: RaftIndex,
     /// What has shown it.
     pub why: &'static str,
+    /// The other member leads, and that entry does not continue this member's revisions.
+    pub is_misfit: bool,
 }
 
 /// A message that raft must not see.
@@ -78,7 +80,9 @@ impl Driver {
             return None;
         }
         let last = self.last_index();
-        let forked = |index, why| Contradiction::Forked(Fork { member: message.from, index, why });
+        let fork = |index, why| Fork { member: message.from, index, why, is_misfit: false };
+        let forked = |index, why| Contradiction::Forked(fork(index, why));
+        let own = |index| self.tail().point(index).or_else(|| digests.at(index));
         let is_rival = message.term == self.term()
             && self.leader().is_some_and(|leader| leader != message.from);
         match message.kind {
@@ -92,9 +96,14 @@ impl Driver {
             MessageKind::AppendResponse if !message.reject && message.index > last => {
                 Some(Contradiction::Stale)
             }
-            _ => self.conflict(message, digests).map(|index| {
-                forked(index, "another member has other entries than this one at the same place")
-            }),
+            _ => {
+                let why = "another member has other entries than this one at the same place";
+                let conflict = self.conflict(message, digests).map(|index| fork(index, why));
+                let misfit = |index| Fork { is_misfit: true, ..fork(index, why) };
+                conflict
+                    .or_else(|| other_revision(message, own).map(misfit))
+                    .map(Contradiction::Forked)
+            }
         }
     }
 
@@ -124,8 +133,7 @@ impl Driver {
                 // Without the term before it, an entry's digest is not known.
                 let entries =
                     entries.map(|it| LogPoint { digest: before.map_or(0, |_| it.digest), ..it });
-                let found = before.into_iter().chain(entries).find(conflicts);
-                found.map(|point| point.index).or_else(|| other_revision(message, own))
+                before.into_iter().chain(entries).find(conflicts).map(|point| point.index)
             }
             MessageKind::Vote | MessageKind::PreVote => differs(named).then_some(index),
             MessageKind::AppendResponse if self.leading() == Some(message.term) => {

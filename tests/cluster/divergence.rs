@@ -177,6 +177,21 @@ fn logs_without_digests_are_compared_by_their_revisions() {
 }
 
 #[test]
+fn a_member_rejoins_if_the_next_entry_does_not_continue_its_revisions() {
+    let mut cluster = fork("misfit", &typing("put k alice"), &typing("role add writer"));
+    type_in(&cluster, 1, "put k bob; defrag");
+    type_in(&cluster, 2, "get k; defrag");
+    [1, 2].into_iter().for_each(|at| cluster.kill(at));
+    for at in ALL {
+        fs::remove_file(cluster.store(at).join("log-digests")).expect("the saved digests");
+    }
+    cluster.flags.push("--audit-interval=0".to_owned());
+    cluster.start(&[1, 2]);
+    cluster.launch(0);
+    expect_rejoin(&cluster);
+}
+
+#[test]
 fn a_copy_keeps_a_store_with_a_term_that_was_never_compared() {
     let mut cluster = fork("unproven", &typing("put lost 1"), &typing("put other 1"));
     forget_digests(&cluster);

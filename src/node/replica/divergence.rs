@@ -46,6 +46,9 @@ pub(super) struct Divergence {
     suspicion: Option<Suspicion>,
     is_expelled: bool,
     forks: BTreeMap<MemberId, ForkedPeer>,
+    /// The leader, its term, and the index of its entry that does not continue this member's
+    /// revisions. The others may no longer know their revision at the end of this member's log.
+    pub(super) misfit: Option<(MemberId, Term, RaftIndex)>,
     /// Before then this member does not set its data aside.
     may_rejoin_at: Tick,
     free_bytes: Option<u64>,
@@ -61,6 +64,7 @@ impl Divergence {
             suspicion: marks.suspicion.clone(),
             is_expelled: false,
             forks: BTreeMap::new(),
+            misfit: None,
             may_rejoin_at: now.plus_ms(marks.rejoin_wait_ms),
             free_bytes: marks.free_bytes,
             leads_since: None,

@@ -134,7 +134,7 @@ impl Rounds {
             };
             if index < round.committed && context >= round.first {
                 let why = "the leader has committed less than this member";
-                let fork = |member| Fork { member, index: round.committed, why };
+                let fork = |member| Fork { member, index: round.committed, why, is_misfit: false };
                 log.group.fork = log.group.fork.or(log.orderer.leader().map(fork));
             } else if let Some(Round { waiters, .. }) = self.under_way.take() {
                 self.confirmed.extend(waiters.into_iter().map(|waiter| match waiter {

@@ -37,7 +37,17 @@ impl Replica {
         let found = committed
             .find(|point| orderer.contradicts(*point) || self.has_lost(point.index, point.term));
         let found = found.or(last.filter(|last| orderer.differs_at(*last)));
-        found.map(|point| point.index).or(theirs.forked_at.map(RaftIndex))
+        let found = found.map(|point| point.index).or_else(|| self.has_taken_misfit(theirs));
+        found.or(theirs.forked_at.map(RaftIndex))
+    }
+
+    /// The entry that does not continue this member's revisions, if another member has committed
+    /// it under the leader that has sent it.
+    fn has_taken_misfit(&self, theirs: &Standing) -> Option<RaftIndex> {
+        let (leader, term, index) = self.divergence.misfit?;
+        let head = LogPoint::decode(theirs.committed.last()?);
+        let follows = MemberId::from_field(theirs.leader) == Some(leader) && theirs.term == term.0;
+        (follows && head.term == term && head.index >= index).then_some(index)
     }
 
     /// Whether this member leads a term, and another one has committed more in it than this log
@@ -82,7 +92,8 @@ impl Replica {
     ) {
         if self.log.orderer.contradicts(point) {
             let why = "another member has committed other entries than this one";
-            return self.forked(ctx, Fork { member, index: point.index, why }, out);
+            let fork = Fork { member, index: point.index, why, is_misfit: false };
+            return self.forked(ctx, fork, out);
         }
         if self.peers.get(member).is_verified {
             self.log.orderer.digests_mut().note_position(member, point.index);
@@ -91,9 +102,14 @@ impl Replica {
 
     /// A message has shown a fork. A member of an earlier release would never tell who is right.
     pub(super) fn forked(&mut self, ctx: &StepContext, fork: Fork, out: &mut Outbox) {
-        let Fork { member, index, why } = fork;
+        let Fork { member, index, why, is_misfit } = fork;
         let peer = self.peers.get(member);
         if peer.has_digests {
+            if is_misfit {
+                self.divergence.misfit = Some((member, self.log.orderer.term(), index));
+                // New handshakes show which members have taken that entry.
+                out.hang_up.extend(self.state.connected.keys().filter(|id| **id != member));
+            }
             return self.shun(member, peer.life, index, ctx.now, out);
         }
         out.stop(Stop::Fault(format!(
