@@ -49,7 +49,13 @@ pub fn read(text: &str) -> Result<Vec<BenchRun>, String> {
             head.format
         ));
     }
-    let document: LoadedRuns = serde_json::from_str(text).map_err(bad)?;
+    let mut document: LoadedRuns = serde_json::from_str(text).map_err(bad)?;
+    // Release 0.2.0 has one load of a cluster, and does not name it.
+    for run in document.runs.iter_mut().filter(|run| run.scenario == "cluster") {
+        if run.model.is_empty() {
+            run.model = "0.2.0".to_owned();
+        }
+    }
     Ok(document.runs)
 }
 

@@ -2,7 +2,7 @@
 
 use super::result::{BenchRun, ObjectiveCondition, RunStall};
 use super::table::Grid;
-use super::units;
+use super::{units, verdict};
 
 /// The verdict of a run that has an objective.
 pub(super) fn sentence(run: &BenchRun) -> Option<String> {
@@ -10,8 +10,14 @@ pub(super) fn sentence(run: &BenchRun) -> Option<String> {
     if objective.held {
         return Some("The objective held.".to_owned());
     }
+    if let Some(gone) = verdict::gone(run) {
+        return Some(format!("The objective was missed. {gone}"));
+    }
     let missed = objective.conditions.iter().filter(|condition| !condition.held);
     let missed: Vec<_> = missed.map(|one| format!("{}: {}", one.name, found(one))).collect();
+    if missed.is_empty() {
+        return Some("All conditions held until the run was interrupted.".to_owned());
+    }
     Some(format!("The objective was missed ({}).", missed.join("; ")))
 }
 

@@ -14,6 +14,9 @@ use super::latencies::{Latencies, PackedLatencies};
 pub struct BenchRun {
     /// Name of the scenario.
     pub scenario: String,
+    /// Which load the scenario has played, if it has several.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub model: String,
     /// What the user calls this run, such as the server's name.
     pub label: String,
     /// What was asked, as `host:port` or a URL.
@@ -26,6 +29,12 @@ pub struct BenchRun {
     pub warmup_seconds: f64,
     /// How long it counted. The drain after it is not part of it.
     pub measured_seconds: f64,
+    /// A signal has ended it before its time.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_interrupted: bool,
+    /// From then on no operation succeeded, if the server did not come back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gone_at_ms: Option<u64>,
     /// What the scenario was set to.
     pub parameters: Vec<Parameter>,
     /// One for each kind of operation.
@@ -50,7 +59,7 @@ pub struct BenchRun {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ObjectiveResult {
-    /// All conditions held.
+    /// All conditions held, for the whole length of the run.
     pub held: bool,
     /// What had to hold.
     pub conditions: Vec<ObjectiveCondition>,

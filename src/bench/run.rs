@@ -1,6 +1,7 @@
 //! One run: threads that send, and a coordinator that keeps the time, looks at processes and tells
 //! how it goes.
 
+use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
 
@@ -27,6 +28,13 @@ use crate::runtime::clock::Clock;
 const LINGER_MS: u64 = 300;
 /// Between the word to begin and the first operation, so that all threads begin together.
 const LEAD_MS: u64 = 3;
+
+/// The signal that has asked for the result so far, or 0.
+pub static INTERRUPT: AtomicI32 = AtomicI32::new(0);
+
+fn is_interrupted() -> bool {
+    INTERRUPT.load(Ordering::Relaxed) != 0
+}
 
 /// Carries a plan out.
 ///
@@ -143,9 +151,20 @@ impl<'c> RunCoordinator<'c> {
             self.phase = phase.name;
             self.begin(phase, Some(number) == last);
             self.await_all(&WorkerReport::Finished, progress)?;
-            if Some(number) == last {
+            let ends_early = is_interrupted();
+            if ends_early {
+                let now = self.clock.now();
+                if self.opens.is_none_or(|opens| now <= opens) {
+                    return Err("interrupted before the measurement began".to_owned());
+                }
+                self.closes.take_if(|closes| now < *closes);
+            }
+            if ends_early || Some(number) == last {
                 self.close();
                 self.linger(progress)?;
+            }
+            if ends_early {
+                break;
             }
         }
         Ok(())
@@ -179,14 +198,14 @@ impl<'c> RunCoordinator<'c> {
         self.stage.begin(start, end);
     }
 
-    /// Until all threads have said so.
+    /// Until all threads have said so, or a signal comes.
     fn await_all(
         &mut self,
         what: &WorkerReport,
         progress: &mut ProgressLine<'_>,
     ) -> Result<(), String> {
         let mut left = self.common.threads;
-        while left > 0 {
+        while left > 0 && !is_interrupted() {
             let now = self.clock.now();
             self.pass(now, progress);
             match self.told.recv_timeout(self.pause(now)) {
@@ -345,12 +364,15 @@ impl<'c> RunCoordinator<'c> {
             endpoints: self.common.endpoints.iter().map(Endpoint::to_string).collect(),
             warmup_seconds: self.warmup_ms as f64 / 1_000.0,
             measured_seconds: closes.since(opens) as f64 / 1e9,
+            model: self.plan.model.clone(),
+            is_interrupted: is_interrupted(),
             series,
             servers: self.meters.into_iter().map(CostMeter::finish).collect(),
             generator,
             notes: self.notes,
             ..BenchRun::default()
         };
+        run.gone_at_ms = verdict::gone_at_ms(&run);
         run.figures = (self.plan.figures)(&run);
         (self.plan.judge)(&mut run);
         run.notes.extend(verdict::notes(&run));

@@ -72,8 +72,9 @@ pub(super) fn names<'a>(runs: &'a [BenchRun]) -> Vec<String> {
 /// One line about what was run.
 pub(super) fn headline(run: &BenchRun) -> String {
     format!(
-        "{} on {}, {} s measured after {} s of warm-up, from {}",
+        "{}{} on {}, {} s measured after {} s of warm-up, from {}",
         run.scenario,
+        if run.model.is_empty() { String::new() } else { format!(" (model {})", run.model) },
         run.endpoints.join(" "),
         units::digits(run.measured_seconds),
         units::digits(run.warmup_seconds),
@@ -239,6 +240,15 @@ fn generator(runs: &[BenchRun]) -> Grid {
 fn notes(runs: &[BenchRun]) -> Grid {
     let mut grid = Grid::new(NOTES, &["run", "note"], 2);
     for (at, run) in runs.iter().enumerate() {
+        let is_other =
+            |other: &&BenchRun| other.scenario == run.scenario && other.model != run.model;
+        if let Some(other) = runs.iter().find(is_other) {
+            let note = format!(
+                "NOT COMPARABLE: this run has played model {}, and another one model {}.",
+                run.model, other.model
+            );
+            grid.rows.push((at, vec![note]));
+        }
         grid.rows.extend(run.notes.iter().map(|note| (at, vec![note.clone()])));
     }
     grid
@@ -340,5 +350,12 @@ The generator itself
     fn nothing_at_all_is_shown_too() {
         assert_eq!(text(&[]), "");
         assert!(text(&[BenchRun::default()]).starts_with(":  on , 0 s measured"));
+    }
+
+    #[test]
+    fn runs_of_different_models_are_not_compared_silently() {
+        let of = |model: &str| BenchRun { model: model.to_owned(), ..samples::run("", 1) };
+        assert!(!text(&[of("one"), of("one")]).contains("NOT COMPARABLE"));
+        assert_eq!(text(&[of("one"), of("two")]).matches("NOT COMPARABLE").count(), 2);
     }
 }

@@ -1,17 +1,45 @@
 //! What a reader must be told about a run, in sentences: above all where the figures are those of
 //! the generator rather than of the server.
 
-use super::result::BenchRun;
+use super::result::{BenchRun, Series};
 
 /// A generator above this share of its threads' time is likely what is measured.
 const BUSY_SHARE: f64 = 0.8;
 /// Lateness of the generator that is worth a sentence.
 const LAG_NS: u64 = 2_000_000;
+/// A server counts as gone if nothing has succeeded for so long at the end of a run.
+const GONE_MS: u64 = 2_000;
+
+/// When the last operation succeeded, if others failed or waited from then until the end.
+#[must_use]
+pub fn gone_at_ms(run: &BenchRun) -> Option<u64> {
+    let operations = || run.series.iter().filter(|series| !series.is_derived);
+    let points = operations().flat_map(|series| &series.points);
+    let last_ms = points.filter(|point| point.done > 0).map(|point| point.at_ms + point.length_ms);
+    let last_ms = last_ms.max().unwrap_or(0);
+    let has_suffered = |series: &Series| {
+        series.unfinished() > 0
+            || series.points.iter().any(|point| point.at_ms >= last_ms && point.errors > 0)
+    };
+    let is_silent = (last_ms + GONE_MS) as f64 <= run.measured_seconds * 1e3;
+    (is_silent && operations().any(has_suffered)).then_some(last_ms)
+}
+
+/// Says that the server is gone.
+pub(super) fn gone(run: &BenchRun) -> Option<String> {
+    let second = run.gone_at_ms? / 1_000;
+    Some(format!(
+        "The server is dead or unable to serve: nothing has succeeded since second {second}."
+    ))
+}
 
 /// The sentences.
 #[must_use]
 pub fn notes(run: &BenchRun) -> Vec<String> {
-    let mut notes = Vec::new();
+    let mut notes = Vec::from_iter(gone(run));
+    if run.is_interrupted {
+        notes.push("The run was interrupted, so this is the result so far.".to_owned());
+    }
     let seconds = run.measured_seconds;
     let generator = &run.generator;
     let share =
@@ -34,7 +62,7 @@ pub fn notes(run: &BenchRun) -> Vec<String> {
     }
     for series in &run.series {
         let unsent = series.intended.saturating_sub(series.started);
-        if unsent > 0 {
+        if unsent > 0 && run.gone_at_ms.is_none() {
             let (name, due) = (&series.name, series.intended);
             notes.push(format!(
                 "The server did not keep up: {unsent} of {due} operations of {name:?} that were \
@@ -62,7 +90,7 @@ pub fn notes(run: &BenchRun) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::result::{GeneratorCost, Series};
+    use super::super::result::GeneratorCost;
     use super::*;
 
     #[test]
@@ -72,6 +100,7 @@ mod tests {
         run.series = vec![Series { intended: 10, started: 10, ..Series::default() }];
         run.series[0].latency.record(1);
         run.series[0].done = 10;
+        assert_eq!(gone_at_ms(&run), None, "nothing has failed");
         assert!(notes(&run).is_empty(), "{:?}", notes(&run));
         run.generator.cpu_us = 9_000_000;
         assert!(

@@ -1,7 +1,8 @@
 //! `ringbolt bench` against the real process: what is counted adds up.
 
 use std::io::{BufRead as _, BufReader};
-use std::process::{Command, Stdio};
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Child, ChildStderr, Command, Output, Stdio};
 
 use crate::member;
 use crate::member::{Folder, Member, Ports, binary};
@@ -136,9 +137,9 @@ fn mixed_scenarios_count_what_they_did() {
     assert!(all_done(&run, "read") > 100 && all_done(&run, "renew") == 100);
 }
 
-/// Runs `bench cluster` with 100 nodes, and calls `meanwhile` once the measurement has begun.
-/// A busy machine may miss the objective, so the exit code only has to agree with the result.
-fn bench_cluster(endpoints: &str, words: &[&str], meanwhile: impl FnOnce()) -> Value {
+/// Starts `bench cluster` with 100 nodes, and returns once the measurement has begun. The caller
+/// holds the other end of its progress.
+fn start_cluster_load(endpoints: &str, words: &[&str]) -> (Child, BufReader<ChildStderr>) {
     let mut child = Command::new(binary())
         .args(["bench", "cluster", "--scale=0.001", "--json=-", "--endpoints", endpoints])
         .args(words)
@@ -151,9 +152,20 @@ fn bench_cluster(endpoints: &str, words: &[&str], meanwhile: impl FnOnce()) -> V
     while !told.contains(" s  cluster") {
         assert!(progress.read_line(&mut told).expect("text") > 0, "{told}");
     }
+    (child, progress)
+}
+
+fn only_run(output: &Output) -> Value {
+    serde_json::from_slice::<Value>(&output.stdout).expect("JSON")["runs"][0].take()
+}
+
+/// Runs that load, and calls `meanwhile` once the measurement has begun. A busy machine may miss
+/// the objective, so the exit code only has to agree with the result.
+fn bench_cluster(endpoints: &str, words: &[&str], meanwhile: impl FnOnce()) -> Value {
+    let (child, _progress) = start_cluster_load(endpoints, words);
     meanwhile();
     let output = child.wait_with_output().expect("an end");
-    let run = serde_json::from_slice::<Value>(&output.stdout).expect("JSON")["runs"][0].take();
+    let run = only_run(&output);
     assert_eq!(output.status.code(), Some(if run["objective"]["held"] == true { 0 } else { 3 }));
     run
 }
@@ -221,6 +233,33 @@ fn a_cluster_misses_its_objective_when_the_server_stalls() {
     assert_eq!(run["objective"]["held"], false);
     assert!(run["objective"]["stalls"][0]["length_ns"].as_u64() > Some(800_000_000));
     assert_eq!(marks(&run, "leader killed"), 0);
+}
+
+#[test]
+fn no_condition_holds_if_the_server_stays_dead() {
+    let folder = Folder::new("bench");
+    let mut member = Member::start(&folder.path, &Ports::free(), &[]);
+    let words = ["--duration=10s", "--warmup=0s", "--restart-at=never", "--timeout=1s"];
+    let run = bench_cluster(&member.ports.client.clone(), &words, || member.kill());
+    let conditions = run["objective"]["conditions"].as_array().expect("conditions");
+    assert!(conditions.iter().all(|condition| condition["held"] == false), "{conditions:?}");
+    let notes = run["notes"].to_string();
+    assert!(notes.contains("The server is dead") && !notes.contains("did not keep up"), "{notes}");
+}
+
+#[test]
+fn a_signal_gives_the_result_so_far() {
+    let folder = Folder::new("bench");
+    let member = Member::start(&folder.path, &Ports::free(), &[]);
+    let (child, _progress) = start_cluster_load(&member.ports.client, &["--warmup=0s"]);
+    // A shell has its background jobs ignore SIGINT.
+    let sent = Command::new("kill").args(["-TERM", &child.id().to_string()]).status();
+    assert!(sent.expect("kill").success());
+    let output = child.wait_with_output().expect("an end");
+    assert_eq!(output.status.signal(), Some(libc::SIGTERM));
+    let run = only_run(&output);
+    assert!(run["is_interrupted"] == true && run["objective"]["held"] == false);
+    assert!(run["measured_seconds"].as_f64() < Some(60.0) && run["series"][0]["done"] != 0);
 }
 
 #[test]

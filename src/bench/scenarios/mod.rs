@@ -100,11 +100,15 @@ impl Scenario {
 
 /// Makes a thread's load.
 pub type MakeLoad = Box<dyn Fn(Share) -> Box<dyn Load>>;
+/// Says where each connection of a thread leads.
+pub type MakeRoutes = Box<dyn Fn(&Common, Share) -> Vec<LinkRoute>>;
 /// Adds what only this scenario knows to the result.
 pub type Figures = Box<dyn Fn(&BenchRun) -> Vec<Figure>>;
 
 /// A scenario with its flags read.
 pub struct BenchPlan {
+    /// Which load this is, if the scenario has several.
+    pub model: String,
     /// What follows what.
     pub phases: Vec<Phase>,
     /// What is counted apart.
@@ -116,7 +120,7 @@ pub struct BenchPlan {
     /// Figures of its own.
     pub figures: Figures,
     /// Where each connection of a thread leads.
-    pub routes: fn(&Common, Share) -> Vec<LinkRoute>,
+    pub routes: MakeRoutes,
     /// Says how far the run is, in place of the figures of every series.
     pub progress: Option<Box<dyn Fn() -> String>>,
     /// Adds to the result whether the objective held.
@@ -127,12 +131,13 @@ impl BenchPlan {
     /// A plan without figures of its own.
     fn new(phases: Vec<Phase>, series: Vec<&'static str>, load: MakeLoad) -> BenchPlan {
         BenchPlan {
+            model: String::new(),
             phases,
             series,
             derived: &[],
             load,
             figures: Box::new(|_| Vec::new()),
-            routes: in_turns,
+            routes: Box::new(in_turns),
             progress: None,
             judge: Box::new(|_| ()),
         }

@@ -11,6 +11,7 @@ mod search;
 use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::io::Write;
+use std::sync::atomic::Ordering;
 
 use crate::bench::args::{self, BenchArgs};
 use crate::bench::result::{BenchRun, Parameter};
@@ -20,6 +21,7 @@ use crate::bench::{hdrlog, html, json, table};
 use crate::console::args::Invocation;
 use crate::console::program::{Program, Verb};
 use crate::console::progress::ProgressLine;
+use crate::runtime::process::signals::{self, ProcessEnd};
 use crate::runtime::storage::file;
 
 /// The search for the highest rate, as it is called in place of a scenario.
@@ -120,12 +122,24 @@ fn one(
     if let Err(why) = outputs(args).try_for_each(file::check_writable) {
         return fail(err, &why);
     }
+    let heard = signals::on_interrupt(|signal| run::INTERRUPT.store(signal, Ordering::Relaxed));
+    if let Err(why) = heard {
+        return fail(err, &format!("cannot wait for signals: {why}"));
+    }
     let is_quiet = args.is_on("quiet").unwrap_or(false);
     let run = run::run(&plan, &common, &mut ProgressLine { out: err, is_terminal, is_quiet });
     let outcome = run.as_ref().ok().and_then(|run| run.objective.as_ref());
     let code = if outcome.is_some_and(|outcome| !outcome.held) { 3 } else { 0 };
     let shown = run.and_then(|run| show(&[described(run, scenario, args)], args, out));
-    shown.map_or_else(|why| fail(err, &why), |()| code)
+    let code = shown.map_or_else(|why| fail(err, &why), |()| code);
+    match run::INTERRUPT.load(Ordering::Relaxed) {
+        0 => code,
+        // A shell ends its script only if the signal has ended the command.
+        signal => {
+            let _ = out.flush();
+            ProcessEnd::Signal(signal).exit()
+        }
+    }
 }
 
 /// One run of a scenario for another command, which shows by itself what came of it.

@@ -38,7 +38,7 @@ pub fn write(path: &str, text: &str) -> Result<(), String> {
     fs::write(path, text).map_err(|error| format!("cannot write {path}: {error}"))
 }
 
-/// Whether a file can be written there; it is made if it is not there yet.
+/// Whether a file can be written there.
 ///
 /// # Errors
 /// A sentence.
@@ -47,8 +47,11 @@ pub fn check_writable(path: &str) -> Result<(), String> {
     if fs::metadata(path).is_ok_and(|found| found.file_type().is_fifo()) {
         return Ok(());
     }
+    let is_new = fs::symlink_metadata(path).is_err();
     let opened = fs::OpenOptions::new().append(true).create(true).open(path);
-    opened.map(|_| ()).map_err(|error| format!("cannot write {path}: {error}"))
+    // A run without a result leaves no empty file.
+    let checked = opened.and_then(|_| if is_new { fs::remove_file(path) } else { Ok(()) });
+    checked.map_err(|error| format!("cannot write {path}: {error}"))
 }
 
 /// Closes a file that has no name any more, on a thread of its own, since it takes its time. If
@@ -187,6 +190,7 @@ mod tests {
         let folder = scratch.path().to_owned();
         let path = folder.join("result").display().to_string();
         assert_eq!(check_writable(&path), Ok(()));
+        assert!(fs::metadata(&path).is_err(), "the check leaves a file");
         write(&path, "text").expect("a file");
         check_writable(&path).expect("a file");
         assert_eq!(read(&path), Ok("text".to_owned()));

@@ -149,7 +149,17 @@ impl ClusterJournal {
             is_election_missing: self.is_election_awaited.load(Relaxed),
         };
         let tallies = self.tallies.each_ref().map(|tally| lock(tally).clone());
-        let mut objective = judge(&tallies, &faults);
+        // After an interrupt, calls and lists are still under way.
+        let counted = RunFaults {
+            lost_events: faults.lost_events,
+            failed_calls: faults.failed_calls,
+            ..RunFaults::default()
+        };
+        let mut objective = judge(&tallies, if run.is_interrupted { &counted } else { &faults });
+        if run.gone_at_ms.is_some() {
+            objective.conditions.iter_mut().for_each(|condition| condition.held = false);
+        }
+        objective.held &= run.gone_at_ms.is_none() && !run.is_interrupted;
         for stall in &mut objective.stalls {
             stall.unix_ms = self.opened_unix_ms.get().unwrap_or(&0) + stall.at_ms;
         }
@@ -157,8 +167,8 @@ impl ClusterJournal {
         run.marks.clone_from(&lock(&self.marks));
         if let Some(&PlannedRestart { at_ms, .. }) = self.restart.get()
             && faults.cold_caches > 0
+            && let Some(length_ms) = ((run.measured_seconds * 1e3) as u64).checked_sub(at_ms)
         {
-            let length_ms = ((run.measured_seconds * 1e3) as u64).saturating_sub(at_ms);
             run.marks.push(RunMark { at_ms, length_ms, name: RESTART.to_owned() });
         }
         run.marks.sort_by_key(|mark| mark.at_ms);

@@ -68,10 +68,11 @@ fn plan(args: &BenchArgs, common: &Common) -> Result<BenchPlan, String> {
         move |share| load(&model, &journal, share)
     };
     let mut plan = BenchPlan::new(phases, vec!["fill"], Box::new(make));
-    plan.routes = |common, share| {
+    plan.model = "0.2.0".to_owned();
+    plan.routes = Box::new(|common, share| {
         let routes = (0..API_SERVERS).map(|server| route(server, common.endpoints.len()));
         resources_of(share).flat_map(|_| routes.clone()).collect()
-    };
+    });
     if !model.is_fill_only {
         plan.phases.push(common.measured("cluster"));
         (plan.series, plan.derived) = (series::NAMES.to_vec(), series::DERIVED);
