@@ -13,11 +13,8 @@ import (
 	"math/big"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strconv"
-	"syscall"
 	"time"
 
 	"k8s.io/client-go/kubernetes"
@@ -30,14 +27,16 @@ const (
 	readyWithin = 60 * time.Second
 	// Compaction comes every 5 minutes by default, which is later than a run ends.
 	compactEvery = 20 * time.Second
+	// Without kube-controller-manager, nothing makes service accounts.
+	noServiceAccounts = "--disable-admission-plugins=ServiceAccount"
 )
 
 // apiserver is a kube-apiserver process on the judged server.
 type apiserver struct {
-	client  *kubernetes.Clientset
-	process *exec.Cmd
-	exited  chan struct{}
-	log     string
+	*program
+	client *kubernetes.Clientset
+	config *rest.Config
+	pki    *pki
 }
 
 // startAPIServer starts kube-apiserver and returns once it is ready.
@@ -52,47 +51,25 @@ func startAPIServer(
 	if err != nil {
 		return nil, err
 	}
-	a := &apiserver{exited: make(chan struct{}), log: filepath.Join(dir, "kube-apiserver.log")}
-	log, err := os.Create(a.log)
-	if err != nil {
-		return nil, err
-	}
-	a.process = exec.Command(binary,
-		"--etcd-servers="+etcdEndpoint,
+	usual := []string{
+		"--etcd-servers=" + etcdEndpoint,
 		"--bind-address=127.0.0.1",
-		"--secure-port="+strconv.Itoa(port),
-		"--cert-dir="+dir,
-		"--tls-cert-file="+pki.path("server.crt"),
-		"--tls-private-key-file="+pki.path("server.key"),
-		"--client-ca-file="+pki.path("ca.crt"),
+		"--secure-port=" + strconv.Itoa(port),
+		"--cert-dir=" + dir,
+		"--tls-cert-file=" + pki.path("server.crt"),
+		"--tls-private-key-file=" + pki.path("server.key"),
+		"--client-ca-file=" + pki.path("ca.crt"),
 		"--service-account-issuer=https://kubernetes.default.svc",
-		"--service-account-key-file="+pki.path("accounts.key"),
-		"--service-account-signing-key-file="+pki.path("accounts.key"),
+		"--service-account-key-file=" + pki.path("accounts.key"),
+		"--service-account-signing-key-file=" + pki.path("accounts.key"),
 		"--service-cluster-ip-range=10.0.0.0/24",
 		"--authorization-mode=RBAC",
-		// Nothing makes service accounts here: that is kube-controller-manager's work.
-		"--disable-admission-plugins=ServiceAccount",
-	)
-	a.process.Args = append(a.process.Args, flags...)
-	a.process.Stdout, a.process.Stderr = log, log
-	a.process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	started := make(chan error, 1)
-	go func() {
-		// A child whose parent's thread ends gets its Pdeathsig, so this thread stays with it.
-		runtime.LockOSThread()
-		defer runtime.UnlockOSThread()
-		defer close(a.exited)
-		defer log.Close()
-		err := a.process.Start()
-		started <- err
-		if err == nil {
-			a.process.Wait()
-		}
-	}()
-	if err := <-started; err != nil {
+	}
+	a := &apiserver{pki: pki}
+	if a.program, err = startProgram(dir, binary, append(usual, flags...)...); err != nil {
 		return nil, err
 	}
-	a.client, err = kubernetes.NewForConfig(&rest.Config{
+	a.config = &rest.Config{
 		Host: "https://127.0.0.1:" + strconv.Itoa(port),
 		TLSClientConfig: rest.TLSClientConfig{
 			CAFile:   pki.path("ca.crt"),
@@ -101,8 +78,8 @@ func startAPIServer(
 		},
 		ContentConfig: rest.ContentConfig{ContentType: "application/vnd.kubernetes.protobuf"},
 		QPS:           -1,
-	})
-	if err != nil {
+	}
+	if a.client, err = kubernetes.NewForConfig(a.config); err != nil {
 		return nil, err
 	}
 	return a, a.waitReady(ctx)
@@ -123,23 +100,6 @@ func (a *apiserver) waitReady(ctx context.Context) error {
 			return fmt.Errorf("kube-apiserver is not ready within %v: %w", readyWithin, err)
 		case <-time.After(100 * time.Millisecond):
 		}
-	}
-}
-
-// running says whether kube-apiserver still lives.
-func (a *apiserver) running() bool {
-	select {
-	case <-a.exited:
-		return false
-	default:
-		return true
-	}
-}
-
-func (a *apiserver) kill() {
-	if a.running() {
-		a.process.Process.Kill()
-		<-a.exited
 	}
 }
 

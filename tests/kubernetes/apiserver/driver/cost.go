@@ -37,7 +37,7 @@ func (f fleet) measure(ctx context.Context, binary, dir string) (violations int,
 		return 0, err
 	}
 	defer server.Kill()
-	apiserver, err := startAPIServer(ctx, binary, dir, server.Endpoint())
+	apiserver, err := startAPIServer(ctx, binary, dir, server.Endpoint(), noServiceAccounts)
 	if err != nil {
 		return 0, err
 	}

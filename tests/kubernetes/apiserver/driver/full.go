@@ -68,7 +68,7 @@ func overfill(ctx context.Context, binary, dir string) (violations int, err erro
 	if err := os.WriteFile(encryption, config, 0o600); err != nil {
 		return 0, err
 	}
-	f.apiserver, err = startAPIServer(ctx, binary, dir, f.server.Endpoint(),
+	f.apiserver, err = startAPIServer(ctx, binary, dir, f.server.Endpoint(), noServiceAccounts,
 		"--etcd-compaction-interval="+fullCompactEvery.String(),
 		"--etcd-prefix="+fullPrefix,
 		"--encryption-provider-config="+encryption,

@@ -29,6 +29,11 @@ func main() {
 	keep := flag.Bool("keep", false, "keep data and logs even if nothing is wrong")
 	cost := flag.Bool("cost", false, "measure the server's CPU time per pod instead")
 	full := flag.Bool("full", false, "fill the store with the history of one object instead")
+	counts := flag.Bool("census", false, "count the store's calls under a control plane instead")
+	var count census
+	flag.StringVar(&count.sides, "sides", "kubernetes,model", "with -census: what to count again")
+	flag.DurationVar(&count.length, "length", censusLength, "with -census: how long to count")
+	flag.StringVar(&count.results, "results", "../../../perf/results", "with -census: where to save")
 	var size fleet
 	flag.IntVar(&size.nodes, "nodes", 100, "with -cost: hollow nodes")
 	flag.IntVar(&size.pods, "pods", 1000, "with -cost: pods")
@@ -43,6 +48,8 @@ func main() {
 		trial, within = size.measure, runWithin+size.length()
 	} else if *full {
 		trial = overfill
+	} else if *counts {
+		trial, within = count.take, censusSetUp+count.length
 	}
 	klog.SetLogger(logr.Discard()) // What client-go has to say of a crash is expected.
 	if _, err := judged.Binary(); err != nil {
@@ -67,7 +74,7 @@ func main() {
 	case violations > 0:
 		fatal(fmt.Errorf("%d violations", violations))
 	}
-	if !*cost {
+	if !*cost && !*counts {
 		fmt.Println("ok: no violation")
 	}
 }
@@ -105,7 +112,7 @@ func judge(ctx context.Context, binary, dir string) (violations int, err error) 
 		return 0, err
 	}
 	r.report("server", "%s at %s", path, r.server.Endpoint())
-	r.apiserver, err = startAPIServer(ctx, binary, dir, r.server.Endpoint(),
+	r.apiserver, err = startAPIServer(ctx, binary, dir, r.server.Endpoint(), noServiceAccounts,
 		"--etcd-compaction-interval="+compactEvery.String(),
 		// Pods are watched through the cache, configmaps straight from the judged server.
 		"--watch-cache-sizes=configmaps#0",
