@@ -5,3 +5,4 @@ cd "$(dirname "$0")"
 ../build.sh kube-controller-manager kube-scheduler
 go build -trimpath -o ../bin/kwok sigs.k8s.io/kwok/cmd/kwok
 ./run.sh -census "$@"
+exec ../../../perf/pages --census
