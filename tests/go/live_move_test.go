@@ -118,6 +118,9 @@ func TestLiveMove(t *testing.T) {
 		_, err := a.direct.RoleAdd(l.ctx, "late")
 		must(t, err)
 		l.awaitStatus(a, "a change of users or roles")
+		// A member that has not come to that entry yet would call the switch off.
+		b.awaitLog("a change of users or roles")
+		c.awaitLog("a change of users or roles")
 		succeed(t, moveCommand(l.ctx, c.server, "--wait", "--switch"))
 		l.awaitServing()
 		_, err = b.direct.RoleGet(l.ctx, "late")
