@@ -45,14 +45,12 @@ type census struct {
 
 // censusResult is what one side has done in the counted time.
 type censusResult struct {
-	Of         string  `json:"of"`
-	Seconds    float64 `json:"seconds"`
-	Nodes      int     `json:"nodes"`
-	APIServers int     `json:"api_servers"`
-	// The mean time from one list of a resource to the next one by the same API server.
-	ListEverySeconds float64                          `json:"list_every_seconds"`
-	Calls            map[string]map[string]*callCount `json:"calls"`
-	Stored           map[string]storedValues          `json:"stored"`
+	Of         string                           `json:"of"`
+	Seconds    float64                          `json:"seconds"`
+	Nodes      int                              `json:"nodes"`
+	APIServers int                              `json:"api_servers"`
+	Calls      map[string]map[string]*callCount `json:"calls"`
+	Stored     map[string]storedValues          `json:"stored"`
 }
 
 // censusSide starts a load against a store, and returns when the count can begin.
@@ -106,12 +104,8 @@ func (c *census) count(ctx context.Context, name string, start censusSide, dir s
 	if err := context.Cause(ctx); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	var gaps []time.Duration
-	result.Calls, gaps = relay.end()
+	result.Calls = relay.end()
 	result.Seconds, result.Nodes = c.length.Seconds(), censusNodes
-	for _, gap := range gaps {
-		result.ListEverySeconds += gap.Seconds() / float64(len(gaps))
-	}
 	if result.Stored, err = surveyStore(ctx, server.Endpoint()); err != nil {
 		return err
 	}

@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/peer"
 )
 
 // relay passes gRPC calls on to a store, and shows each message to a tally.
@@ -61,14 +60,13 @@ func (r *relay) stop() {
 func (r *relay) pass(_ any, client grpc.ServerStream) error {
 	method, _ := grpc.MethodFromServerStream(client)
 	headers, _ := metadata.FromIncomingContext(client.Context())
-	from, _ := peer.FromContext(client.Context())
 	ctx, cancel := context.WithCancel(metadata.NewOutgoingContext(client.Context(), headers))
 	defer cancel()
 	store, err := r.store.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, method)
 	if err != nil {
 		return err
 	}
-	call := &relayedCall{method: method[strings.LastIndex(method, "/")+1:], connection: from.Addr.String()}
+	call := &relayedCall{method: method[strings.LastIndex(method, "/")+1:]}
 	go func() {
 		defer store.CloseSend()
 		var request []byte

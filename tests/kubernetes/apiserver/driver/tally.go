@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"strings"
 	"sync"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
@@ -28,35 +27,31 @@ type tally struct {
 	counts map[string]map[string]*callCount // nil until the count begins
 	// The last value of each key, and the last key that was created in each folder.
 	values, created map[string][]byte
-	// When each connection has last begun to list a resource, and the times between two lists.
-	listed   map[string]time.Time
-	listGaps []time.Duration
 }
 
 // relayedCall is one call or stream.
 type relayedCall struct {
-	method, connection string
+	method string
 	// What its answers count for.
 	resource, kind string
 	txn            *pb.TxnRequest
 }
 
 func newTally() *tally {
-	return &tally{values: map[string][]byte{}, created: map[string][]byte{}, listed: map[string]time.Time{}}
+	return &tally{values: map[string][]byte{}, created: map[string][]byte{}}
 }
 
 func (t *tally) begin() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.counts, t.listGaps = map[string]map[string]*callCount{}, nil
-	clear(t.listed)
+	t.counts = map[string]map[string]*callCount{}
 }
 
-func (t *tally) end() (counts map[string]map[string]*callCount, listGaps []time.Duration) {
+func (t *tally) end() (counts map[string]map[string]*callCount) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	counts, t.counts = t.counts, nil
-	return counts, t.listGaps
+	return counts
 }
 
 // of gives the count to add to. Outside of the counted time, that is one which is thrown away.
@@ -121,23 +116,15 @@ func (t *tally) sawRequest(call *relayedCall, data []byte) {
 
 func (t *tally) classifyRange(call *relayedCall, request *pb.RangeRequest) {
 	call.resource = resourceOf(request.Key)
-	isPrefix := bytes.HasSuffix(request.Key, []byte("/"))
 	switch {
 	case request.CountOnly:
 		call.kind = "count"
 	case request.KeysOnly:
 		call.kind = "list of keys"
-	case len(request.RangeEnd) == 0 && isPrefix:
-		call.kind = "revision"
 	case len(request.RangeEnd) == 0:
 		call.kind = "get"
 	default:
 		call.kind = "list"
-		list := call.connection + string(request.Key)
-		if last, has := t.listed[list]; has && isPrefix {
-			t.listGaps = append(t.listGaps, time.Since(last))
-		}
-		t.listed[list] = time.Now()
 	}
 }
 
