@@ -20,7 +20,14 @@ WORKLOAD = {
 }
 RESOURCES = {"node leases": "node leases", "nodes": "nodes"} | WORKLOAD
 # Why a figure of the model may differ by more than the tolerance.
-REASONS: dict[str, str] = {}
+REASONS = {
+    "other gets, and compares that fail": "Left out. They are 5 % of the calls for a pod.",
+    "progress requests per minute": "The generator measures the lag of each watch with them.",
+    "lease grants per minute": "Most are for the API server's own registration, whatever the size.",
+    "other calls per minute": "Left out. They do not grow with the cluster.",
+    "events, new in an update": "One write in 13 updates an event. The generator creates one.",
+    "Endpoints, compressed alone": "The made-up field names vary more than the real ones.",
+}
 
 
 class Count:
@@ -55,13 +62,18 @@ class Count:
         others = sum(self.sum(name, ["get", "conflict"]) for name in RESOURCES if name != "pods")
         others += self.sum("pods", ["conflict"])
         yield "replaced pod", "other gets, and compares that fail", others / self.replaced
+        unordered = self.mean("events", ["create"], "descending")
+        yield "100 events", "keys below the one before in their namespace", 100 * unordered
         yield from (("API server", name, value) for name, value in self.of_api_server())
 
     def of_api_server(self) -> Iterator[tuple[str, float]]:
         minutes = self.minutes * self.servers
         watched = self.total(["watch event"], "bytes") / self.servers
         yield "bytes of watch events for each byte written", watched / self.total(WRITES, "bytes")
-        yield "seconds between two lists of a resource", self.saved["list_every_seconds"]
+        # An API server lists its own leases every ten seconds.
+        lists = [self.sum(name, ["list"]) for name in self.saved["calls"] if name != "masterleases"]
+        cached = sum(count > 0 for count in lists)
+        yield "minutes between two lists of a cached resource", minutes * cached / sum(lists)
         listed = sum(self.mean(resource, ["list"], "bytes") for resource in RESOURCES)
         yield "KB for each node in one list of all", listed / 1000 / self.saved["nodes"]
         yield "counts of events per minute", self.sum("events", ["count", "list of keys"]) / minutes
@@ -105,8 +117,10 @@ def values_table(judge: Callable[[str, float, float], str] = reason) -> str:
     for resource, name in RESOURCES.items():
         cells = {"counted / modelled": name}
         model = Count("model").values(resource)
+        reasons = []
         for column, counted in Count("kubernetes").values(resource).items():
-            judge(f"{name}, {column}", counted, model[column])
+            if why := judge(f"{name}, {column}", counted, model[column]):
+                reasons.append(why)
             cells[column] = f"{counted:,.0f} / {model[column]:,.0f}" if counted else "-"
-        rows.append(cells)
+        rows.append(cells | {"why they differ": " ".join(reasons)})
     return comparison.markdown(rows)

@@ -16,7 +16,7 @@ const POOL_BYTES: usize = 16 << 20;
 const POOL_VALUES_MAX: usize = 256;
 const POOL_VALUES_MIN: usize = 4;
 /// A stamp in an object of Kubernetes is written as the text of a UID.
-const UID_BYTES: usize = 36;
+pub(super) const UID_BYTES: usize = 36;
 /// A stamp in other values: run and time.
 const PLAIN_STAMP_BYTES: usize = 16;
 
@@ -47,6 +47,31 @@ impl SizeRange {
 
     fn pick(self, prng: &mut Prng) -> usize {
         self.min + prng.below((self.max - self.min + 1) as u64) as usize
+    }
+}
+
+/// Gives the values that a load writes.
+pub(super) trait ValueSource: Send {
+    /// A value of a key, for a write that is due at `intended`.
+    fn of(&mut self, key: &[u8], intended: Tick) -> &[u8];
+
+    /// The next values are so many bytes shorter, if their objects can grow.
+    fn leave_out(&mut self, _bytes: usize) {}
+}
+
+impl ValueSource for Values {
+    fn of(&mut self, key: &[u8], intended: Tick) -> &[u8] {
+        Values::of(self, key, intended)
+    }
+}
+
+impl ValueSource for Box<dyn ValueSource> {
+    fn of(&mut self, key: &[u8], intended: Tick) -> &[u8] {
+        (**self).of(key, intended)
+    }
+
+    fn leave_out(&mut self, bytes: usize) {
+        (**self).leave_out(bytes);
     }
 }
 
@@ -120,7 +145,7 @@ pub fn stamp(value: &[u8], run: u64) -> Option<Tick> {
 }
 
 /// Two numbers as the text of a UID.
-fn uid(first: u64, second: u64) -> [u8; UID_BYTES] {
+pub(super) fn uid(first: u64, second: u64) -> [u8; UID_BYTES] {
     let digits = u128::from(first) << 64 | u128::from(second);
     let mut text = [b'-'; UID_BYTES];
     let mut shift = 128;
@@ -143,7 +168,7 @@ fn read_uid(text: &[u8; UID_BYTES]) -> Option<(u64, u64)> {
 
 // --- objects ----------------------------------------------------------------------------------
 
-const MAGIC: &[u8] = b"k8s\0";
+pub(super) const MAGIC: &[u8] = b"k8s\0";
 
 fn make(shape: ValueShape, bytes: usize, prng: &mut Prng) -> GeneratedValue {
     match shape {
@@ -197,7 +222,7 @@ fn object(kind: &str, bytes: usize, prng: &mut Prng) -> GeneratedValue {
 
 /// Text as in `managedFields`, container specifications and conditions: field names that come
 /// again and again, and between them names, hashes and times that do not.
-fn filler(bytes: usize, prng: &mut Prng) -> Vec<u8> {
+pub(super) fn filler(bytes: usize, prng: &mut Prng) -> Vec<u8> {
     const FIELDS: [&str; 24] = [
         "{\"f:metadata\":{\"f:labels\":{\".\":{},\"f:app\":{},",
         "\"f:ownerReferences\":{\".\":{},\"k:{\\\"uid\\\":\\\"",

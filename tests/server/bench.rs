@@ -188,19 +188,26 @@ fn count_keys(member: &Member, resource: &str) -> i64 {
 fn a_cluster_is_filled() {
     let folder = Folder::new("bench");
     let member = Member::start(&folder.path, &Ports::free(), &[]);
-    let run = bench(&member, &["cluster", "--scale=0.001", "--fill-only"]);
+    let run = bench(&member, &["cluster", "--model=0.2.0", "--scale=0.001", "--fill-only"]);
     assert!(all_done(&run, "fill") > 0 && run["objective"].is_null());
     let held = ["leases", "minions", "pods", "events"].map(|name| count_keys(&member, name));
     assert_eq!(held, [100, 100, 1_500, 8_300]);
 }
 
 #[test]
-fn a_cluster_is_loaded_and_judged() {
+fn the_light_load_of_a_cluster_is_judged() {
     let folder = Folder::new("bench");
     let member = Member::start(&folder.path, &Ports::free(), &[]);
     let page = folder.path.join("report.html");
     let report = format!("--report={}", page.display());
-    let words = ["--duration=6s", "--warmup=0s", "--compact-every=4s", "--threads=3", &report];
+    let words = [
+        "--duration=6s",
+        "--warmup=0s",
+        "--compact-every=4s",
+        "--threads=3",
+        &report,
+        "--model=0.2.0",
+    ];
     let run = bench_cluster(&member.ports.client, &words, || {
         // Another client's change makes a compare fail.
         let put = member::put("/registry/leases/kube-node-lease/node-000059", "changed");
@@ -218,6 +225,37 @@ fn a_cluster_is_loaded_and_judged() {
     for name in ["compaction", "API server restarts"] {
         assert!(marks(&run, name) == 1 && page.contains(&format!(">{name}</text>")), "{name}");
     }
+}
+
+#[test]
+fn only_kubernetes_1_37_watches_previous_values() {
+    let sent_bytes = |model: &str| {
+        let folder = Folder::new("bench");
+        let member = Member::start(&folder.path, &Ports::free(), &[]);
+        let words =
+            ["--duration=4s", "--warmup=0s", "--restart-at=never", "--list-every=1h", model];
+        let run = bench_cluster(&member.ports.client, &words, || ());
+        assert_eq!(all_done(&run, "get"), 18);
+        let metrics = member.metrics();
+        let name = "etcd_network_client_grpc_sent_bytes_total ";
+        let sent = metrics.lines().find_map(|line| line.strip_prefix(name)?.parse::<f64>().ok());
+        (sent.expect("a metric"), run["model"].clone())
+    };
+    let [older, newer] = ["--model=1.37", "--model=1.38"].map(sent_bytes);
+    assert!(
+        older.0 > 1.5 * newer.0 && older.1 == "1.37" && newer.1 == "1.38",
+        "{older:?} {newer:?}"
+    );
+}
+
+#[test]
+fn each_api_server_lists_each_cached_resource_again_and_again() {
+    let folder = Folder::new("bench");
+    let member = Member::start(&folder.path, &Ports::free(), &[]);
+    let words = ["--duration=4s", "--warmup=0s", "--restart-at=never", "--list-every=2s"];
+    let run = bench_cluster(&member.ports.client, &[&words[..], &["--encrypted"]].concat(), || ());
+    assert!((35..=70).contains(&all_done(&run, "periodic list")));
+    assert_eq!((count_keys(&member, "pods"), &run["model"]), (1_500, &"1.37, encrypted".into()));
 }
 
 #[test]
@@ -240,7 +278,11 @@ fn no_condition_holds_if_the_server_stays_dead() {
     let folder = Folder::new("bench");
     let mut member = Member::start(&folder.path, &Ports::free(), &[]);
     let words = ["--duration=10s", "--warmup=0s", "--restart-at=never", "--timeout=1s"];
-    let run = bench_cluster(&member.ports.client.clone(), &words, || member.kill());
+    let run = bench_cluster(&member.ports.client.clone(), &words, || {
+        // A count of the events that came after the kill would be tried for a minute.
+        std::thread::sleep(std::time::Duration::from_millis(1_500));
+        member.kill();
+    });
     let conditions = run["objective"]["conditions"].as_array().expect("conditions");
     assert!(conditions.iter().all(|condition| condition["held"] == false), "{conditions:?}");
     let notes = run["notes"].to_string();
@@ -279,8 +321,9 @@ fn a_cluster_outlasts_its_leader() {
         members.iter_mut().find(leads).expect("a leader").kill();
     });
     assert_eq!(marks(&run, "leader killed"), 1);
-    assert_eq!(CLUSTER_WRITES.map(|name| all_done(&run, name)), [100, 5, 5, 30, 5, 45]);
-    assert_eq!(all_done(&run, "watch lag"), 5 * 145, "each watch sees each write once");
+    assert_eq!(CLUSTER_WRITES.map(|name| all_done(&run, name)), [100, 4, 5, 40, 5, 41]);
+    assert_eq!(all_done(&run, "workload update"), 75);
+    assert_eq!(all_done(&run, "watch lag"), 5 * 229, "each watch sees each write once");
 }
 
 #[test]

@@ -13,6 +13,8 @@ pub(super) enum Way {
     Stream,
     /// So many keys a request, at one revision.
     Pages(i64),
+    /// The same, with many messages in each answer.
+    StreamedPages(i64),
     /// One answer.
     Unary,
 }
@@ -29,8 +31,9 @@ struct Under {
     link: usize,
     revision: i64,
     keys: u64,
-    /// Where the next page begins, while there is one.
+    /// The key after the last one so far, and whether the answer has said that more follow.
     next: Option<Vec<u8>>,
+    has_more: bool,
 }
 
 /// One thread's lists under way.
@@ -73,13 +76,26 @@ impl Lists {
 
     /// Begins a list on one connection; the next one goes to the next.
     pub(super) fn begin(&mut self, way: Way, link: Option<usize>, op: BenchOp, io: &mut Io) {
+        self.begin_at(0, way, link, op, io);
+    }
+
+    /// The same at a revision; 0: the newest.
+    pub(super) fn begin_at(
+        &mut self,
+        revision: i64,
+        way: Way,
+        link: Option<usize>,
+        op: BenchOp,
+        io: &mut Io,
+    ) {
         self.serial += 1;
         let serial = self.serial;
         let link = link.unwrap_or(serial as usize % io.links());
         let call = io.parts(BenchOp { kind: LIST, key: serial, ..op });
         io.set_timeout(call, self.timeout_ms);
-        let (revision, keys, next) = (0, 0, None);
-        self.under.push(Under { serial, call, way, link, revision, keys, next });
+        let under =
+            Under { serial, call, way, link, revision, keys: 0, next: None, has_more: false };
+        self.under.push(under);
         self.ask(serial, io);
     }
 
@@ -91,16 +107,22 @@ impl Lists {
         let (prefix, requests) = (self.prefix.clone(), self.requests);
         let Some(under) = self.find(serial) else { return };
         let begin = under.next.take().unwrap_or_else(|| prefix.clone());
+        under.has_more = false;
+        let (path, limit) = match under.way {
+            Way::Stream => (path::RANGE_STREAM, 0),
+            Way::StreamedPages(limit) => (path::RANGE_STREAM, limit),
+            Way::Pages(limit) => (path::RANGE, limit),
+            Way::Unary => (path::RANGE, 0),
+        };
         let range = Range {
             key: &begin,
             range_end: &prefix_end(&prefix),
-            limit: if let Way::Pages(limit) = under.way { limit } else { 0 },
+            limit,
             revision: under.revision,
             ..Range::default()
         };
         let mut request = Vec::new();
         range.write(&mut request);
-        let path = if under.way == Way::Stream { path::RANGE_STREAM } else { path::RANGE };
         let op = BenchOp { series: requests, intended: io.now(), kind: REQUEST, key: serial };
         let call = io.call_on(Some(under.link), op, path, &request);
         io.set_timeout(call, self.timeout_ms);
@@ -115,7 +137,7 @@ impl Lists {
     ) -> Result<(), &'static str> {
         let Some(under) = self.find(op.key) else { return Ok(()) };
         let read = match under.way {
-            Way::Stream => RangeSummary::read_streamed(message),
+            Way::Stream | Way::StreamedPages(_) => RangeSummary::read_streamed(message),
             Way::Pages(_) | Way::Unary => RangeSummary::read(message),
         };
         let read = read.map_err(|_| "an answer that cannot be read")?;
@@ -124,8 +146,10 @@ impl Lists {
         if under.revision == 0 {
             under.revision = read.revision;
         }
-        let last = read.last.filter(|_| read.more && under.way != Way::Stream);
-        under.next = last.map(|last| [last.key, &[0]].concat());
+        if let Some(last) = read.last {
+            under.next = Some([last.key, &[0]].concat());
+        }
+        under.has_more |= read.more && under.way != Way::Stream;
         Ok(())
     }
 
@@ -137,7 +161,7 @@ impl Lists {
         }
         let expected = self.expected;
         let Some(under) = self.find(op.key) else { return };
-        if status.is_ok() && under.next.is_some() {
+        if status.is_ok() && under.has_more && under.next.is_some() {
             return self.ask(op.key, io);
         }
         let is_whole = expected.is_none_or(|expected| under.keys == expected);

@@ -3,6 +3,7 @@
 use std::io::Write as _;
 
 use super::objects::KeyOf;
+use crate::base::prng::Prng;
 
 /// Namespaces that pods are spread over.
 const NAMESPACES: u64 = 100;
@@ -47,6 +48,41 @@ pub(super) fn write_event(pod: u64, event: u64, out: &mut Vec<u8>) {
     let hash = pod.wrapping_mul(16).wrapping_add(event) | 0x17b2_0000_0000_0000;
     // Memory takes every byte.
     let _ = write!(out, "{EVENTS}namespace-{:03}/workload-{pod:06}.{hash:016x}", pod % NAMESPACES);
+}
+
+/// `PREFIX/namespace-0004/workload-000042`, with ten workloads in a namespace.
+pub(super) fn workload(prefix: &'static str) -> KeyOf {
+    writes(move |number, out| write_workload(prefix, number, out))
+}
+
+fn write_workload(prefix: &str, number: u64, out: &mut Vec<u8>) -> std::io::Result<()> {
+    write!(out, "{prefix}namespace-{:04}/workload-{number:06}", number / 10)
+}
+
+/// `/registry/pods/namespace-0004/workload-000042-6d4b75cb6d-x7k2p`: each pod belongs to any of so
+/// many workloads, so the keys do not ascend.
+pub(super) fn replica(workloads: u64) -> KeyOf {
+    writes(move |number, out| write_replica(PODS, number, workloads, out))
+}
+
+/// Events about such pods from this number on. Three in a row are about the same one.
+pub(super) fn replica_event(first_pod: u64, workloads: u64) -> KeyOf {
+    writes(move |number, out| {
+        write_replica(EVENTS, first_pod + number / 3, workloads, out)?;
+        write!(out, ".{:016x}", (3 * first_pod + number) | 0x17b2_0000_0000_0000)
+    })
+}
+
+fn write_replica(prefix: &str, pod: u64, workloads: u64, out: &mut Vec<u8>) -> std::io::Result<()> {
+    const LETTERS: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
+    const SUFFIXES: u64 = 27_u64.pow(5);
+    let workload = Prng::new(pod).below(workloads);
+    write_workload(prefix, workload, out)?;
+    write!(out, "-{:010x}-", Prng::new(!workload).next_u64() >> 24)?;
+    // The factor is no multiple of 3, so each number has a suffix of its own.
+    let suffix = pod % SUFFIXES * 9_999_991 % SUFFIXES;
+    out.extend((0..5).map(|place| LETTERS[(suffix / 27_u64.pow(place) % 27) as usize]));
+    Ok(())
 }
 
 /// Keys of no kind in particular below a prefix.

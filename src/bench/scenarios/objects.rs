@@ -5,16 +5,16 @@ use std::ops::Range;
 use crate::base::Tick;
 use crate::bench::engine::{BenchOp, Io};
 use crate::bench::schedule::Share;
-use crate::bench::values::Values;
+use crate::bench::values::{ValueSource, Values};
 use crate::wire::client::message::{Put, TxnSummary, cas_delete, cas_put, path, txn_of_puts};
 
 /// Writes the key of an object by its number.
 pub(super) type KeyOf = Box<dyn Fn(u64, &mut Vec<u8>) + Send>;
 
 /// One thread's objects: what it writes no other thread writes.
-pub(super) struct Objects {
+pub(super) struct Objects<V = Values> {
     key_of: KeyOf,
-    values: Values,
+    pub(super) values: V,
     share: Share,
     /// Where each stands; 0 before it is there.
     revisions: Vec<i64>,
@@ -30,9 +30,9 @@ pub(super) struct Objects {
     scratch: Vec<u8>,
 }
 
-impl Objects {
+impl<V: ValueSource> Objects<V> {
     /// A thread's share of `total` objects.
-    pub(super) fn new(total: u64, key_of: KeyOf, values: Values, share: Share) -> Objects {
+    pub(super) fn new(total: u64, key_of: KeyOf, values: V, share: Share) -> Objects<V> {
         let own = share.of(total) as usize;
         Objects {
             key_of,
@@ -93,7 +93,12 @@ impl Objects {
 
     /// An object drawn at random, or one after it that is not being written.
     pub(super) fn any_free(&mut self, io: &mut Io) -> Option<usize> {
-        self.cursor = io.prng().below(self.len() as u64) as usize;
+        self.free_from(io.prng().below(self.len() as u64) as usize)
+    }
+
+    /// This object, or one after it that is not being written.
+    pub(super) fn free_from(&mut self, own: usize) -> Option<usize> {
+        self.cursor = own;
         self.next_free()
     }
 

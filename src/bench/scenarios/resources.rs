@@ -1,7 +1,6 @@
 //! What the loads of a whole Kubernetes cluster have in common: its scale and its resources.
 
 use super::names;
-use super::objects::KeyOf;
 use crate::bench::args::BenchArgs;
 use crate::bench::values::{SizeRange, ValueShape, Values};
 
@@ -23,10 +22,23 @@ pub(super) enum KubeResource {
     Pods,
     Nodes,
     Events,
+    ReplicaSets,
+    Deployments,
+    EndpointSlices,
+    Endpoints,
 }
 
 impl KubeResource {
-    pub(super) const ALL: [KubeResource; 4] = [Self::Leases, Self::Pods, Self::Nodes, Self::Events];
+    pub(super) const ALL: [KubeResource; 8] = [
+        Self::Leases,
+        Self::Pods,
+        Self::Nodes,
+        Self::Events,
+        Self::ReplicaSets,
+        Self::Deployments,
+        Self::EndpointSlices,
+        Self::Endpoints,
+    ];
 
     pub(super) fn kind(self) -> &'static str {
         match self {
@@ -34,6 +46,10 @@ impl KubeResource {
             Self::Pods => "Pod",
             Self::Nodes => "Node",
             Self::Events => "Event",
+            Self::ReplicaSets => "ReplicaSet",
+            Self::Deployments => "Deployment",
+            Self::EndpointSlices => "EndpointSlice",
+            Self::Endpoints => "Endpoints",
         }
     }
 
@@ -43,15 +59,10 @@ impl KubeResource {
             Self::Pods => names::PODS,
             Self::Nodes => names::NODES,
             Self::Events => names::EVENTS,
-        }
-    }
-
-    pub(super) fn keys(self) -> KeyOf {
-        match self {
-            Self::Leases => names::lease(),
-            Self::Pods => names::pod(),
-            Self::Nodes => names::node(),
-            Self::Events => names::event(0),
+            Self::ReplicaSets => "/registry/replicasets/",
+            Self::Deployments => "/registry/deployments/",
+            Self::EndpointSlices => "/registry/endpointslices/",
+            Self::Endpoints => "/registry/services/endpoints/",
         }
     }
 

@@ -167,11 +167,13 @@ fn described(run: BenchRun, scenario: &Scenario, args: &BenchArgs) -> BenchRun {
         |(name, value): (&str, &str)| Parameter { name: name.to_owned(), value: value.to_owned() };
     let search = if args.text("slo").is_empty() { None } else { Some(SEARCH) };
     let command = ["ringbolt", "bench"].into_iter().chain(search).chain([scenario.name]);
+    // A model has its own connections.
+    let is_used = |(name, _): &(&str, &str)| run.model.is_empty() || *name != "connections";
     BenchRun {
         scenario: scenario.name.to_owned(),
         label: args.text("label").to_owned(),
         command: command.map(str::to_owned).chain(args.given()).collect(),
-        parameters: args.parameters().into_iter().map(parameter).collect(),
+        parameters: args.parameters().into_iter().filter(is_used).map(parameter).collect(),
         ..run
     }
 }

@@ -1,4 +1,4 @@
-//! Leases, nodes and pods: the resources that API servers update and keep in their caches.
+//! The resources that API servers update and keep in their caches: all but events.
 
 use prost::Message as _;
 
@@ -6,6 +6,7 @@ use super::UNREADABLE;
 use super::caches::WatchCaches;
 use super::judgement::JudgedKind;
 use super::model::{ResourceContext, WHOLE, series};
+use super::pod_lives::PodLives;
 use crate::bench::engine::Pace;
 use crate::bench::engine::{BenchCallId, BenchOp, Io, LoadSource, RetriedCall};
 use crate::bench::recorder::SeriesId;
@@ -13,7 +14,8 @@ use crate::bench::scenarios::mixed::LoadPart;
 use crate::bench::scenarios::objects::Objects;
 use crate::bench::scenarios::parts::DATA;
 use crate::bench::scenarios::put::revision_of;
-use crate::bench::values::stamp;
+use crate::bench::scenarios::resources::KubeResource;
+use crate::bench::values::{ValueSource, stamp};
 use crate::wire::client::CallStatus;
 use crate::wire::client::message::{Range, TxnSummary, path};
 use crate::wire::etcdserverpb::{TxnResponse, response_op::Response};
@@ -26,7 +28,11 @@ const GET: u32 = 3;
 
 pub(super) struct CachedResource {
     context: ResourceContext,
-    objects: Objects,
+    objects: Objects<Box<dyn ValueSource>>,
+    /// Without them, calls go to any pod.
+    lives: Option<PodLives>,
+    /// The object that was updated last, and how many more updates it gets.
+    burst: (usize, u32),
     /// Objects that the fill has sent.
     sent: usize,
     caches: WatchCaches,
@@ -35,8 +41,32 @@ pub(super) struct CachedResource {
 impl CachedResource {
     pub(super) fn new(context: ResourceContext) -> CachedResource {
         let held = context.model.held(context.resource);
-        let objects = Objects::new(held, context.resource.keys(), context.values(), WHOLE);
-        CachedResource { caches: WatchCaches::new(context.clone()), context, objects, sent: 0 }
+        let objects = Objects::new(held, context.keys(0), context.values(), WHOLE);
+        let has_lives = context.resource == KubeResource::Pods && !context.model.is_light();
+        let lives = has_lives.then(PodLives::default);
+        let caches = WatchCaches::new(context.clone());
+        CachedResource { caches, context, objects, lives, burst: (0, 0), sent: 0 }
+    }
+
+    /// The object of the next call of a series.
+    fn choose(&mut self, of: SeriesId, io: &mut Io) -> Option<usize> {
+        let objects = &mut self.objects;
+        match (of, &mut self.lives) {
+            (series::RENEW | series::NODE_STATUS, _) => objects.next_free(),
+            (series::WORKLOAD_UPDATE, _) => {
+                self.burst = match self.burst {
+                    (_, 0) => (objects.any_free(io)?, self.context.row().burst - 1),
+                    (own, left) => (objects.free_from(own)?, left - 1),
+                };
+                Some(self.burst.0)
+            }
+            (series::POD_CREATE, None) => Some(objects.add()),
+            (_, None) => objects.any_free(io),
+            (series::POD_CREATE, Some(lives)) => Some(lives.create(objects)),
+            (series::POD_UPDATE, Some(lives)) => lives.next_update(objects, io),
+            (series::POD_DELETE, Some(lives)) => lives.next_delete(objects, io),
+            (_, Some(lives)) => lives.next_get(objects, io),
+        }
     }
 
     /// The objects of one transaction of the fill.
@@ -54,6 +84,8 @@ impl CachedResource {
     fn write_request(&mut self, op: BenchOp) -> &[u8] {
         let own = op.key as usize;
         if op.series != series::POD_DELETE {
+            let missing = self.lives.as_ref().map_or(0, |lives| lives.missing_bytes(own));
+            self.objects.values.leave_out(missing);
             return self.objects.put_request(own, op.intended);
         }
         self.caches.expect_delete(self.objects.key(own), op.intended);
@@ -127,12 +159,7 @@ impl LoadPart for CachedResource {
             }
             return true;
         }
-        let own = match op.series {
-            series::RENEW | series::NODE_STATUS => self.objects.next_free(),
-            series::POD_CREATE => Some(self.objects.add()),
-            _ => self.objects.any_free(io),
-        };
-        let Some(own) = own else { return false };
+        let Some(own) = self.choose(op.series, io) else { return false };
         let link = self.context.any_link(io);
         if op.series == series::GET {
             let mut request = Vec::new();
@@ -177,6 +204,9 @@ impl LoadPart for CachedResource {
                     self.objects.remove(op.key as usize);
                 } else {
                     self.objects.ended(op);
+                }
+                if let Some(lives) = &mut self.lives {
+                    lives.written(op.key as usize);
                 }
                 self.context.written(op, status, io);
             }

@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::UNREADABLE;
 use super::deliveries::EventDeliveries;
 use super::judgement::JudgedKind;
-use super::model::{API_SERVERS, RESTARTED, ResourceContext, series, uncounted};
+use super::model::{API_SERVERS, ModelKind, RESTARTED, ResourceContext, series, uncounted};
 use crate::base::Tick;
 use crate::bench::engine::{BenchCallId, BenchOp, Io};
 use crate::bench::scenarios::lists::{LIST, Lists, REQUEST, Way};
@@ -25,7 +25,7 @@ use crate::wire::etcdserverpb::{WatchProgressRequest, WatchRequest};
 const PROGRESS_EVERY_MS: u64 = 100;
 /// Whatever `--timeout` says, a cache has this long to reach a revision.
 const CATCH_UP_TIMEOUT_MS: u64 = 10_000;
-const LIST_TIMEOUT_MS: u64 = 600_000;
+pub(super) const LIST_TIMEOUT_MS: u64 = 600_000;
 /// The pages of a watch cache's list, where the server has no RangeStream.
 const PAGES: Way = Way::Pages(10_000);
 /// Deletes whose time is remembered: those of two minutes at scale 1.
@@ -164,7 +164,7 @@ impl WatchCaches {
                 let prefix = self.context.resource.prefix().into();
                 let want = WatchOptions {
                     prefix,
-                    prev_kv: false,
+                    prev_kv: self.context.model.kind == ModelKind::Kubernetes137,
                     progress: true,
                     streams: 1,
                     per_stream: 1,

@@ -1,4 +1,4 @@
-//! Events: created on shared leases, counted each minute, and never watched.
+//! Events: created on shared leases, counted now and then, and never watched.
 //!
 //! The server ends the leases. But a new leader may give each its whole time again, which would
 //! spare it this work for the rest of a run. So the load revokes every lease that is overdue.
@@ -8,7 +8,7 @@ use prost::Message as _;
 use super::UNREADABLE;
 use super::event_leases::{EVENTS_PER_LEASE, EventLeases};
 use super::judgement::JudgedKind;
-use super::model::{EVENTS_PER_S, RESTARTED, ResourceContext, series, uncounted};
+use super::model::{RESTARTED, ResourceContext, series, uncounted};
 use crate::base::Tick;
 use crate::bench::engine::{BenchCallId, BenchOp, Io, LoadSource, RetriedCall};
 use crate::bench::scenarios::mixed::LoadPart;
@@ -16,12 +16,15 @@ use crate::bench::scenarios::objects::KeyOf;
 use crate::bench::scenarios::parts::DATA;
 use crate::bench::scenarios::put::revision_of;
 use crate::bench::scenarios::{names, prefix_end};
-use crate::bench::values::Values;
+use crate::bench::values::ValueSource;
 use crate::wire::client::CallStatus;
 use crate::wire::client::message::{Put, Range, cas_put, lease_and_ttl, path, txn_of_puts};
 use crate::wire::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 
-const COUNT_EVERY_MS: u64 = 60_000;
+/// Each of five API servers counts for two API groups, every 96 s on average.
+const COUNT_EVERY_MS: u64 = 9_600;
+const LIGHT_COUNT_EVERY_MS: u64 = 60_000;
+const COUNT_TIMEOUT_MS: u64 = 60_000;
 const TEND_EVERY_MS: u64 = 100;
 /// Added to the life of the events when no load follows the fill.
 const FILL_ONLY_S: f64 = 7.0 * 86_400.0;
@@ -40,7 +43,7 @@ pub(super) struct ExpiringEvents {
     context: ResourceContext,
     leases: EventLeases,
     key_of: KeyOf,
-    values: Values,
+    values: Box<dyn ValueSource>,
     /// Events so far.
     sent: u64,
     fill_began: Tick,
@@ -57,9 +60,10 @@ fn grant_request(ttl_s: f64) -> Vec<u8> {
 impl ExpiringEvents {
     pub(super) fn new(context: ResourceContext) -> ExpiringEvents {
         let held = context.model.held(context.resource);
+        let (_, per_second) = context.row().per_second[0];
         ExpiringEvents {
-            leases: EventLeases::new(held, EVENTS_PER_S * context.model.scale),
-            key_of: context.resource.keys(),
+            leases: EventLeases::new(held, per_second * context.model.scale),
+            key_of: context.keys(0),
             values: context.values(),
             context,
             sent: 0,
@@ -130,6 +134,10 @@ impl ExpiringEvents {
         io.after(io.now().plus_ms(TEND_EVERY_MS), TEND);
     }
 
+    fn count_every_ms(&self) -> u64 {
+        if self.context.model.is_light() { LIGHT_COUNT_EVERY_MS } else { COUNT_EVERY_MS }
+    }
+
     fn count(&self, io: &mut Io) {
         let (key, mut request) = (names::EVENTS.as_bytes(), Vec::new());
         let range_end = &prefix_end(key);
@@ -137,8 +145,8 @@ impl ExpiringEvents {
         let request = RetriedCall::new(self.context.any_link(io), path::RANGE, &request);
         let call =
             io.call_retried(BenchOp { series: series::COUNT, ..uncounted(COUNT, io) }, request);
-        io.set_timeout(call, Some(COUNT_EVERY_MS));
-        io.after(io.now().plus_ms(COUNT_EVERY_MS), COUNT);
+        io.set_timeout(call, Some(COUNT_TIMEOUT_MS));
+        io.after(io.now().plus_ms(self.count_every_ms()), COUNT);
     }
 }
 
@@ -154,11 +162,11 @@ impl LoadPart for ExpiringEvents {
     fn sources(&mut self, io: &mut Io) -> Vec<LoadSource> {
         let common = &self.context.model.common;
         // Other runs' events have other names.
-        self.key_of = names::event(common.run % 1_000_000 * 1_000_000);
+        self.key_of = self.context.keys(common.run % 1_000_000 * 1_000_000);
         self.until = io.until();
         self.leases.close_all();
         io.after(io.now(), TEND);
-        let first_count_ms = common.warmup_ms + common.duration_ms.min(COUNT_EVERY_MS) / 6;
+        let first_count_ms = common.warmup_ms + common.duration_ms.min(self.count_every_ms()) / 6;
         io.after(io.now().plus_ms(first_count_ms), COUNT);
         if let Some(at) = self.context.model.restart_at(io) {
             io.after(at, RESTART);

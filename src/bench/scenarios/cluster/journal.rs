@@ -19,7 +19,7 @@ pub(super) struct ClusterJournal {
     lost_events: AtomicU64,
     /// The newest revision of any answer to a write.
     revision: AtomicI64,
-    tallies: [Mutex<ResourceTally>; 4],
+    tallies: [Mutex<ResourceTally>; KubeResource::ALL.len()],
     marks: Mutex<Vec<RunMark>>,
     /// When the window opened, in milliseconds since 1970.
     opened_unix_ms: OnceLock<u64>,
@@ -140,11 +140,14 @@ impl ClusterJournal {
     }
 
     pub(super) fn judge(&self, run: &mut BenchRun) {
-        let others = [series::GET, series::COUNT, series::COMPACT, series::WATCH_LAG];
+        let others =
+            [series::GET, series::COUNT, series::COMPACT, series::WATCH_LAG, series::PERIODIC_LIST];
+        let writes =
+            run.series[..=series::EVENT.0].iter().chain([&run.series[series::WORKLOAD_UPDATE.0]]);
         let faults = RunFaults {
             lost_events: self.lost_events.load(Relaxed),
             failed_calls: others.iter().flat_map(|id| run.series[id.0].errors.values()).sum(),
-            unsent_writes: run.series[..=series::EVENT.0].iter().map(Series::unfinished).sum(),
+            unsent_writes: writes.map(Series::unfinished).sum(),
             cold_caches: self.cold_caches.load(Relaxed),
             is_election_missing: self.is_election_awaited.load(Relaxed),
         };

@@ -65,7 +65,7 @@ pub(super) struct RunFaults {
     pub(super) unsent_writes: u64,
     pub(super) cold_caches: u64,
     pub(super) lost_events: u64,
-    /// Gets, counts and compactions that failed, and watches that were cancelled.
+    /// Gets, counts, lists and compactions that failed, and watches that were cancelled.
     pub(super) failed_calls: u64,
     /// Five seconds were left out, but no other leader followed.
     pub(super) is_election_missing: bool,

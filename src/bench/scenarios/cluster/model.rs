@@ -4,13 +4,17 @@ use std::sync::Arc;
 
 use super::journal::ClusterJournal;
 use super::judgement::JudgedKind;
+use super::object_values::{EncryptedValues, ObjectValues};
+use super::rows::{self, ResourceRow};
 use crate::base::Tick;
 use crate::bench::args::{BenchArgs, Common};
 use crate::bench::engine::{BenchOp, Io, LoadSource, Pace, RetriedCall};
 use crate::bench::recorder::SeriesId;
-use crate::bench::scenarios::resources::{KubeResource, NODES, read_scale};
+use crate::bench::scenarios::names;
+use crate::bench::scenarios::objects::KeyOf;
+use crate::bench::scenarios::resources::{KubeResource, read_scale};
 use crate::bench::schedule::{Schedule, Share};
-use crate::bench::values::{SizeRange, Values};
+use crate::bench::values::{SizeRange, ValueSource};
 use crate::wire::client::CallStatus;
 
 pub(super) const API_SERVERS: usize = 5;
@@ -18,7 +22,9 @@ pub(super) const API_SERVERS: usize = 5;
 pub(super) const RESTARTED: usize = API_SERVERS - 1;
 /// It takes no new calls for so long before it closes its connections.
 const DRAIN_MS: u64 = 500;
-pub(super) const EVENTS_PER_S: f64 = 4_500.0;
+/// The default of `--connections`. It only gives room for calls.
+const CONNECTIONS: usize = 20;
+const THREADS_MAX: usize = 4;
 /// A thread shares no resource with another.
 pub(super) const WHOLE: Share = Share { worker: 0, workers: 1 };
 /// Transactions of a resource under way during the fill, and the time that each may take.
@@ -28,7 +34,7 @@ const FILL_TIMEOUT_MS: u64 = 120_000;
 pub(super) mod series {
     use super::SeriesId;
 
-    pub const NAMES: [&str; 13] = [
+    pub const NAMES: [&str; 15] = [
         "renew",
         "node status",
         "pod create",
@@ -42,8 +48,10 @@ pub(super) mod series {
         "all writes",
         "watch lag",
         "watch behind",
+        "workload update",
+        "periodic list",
     ];
-    pub const DERIVED: &[&str] = NAMES.split_at(WRITES.0).1;
+    pub const DERIVED: &[&str] = NAMES.split_at(WORKLOAD_UPDATE.0).0.split_at(WRITES.0).1;
     pub const RENEW: SeriesId = SeriesId(0);
     pub const NODE_STATUS: SeriesId = SeriesId(1);
     pub const POD_CREATE: SeriesId = SeriesId(2);
@@ -57,45 +65,28 @@ pub(super) mod series {
     pub const WRITES: SeriesId = SeriesId(10);
     pub const WATCH_LAG: SeriesId = SeriesId(11);
     pub const WATCH_BEHIND: SeriesId = SeriesId(12);
+    pub const WORKLOAD_UPDATE: SeriesId = SeriesId(13);
+    pub const PERIODIC_LIST: SeriesId = SeriesId(14);
 }
 
-/// A resource at scale 1.
-struct ResourceRow {
-    held: f64,
-    bytes: usize,
-    per_second: &'static [(SeriesId, f64)],
-}
-
-fn row(resource: KubeResource) -> ResourceRow {
-    use series::{EVENT, GET, NODE_STATUS, POD_CREATE, POD_DELETE, POD_UPDATE, RENEW};
-    match resource {
-        KubeResource::Leases => {
-            ResourceRow { held: NODES, bytes: 870, per_second: &[(RENEW, 10_000.0)] }
-        }
-        KubeResource::Nodes => {
-            ResourceRow { held: NODES, bytes: 10_000, per_second: &[(NODE_STATUS, 490.0)] }
-        }
-        KubeResource::Pods => ResourceRow {
-            held: 1_500_000.0,
-            bytes: 10_000,
-            per_second: &[
-                (POD_CREATE, 500.0),
-                (POD_UPDATE, 3_000.0),
-                (POD_DELETE, 500.0),
-                (GET, 200.0),
-            ],
-        },
-        KubeResource::Events => {
-            ResourceRow { held: 8_300_000.0, bytes: 700, per_second: &[(EVENT, EVENTS_PER_S)] }
-        }
-    }
+/// Whose load is played.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ModelKind {
+    Kubernetes137,
+    /// Its watches ask for no previous values.
+    Kubernetes138,
+    /// What release 0.2.0 has assumed. It is much lighter than Kubernetes.
+    Light,
 }
 
 /// The flags of a run, checked.
 pub(super) struct ClusterModel {
     pub(super) common: Common,
+    pub(super) kind: ModelKind,
+    pub(super) is_encrypted: bool,
     pub(super) scale: f64,
     pub(super) compact_every_ms: u64,
+    pub(super) list_every_ms: u64,
     pub(super) is_fill_only: bool,
     restart_at_ms: Option<u64>,
 }
@@ -104,8 +95,16 @@ impl ClusterModel {
     pub(super) fn read(args: &BenchArgs, common: &Common) -> Result<ClusterModel, String> {
         let model = ClusterModel {
             common: common.clone(),
+            kind: match args.text("model") {
+                "1.37" => ModelKind::Kubernetes137,
+                "1.38" => ModelKind::Kubernetes138,
+                "0.2.0" => ModelKind::Light,
+                _ => return Err("--model is 1.37, 1.38 or 0.2.0".to_owned()),
+            },
+            is_encrypted: args.is_on("encrypted")?,
             scale: read_scale(args)?,
             compact_every_ms: args.ms("compact-every")?,
+            list_every_ms: args.ms("list-every")?,
             is_fill_only: args.is_on("fill-only")?,
             restart_at_ms: match args.text("restart-at") {
                 "" => Some(common.duration_ms / 3),
@@ -115,10 +114,12 @@ impl ClusterModel {
         };
         let why = if common.rate > 0.0 || common.total.is_some() {
             "cluster takes --scale and --duration in place of --rate and --total"
-        } else if common.connections != API_SERVERS * KubeResource::ALL.len() {
-            "five API servers have four connections each: leave out --connections"
-        } else if common.threads > KubeResource::ALL.len() {
-            "--threads is at most 4 here, one for each resource"
+        } else if common.connections != CONNECTIONS {
+            "five API servers have a connection for each resource: leave out --connections"
+        } else if common.threads > THREADS_MAX {
+            "--threads is at most 4 here, since a resource stays on one thread"
+        } else if model.list_every_ms == 0 {
+            "--list-every must be above 0"
         } else if model.compact_every_ms == 0 {
             "--compact-every must be above 0"
         } else if model.restart_at_ms >= Some(common.duration_ms) {
@@ -129,9 +130,21 @@ impl ClusterModel {
         Err(why.to_owned())
     }
 
+    pub(super) fn is_light(&self) -> bool {
+        self.kind == ModelKind::Light
+    }
+
+    pub(super) fn resources(&self) -> &'static [KubeResource] {
+        if self.is_light() { &KubeResource::ALL[..4] } else { &KubeResource::ALL }
+    }
+
+    pub(super) fn row(&self, resource: KubeResource) -> ResourceRow {
+        if self.is_light() { rows::assumed(resource) } else { rows::counted(resource) }
+    }
+
     /// How many objects of a resource the store holds.
     pub(super) fn held(&self, resource: KubeResource) -> u64 {
-        (row(resource).held * self.scale).round() as u64
+        (self.row(resource).held * self.scale).round() as u64
     }
 
     /// When the API server restarts. Only the measured phase can tell.
@@ -152,14 +165,39 @@ pub(super) struct ResourceContext {
 }
 
 impl ResourceContext {
-    pub(super) fn values(&self) -> Values {
+    pub(super) fn row(&self) -> ResourceRow {
+        self.model.row(self.resource)
+    }
+
+    pub(super) fn values(&self) -> Box<dyn ValueSource> {
         let Common { seed, run, .. } = self.model.common;
-        self.resource.values(SizeRange::fixed(row(self.resource).bytes), seed, run)
+        let form = self.row().form;
+        if self.model.is_encrypted {
+            Box::new(EncryptedValues::new(form.bytes, run))
+        } else if self.model.is_light() {
+            Box::new(self.resource.values(SizeRange::fixed(form.bytes), seed, run))
+        } else {
+            Box::new(ObjectValues::new(form, seed, run))
+        }
+    }
+
+    /// The keys of the resource. Events are about the pods from `first_pod` on.
+    pub(super) fn keys(&self, first_pod: u64) -> KeyOf {
+        let workloads = || self.model.held(KubeResource::Deployments);
+        match self.resource {
+            KubeResource::Leases => names::lease(),
+            KubeResource::Nodes => names::node(),
+            KubeResource::Pods if self.model.is_light() => names::pod(),
+            KubeResource::Events if self.model.is_light() => names::event(first_pod),
+            KubeResource::Pods => names::replica(workloads()),
+            KubeResource::Events => names::replica_event(first_pod, workloads()),
+            other => names::workload(other.prefix()),
+        }
     }
 
     /// Objects in one transaction of the fill. etcd takes 128 operations and 1.5 MiB by default.
     pub(super) fn batch(&self) -> usize {
-        (500_000 / row(self.resource).bytes).min(125)
+        (500_000 / self.row().form.bytes).min(125)
     }
 
     /// The source of so many calls that fill the store.
@@ -191,7 +229,7 @@ impl ResourceContext {
     /// The open loops of the resource.
     pub(super) fn sources(&self) -> Vec<LoadSource> {
         let ClusterModel { common, scale, .. } = &*self.model;
-        let sources = row(self.resource).per_second.iter().map(|&(series, rate)| {
+        let sources = self.row().per_second.into_iter().map(|(series, rate)| {
             let seed = common.seed.wrapping_add(series.0 as u64);
             let pace = Pace::Open(Schedule::new(rate * scale, common.arrivals, seed, WHOLE));
             LoadSource { pace, total: None, series }
