@@ -164,6 +164,9 @@ impl Group {
         self.forks.as_mut().expect("a seed with forks").has_begun = true;
         // What the clients have seen at other members no longer binds the member that they call.
         self.clients.iter_mut().for_each(GroupClient::forget_calls);
+        for owed in self.members.iter_mut().filter_map(|member| member.owed.as_mut()) {
+            *owed = Revision(0);
+        }
     }
 
     fn pass_up_to(&mut self, ms: u64) {
@@ -240,6 +243,15 @@ impl Group {
 
     fn have_forked(&self, one: usize, other: usize) -> bool {
         self.members[one].dir.history.has_forked_from(&self.members[other].dir.history)
+    }
+
+    /// Whether a term has had two leaders, and one member has found that it has other entries than
+    /// another one. Those may have been acknowledged, even if it does not know them as committed.
+    fn have_rival_entries(&self, one: usize, other: usize) -> bool {
+        let forks = self.forks.as_ref().expect("a seed with forks");
+        let (id, life) = (self.members[other].id(), self.members[other].life.into());
+        forks.leaders.values().any(|all| all.len() > 1)
+            && self.members[one].log().is_some_and(|log| log.remembers_fork(id, life))
     }
 
     /// Two members have shaken hands.
@@ -341,6 +353,7 @@ impl Group {
         let agree = |one: usize, other: usize| {
             let has_same_hash = hashes.get(&one).is_some_and(|own| hashes.get(&other) == Some(own));
             !self.have_forked(one, other)
+                && !self.have_rival_entries(one, other)
                 && (has_same_hash || !is_misapplied(one) && !is_misapplied(other))
         };
         let subset = |bits: usize| {

@@ -103,7 +103,7 @@ pub(super) struct SimMember {
     pub(super) waking: Vec<Option<Tick>>,
     observed: RingIndex,
     /// The revision that it has to reach before it serves.
-    owed: Option<Revision>,
+    pub(super) owed: Option<Revision>,
     pub(super) replies: BTreeMap<CallId, Reply>,
     /// The members as its connections know them.
     pub(super) told: Arc<Members>,
