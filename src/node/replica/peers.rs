@@ -132,9 +132,9 @@ impl PeerTable {
     }
 
     /// Returns whether a member has to be told that this one has committed an entry.
-    pub(super) fn tell(&mut self, member: MemberId, committed: RaftIndex) -> bool {
+    pub(super) fn tell(&mut self, member: MemberId, committed: RaftIndex, repeats: bool) -> bool {
         let peer = self.0.get_mut(&member).filter(|peer| peer.has_digests);
-        peer.is_some_and(|peer| peer.told.replace(committed) != Some(committed))
+        peer.is_some_and(|peer| peer.told.replace(committed) != Some(committed) || repeats)
     }
 
     pub(super) fn heard(&mut self, message: &Message, now: Tick) {

@@ -70,11 +70,13 @@ impl Replica {
         proven_equal(&committed, audited, |index| self.log.orderer.point(index))
     }
 
-    /// Tells the other members how far this one has committed, if that has changed.
+    /// Tells the other members how far this one has committed, if that has changed. A member in
+    /// doubt repeats it: another one that was behind could not compare it the first time.
     pub(super) fn tell_committed(&mut self, out: &mut Outbox) {
         let head = self.log.orderer.digests().head();
+        let repeats = self.divergence.is_in_doubt();
         for id in self.state.connected.keys() {
-            if self.peers.tell(*id, head.index) {
+            if self.peers.tell(*id, head.index, repeats) {
                 out.peers.push((*id, PeerMessage::Committed(head)));
             }
         }
