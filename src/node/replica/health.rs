@@ -159,6 +159,8 @@ impl Progress {
     /// Another member leads, or none does. What was committed stays so.
     pub(super) fn leader_changed(&mut self) {
         self.leader.is_ahead = false;
+        // A new leader is not to blame for the time that entries have waited before.
+        self.commit.ticks = 0;
     }
 
     /// An append has come from the leader, or a part of one.
@@ -265,6 +267,19 @@ mod tests {
         assert_eq!(gives_up_at(100, 6), Some(18));
         assert_eq!(gives_up_at(9, 0), None, "the write takes less than an election timeout");
         assert_eq!(gives_up_at(30, 12), None, "all disks are slow");
+    }
+
+    #[test]
+    fn a_new_leader_gets_a_whole_election_timeout_to_commit() {
+        let mut health = Progress::new(10);
+        (0..=30).for_each(|_| health.commit.tick(Some(RaftIndex(0))));
+        health.leader_changed();
+        let starved = VoterCounts { starved: 2, storing: 0, ..WELL };
+        let gives_up_at = (1..30).find(|_| {
+            health.commit.tick(Some(RaftIndex(0)));
+            health.obstacle(starved, RaftIndex(1), RaftIndex(1)).is_some()
+        });
+        assert_eq!(gives_up_at, Some(10));
     }
 
     #[test]
