@@ -130,6 +130,9 @@ pub struct LogDigests {
     /// The member has agreed with a quorum on all of its state at this entry, so earlier digests
     /// need not be known. `None`: an audit has found a difference since, and no quorum on its side.
     pub audited: Option<RaftIndex>,
+    /// The store goes back to a copy of this member's, and no audit has confirmed it since. So it
+    /// has any error that the original had.
+    pub copy_of: Option<MemberId>,
 }
 
 impl std::fmt::Debug for LogDigests {
@@ -143,7 +146,12 @@ impl LogDigests {
     #[must_use]
     pub fn new(point: LogPoint) -> LogDigests {
         let points = vec![KeptPoint { point, is_milestone: true }];
-        LogDigests { points, positions: BTreeSet::new(), audited: Some(RaftIndex(0)) }
+        LogDigests {
+            points,
+            positions: BTreeSet::new(),
+            audited: Some(RaftIndex(0)),
+            copy_of: None,
+        }
     }
 
     /// The newest committed entry.
@@ -238,7 +246,7 @@ impl LogDigests {
         let earlier = self.points.iter().copied().take_while(|kept| kept.point.index < index);
         let points = earlier.chain([KeptPoint { point: last, is_milestone }]).collect();
         let audited = self.audited.map(|audited| audited.min(index));
-        LogDigests { points, positions: self.positions.clone(), audited }
+        LogDigests { points, positions: self.positions.clone(), audited, copy_of: self.copy_of }
     }
 
     /// The digests for a file, or for a member that copies the store.
@@ -255,6 +263,7 @@ impl LogDigests {
             members: self.positions.iter().map(|(member, _)| member.0).collect(),
             positions: self.positions.iter().map(|(_, index)| index.0).collect(),
             audited: self.audited.map(|index| index.0),
+            copy_of: MemberId::to_field(self.copy_of),
         }
     }
 
@@ -272,6 +281,7 @@ impl LogDigests {
             members,
             positions,
             audited,
+            copy_of,
         } = digests;
         let lengths = [terms.len(), digests.len(), revisions.len(), is_milestone.len()];
         let is_valid = !indexes.is_empty()
@@ -296,6 +306,7 @@ impl LogDigests {
             points: (0..indexes.len()).map(point).collect(),
             positions: members.zip(positions.iter().copied().map(RaftIndex)).collect(),
             audited: audited.map(RaftIndex),
+            copy_of: MemberId::from_field(*copy_of),
         })
     }
 }

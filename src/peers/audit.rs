@@ -55,14 +55,16 @@ fn decode_question(question: pb::AuditQuestion) -> Result<AuditQuestion, Malform
 }
 
 fn encode_answer(answer: &AuditAnswer) -> pb::AuditAnswer {
-    let AuditAnswer { number, member, life, release, sums, cost_ns } = *answer;
+    let AuditAnswer { number, member, life, release, sums, cost_ns, copy_of } = *answer;
+    let copy_of = MemberId::to_field(copy_of);
     let sums = sums.map(Vec::from).unwrap_or_default();
-    pb::AuditAnswer { number, member: member.0, life, release, sums, cost_ns }
+    pb::AuditAnswer { number, member: member.0, life, release, sums, cost_ns, copy_of }
 }
 
 /// A later release may have more sums. Those that this one knows come first.
 fn decode_answer(answer: &pb::AuditAnswer) -> AuditAnswer {
-    let pb::AuditAnswer { number, member, life, release, cost_ns, .. } = *answer;
+    let pb::AuditAnswer { number, member, life, release, cost_ns, copy_of, .. } = *answer;
+    let copy_of = MemberId::from_field(copy_of);
     let sums = answer.sums.first_chunk().copied();
-    AuditAnswer { number, member: MemberId(member), life, release, sums, cost_ns }
+    AuditAnswer { number, member: MemberId(member), life, release, sums, cost_ns, copy_of }
 }

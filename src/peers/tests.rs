@@ -179,8 +179,15 @@ fn audits() -> Vec<PeerMessage> {
         span,
         pass,
     };
-    let answer =
-        |sums| AuditAnswer { number: 3, member: FROM, life: 4, release: 5, sums, cost_ns: 6 };
+    let answer = |sums| AuditAnswer {
+        number: 3,
+        member: FROM,
+        life: 4,
+        release: 5,
+        sums,
+        cost_ns: 6,
+        copy_of: Some(FROM),
+    };
     let keys = AuditSpan::Keys { after: "a".into(), upto: "b".into() };
     let answers = vec![answer(None), answer(Some([1, 2, 3, 4, 5, 6]))];
     let all = [

@@ -205,6 +205,23 @@ fn a_copy_keeps_a_store_with_a_term_that_was_never_compared() {
     wait_for("the metric", || metric(cluster.member(0), "ringbolt_set_aside_folders") == 1.0);
 }
 
+#[test]
+fn a_copy_of_an_odd_leader_does_not_help_to_outvote_a_good_member() {
+    const UNDECIDED: &str = "members differ, and no quorum agrees";
+    let mut cluster = fork("copied-odd", &typing("put k alice"), &typing("put k carol"));
+    cluster.kill(2);
+    forget_digests(&cluster);
+    cluster.start(&[0]);
+    let id = run(cluster.status(0)).header.expect("a header").member_id;
+    type_in(&cluster, run(cluster.leader()), &format!("move-leader {id:x}"));
+    cluster.member(1).wait_logged(UNDECIDED);
+    cluster.wipe(2);
+    cluster.start(&[2]);
+    cluster.member(2).wait_logged(UNDECIDED);
+    assert_eq!(type_in(&cluster, 1, "get k --print-value-only"), "carol\n");
+    assert!(!ALL.into_iter().any(|at| cluster.member(at).has_logged(SUSPECT)));
+}
+
 /// The audit names the part of the state in which member 0 differs, and that member stops serving.
 fn expect_difference(
     part: &str,

@@ -1,5 +1,7 @@
 //! What a member concludes from all answers to one question.
 
+use std::collections::BTreeSet;
+
 use super::AuditAnswer;
 use crate::base::MemberId;
 use crate::base::audit::AuditPart;
@@ -14,7 +16,7 @@ pub enum Standpoint {
     Contradicted,
     /// The same, but the releases differ. They may compute different sums for the same state.
     AgainstOtherRelease,
-    /// No quorum agrees on any state.
+    /// No quorum agrees on any state, or only one that depends on copies of a store.
     Undecided,
 }
 
@@ -31,6 +33,20 @@ pub struct AuditFinding {
     pub parts: Vec<AuditPart>,
 }
 
+/// Whether the voters on one side are a quorum, and more witnesses than all other voters.
+pub(in crate::node) fn prevail(
+    is_on_side: impl Fn(MemberId) -> bool,
+    answers: &[AuditAnswer],
+    members: &Members,
+) -> bool {
+    let witness = |id: &MemberId| {
+        answers.iter().find(|it| it.member == *id).and_then(|it| it.copy_of).unwrap_or(*id)
+    };
+    let witnesses = |ids: &[MemberId]| ids.iter().map(witness).collect::<BTreeSet<_>>().len();
+    let (side, others): (Vec<_>, Vec<_>) = members.voters().partition(|id| is_on_side(*id));
+    side.len() >= members.quorum() && witnesses(&side) > witnesses(&others)
+}
+
 /// The finding of the member `own`. `None`: it could not tell, or no other member could.
 pub(in crate::node) fn judge(
     own: MemberId,
@@ -42,8 +58,13 @@ pub(in crate::node) fn judge(
     let answer_of = |id| answers.iter().find(|it| it.member == id).filter(|it| it.sums.is_some());
     // Each member counts once, however often the leader lists it.
     let told: Vec<&AuditAnswer> = members.iter().filter_map(|(id, _)| answer_of(id)).collect();
+    let is_unanimous = told.iter().all(|answer| answer.sums == mine.sums);
     let has_quorum = |counts: &dyn Fn(&AuditAnswer) -> bool| {
-        members.voters().filter_map(answer_of).filter(|it| counts(it)).count() >= members.quorum()
+        let is_on_side = |id| answer_of(id).is_some_and(counts);
+        match is_unanimous {
+            true => members.voters().filter(|id| is_on_side(*id)).count() >= members.quorum(),
+            false => prevail(is_on_side, answers, members),
+        }
     };
     let prevails = |one: &AuditAnswer| has_quorum(&|other| other.sums == one.sums);
     let standpoint = match told.iter().find(|answer| prevails(answer)) {
@@ -77,8 +98,9 @@ mod tests {
     use crate::base::members::{Member, MemberRole};
 
     /// The standpoint of the first member. Each letter is a member's state, and `-` one that cannot
-    /// tell. A capital letter has another release. Members after `voters` are learners.
-    fn standpoint(states: &str, voters: u64) -> Option<Standpoint> {
+    /// tell. A capital letter has another release. Members after `voters` are learners. A digit in
+    /// `copies` is the member whose store the member at that place has copied.
+    fn standpoint(states: &str, copies: &str, voters: u64) -> Option<Standpoint> {
         let role = |id| if id <= voters { MemberRole::Voter } else { MemberRole::Learner };
         let member = |id| (MemberId(id), Member { role: role(id), ..Member::default() });
         let members = Members::founding((1..=states.len() as u64).map(member));
@@ -89,6 +111,9 @@ mod tests {
             release: state.is_ascii_uppercase().into(),
             sums: (state != b'-').then_some([state.to_ascii_lowercase().into(); 6]),
             cost_ns: 0,
+            copy_of: (copies.chars().nth(id as usize - 1))
+                .and_then(|copy| copy.to_digit(10))
+                .map(|source| MemberId(source.into())),
         };
         let mut answers = Vec::from_iter((1..).zip(states.bytes()).map(answer));
         answers.extend(answers.clone());
@@ -112,7 +137,24 @@ mod tests {
             ("-bb", 3, None),
             ("a--", 3, None),
         ] {
-            assert_eq!(standpoint(states, voters), expected, "{states}");
+            assert_eq!(standpoint(states, "", voters), expected, "{states}");
+        }
+    }
+
+    #[test]
+    fn a_store_and_its_copies_are_one_witness() {
+        for (states, copies, voters, expected) in [
+            ("abb", "--2", 3, Undecided),
+            ("aab", "-1-", 3, Undecided),
+            ("abb", "-11", 3, Undecided),
+            ("abb", "2--", 3, Contradicted),
+            ("aa-", "-1-", 3, WithQuorum),
+            ("aaab", "-11-", 3, WithQuorum),
+            ("aabbb", "---33", 5, Undecided),
+            ("abbbb", "--22-", 5, Contradicted),
+            ("abbb-", "--2--", 5, Undecided),
+        ] {
+            assert_eq!(standpoint(states, copies, voters), Some(expected), "{states} {copies}");
         }
     }
 }

@@ -16,6 +16,8 @@
 //! Invariants:
 //! - A member is contradicted only by a quorum of voters that agree with each other, and run its
 //!   release.
+//! - A store and its copies are one **witness**, since an error is copied too. A copy becomes a
+//!   witness of its own when most witnesses have agreed with it on a whole pass.
 //! - A member that cannot tell, for example after a compaction, neither agrees nor differs.
 //!
 //! Must not: raise an alarm, or trust the leader more than any other member.
@@ -34,8 +36,8 @@ use crate::base::{MemberId, RaftIndex, Revision, Sub};
 use crate::orderer::RAFT_NUMBER_MAX;
 use crate::wire::peer as pb;
 
-pub(super) use judgement::judge;
 pub use judgement::{AuditFinding, Standpoint};
+pub(super) use judgement::{judge, prevail};
 pub(super) use pass::{Lives, Passes};
 pub(super) use state_sums::StateSums;
 
@@ -82,6 +84,8 @@ pub struct AuditAnswer {
     pub sums: Option<AuditSums>,
     /// The CPU time that it took, at most.
     pub cost_ns: u64,
+    /// Its store goes back to a copy of this member's, and no audit has confirmed it since.
+    pub copy_of: Option<MemberId>,
 }
 
 /// A message of an audit.

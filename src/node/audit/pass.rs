@@ -72,6 +72,11 @@ impl Passes {
         }
     }
 
+    /// Whether a member has agreed with this one on all of the last pass.
+    pub(in crate::node) fn has_agreed(&self, member: MemberId) -> bool {
+        self.last.as_ref().is_some_and(|(_, agreed)| agreed.contains_key(&member))
+    }
+
     /// Takes the result for a span. `agreeing` is empty unless this member agrees with a quorum.
     /// History up to `compact` is gone, and counts as compared.
     pub(in crate::node) fn note(

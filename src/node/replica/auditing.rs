@@ -10,7 +10,7 @@ use crate::base::prng::Prng;
 use crate::base::{MemberId, RaftIndex, Revision, Tick};
 use crate::node::audit::{
     AuditAnswer, AuditFinding, AuditMessage, AuditQuestion, Lives, Passes, Standpoint, StateSums,
-    judge,
+    judge, prevail,
 };
 use crate::node::mail::{AuditAsk, ToCore};
 use crate::node::member_state::MemberState;
@@ -302,6 +302,7 @@ impl Replica {
             release: ctx.config.audit.release,
             sums,
             cost_ns: found.as_ref().map_or(0, |found| found.work_ns),
+            copy_of: self.copy_of(),
         };
         self.auditing.answered = Some(answer);
         if asker != self.state.own {
@@ -383,6 +384,9 @@ impl Replica {
             if end.has_agreed {
                 self.divergence.clear(out);
                 self.note_audit(true, out);
+            }
+            if prevail(|id| self.auditing.passes.has_agreed(id), answers, &self.state.members) {
+                self.confirm_copy(out);
             }
         }
         let Some(finding) = finding else { return };

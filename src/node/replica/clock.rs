@@ -164,8 +164,7 @@ impl Replica {
             is_disk_full: self.full_disks.contains(self.state.own),
             has_caught_up: self.rounds.has_caught_up(),
             is_cluster_still: self.health.is_cluster_still(),
-            is_in_doubt: self.divergence.is_in_doubt()
-                || self.log.orderer.digests().audited.is_none(),
+            is_in_doubt: self.divergence.is_in_doubt() || self.is_disputed(),
         };
         self.copying.tick(ctx.now, election_ms, own, out);
     }

@@ -193,6 +193,7 @@ impl HashChecks {
                 AuditPart::ALL.map(|part| if part == AuditPart::Keys { (*hash).into() } else { 0 }),
             ),
             cost_ns: 0,
+            copy_of: None,
         };
         let answers: Vec<AuditAnswer> = hashes.iter().map(answer).collect();
         let Some(finding) = judge(state.own, &answers, &state.members) else { return };

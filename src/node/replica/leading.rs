@@ -121,7 +121,7 @@ impl Replica {
         };
         let source = source.or(own)?;
         assert_ne!(source, member, "a member is told to copy its own store");
-        let has_spare = fit.len() + usize::from(own.is_some()) > 1;
+        let has_spare = fit.len() + usize::from(own.is_some()) > 1 && !self.is_disputed();
         let mut peer_urls = self.state.members.get(source)?.peer_urls.clone();
         if source == self.state.own {
             // This member may have moved, and the operator has not updated its record yet.

@@ -424,7 +424,7 @@ impl Replica {
         }
         if let Some((finding, revision)) = self.hash_checks.take_finding() {
             // HashKV covers too little to clear a suspect, or to overrule what an audit has found.
-            if self.is_trusted() && self.log.orderer.digests().audited.is_some() {
+            if self.is_trusted() && !self.is_disputed() {
                 let has_agreed = finding.standpoint == Standpoint::WithQuorum;
                 self.count_audit(ctx.now, has_agreed, finding.differing.is_empty());
             }

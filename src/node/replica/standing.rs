@@ -62,10 +62,12 @@ impl Replica {
         self.divergence.has_fork_with(member, life, self.stepped)
     }
 
-    /// The newest committed entry of another member that this member's log provably has.
+    /// The newest committed entry of another member that this member's log provably has. A store
+    /// that may be wrong continues no other.
     #[must_use]
     pub fn agreed_with(&self, theirs: &Standing) -> RaftIndex {
-        let Some(audited) = theirs.audited.map(RaftIndex) else { return RaftIndex(0) };
+        let audited = theirs.audited.filter(|_| !self.is_disputed());
+        let Some(audited) = audited.map(RaftIndex) else { return RaftIndex(0) };
         let committed: Vec<LogPoint> = theirs.committed.iter().map(LogPoint::decode).collect();
         proven_equal(&committed, audited, |index| self.log.orderer.point(index))
     }
@@ -130,6 +132,24 @@ impl Replica {
         if before.map(|index| index.0 > 0) != audited.map(|index| index.0 > 0) {
             self.save_digests(out);
         }
+    }
+
+    /// The member whose store this one has copied, until an audit confirms that copy.
+    #[must_use]
+    pub fn copy_of(&self) -> Option<MemberId> {
+        self.log.orderer.digests().copy_of
+    }
+
+    /// Most witnesses have this member's state, so it has no error of the store that it has copied.
+    pub(super) fn confirm_copy(&mut self, out: &mut Outbox) {
+        if self.log.orderer.digests_mut().copy_of.take().is_some() {
+            self.save_digests(out);
+        }
+    }
+
+    /// Whether an audit has found a difference, and no quorum on this member's side.
+    pub(super) fn is_disputed(&self) -> bool {
+        self.log.orderer.digests().audited.is_none()
     }
 
     /// Saves the digests for the next start. A lone member begins a new term with each start, so it

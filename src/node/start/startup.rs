@@ -18,7 +18,8 @@ use std::sync::Arc;
 use super::boot::{Boot, Ownership, Refused, ShardStart, StoreState, read_meta, start_of};
 use super::marks::{Damage, Loss, Marks, SavedDigests, StoreCopy};
 use crate::base::canary::{Canary, is_planted};
-use crate::base::{RaftIndex, ShardId};
+use crate::base::{MemberId, RaftIndex, ShardId};
+use crate::orderer::{LogDigests, LogPoint};
 use crate::shard::pages::{
     Codec, FileId, HEAD_BYTES, PageFileRefusal, PageMedium, PageOwner, Superblock,
 };
@@ -44,7 +45,7 @@ pub enum StartupPlan {
         /// Whether the own store is set aside. It may have writes that the copy lacks.
         keeps_own: bool,
         /// The digests of the entries that the copy covers.
-        digests: Option<SavedDigests>,
+        digests: SavedDigests,
     },
     /// The own page files are cut to their superblocks. Then the start begins again.
     MakeRoom {
@@ -105,8 +106,7 @@ pub fn startup_plan(
         let keeps_own = !marks.lacks_store
             && !store.is_continued_by(&copy, &recovered, marks.suspicion.is_some());
         let superblocks = own(copy.superblocks, whose, &recovered);
-        let frame_checksum = superblocks[0].state.applied.checksum;
-        let digests = copy.digests.map(|digests| SavedDigests { digests, frame_checksum });
+        let digests = digests_of_copy(copy.digests, copy.source, &superblocks[0]);
         return Ok(StartupPlan::Switch { superblocks, is_repair, keeps_own, digests });
     }
     let is_repaired = is_forced || matches!(marks.loss, Loss::Admitted(..));
@@ -288,4 +288,13 @@ fn own(mut superblocks: Vec<Superblock>, whose: &Ownership, log: &Recovered) -> 
         superblock.state.applied = logged.unwrap_or_else(made);
     }
     superblocks
+}
+
+/// The digests with which a member starts on a copy. A source of an earlier release sends none.
+fn digests_of_copy(sent: Option<LogDigests>, source: MemberId, own: &Superblock) -> SavedDigests {
+    let ChainPoint { index, term, checksum, .. } = own.state.applied;
+    let last = LogPoint { revision: Some(own.state.revision), ..LogPoint::unknown(index, term) };
+    let mut digests = sent.unwrap_or_else(|| LogDigests::new(last));
+    digests.copy_of.get_or_insert(source);
+    SavedDigests { digests, frame_checksum: checksum }
 }

@@ -43,9 +43,7 @@ pub(super) fn open(
                 if keeps_own {
                     log_unproven(is_kept);
                 }
-                if let Some(Err(why)) = digests
-                    .map(|digests| save_mark(&data_dir.root, own, &Mark::Digests(digests), now_s))
-                {
+                if let Err(why) = save_mark(&data_dir.root, own, &Mark::Digests(digests), now_s) {
                     log!(Warn, "cannot update the data directory", "error" => why);
                 }
                 finished.iter().for_each(log_switch);

@@ -284,11 +284,13 @@ impl Group {
         let forks = self.forks.as_ref().expect("a seed with forks");
         let log = &self.members[at].stored.as_ref().expect("a member that does not run").recovered;
         let had_two_leaders = |term| forks.leaders.get(&term).is_some_and(|all| all.len() > 1);
-        let misapplied = self.members.iter().filter(|one| one.dir.history.is_misapplied).count();
+        // Members that have made the same mistake outvote the others. Copies of a mistake do not.
+        let mistaken: BTreeSet<_> =
+            self.members.iter().filter_map(|one| one.dir.history.misapplied_by).collect();
         // A history lacks the entries of an unfinished operation, and of a member without a store.
         self.members[at].dir.history.last_index() < log.hard_state.commit
-            || self.members[at].dir.history.is_misapplied
-            || misapplied >= self.ledger.members.quorum()
+            || self.members[at].dir.history.misapplied_by.is_some()
+            || mistaken.len() >= self.ledger.members.quorum()
             || (0..self.members.len()).any(|other| self.have_forked(at, other))
             || had_two_leaders(log.last().term)
     }
@@ -349,12 +351,17 @@ impl Group {
                 && member.log().is_some_and(|log| !log.is_unadmitted())
         };
         let voters: Vec<usize> = (0..self.members.len()).filter(can_vote).collect();
-        let is_misapplied = |at: usize| self.members[at].dir.history.is_misapplied;
+        let is_misapplied = |at: usize| self.members[at].dir.history.misapplied_by.is_some();
+        let needs_audit = (0..self.members.len()).any(is_misapplied);
+        let witness = |at: usize| {
+            self.members[at].log().and_then(Replica::copy_of).unwrap_or(self.members[at].id())
+        };
         let agree = |one: usize, other: usize| {
             let has_same_hash = hashes.get(&one).is_some_and(|own| hashes.get(&other) == Some(own));
             !self.have_forked(one, other)
                 && !self.have_rival_entries(one, other)
                 && (has_same_hash || !is_misapplied(one) && !is_misapplied(other))
+                && !(needs_audit && one != other && witness(one) == witness(other))
         };
         let subset = |bits: usize| {
             let chosen = voters.iter().enumerate().filter(move |(place, _)| bits >> place & 1 == 1);

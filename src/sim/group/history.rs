@@ -3,16 +3,17 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::RaftIndex;
 use crate::base::audit::hash_numbers;
 use crate::base::batch::Batch;
+use crate::base::{MemberId, RaftIndex};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct CommittedHistory {
     /// For each batch, a hash of it and of all before it.
     chain: BTreeMap<RaftIndex, u64>,
-    /// An entry was applied wrongly, here or in the store that this one is a copy of.
-    pub(super) is_misapplied: bool,
+    /// The member that has last applied an entry wrongly, here or in the store that this one is a
+    /// copy of.
+    pub(super) misapplied_by: Option<MemberId>,
 }
 
 impl CommittedHistory {

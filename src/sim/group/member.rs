@@ -357,7 +357,9 @@ impl SimMember {
         swap_apply_bug(self.apply_bug);
         let again = self.running().step(core, now);
         let planted = std::mem::replace(&mut self.apply_bug, swap_apply_bug(None));
-        self.dir.history.is_misapplied |= planted != self.apply_bug;
+        if planted != self.apply_bug {
+            self.dir.history.misapplied_by = Some(self.id());
+        }
         for (_, call, reply) in std::mem::take(&mut self.running().replies) {
             self.replies.insert(call, reply);
         }

@@ -56,7 +56,7 @@ impl Group {
                         "member {at} deletes a store that its copy does not continue"
                     );
                     dir.adopt(&superblocks);
-                    dir.marks.digests = digests.or(dir.marks.digests.take());
+                    dir.marks.digests = Some(digests);
                     self.report.set_aside += usize::from(keeps_own);
                     plan.reshard(superblocks[0].identity.shards);
                     self.report.copies += 1;

@@ -100,7 +100,15 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let question =
         AuditQuestion { number: 1, index: RaftIndex(11), revision: last, span, pass: None };
     let (member, sums) = (MemberId(1), Some([7; 6]));
-    let found = AuditAnswer { number: 1, member, life: 2, release: 3, sums, cost_ns: 4 };
+    let found = AuditAnswer {
+        number: 1,
+        member,
+        life: 2,
+        release: 3,
+        sums,
+        cost_ns: 4,
+        copy_of: Some(member),
+    };
     let all = [
         PeerMessage::Audit(Box::new(AuditMessage::Result(question, vec![found]))),
         PeerMessage::Committed(LogPoint { index: RaftIndex(11), term, digest: 5, revision: None }),

@@ -9,6 +9,8 @@ use std::ops::Range;
 
 use ringbolt::peers::Channel;
 use ringbolt::sim::group::{GroupReport, Script, forks};
+use ringbolt::wire::call::Request;
+use ringbolt::wire::etcdserverpb as pb;
 
 use crate::seeds;
 
@@ -60,4 +62,26 @@ fn an_audit_does_not_wait_for_an_answer_whose_connection_has_ended() {
     group.release(0, 2, Channel::Load);
     group.run(3_000);
     assert!(spans(&group) > before);
+}
+
+#[test]
+fn a_copy_is_no_witness_until_another_store_has_agreed_with_it() {
+    let mut group = Script::planned(3, |plan| {
+        plan.node.audit.interval_ms = 20_000;
+        plan.node.audit.span_ns = 1_000_000;
+    });
+    let put = pb::PutRequest { key: "k".into(), ..Default::default() };
+    group.ask(0, Request::Put(put)).expect("a write");
+    group.damage(2);
+    group.run(5_000);
+    let source = Some(group.id(0));
+    assert_eq!(group.replica(2).copy_of(), source);
+    group.kill(1);
+    group.kill(2);
+    group.start(2);
+    group.run(40_000);
+    assert_eq!(group.replica(2).copy_of(), source, "only its source has agreed");
+    group.start(1);
+    group.run(40_000);
+    assert_eq!(group.replica(2).copy_of(), None);
 }
