@@ -19,7 +19,7 @@ impl Handshake<'_> {
         let replica = self.core?.replica()?;
         let is_expelled = own.standing.as_ref().is_some_and(|standing| standing.wants_rejoin);
         let standing = theirs.standing.clone().unwrap_or_default();
-        let forked_at = replica.fork_with(&standing);
+        let forked_at = replica.fork_with(theirs.sender(), &standing);
         let sizes = || format!("Member {}, and member {}", contents(own), contents(theirs));
         let why = match forked_at {
             Some(index) => format!(

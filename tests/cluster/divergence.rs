@@ -123,6 +123,27 @@ fn a_fork_within_one_term_is_found_at_once_and_its_writes_are_kept() {
 }
 
 #[test]
+fn a_member_that_is_ahead_in_a_term_that_the_others_use_again_rejoins() {
+    let attempt = |_| {
+        let mut cluster = Cluster::started("fork-ahead");
+        run(cluster.compare());
+        ALL.into_iter().for_each(|at| cluster.kill(at));
+        let image = take_image(&cluster, 2);
+        cluster.start(&[0, 2]);
+        type_in(&cluster, 0, "put k 1; put k 2; put k 3; defrag");
+        let term = run(cluster.status(0)).raft_term;
+        [0, 2].into_iter().for_each(|at| cluster.kill(at));
+        roll_back(&cluster, 2, image);
+        cluster.start(&[1, 2]);
+        (run(cluster.status(1)).raft_term == term).then_some(cluster)
+    };
+    let mut cluster = (0..10).find_map(attempt).expect("two sides with the same term");
+    // The others have written nothing, so only their leader can see the fork.
+    cluster.launch(0);
+    expect_rejoin(&cluster);
+}
+
+#[test]
 fn a_member_that_has_rejoined_today_keeps_its_data_and_stops() {
     let mut cluster = fork("fork-twice", &typing("put k alice"), &typing("put k bob"));
     let now = std::time::UNIX_EPOCH.elapsed().expect("the time").as_secs();

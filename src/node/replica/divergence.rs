@@ -35,6 +35,8 @@ const TURN_MS: u64 = 10_000;
 struct ForkedPeer {
     /// The fork is known of this start of the member. Its next one is compared anew.
     life: u64,
+    /// The two logs differ at this entry, or before it.
+    index: RaftIndex,
     /// When the fork was last proven.
     heard: Tick,
     /// The leader and the term that it has named when it was last dialed, and when that was.
@@ -91,6 +93,18 @@ impl Divergence {
     pub(super) fn has_fork_with(&self, member: MemberId, life: u64, now: Tick) -> bool {
         let peer = self.forks.get(&member);
         peer.is_some_and(|peer| peer.life == life && peer.heard.plus_ms(DISPUTE_MS) > now)
+    }
+
+    /// Where this member's log has forked from that of a leader, if that was proven lately.
+    pub(super) fn fork_with_leader(
+        &self,
+        leader: (MemberId, Term),
+        now: Tick,
+    ) -> Option<RaftIndex> {
+        let peer = self.forks.get(&leader.0)?;
+        let (follows, dialed) = peer.follows?;
+        (follows == leader && dialed.min(peer.heard).plus_ms(DISPUTE_MS) > now)
+            .then_some(peer.index)
     }
 
     /// Whether nothing may pass between this member and another one.
@@ -162,7 +176,7 @@ impl Replica {
             out.peers.retain(|(to, _)| *to != member);
             self.copying.cancel_from(member, out);
         }
-        self.divergence.forks.insert(member, ForkedPeer { life, heard: now, follows });
+        self.divergence.forks.insert(member, ForkedPeer { life, index, heard: now, follows });
     }
 
     /// A handshake has failed, because the two members disagree.
@@ -182,6 +196,13 @@ impl Replica {
         if let Some(peer) = self.divergence.forks.get_mut(&member) {
             peer.follows = leader.map(|leader| (leader, ctx.now));
         }
+        let is_with_leader = leader.is_some_and(|(leader, _)| leader == member);
+        let is_left_out = self.role.term().is_none() && self.role.followed().is_none();
+        if is_with_leader && dispute.forked_at.is_some() && is_left_out {
+            // New handshakes show which members follow that leader.
+            let others = self.state.connected.keys().filter(|id| self.peers.get(**id).has_digests);
+            out.hang_up.extend(others.filter(|id| **id != member));
+        }
         if dispute.wants_rejoin {
             self.asked_for_turn(member, ctx.now);
         }
@@ -189,7 +210,7 @@ impl Replica {
             if self.divergence.is_outvoted(&self.state.members, ctx.now) {
                 self.contradicted(Suspicion::Fork, out);
             }
-        } else if leader.is_some_and(|(leader, _)| leader == member) {
+        } else if is_with_leader {
             match (self.divergence.obstacle(dispute.store_bytes, ctx.now), dispute.grant) {
                 (Some(obstacle), _) => out.stop(Stop::Diverged(obstacle)),
                 (None, Some(rejoin)) => out.stop(Stop::Rejoin(Box::new(rejoin))),

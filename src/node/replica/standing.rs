@@ -30,7 +30,7 @@ impl Replica {
 
     /// An entry at which the log of a member differs from this one's, if either of them knows one.
     #[must_use]
-    pub fn fork_with(&self, theirs: &Standing) -> Option<RaftIndex> {
+    pub fn fork_with(&self, member: MemberId, theirs: &Standing) -> Option<RaftIndex> {
         let orderer = &self.log.orderer;
         let mut committed = theirs.committed.iter().map(LogPoint::decode);
         let last = theirs.last.as_ref().map(LogPoint::decode);
@@ -38,7 +38,17 @@ impl Replica {
             .find(|point| orderer.contradicts(*point) || self.has_lost(point.index, point.term));
         let found = found.or(last.filter(|last| orderer.differs_at(*last)));
         let found = found.map(|point| point.index).or_else(|| self.has_taken_misfit(theirs));
+        let found = found.or_else(|| self.follows_across_fork(member, theirs));
         found.or(theirs.forked_at.map(RaftIndex))
+    }
+
+    /// The fork with another member's leader, if that member has committed an entry of its term.
+    /// Its own log may be too short to show the fork, but it continues as the leader's.
+    fn follows_across_fork(&self, member: MemberId, theirs: &Standing) -> Option<RaftIndex> {
+        let leader = MemberId::from_field(theirs.leader).filter(|leader| *leader != member)?;
+        let has_committed = theirs.committed.last()?.term == theirs.term;
+        let fork = self.divergence.fork_with_leader((leader, Term(theirs.term)), self.stepped);
+        fork.filter(|_| has_committed)
     }
 
     /// The entry that does not continue this member's revisions, if another member has committed
