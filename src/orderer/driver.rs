@@ -495,6 +495,13 @@ impl Driver {
         MemberId::from_field(self.raft.raft.leader_id)
     }
 
+    /// The same, unless it has been silent for an election timeout. A member that cannot campaign,
+    /// such as a learner, never forgets its leader.
+    pub(super) fn live_leader(&self) -> Option<MemberId> {
+        let is_silent = self.election.is_due(self.raft.raft.election_elapsed);
+        self.leader().filter(|_| self.leading().is_some() || !is_silent)
+    }
+
     pub(super) fn leading(&self) -> Option<Term> {
         (self.raft.raft.state == StateRole::Leader).then(|| self.term())
     }

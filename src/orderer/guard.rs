@@ -84,7 +84,7 @@ impl Driver {
         let forked = |index, why| Contradiction::Forked(fork(index, why));
         let own = |index| self.tail().point(index).or_else(|| digests.at(index));
         let is_rival = message.term == self.term()
-            && self.leader().is_some_and(|leader| leader != message.from);
+            && self.live_leader().is_some_and(|leader| leader != message.from);
         match message.kind {
             MessageKind::Heartbeat | MessageKind::Append if is_rival => {
                 Some(forked(last, "two members lead one term"))
