@@ -173,6 +173,8 @@ pub struct Dispute {
     pub life: u64,
     /// The two logs differ at this entry. `None`: this handshake has not shown that.
     pub forked_at: Option<RaftIndex>,
+    /// Its log has no entry after this one.
+    pub last: RaftIndex,
     /// It has answered at its peer URL. A member that calls may be a clone.
     pub is_dialed: bool,
     /// The leader that it follows or is, and its term.

@@ -6,7 +6,7 @@
 
 use super::history::{cluster_of, contents};
 use super::{Handshake, Hello, Verdict};
-use crate::base::{MemberId, Term};
+use crate::base::{MemberId, RaftIndex, Term};
 use crate::node::{Dispute, RejoinCause};
 
 impl Handshake<'_> {
@@ -49,6 +49,7 @@ impl Handshake<'_> {
             member: theirs.sender(),
             life: theirs.life,
             forked_at,
+            last: RaftIndex(standing.last.map_or(u64::MAX, |last| last.index)),
             is_dialed: true,
             leader: leader.map(|leader| (leader, Term(standing.term))),
             wants_rejoin: standing.wants_rejoin,

@@ -243,6 +243,22 @@ fn a_copy_of_an_odd_leader_does_not_help_to_outvote_a_good_member() {
     assert!(!ALL.into_iter().any(|at| cluster.member(at).has_logged(SUSPECT)));
 }
 
+#[test]
+fn a_follower_that_cannot_compare_logs_does_not_help_an_odd_leader_to_outvote_a_good_member() {
+    let mut cluster = fork("blind-follower", &typing("put k alice"), &typing("put k carol"));
+    type_in(&cluster, 2, "get k; defrag");
+    type_in(&cluster, 1, "defrag");
+    [1, 2].into_iter().for_each(|at| cluster.kill(at));
+    fs::remove_file(cluster.store(1).join("log-digests")).expect("the saved digests");
+    cluster.start(&[0, 1]);
+    let id = run(cluster.status(0)).header.expect("a header").member_id;
+    type_in(&cluster, run(cluster.leader()), &format!("move-leader {id:x}"));
+    cluster.launch(2);
+    let refusals = || cluster.member(2).log_text().matches("the logs have forked").count();
+    wait_for("several handshakes", || refusals() > 12 || cluster.member(2).has_logged(SUSPECT));
+    assert!(!cluster.member(2).has_logged(SUSPECT));
+}
+
 /// The audit names the part of the state in which member 0 differs, and that member stops serving.
 fn expect_difference(
     part: &str,

@@ -29,18 +29,21 @@ const DISPUTE_MS: u64 = 5_000;
 /// A turn to rejoin lasts so long after the member's last request. By then it has restarted, and
 /// reports that it has no store. A new leader waits half as long before it gives any turn.
 const TURN_MS: u64 = 10_000;
+/// A member that is ahead of a leader asks so often whom the others follow. That ends their
+/// connections, so it has to leave time for an election over slow links.
+const ASK_OTHERS_MS: u64 = 10_000;
 
 /// A member whose log has forked from this member's.
 #[derive(Clone, Copy, Debug)]
 struct ForkedPeer {
     /// The fork is known of this start of the member. Its next one is compared anew.
     life: u64,
-    /// The two logs differ at this entry, or before it.
-    index: RaftIndex,
     /// When the fork was last proven.
     heard: Tick,
     /// The leader and the term that it has named when it was last dialed, and when that was.
     follows: Option<((MemberId, Term), Tick)>,
+    /// It led then, and its log ended before this entry, which this member has committed.
+    lacks: Option<RaftIndex>,
 }
 
 #[derive(Debug)]
@@ -51,6 +54,7 @@ pub(super) struct Divergence {
     /// The leader, its term, and the index of its entry that does not continue this member's
     /// revisions. The others may no longer know their revision at the end of this member's log.
     pub(super) misfit: Option<(MemberId, Term, RaftIndex)>,
+    may_ask_others_at: Tick,
     /// Before then this member does not set its data aside.
     may_rejoin_at: Tick,
     free_bytes: Option<u64>,
@@ -67,6 +71,7 @@ impl Divergence {
             is_expelled: false,
             forks: BTreeMap::new(),
             misfit: None,
+            may_ask_others_at: now,
             may_rejoin_at: now.plus_ms(marks.rejoin_wait_ms),
             free_bytes: marks.free_bytes,
             leads_since: None,
@@ -95,16 +100,11 @@ impl Divergence {
         peer.is_some_and(|peer| peer.life == life && peer.heard.plus_ms(DISPUTE_MS) > now)
     }
 
-    /// Where this member's log has forked from that of a leader, if that was proven lately.
-    pub(super) fn fork_with_leader(
-        &self,
-        leader: (MemberId, Term),
-        now: Tick,
-    ) -> Option<RaftIndex> {
+    /// An entry that this member has committed, if it was beyond the log of a leader lately.
+    pub(super) fn ahead_of(&self, leader: (MemberId, Term), now: Tick) -> Option<RaftIndex> {
         let peer = self.forks.get(&leader.0)?;
         let (follows, dialed) = peer.follows?;
-        (follows == leader && dialed.min(peer.heard).plus_ms(DISPUTE_MS) > now)
-            .then_some(peer.index)
+        peer.lacks.filter(|_| follows == leader && dialed.plus_ms(DISPUTE_MS) > now)
     }
 
     /// Whether nothing may pass between this member and another one.
@@ -169,14 +169,14 @@ impl Replica {
         out: &mut Outbox,
     ) {
         let known = self.divergence.forks.get(&member).filter(|peer| peer.life == life);
-        let follows = known.and_then(|peer| peer.follows);
+        let (follows, lacks) = known.map_or((None, None), |peer| (peer.follows, peer.lacks));
         if known.is_none() {
             out.notices.push(Notice::Forked(member, index));
             out.hang_up.push(member);
             out.peers.retain(|(to, _)| *to != member);
             self.copying.cancel_from(member, out);
         }
-        self.divergence.forks.insert(member, ForkedPeer { life, index, heard: now, follows });
+        self.divergence.forks.insert(member, ForkedPeer { life, heard: now, follows, lacks });
     }
 
     /// A handshake has failed, because the two members disagree.
@@ -193,15 +193,13 @@ impl Replica {
         if !is_dialed {
             return;
         }
-        if let Some(peer) = self.divergence.forks.get_mut(&member) {
-            peer.follows = leader.map(|leader| (leader, ctx.now));
-        }
         let is_with_leader = leader.is_some_and(|(leader, _)| leader == member);
-        let is_left_out = self.role.term().is_none() && self.role.followed().is_none();
-        if is_with_leader && dispute.forked_at.is_some() && is_left_out {
-            // New handshakes show which members follow that leader.
-            let others = self.state.connected.keys().filter(|id| self.peers.get(**id).has_digests);
-            out.hang_up.extend(others.filter(|id| **id != member));
+        let lacks = dispute.forked_at.filter(|index| is_with_leader && *index > dispute.last);
+        if let Some(peer) = self.divergence.forks.get_mut(&member) {
+            (peer.follows, peer.lacks) = (leader.map(|leader| (leader, ctx.now)), lacks);
+        }
+        if lacks.is_some() {
+            self.ask_whom_others_follow(ctx.now, out);
         }
         if dispute.wants_rejoin {
             self.asked_for_turn(member, ctx.now);
@@ -216,6 +214,16 @@ impl Replica {
                 (None, Some(rejoin)) => out.stop(Stop::Rejoin(Box::new(rejoin))),
                 (None, None) => {}
             }
+        }
+    }
+
+    /// Hangs up, since only handshakes tell that. A member that has a leader need not know.
+    fn ask_whom_others_follow(&mut self, now: Tick, out: &mut Outbox) {
+        let has_leader = self.role.term().is_some() || self.role.followed().is_some();
+        if !has_leader && self.divergence.may_ask_others_at <= now {
+            self.divergence.may_ask_others_at = now.plus_ms(ASK_OTHERS_MS);
+            let connected = self.state.connected.keys();
+            out.hang_up.extend(connected.filter(|id| self.peers.get(**id).has_digests));
         }
     }
 

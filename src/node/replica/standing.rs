@@ -38,17 +38,17 @@ impl Replica {
             .find(|point| orderer.contradicts(*point) || self.has_lost(point.index, point.term));
         let found = found.or(last.filter(|last| orderer.differs_at(*last)));
         let found = found.map(|point| point.index).or_else(|| self.has_taken_misfit(theirs));
-        let found = found.or_else(|| self.follows_across_fork(member, theirs));
+        let found = found.or_else(|| self.follows_shorter_log(member, theirs));
         found.or(theirs.forked_at.map(RaftIndex))
     }
 
-    /// The fork with another member's leader, if that member has committed an entry of its term.
-    /// Its own log may be too short to show the fork, but it continues as the leader's.
-    fn follows_across_fork(&self, member: MemberId, theirs: &Standing) -> Option<RaftIndex> {
+    /// A committed entry that the leader of another member lacks. Only that leader can see such a
+    /// fork, but its followers will have the entries that it writes there.
+    fn follows_shorter_log(&self, member: MemberId, theirs: &Standing) -> Option<RaftIndex> {
         let leader = MemberId::from_field(theirs.leader).filter(|leader| *leader != member)?;
+        let index = self.divergence.ahead_of((leader, Term(theirs.term)), self.stepped)?;
         let has_committed = theirs.committed.last()?.term == theirs.term;
-        let fork = self.divergence.fork_with_leader((leader, Term(theirs.term)), self.stepped);
-        fork.filter(|_| has_committed)
+        (has_committed && theirs.last.as_ref()?.index < index.0).then_some(index)
     }
 
     /// The entry that does not continue this member's revisions, if another member has committed
