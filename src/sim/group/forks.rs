@@ -284,15 +284,21 @@ impl Group {
         let forks = self.forks.as_ref().expect("a seed with forks");
         let log = &self.members[at].stored.as_ref().expect("a member that does not run").recovered;
         let had_two_leaders = |term| forks.leaders.get(&term).is_some_and(|all| all.len() > 1);
+        // A leader that has lost entries of its own term will write others in their place.
+        let committed = |at: usize| self.members[at].dir.history.last_index();
+        let mut led_again = forks.leaders.range(..log.last().term).filter(|(_, all)| all.len() > 1);
+        let is_ahead =
+            led_again.any(|(_, all)| all.iter().any(|it| committed(it.0) < committed(at)));
         // Members that have made the same mistake outvote the others. Copies of a mistake do not.
         let mistaken: BTreeSet<_> =
             self.members.iter().filter_map(|one| one.dir.history.misapplied_by).collect();
         // A history lacks the entries of an unfinished operation, and of a member without a store.
-        self.members[at].dir.history.last_index() < log.hard_state.commit
+        committed(at) < log.hard_state.commit
             || self.members[at].dir.history.misapplied_by.is_some()
             || mistaken.len() >= self.ledger.members.quorum()
             || (0..self.members.len()).any(|other| self.have_forked(at, other))
             || had_two_leaders(log.last().term)
+            || is_ahead
     }
 
     /// The members come to agree, unless no quorum agrees.
