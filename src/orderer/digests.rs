@@ -154,6 +154,13 @@ impl LogDigests {
         }
     }
 
+    /// The same for a store whose log no longer has these entries. Doubts about the store stay.
+    #[must_use]
+    pub fn begin_anew(&self, point: LogPoint) -> LogDigests {
+        let audited = self.audited.and(Some(RaftIndex(0)));
+        LogDigests { audited, copy_of: self.copy_of, ..LogDigests::new(point) }
+    }
+
     /// The newest committed entry.
     #[must_use]
     pub fn head(&self) -> LogPoint {

@@ -240,6 +240,17 @@ fn a_copy_of_an_odd_leader_does_not_help_to_outvote_a_good_member() {
     cluster.start(&[2]);
     cluster.member(2).wait_logged(UNDECIDED);
     assert_eq!(type_in(&cluster, 1, "get k --print-value-only"), "carol\n");
+
+    // The member remembers that it has a copy, also if its digests no longer fit its log.
+    cluster.kill(2);
+    let path = cluster.store(2).join("log-digests");
+    let mut file = fs::read(&path).expect("the saved digests");
+    file[4] ^= 1;
+    let checksum = crc32c::crc32c(&file[4..]).to_le_bytes();
+    file[..4].copy_from_slice(&checksum);
+    fs::write(path, file).expect("digests of another frame");
+    cluster.start(&[2]);
+    cluster.member(2).wait_logged(UNDECIDED);
     assert!(!ALL.into_iter().any(|at| cluster.member(at).has_logged(SUSPECT)));
 }
 

@@ -18,7 +18,7 @@ use crate::node::mail::ToCore;
 use crate::node::reports::member_metrics::{Applied, MemberMetrics};
 use crate::node::{Boot, NodeConfig, Outbox, StepContext, StoreState, Topology};
 use crate::orderer::{
-    Base, Committed, GroupConfig, LogDigests, LogPoint, Orderer, OrdererOutput, Prepared, Proposals,
+    Base, Committed, GroupConfig, LogPoint, Orderer, OrdererOutput, Prepared, Proposals,
 };
 use crate::shard::wal::{ChainPoint, Wal};
 use crate::wire::call::ReplyTo;
@@ -94,7 +94,7 @@ impl MemberLog {
         let is_known = boot.store == StoreState::Whole && index > RaftIndex(0);
         let revision = is_known.then_some(oldest.revision);
         let first = LogPoint { revision, ..LogPoint::unknown(index, term) };
-        let digests = Some(boot.digests().cloned().unwrap_or_else(|| LogDigests::new(first)));
+        let digests = Some(boot.digests(first));
         let base = Base { index, term, revision: oldest.revision, digests };
         let place = move |key: &[u8]| router.shard_of(key);
         let mut orderer = Orderer::recover(&group, hard_state, base, boot.entries, place)?;

@@ -12,7 +12,7 @@ use crate::base::log::Entry as LogEntry;
 use crate::base::members::MemberChange;
 use crate::base::record::Malformed;
 use crate::base::{LeaseId, MemberId, RaftIndex, ShardId};
-use crate::orderer::LogDigests;
+use crate::orderer::{LogDigests, LogPoint};
 use crate::shard::disk::{DiskFault, NO_START, REMEDY};
 use crate::shard::pages::{
     self, Extent, FileId, FileIdentity, HEAD_BYTES, PageFileRefusal, PageMedium, SUPERBLOCK_UNITS,
@@ -347,11 +347,14 @@ impl Boot {
         oldest.expect("a member has a shard")
     }
 
-    /// The saved digests, if they belong to this log.
+    /// The saved digests if they belong to this log, and otherwise new ones that begin at `first`.
     #[must_use]
-    pub fn digests(&self) -> Option<&LogDigests> {
-        let saved = self.marks.digests.as_ref().filter(|saved| saved.fits(&self.recovered));
-        saved.map(|saved| &saved.digests)
+    pub fn digests(&self, first: LogPoint) -> LogDigests {
+        match &self.marks.digests {
+            Some(saved) if saved.fits(&self.recovered) => saved.digests.clone(),
+            Some(saved) => saved.digests.begin_anew(first),
+            None => LogDigests::new(first),
+        }
     }
 
     /// Leases and their TTLs in seconds.
