@@ -28,12 +28,15 @@ def output_of(*command: str | Path) -> str:
         return ""
 
 
-def checkout() -> str:
-    """The last commit that has changed the server."""
+def last_change(built_at: str) -> str:
+    """The last commit that had changed the server by then. Results and docs do not count."""
     git = ["git", "-C", str(members.ROOT)]
     sources = ["--", "src", "proto", "build.rs", "Cargo.toml", "Cargo.lock"]
-    commit = output_of(*git, "log", "-1", "--format=%h", *sources) or "unknown"
-    return commit + (", with changes" if output_of(*git, "diff", "HEAD", *sources) else "")
+    commit, newest = (
+        output_of(*git, "log", "-1", "--format=%h", at, *sources) for at in (built_at, "HEAD")
+    )
+    has_changes = commit == newest and output_of(*git, "diff", "HEAD", *sources)
+    return (commit or built_at) + (", with changes" if has_changes else "")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -48,8 +51,12 @@ class Build:
     def of(binary: str) -> "Build":
         said = dict(re.findall(r"^(.*?): (.*)", output_of(binary, "--version"), re.MULTILINE))
         if "Ringbolt Version" not in said:
-            return Build("etcd", said.get("etcd Version", "unknown"), checkout())
-        commit = said["Git SHA"] if said["Git SHA"] != "unknown" else checkout()
+            # The commit of a result of etcd is that of the generator.
+            commit = Build.of(members.RINGBOLT).commit if binary != members.RINGBOLT else "unknown"
+            return Build("etcd", said.get("etcd Version", "unknown"), commit)
+        # Only a release build knows its commit.
+        is_known = said["Git SHA"] != "unknown"
+        commit = last_change(said["Git SHA"]) if is_known else "unknown"
         return Build("ringbolt", said["Ringbolt Version"], commit)
 
 
