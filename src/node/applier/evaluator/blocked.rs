@@ -109,7 +109,7 @@ impl Evaluator {
         self.resume_if(shard, ctx, is_read, out);
     }
 
-    fn resume_if(
+    pub(super) fn resume_if(
         &mut self,
         shard: &mut ShardState,
         ctx: &mut StepContext,

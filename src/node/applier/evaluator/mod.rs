@@ -301,7 +301,7 @@ impl Evaluator {
         self.gatherings.has_ready() || matches!(self.parked, Some(Until::NextStep))
     }
 
-    /// Does this step's slice of the gathering, and of the reading under a latch.
+    /// Does this step's slice of the gathering, and of the reading for a latch or a write.
     pub(super) fn background(
         &mut self,
         shard: &mut ShardState,
@@ -312,8 +312,8 @@ impl Evaluator {
         if shard.store.has_room(self.overlay.bytes()) {
             self.gatherings.report(ctx, out);
         }
-        if self.parked.take_if(|until| matches!(until, Until::NextStep)).is_some() {
-            self.read_latched(shard, ctx, out);
+        if matches!(self.parked, Some(Until::NextStep)) {
+            self.resume_if(shard, ctx, |_| true, out);
             // The operation may be decided before this step ends, but not logged.
             out.more = true;
         }
