@@ -103,13 +103,17 @@ impl OfflineShard {
     /// Answers one read of an evaluation. A large value is read only if the request needs it.
     pub(crate) fn give(&self, ask: &ReadKey, applied: Revision) -> Result<ReadValue, ReadStop> {
         let overlay = Overlay::default();
-        let mut view = EvalView::new(&self.store, &overlay, applied, &self.read_cache);
-        view.omit_values(true);
-        view.give(ask).map_err(|_| match view.blocked() {
-            Blocked::Pages(stop) => stop,
-            Blocked::Applied(_) => unreachable!("nothing is in flight"),
-            Blocked::Slice => unreachable!("the view has no limit"),
-        })
+        loop {
+            let mut view = EvalView::new(&self.store, &overlay, applied, &self.read_cache);
+            view.omit_values(true);
+            match view.give(ask).map_err(|_| view.blocked()) {
+                Ok(given) => return Ok(given),
+                Err(Blocked::Pages(stop)) => return Err(stop),
+                Err(Blocked::Applied(_)) => unreachable!("nothing is in flight"),
+                // A count pauses before a missing page, even without a limit.
+                Err(Blocked::Slice) => {}
+            }
+        }
     }
 
     pub(crate) fn end_evaluation(&mut self) {
