@@ -24,8 +24,11 @@ const BEGINNING: PassPosition = PassPosition::Key(Bytes::new());
 
 #[derive(Debug)]
 struct AuditPass {
-    /// The revision at which it began. Its history ends there.
+    /// The revision at which it began.
     revision: Revision,
+    /// The revision at which the last keys were compared. So a version that is replaced before the
+    /// pass comes to its key still counts, with the history.
+    history_end: Revision,
     place: PassPosition,
     /// Those that have agreed with this member and a quorum on every span so far.
     agreeing: Lives,
@@ -51,10 +54,10 @@ pub(in crate::node) struct Passes {
 impl Passes {
     /// What is left of the pass under way, and the revision at which it began.
     pub(in crate::node) fn rest(&self) -> Option<(AuditSpan, Revision)> {
-        let AuditPass { revision, place, .. } = self.current.as_ref()?;
+        let AuditPass { revision, history_end, place, .. } = self.current.as_ref()?;
         let span = match place.clone() {
             PassPosition::Key(after) => AuditSpan::Keys { after, upto: Bytes::new() },
-            PassPosition::Change(after) => AuditSpan::History { after, upto: end_of(*revision) },
+            PassPosition::Change(after) => AuditSpan::History { after, upto: end_of(*history_end) },
             PassPosition::End => unreachable!("a pass that has ended is not under way"),
         };
         Some((span, *revision))
@@ -87,13 +90,18 @@ impl Passes {
         compact: Revision,
     ) -> Option<PassEnd> {
         let revision = question.pass?;
-        let (from, to) = bounds(&question.span, revision);
+        let current = self.current.take().filter(|pass| pass.revision == revision);
+        let history_end = match (&question.span, &current) {
+            (AuditSpan::History { .. }, Some(pass)) => pass.history_end,
+            _ => question.revision,
+        };
+        let (from, to) = bounds(&question.span, history_end);
         let is_next = |pass: &AuditPass| {
             let compacted = PassPosition::Change(end_of(compact.max(Revision(0))));
             let has_keys = matches!(pass.place, PassPosition::Change(_));
-            pass.revision == revision && (from <= pass.place || has_keys && from <= compacted)
+            from <= pass.place || has_keys && from <= compacted
         };
-        let earlier = match self.current.take() {
+        let earlier = match current {
             _ if question.span == AuditSpan::Nothing => {
                 let last = self.last.as_ref().filter(|(last, _)| *last == revision);
                 last.map(|(_, agreed)| (agreed.clone(), true))
@@ -105,7 +113,8 @@ impl Passes {
         all.retain(|id, life| agreeing.get(id) == Some(life));
         let is_unanimous = is_unanimous && was_unanimous;
         if to != PassPosition::End {
-            self.current = Some(AuditPass { revision, place: to, agreeing: all, is_unanimous });
+            self.current =
+                Some(AuditPass { revision, history_end, place: to, agreeing: all, is_unanimous });
             return None;
         }
         let has_agreed = !all.is_empty();
@@ -114,14 +123,14 @@ impl Passes {
     }
 }
 
-/// Where a span begins and ends, in a pass that began at `revision`.
-fn bounds(span: &AuditSpan, revision: Revision) -> (PassPosition, PassPosition) {
+/// Where a span begins and ends, in a pass whose history ends at `history_end`.
+fn bounds(span: &AuditSpan, history_end: Revision) -> (PassPosition, PassPosition) {
     match span.clone() {
         AuditSpan::Keys { after, upto } if upto.is_empty() => {
             (PassPosition::Key(after), PassPosition::Change(end_of(Revision(0))))
         }
         AuditSpan::Keys { after, upto } => (PassPosition::Key(after), PassPosition::Key(upto)),
-        AuditSpan::History { after, upto } if upto >= end_of(revision) => {
+        AuditSpan::History { after, upto } if upto >= end_of(history_end) => {
             (PassPosition::Change(after), PassPosition::End)
         }
         AuditSpan::History { after, upto } => {
@@ -142,14 +151,14 @@ mod tests {
         ids.iter().map(|id| (MemberId(*id), 1)).collect()
     }
 
+    fn history(after: i64, upto: i64) -> AuditSpan {
+        AuditSpan::History { after: end_of(Revision(after)), upto: end_of(Revision(upto)) }
+    }
+
     fn spans() -> [AuditSpan; 4] {
         let keys = |after: &'static str, upto: &'static str| AuditSpan::Keys {
             after: after.into(),
             upto: upto.into(),
-        };
-        let history = |after, upto| AuditSpan::History {
-            after: end_of(Revision(after)),
-            upto: end_of(Revision(upto)),
         };
         [keys("", "m"), keys("m", ""), history(3, 5), history(5, 9)]
     }
@@ -175,6 +184,22 @@ mod tests {
                 assert_eq!(end == Some(true), missed == 4, "span {missed}");
             }
         }
+    }
+
+    #[test]
+    fn a_pass_covers_the_changes_that_are_made_while_it_compares_the_keys() {
+        let mut passes = Passes::default();
+        let mut note_at = |revision, span| {
+            let (index, revision) = (RaftIndex(1), Revision(revision));
+            let question = AuditQuestion { number: 1, index, revision, span, pass: Some(AT) };
+            let end = passes.note(&question, lives(&[1, 2]), true, Revision(3));
+            (end.map(|end| end.has_agreed), passes.rest().map(|(rest, _)| rest))
+        };
+        let [first_keys, last_keys, ..] = spans();
+        note_at(9, first_keys);
+        assert_eq!(note_at(20, last_keys), (None, Some(history(0, 20))));
+        assert_eq!(note_at(30, history(3, 12)), (None, Some(history(12, 20))));
+        assert_eq!(note_at(40, history(12, 20)), (Some(true), None));
     }
 
     #[test]
