@@ -39,12 +39,9 @@ pub(super) fn open(
                 return Ok(*boot);
             }
             StartupPlan::Switch { superblocks, is_repair, keeps_own, digests } => {
-                let is_kept = data_dir.adopt_copy(&superblocks, keeps_own)?;
+                let is_kept = data_dir.adopt_copy(&superblocks, &digests, keeps_own)?;
                 if keeps_own {
                     log_unproven(is_kept);
-                }
-                if let Err(why) = save_mark(&data_dir.root, own, &Mark::Digests(digests), now_s) {
-                    log!(Warn, "cannot update the data directory", "error" => why);
                 }
                 finished.iter().for_each(log_switch);
                 is_repair

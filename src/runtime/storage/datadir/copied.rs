@@ -10,7 +10,8 @@
 //! | yes | gone | there | moves `copy-<n>` to `shards` |
 //!
 //! Nothing is removed before what replaces it is durable. If a folder `set-aside-<n>` was prepared,
-//! `shards` is moved there instead.
+//! `shards` is moved there instead. The digests of the copy wait in its folder, so that the store
+//! and its digests change together.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -21,12 +22,12 @@ use prost::Message as _;
 
 use super::aside::ASIDE;
 use super::identity::{Copied, Identity};
-use super::marks::DAMAGED;
+use super::marks::{DAMAGED, DIGESTS, digests_file};
 use super::{DataDir, Folders, make_folder, page_files, random, sync_folder};
 use crate::base::limits::SHARDS_MAX;
 use crate::base::{MemberId, RaftIndex, ShardId};
-use crate::node::StoreCopy;
 use crate::node::copy::DiskSpace;
+use crate::node::{SavedDigests, StoreCopy};
 use crate::orderer::LogDigests;
 use crate::runtime::storage::direct;
 use crate::shard::pages::{FileId, HEAD_BYTES, Superblock};
@@ -83,6 +84,10 @@ pub fn discard_copy(root: &Path) -> Result<(), String> {
     Ok(())
 }
 
+fn folder_name(number: u64) -> String {
+    format!("ringbolt/{PREFIX}{number:016x}")
+}
+
 /// The number of a copy, from the name of its folder.
 fn number_of(name: &str) -> Option<u64> {
     u64::from_str_radix(name.strip_prefix(PREFIX)?, 16).ok()
@@ -121,7 +126,7 @@ impl CopyFolder {
             .iter()
             .find_map(|name| number_of(name))
             .unwrap_or(new);
-        let path = folders.at(&format!("ringbolt/{PREFIX}{number:016x}"));
+        let path = folders.at(&folder_name(number));
         make_folder(&path).map(|()| CopyFolder { number, path })
     }
 
@@ -199,6 +204,7 @@ impl DataDir {
     pub fn adopt_copy(
         &mut self,
         superblocks: &[Superblock],
+        digests: &SavedDigests,
         keeps_own: bool,
     ) -> Result<bool, String> {
         let folders = Folders::new(&self.root);
@@ -215,7 +221,8 @@ impl DataDir {
         // An earlier pass may have copied a store with more shards.
         let more = (store.shards..SHARDS_MAX).map(|shard| path(ShardId(shard)));
         more.filter(|path| path.exists()).try_for_each(fs::remove_file).map_err(failed)?;
-        sync_folder(&copy.path).map_err(failed)?;
+        // This syncs the folder too.
+        folders.write_atomically(&folder_name(copy.number), DIGESTS, &digests_file(digests))?;
         let aside = aside_name(copy.number);
         folders.remove_prepared(&aside).map_err(failed)?;
         let is_kept = keeps_own && folders.prepare_aside(&aside).map_err(failed)?;
@@ -258,9 +265,15 @@ impl Folders<'_> {
         notes: &mut Vec<String>,
     ) -> Result<(), String> {
         let Some(Copied { number, .. }) = identity.copied else { return Ok(()) };
-        let new = format!("ringbolt/{PREFIX}{number:016x}");
+        let new = folder_name(number);
         if self.at(&new).exists() {
             self.set_mark(DAMAGED, None)?;
+            let digests = self.at(&new).join(DIGESTS);
+            if digests.exists() {
+                let moved = fs::rename(digests, self.store().join(DIGESTS));
+                let moved = moved.and_then(|()| sync_folder(&self.store()));
+                moved.map_err(|why| self.failed("move the digests out of", &new, &why))?;
+            }
             let aside = self.at("ringbolt").join(aside_name(number));
             if aside.exists() && self.at(SHARDS).exists() {
                 let moved = fs::rename(self.at(SHARDS), aside.join("shards"));
@@ -282,11 +295,18 @@ mod tests {
     use super::super::tests::{Scratch, member};
     use super::super::{mark_damaged, set_aside_folders};
     use super::*;
+    use crate::base::Term;
     use crate::node::Damage;
+    use crate::orderer::LogPoint;
     use crate::shard::pages::FileIdentity;
 
     fn open(root: &Path) -> Result<DataDir, String> {
         DataDir::open(root, || Ok(member()))
+    }
+
+    fn digests() -> SavedDigests {
+        let digests = LogDigests::new(LogPoint::unknown(RaftIndex(4), Term(2)));
+        SavedDigests { digests, frame_checksum: 5 }
     }
 
     fn copy(dir: &DataDir) -> CopyFolder {
@@ -316,10 +336,7 @@ mod tests {
             superblocks: vec![superblock],
             bytes: 9,
             fetched: Some(8),
-            digests: Some(LogDigests::new(crate::orderer::LogPoint::unknown(
-                RaftIndex(4),
-                crate::base::Term(2),
-            ))),
+            digests: Some(digests().digests),
             agreed: RaftIndex(3),
         };
         assert_eq!(DataDir::peek_shards(&dir.root.join("missing")), None);
@@ -329,7 +346,8 @@ mod tests {
         assert_eq!(DataDir::peek_shards(&dir.root), Some(16));
         mark_switch(&dir.root, &finished).expect("a mark");
         assert_eq!([dir.take_switch(), dir.take_switch()], [Ok(Some(finished)), Ok(None)]);
-        assert_eq!(dir.adopt_copy(&[superblock], false), Ok(false));
+        assert_eq!(dir.adopt_copy(&[superblock], &digests(), false), Ok(false));
+        assert_eq!(dir.marks(0).digests, Some(digests()));
         assert!(set_aside_folders(&dir.root).is_empty());
         assert!(dir.marks(0).damage.is_none() && !copied.path.exists());
         assert_eq!(
@@ -377,7 +395,7 @@ mod tests {
 
     #[test]
     fn crash_during_the_switch() {
-        for steps in 0..=4 {
+        for steps in 0..=5 {
             let scratch = Scratch::new(&format!("copy-cut-{steps}"));
             let dir = open(&scratch.data()).expect("a new directory");
             mark_damaged(&dir.root, Damage::default()).expect("a mark");
@@ -386,9 +404,12 @@ mod tests {
             identity.copied = Some(Copied { number: copied.number, store: 99 });
             identity.member.shards = 1;
             let text = identity.text();
-            let switch: [&dyn Fn() -> bool; 4] = [
+            let waiting = copied.path.join(DIGESTS);
+            fs::write(&waiting, digests_file(&digests())).expect("the digests of the copy");
+            let switch: [&dyn Fn() -> bool; 5] = [
                 &|| folders.write_atomically("ringbolt", "identity", text.as_bytes()).is_ok(),
                 &|| folders.set_mark(DAMAGED, None).is_ok(),
+                &|| fs::rename(&waiting, dir.scratch().join(DIGESTS)).is_ok(),
                 &|| fs::remove_file(dir.shards().join("0.pages")).is_ok(),
                 &|| folders.remove(SHARDS).is_ok(),
             ];
@@ -397,6 +418,7 @@ mod tests {
 
             let dir = open(&scratch.data()).expect("the old store or the new one");
             let is_new = fs::read(dir.shards().join("0.pages")).expect("a store")[0] == 7;
+            assert_eq!(dir.marks(0).digests, is_new.then(digests));
             assert_eq!(
                 (is_new, dir.marks(0).damage.is_some()),
                 (steps > 0, steps == 0),

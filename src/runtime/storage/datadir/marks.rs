@@ -194,7 +194,7 @@ impl Folders<'_> {
     }
 }
 
-fn digests_file(saved: &SavedDigests) -> Vec<u8> {
+pub(super) fn digests_file(saved: &SavedDigests) -> Vec<u8> {
     let mut rest = saved.frame_checksum.to_le_bytes().to_vec();
     rest.extend(saved.digests.encode().encode_to_vec());
     [&crc32c(&rest).to_le_bytes()[..], &rest].concat()
