@@ -286,9 +286,11 @@ impl Group {
         let had_two_leaders = |term| forks.leaders.get(&term).is_some_and(|all| all.len() > 1);
         // A leader that has lost entries of its own term will write others in their place.
         let committed = |at: usize| self.members[at].dir.history.last_index();
-        let mut led_again = forks.leaders.range(..log.last().term).filter(|(_, all)| all.len() > 1);
-        let is_ahead =
-            led_again.any(|(_, all)| all.iter().any(|it| committed(it.0) < committed(at)));
+        let is_ahead = (0..self.members.len()).any(|other| {
+            let followed = self.members[other].log().map(Replica::leader);
+            let led = followed.filter(|(leader, _)| *leader == Some(self.members[other].id()));
+            led.is_some_and(|(_, term)| had_two_leaders(term)) && committed(other) < committed(at)
+        });
         // Members that have made the same mistake outvote the others. Copies of a mistake do not.
         let mistaken: BTreeSet<_> =
             self.members.iter().filter_map(|one| one.dir.history.misapplied_by).collect();
