@@ -109,6 +109,9 @@ impl Group {
 
     fn choose(&mut self, client: usize) -> (Intent, Request) {
         let key = key(self.prng.below(KEYS));
+        if let Some(change) = self.change_of_address().filter(|_| !self.has_faults) {
+            return (Intent::Other, Request::ChangeMembers(change));
+        }
         let other = match (self.prng.below(40), self.clients[client].lease) {
             (0..8, _) => {
                 let range = pb::RangeRequest { key: key.clone(), ..pb::RangeRequest::default() };
