@@ -225,7 +225,14 @@ impl Group {
         let followed = self.members[at].log().map(Replica::leader);
         let leader = followed.filter(|(_, term)| *term == batch.term);
         let leader = leader.and_then(|(leader, _)| self.place_of(leader?));
-        if let Some(leader) = leader.filter(|leader| self.network.linked.contains(&(at, *leader))) {
+        // After a pause, a member still takes what an earlier life of its leader has sent.
+        let leaders = &self.forks.as_ref().expect("a seed with forks").leaders;
+        let is_followed = |leader: &usize| {
+            let life = (*leader, self.members[*leader].life);
+            self.network.linked.contains(&(at, *leader))
+                && leaders.get(&batch.term).is_some_and(|all| all.contains(&life))
+        };
+        if let Some(leader) = leader.filter(is_followed) {
             assert!(!self.have_forked(at, leader), "member {at} follows a leader across a fork");
         }
     }
