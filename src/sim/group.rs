@@ -219,7 +219,7 @@ fn draw_founders(seed: u64, prng: &mut Prng) -> Vec<MachinePlan> {
         plan.draw_load(seed);
         plan.draw_many_cores(seed);
         plan.node.audit.interval_ms = 300 + 400 * (seed % 3);
-        plan.node.audit.span_ns = [6_000, 30_000, 50_000_000][(seed / 3 % 3) as usize];
+        plan.node.audit.span_ns = [3_000, 15_000, 50_000_000][(seed / 3 % 3) as usize];
         // A leader of near members forms fewer entries.
         plan.round_trip_ns = if seed.is_multiple_of(4) { 200_000 } else { 0 };
     }

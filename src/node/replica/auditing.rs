@@ -34,7 +34,7 @@ const RETRY_TIMEOUTS: u64 = 5;
 const REVISIONS_PER_MS: u64 = 400;
 /// A pass spends the work of so many spans on changes that no checkpoint covers, and then asks for
 /// one. Such a change may cost the read of a page, while the trees keep the history in its order.
-const UNCOVERED_SPANS_MAX: u64 = 10;
+const UNCOVERED_SPANS_MAX: u64 = 100;
 /// Requests that wait at the leader. The pass comes to the spans of further ones.
 const REQUESTS_MAX: usize = 4;
 /// The same difference is logged again after this time.

@@ -40,7 +40,7 @@ use crate::wire::ringbolt::MemberSettings;
 const CHECKPOINT_PAUSE_NS: u64 = 2_000_000;
 /// Bytes that a pass over all pages reads per second and shard.
 const SCRUB_BYTES_PER_S: u64 = 4 << 20;
-/// The work of one span of an audit, by the estimates of the shards: about 15,000 keys.
+/// The work of one span of an audit, by the estimates of the shards: about 30,000 keys.
 const AUDIT_SPAN_NS: u64 = 50_000_000;
 
 /// What the executors have in common.

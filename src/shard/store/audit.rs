@@ -23,11 +23,11 @@ use crate::shard::pages::PageRef;
 use crate::shard::tree::{Replaced, ValueRef};
 
 /// Upper estimates of CPU time: for a key or a change, for a byte that is summed up, for the read
-/// of a page, and for each of its bytes.
-const ITEM_NS: u64 = 3_000;
+/// of a page, and for each of its bytes. They are about twice what a processor of 2 GHz needs.
+const ITEM_NS: u64 = 1_500;
 const SUMMED_BYTE_NS: u64 = 1;
-const PAGE_NS: u64 = 60_000;
-const PAGE_BYTE_NS: u64 = 3;
+const PAGE_NS: u64 = 30_000;
+const PAGE_BYTE_NS: u64 = 1;
 /// The work of one slice, by these estimates.
 const SLICE_NS: u64 = 1_000_000;
 /// A span does not end at a longer key. Its bounds go into messages and into a file.
