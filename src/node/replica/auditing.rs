@@ -32,9 +32,6 @@ const RETRY_TIMEOUTS: u64 = 5;
 /// A span of history ends after so many revisions for each millisecond of its work. The first shard
 /// chooses the end, and the changes may be those of a busy key in another one.
 const REVISIONS_PER_MS: u64 = 400;
-/// A pass spends the work of so many spans on changes that no checkpoint covers, and then asks for
-/// one. Such a change may cost the read of a page, while the trees keep the history in its order.
-const UNCOVERED_SPANS_MAX: u64 = 100;
 /// Requests that wait at the leader. The pass comes to the spans of further ones.
 const REQUESTS_MAX: usize = 4;
 /// The same difference is logged again after this time.
@@ -65,8 +62,6 @@ pub(super) struct Auditing {
     ticks: usize,
     /// The difference that was logged last, and when.
     logged: Option<(AuditFinding, Tick)>,
-    /// The work of this pass on changes that no checkpoint covers.
-    uncovered_ns: u64,
 
     open: Option<OpenQuestion>,
     requests: VecDeque<AuditSpan>,
@@ -102,7 +97,6 @@ impl Auditing {
             wanted,
             ticks: 0,
             logged: None,
-            uncovered_ns: 0,
             open: None,
             requests: VecDeque::new(),
             next_span_at: now,
@@ -296,9 +290,6 @@ impl Replica {
     ) {
         let (asker, mut question) =
             self.auditing.summing.take().expect("a span that was asked for");
-        if let Some(found) = &found {
-            self.count_uncovered_work(ctx, found);
-        }
         let sums = found.as_ref().zip(self.auditing.sums.at(question.index));
         let sums = sums.map(|(found, mut sums)| {
             sums[AuditPart::Keys as usize] = found.sum;
@@ -323,20 +314,6 @@ impl Replica {
             let deadline = ctx.now.plus_ms(ANSWER_TIMEOUTS * ctx.config.election_ms());
             self.auditing.open =
                 Some(OpenQuestion { question, awaited, answers: vec![answer], deadline });
-        }
-    }
-
-    /// Asks for a checkpoint if the newest history has become too costly without one.
-    fn count_uncovered_work(&mut self, ctx: &StepContext, found: &SpanSum) {
-        let (checkpoints, spent_ns) = (&mut self.log.checkpoints, &mut self.auditing.uncovered_ns);
-        *spent_ns = match found.span {
-            AuditSpan::History { upto, .. } if !checkpoints.covers(upto.0) => {
-                *spent_ns + found.work_ns
-            }
-            _ => 0,
-        };
-        if *spent_ns > UNCOVERED_SPANS_MAX * ctx.config.audit.span_ns {
-            checkpoints.want();
         }
     }
 

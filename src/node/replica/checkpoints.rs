@@ -26,8 +26,6 @@ const CHECKPOINT_LOG_SPAN: u64 = 4;
 pub(super) struct Checkpoints {
     /// The last entry that was published, and the store's revision after it.
     last: ((RaftIndex, Term), Revision),
-    /// The revision at which the newest checkpoint began.
-    covered: Revision,
     /// Records and bytes of log since the newest checkpoint began.
     records: u64,
     bytes: u64,
@@ -59,7 +57,6 @@ impl Checkpoints {
     ) -> Checkpoints {
         Checkpoints {
             last: (at, revision),
-            covered: revision,
             records: 0,
             bytes: log_bytes,
             found,
@@ -92,11 +89,6 @@ impl Checkpoints {
     /// The last entry that was published.
     pub(super) fn newest(&self) -> (RaftIndex, Term) {
         self.last.0
-    }
-
-    /// Whether a checkpoint with the changes of this revision has begun.
-    pub(super) fn covers(&self, revision: Revision) -> bool {
-        revision <= self.covered
     }
 
     /// Whether a sixteenth of the records is there after which one is due anyway.
@@ -167,7 +159,6 @@ impl Checkpoints {
         let position = ctx.publish(&Arc::new(marker), out);
         self.overdue = self.due_permille(ctx.config.checkpoint_behind).saturating_sub(1000);
         (self.records, self.bytes, self.wanted) = (0, 0, false);
-        self.covered = revision;
         ctx.shared.store.set_log_ahead(self.overdue);
         self.under_way.extend(ctx.topology.router().all().iter());
         self.awaited_digests = self.unsaved_digests;

@@ -4,6 +4,7 @@
 //! it. So the sum does not depend on whether a version is in a layer or in a tree. Large values and
 //! deltas are not read, since the trees have the checksums of their versions.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -22,11 +23,13 @@ use crate::shard::mvcc::source::{AsOf, Content, ReadStop, Walk};
 use crate::shard::pages::PageRef;
 use crate::shard::tree::{Replaced, ValueRef};
 
-/// Upper estimates of CPU time: for a key or a change, for a byte that is summed up, for the read
-/// of a page, and for each of its bytes. They are about twice what a processor of 2 GHz needs.
+/// Upper estimates of CPU time: for a key or a change, for the search of a key in a tree, for a
+/// byte that is summed up, for the read of a page, and for each of its bytes. They hold for a busy
+/// processor of 2 GHz.
 const ITEM_NS: u64 = 1_500;
+const LOOKUP_NS: u64 = 3_000;
 const SUMMED_BYTE_NS: u64 = 1;
-const PAGE_NS: u64 = 30_000;
+const PAGE_NS: u64 = 45_000;
 const PAGE_BYTE_NS: u64 = 1;
 /// The work of one slice, by these estimates.
 const SLICE_NS: u64 = 1_000_000;
@@ -34,6 +37,11 @@ const SLICE_NS: u64 = 1_000_000;
 const BOUND_BYTES_MAX: usize = 4_096;
 /// Pages that are read at a time: a leaf and its patch. An audit has time, and reads nothing ahead.
 const PAGES_AT_A_TIME: usize = 2;
+
+/// For the first change of a key in the layers, the hash of the live version that it has replaced.
+/// The walk over the keys notes these in passing. In the order of the history, each one could cost
+/// the read of a page.
+pub(super) type ReplacedHashes = BTreeMap<ChangeId, Option<u64>>;
 
 /// The sum so far, and its cost.
 #[derive(Debug, Default)]
@@ -153,6 +161,9 @@ impl Store {
         running: &mut RunningSum,
         slice_end_ns: u64,
     ) -> Result<Walk, ReadStop> {
+        if after.is_empty() {
+            self.replaced_hashes.borrow_mut().clear();
+        }
         let (mut reached, mut is_beyond) = (Vec::new(), false);
         let visit = |key: &[u8], live: Option<&Arc<Record>>, value: Option<ValueRef>| {
             is_beyond = !upto.is_empty() && key > upto;
@@ -162,6 +173,7 @@ impl Store {
             running.work_ns += ITEM_NS;
             let hash = live.map_or(0, |record| running.hash(record, value));
             running.sum = running.sum.wrapping_add(hash);
+            self.note_replaced(key, running);
             key.clone_into(&mut reached);
             go_on(running, slice_end_ns)
         };
@@ -172,6 +184,23 @@ impl Store {
             *after = reached.into();
         }
         walked.map(|walked| if is_beyond { Walk::Ended } else { walked })
+    }
+
+    /// Notes what the layers have replaced of a key, if its page is in memory.
+    fn note_replaced(&self, key: &[u8], running: &mut RunningSum) {
+        let frozen = self.frozen.as_ref().and_then(|frozen| frozen.table.versions_of(key));
+        let first = frozen.or_else(|| self.active.versions_of(key)).and_then(Versions::first);
+        let Some(first) = first else { return };
+        running.work_ns += LOOKUP_NS;
+        if let Ok(hash) = self.hash_below(key, running) {
+            self.replaced_hashes.borrow_mut().insert(first.at(), hash);
+        }
+    }
+
+    /// The hash of a key's live version below the layers.
+    fn hash_below(&self, key: &[u8], running: &mut RunningSum) -> Result<Option<u64>, ReadStop> {
+        let stored = self.current(key)?;
+        Ok(stored.and_then(|(it, _)| running.hash_if_live(&it.record, it.separated)))
     }
 
     /// Sums up the changes after `after`, which moves on by at least one change.
@@ -215,10 +244,10 @@ impl Store {
             let below = below.and_then(|layer| layer.versions_of(record.key())?.last());
             let replaced = match version_before(versions, record).or(below) {
                 Some(version) => running.hash_if_live(version, None),
-                None => {
-                    let stored = self.current(record.key())?;
-                    stored.and_then(|(it, _)| running.hash_if_live(&it.record, it.separated))
-                }
+                None => match self.replaced_hashes.borrow_mut().remove(&record.at()) {
+                    Some(hash) => hash,
+                    None => self.hash_below(record.key(), running)?,
+                },
             };
             running.add_change(record.at(), record.is_tombstone(), replaced);
             *after = record.at();

@@ -174,6 +174,7 @@ pub struct Store {
     /// How far reads of old revisions have come that wait for a page.
     trails: RefCell<Trails>,
     deltas: RefCell<Deltas>,
+    replaced_hashes: RefCell<audit::ReplacedHashes>,
     /// When the next piece of free space may be given back; none if there is no more until a
     /// checkpoint has ended.
     trim_at: Option<Tick>,
@@ -239,6 +240,7 @@ impl Store {
             active: Memtable::new(settings.seed),
             meta: MetaChanges::new(),
             frozen: None,
+            replaced_hashes: RefCell::default(),
             going: Vec::new(),
             allocator_scan: (superblock.sequence > 0)
                 .then(|| AllocatorScan::new(&trees, superblock.file_units)),

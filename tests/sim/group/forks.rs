@@ -85,22 +85,3 @@ fn a_copy_is_no_witness_until_another_store_has_agreed_with_it() {
     group.run(40_000);
     assert_eq!(group.replica(2).copy_of(), None);
 }
-
-#[test]
-fn an_audit_asks_for_a_checkpoint_only_if_the_newest_history_is_costly() {
-    for (keys, checkpoints) in [(5, 0), (100, 1)] {
-        let mut group = Script::planned(3, |plan| {
-            plan.node.checkpoint_behind = (u64::MAX, u64::MAX);
-            plan.node.audit.interval_ms = 5_000;
-            plan.node.audit.span_ns = 1_000;
-        });
-        let count = |group: &Script| group.replica(1).metrics().checkpoints.value();
-        let before = count(&group);
-        for key in 0..keys {
-            let put = pb::PutRequest { key: format!("{key}").into(), ..Default::default() };
-            group.ask(0, Request::Put(put)).expect("a write");
-        }
-        group.run(90_000);
-        assert_eq!(count(&group) - before, checkpoints, "{keys} keys");
-    }
-}

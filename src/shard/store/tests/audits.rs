@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::base::Sub;
-use crate::base::audit::AuditSpan;
+use crate::base::audit::{AuditSpan, SpanSum};
 use crate::base::change::end_of;
 use crate::base::record::{PutFields, Record};
 use crate::shard::store::AuditScan;
@@ -32,16 +32,24 @@ fn sums(mut paged: Paged, checkpoints: u32, odd: i64) -> [u64; 2] {
             paged.checkpoint(Revision(revision));
         }
     }
-    let keys = AuditSpan::Keys { after: Default::default(), upto: Default::default() };
-    let history = AuditSpan::History { after: end_of(Revision(0)), upto: end_of(Revision(LAST)) };
-    [keys, history].map(|span| {
-        let mut scan = AuditScan::new(span, Revision(LAST), u64::MAX);
-        loop {
-            if let Some(found) = paged.read(|store| scan.step(store)) {
-                return found.sum;
-            }
+    spans(LAST).map(|span| sum_up(&mut paged, span, LAST).sum)
+}
+
+/// All keys, and all history up to a revision.
+fn spans(last: i64) -> [AuditSpan; 2] {
+    [
+        AuditSpan::Keys { after: Default::default(), upto: Default::default() },
+        AuditSpan::History { after: end_of(Revision(0)), upto: end_of(Revision(last)) },
+    ]
+}
+
+fn sum_up(paged: &mut Paged, span: AuditSpan, revision: i64) -> SpanSum {
+    let mut scan = AuditScan::new(span, Revision(revision), u64::MAX);
+    loop {
+        if let Some(found) = paged.read(|store| scan.step(store)) {
+            return found;
         }
-    })
+    }
 }
 
 #[test]
@@ -56,4 +64,28 @@ fn sums_differ_only_if_a_version_does() {
         }
         assert!(distinct.insert(expected), "the value at revision {odd} does not count");
     }
+}
+
+#[test]
+fn after_the_keys_the_history_in_memory_costs_few_pages() {
+    const KEYS: i64 = 1_000;
+    let mut paged = Paged::new(1, 256 << 10);
+    for number in 0..2 * KEYS {
+        let key = format!("{:04}", number * 769 % KEYS).into_bytes();
+        let (revision, create) = (Revision(2 + number), Revision(2 + number % KEYS));
+        let (key, value, version) = (&key[..], &[7; 900][..], 1 + number / KEYS);
+        let (sub, lease) = (Sub(0), LeaseId::NONE);
+        let put = PutFields { key, value, revision, sub, create, version, lease };
+        paged.store.apply(Arc::new(Record::put(put)));
+        if number == KEYS - 1 {
+            paged.checkpoint(revision);
+        }
+    }
+    let last = 2 * KEYS + 1;
+    let [keys, history] = spans(last);
+    let alone = sum_up(&mut paged, history.clone(), last);
+    sum_up(&mut paged, keys, last);
+    let after_keys = sum_up(&mut paged, history, last);
+    assert_eq!(after_keys.sum, alone.sum);
+    assert!(after_keys.work_ns * 4 < alone.work_ns, "{after_keys:?} and {alone:?}");
 }
