@@ -161,9 +161,6 @@ impl Store {
         running: &mut RunningSum,
         slice_end_ns: u64,
     ) -> Result<Walk, ReadStop> {
-        if after.is_empty() {
-            self.replaced_hashes.borrow_mut().clear();
-        }
         let (mut reached, mut is_beyond) = (Vec::new(), false);
         let visit = |key: &[u8], live: Option<&Arc<Record>>, value: Option<ValueRef>| {
             is_beyond = !upto.is_empty() && key > upto;
@@ -195,6 +192,13 @@ impl Store {
         if let Ok(hash) = self.hash_below(key, running) {
             self.replaced_hashes.borrow_mut().insert(first.at(), hash);
         }
+    }
+
+    /// Drops the notes of changes that have reached the trees, so there is at most one for each key
+    /// in the layers.
+    pub(super) fn prune_replaced_hashes(&mut self) {
+        let hashes = self.replaced_hashes.get_mut();
+        *hashes = hashes.split_off(&end_of(self.tree_revision));
     }
 
     /// The hash of a key's live version below the layers.

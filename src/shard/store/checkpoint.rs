@@ -479,6 +479,7 @@ impl Store {
                 self.trim_at = Some(Tick(0));
                 self.restart_scrub();
                 self.tree_revision = frozen.revision;
+                self.prune_replaced_hashes();
                 self.going.extend(Arc::try_unwrap(frozen.table));
                 let forgotten = checkpoint.versions.saturating_sub(undo_len(&self.trees));
                 Some(CheckpointEnd::Durable { index: checkpoint.point.index, forgotten, written })

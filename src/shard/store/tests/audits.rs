@@ -66,26 +66,49 @@ fn sums_differ_only_if_a_version_does() {
     }
 }
 
-#[test]
-fn after_the_keys_the_history_in_memory_costs_few_pages() {
-    const KEYS: i64 = 1_000;
-    let mut paged = Paged::new(1, 256 << 10);
-    for number in 0..2 * KEYS {
+const KEYS: i64 = 1_000;
+
+/// Puts every key once in each round. Returns the last revision.
+fn put_round(paged: &mut Paged, round: i64) -> i64 {
+    for number in 0..KEYS {
         let key = format!("{:04}", number * 769 % KEYS).into_bytes();
-        let (revision, create) = (Revision(2 + number), Revision(2 + number % KEYS));
-        let (key, value, version) = (&key[..], &[7; 900][..], 1 + number / KEYS);
+        let (revision, create) = (Revision(2 + round * KEYS + number), Revision(2 + number));
+        let (key, value, version) = (&key[..], &[7; 900][..], 1 + round);
         let (sub, lease) = (Sub(0), LeaseId::NONE);
         let put = PutFields { key, value, revision, sub, create, version, lease };
         paged.store.apply(Arc::new(Record::put(put)));
-        if number == KEYS - 1 {
-            paged.checkpoint(revision);
-        }
     }
-    let last = 2 * KEYS + 1;
+    (round + 1) * KEYS + 1
+}
+
+/// A store with every key in the trees and once more in memory, and its revision.
+fn updated_in_memory() -> (Paged, i64) {
+    let mut paged = Paged::new(1, 256 << 10);
+    let filled = put_round(&mut paged, 0);
+    paged.checkpoint(Revision(filled));
+    let last = put_round(&mut paged, 1);
+    (paged, last)
+}
+
+#[test]
+fn after_the_keys_the_history_in_memory_costs_few_pages() {
+    let (mut paged, last) = updated_in_memory();
     let [keys, history] = spans(last);
     let alone = sum_up(&mut paged, history.clone(), last);
     sum_up(&mut paged, keys, last);
     let after_keys = sum_up(&mut paged, history, last);
     assert_eq!(after_keys.sum, alone.sum);
     assert!(after_keys.work_ns * 4 < alone.work_ns, "{after_keys:?} and {alone:?}");
+}
+
+#[test]
+fn a_checkpoint_drops_the_notes_of_its_changes() {
+    let (mut paged, last) = updated_in_memory();
+    let [keys, history] = spans(last);
+    let expected = sum_up(&mut paged, history.clone(), last).sum;
+    sum_up(&mut paged, keys, last);
+    assert!(!paged.store.replaced_hashes.borrow().is_empty());
+    paged.checkpoint(Revision(last));
+    assert_eq!(paged.store.replaced_hashes.borrow().len(), 0);
+    assert_eq!(sum_up(&mut paged, history, last).sum, expected);
 }
