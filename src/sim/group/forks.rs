@@ -291,20 +291,25 @@ impl Group {
         let forks = self.forks.as_ref().expect("a seed with forks");
         let log = &self.members[at].stored.as_ref().expect("a member that does not run").recovered;
         let had_two_leaders = |term| forks.leaders.get(&term).is_some_and(|all| all.len() > 1);
-        // A leader that has lost entries of its own term will write others in their place.
+        // A leader that has lost entries of its own term writes others in their place.
         let committed = |at: usize| self.members[at].dir.history.last_index();
         let is_ahead = (0..self.members.len()).any(|other| {
-            let followed = self.members[other].log().map(Replica::leader);
-            let led = followed.filter(|(leader, _)| *leader == Some(self.members[other].id()));
-            led.is_some_and(|(_, term)| had_two_leaders(term)) && committed(other) < committed(at)
+            let newest_term = |log: &Replica| log.leading().or(log.stored_term(log.last_index()));
+            let term = self.members[other].log().and_then(newest_term);
+            term.is_some_and(had_two_leaders) && committed(other) < committed(at)
         });
         // Members that have made the same mistake outvote the others. Copies of a mistake do not.
         let mistaken: BTreeSet<_> =
             self.members.iter().filter_map(|one| one.dir.history.misapplied_by).collect();
+        // A learner is no witness, so it loses even against copies of one mistake.
+        let is_every_voter_mistaken = self.ledger.members.voters().all(|id| {
+            self.place_of(id).is_some_and(|at| self.members[at].dir.history.misapplied_by.is_some())
+        });
         // A history lacks the entries of an unfinished operation, and of a member without a store.
         committed(at) < log.hard_state.commit
             || self.members[at].dir.history.misapplied_by.is_some()
             || mistaken.len() >= self.ledger.members.quorum()
+            || is_every_voter_mistaken
             || (0..self.members.len()).any(|other| self.have_forked(at, other))
             || had_two_leaders(log.last().term)
             || is_ahead
