@@ -29,9 +29,9 @@ def output_of(*command: str | Path) -> str:
 
 
 def last_change(built_at: str) -> str:
-    """The last commit that had changed the server by then. Results and docs do not count."""
+    """The last commit that had changed the server by then. Docs and simulators do not count."""
     git = ["git", "-C", str(members.ROOT)]
-    sources = ["--", "src", "proto", "build.rs", "Cargo.toml", "Cargo.lock"]
+    sources = ["--", "src", ":!src/sim", "proto", "build.rs", "Cargo.toml", "Cargo.lock"]
     commit, newest = (
         output_of(*git, "log", "-1", "--format=%h", at, *sources) for at in (built_at, "HEAD")
     )
