@@ -69,3 +69,37 @@ def figures(loads: str, *columns: str) -> str:
             cells = {name: " / ".join(map(results.plain, line.get(name, ()))) for name in columns}
             rows += [{"what": title} | cells] if any(cells.values()) else []
     return f"{comparison.markdown(rows)}\n\n{source(loads.split(','))}"
+
+
+def nodes_sentence(link: str) -> str:
+    """How many nodes each server carries. `link` leads to the page about the load."""
+    ours, theirs = read_pair("nodes", "method", "generator")
+    our_nodes, their_nodes = (one["rounds"][-1]["figures"]["nodes"] for one in (ours, theirs))
+    return (
+        f"On the same {ours['machine'].partition(' of ')[0]}, three members of Ringbolt "
+        f"{ours['version']} carry a [simulated load of Kubernetes {ours['model']}]({link})\n"
+        f"for **{our_nodes:,.0f} nodes**. "
+        f"Three members of etcd {theirs['version']} carry it for {their_nodes:,.0f}."
+    )
+
+
+def nodes() -> str:
+    """The largest run of each server that has held."""
+    columns = {
+        "nodes": "holds with nodes",
+        "missed with": "misses with",
+        "p99 of writes, ms": "p99 of writes, ms",
+        "p99 of watch events, ms": "p99 of watch events, ms",
+        "cores": "cores",
+        "memory, MiB": "memory, MiB",
+        "disk, MiB": "disk, MiB",
+    }
+    rows = []
+    for result in read_pair("nodes", "method", "generator"):
+        is_etcd = result["server"] == "etcd"
+        name = f"etcd {result['version']}" if is_etcd else f"Ringbolt at {result['commit']}"
+        found = result["rounds"][-1]["figures"]
+        cells = {title: results.plain(found[figure]) for figure, title in columns.items()}
+        steal = results.plain(result["rounds"][-1]["steal_cores"])
+        rows.append({"server": name, **cells, "steal time, cores": steal})
+    return comparison.markdown(rows)
