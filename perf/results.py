@@ -111,8 +111,6 @@ class Round:
     figures: Figures = dataclasses.field(default_factory=dict)
     # What has to be the same in results that are compared, such as the model of the load.
     settings: dict[str, str] = dataclasses.field(default_factory=dict)
-    # How a table names the lines whose titles are short.
-    titles: dict[str, str] = dataclasses.field(default_factory=dict)
     timeline: Json | None = None
 
     def show(self, title: str, measured: Figures) -> None:
@@ -135,7 +133,6 @@ def measuring(load: str, binary: str, command: str = "") -> Iterator[Round]:
         return
     result: Json = {"load": load, **dataclasses.asdict(Build.of(binary)), "machine": machine()}
     result |= {"command": command or command_line(), **found.settings}
-    result |= {"titles": found.titles} if found.titles else {}
     path = path_of(load, result["server"])
     saved = json.loads(path.read_text()) if path.exists() else {}
     rounds = saved.pop("rounds", [])

@@ -45,7 +45,6 @@ def lines_of(load: str) -> dict[str, dict[str, list[float]]]:
     for result in saved:
         for figure, value in medians(result).items():
             title, _, name = figure.rpartition(": ")
-            title = result.get("titles", {}).get(title, title)
             lines.setdefault(title, {}).setdefault(name, []).append(value)
     return lines
 
