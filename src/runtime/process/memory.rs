@@ -68,29 +68,13 @@ pub(in crate::runtime) fn page_bytes() -> u64 {
     u64::try_from(bytes).unwrap_or(4096)
 }
 
-/// Has the kernel hand out memory by pages of the usual size, whatever the allocator asks for. The
-/// first touch of a page of 2 MiB clears all of it, and every call that waits for the core waits
-/// for that. And of such a page the kernel counts all as locked, however little is registered with
-/// a ring. So it is called before the allocator begins, which is at priority 101.
-#[used]
-#[unsafe(link_section = ".init_array.00100")]
-#[expect(unsafe_code, reason = "there is no other place before the allocator")]
-static REFUSE_HUGE_PAGES: extern "C" fn() = refuse_huge_pages;
-
-extern "C" fn refuse_huge_pages() {
-    set_huge_pages(false);
-}
-
-/// Allows them again, for programs that this process starts: they inherit what it has.
+/// Allows huge pages again, for programs that this process starts. They would inherit that the
+/// allocator has turned them off.
 pub fn allow_huge_pages() {
-    set_huge_pages(true);
-}
-
-fn set_huge_pages(are_allowed: bool) {
     // SAFETY: the call takes numbers alone.
     #[expect(unsafe_code, reason = "std has no call for it")]
-    // If it is refused, single answers take longer.
-    let _ = unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, i32::from(!are_allowed), 0, 0, 0) };
+    // If it is refused, those programs get pages of the usual size.
+    let _ = unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 0, 0, 0, 0) };
 }
 
 /// Starts the thread that gives free memory back to the kernel. Without it the allocator does that
