@@ -115,7 +115,7 @@ impl Shard {
     fn finish(&mut self, PageOp { token, action }: PageOp) {
         let unit = UNIT_BYTES as usize;
         match action {
-            PageAction::Read { extent } => {
+            PageAction::Read { extent, .. } => {
                 let start = extent.unit as usize * unit;
                 let bytes = &self.file[start..start + extent.units as usize * unit];
                 let read =

@@ -215,7 +215,9 @@ pub(super) fn with_pages<T>(
             Err(ReadStop::Wanted(pages)) => drop(store.request_pages(&pages, &mut ops)),
         }
         while let Some(PageOp { token, action }) = ops.pop() {
-            let PageAction::Read { extent } = action else { unreachable!("nothing is written") };
+            let PageAction::Read { extent, .. } = action else {
+                unreachable!("nothing is written")
+            };
             let bytes = files.read(file, extent).map(Bytes::from);
             let failed = |fault| ReshardError::Fault { side: Side::Old, fault }.to_string();
             store.on_read(token, bytes, &mut ops).map_err(failed)?;

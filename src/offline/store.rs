@@ -15,7 +15,7 @@ use crate::node::view::{Blocked, EvalView, Overlay, ReadCache};
 use crate::shard::PageSizes;
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::eval::{ReadKey, ReadValue};
-use crate::shard::pages::{FileId, PageFault, PageOp, PageRef, ReadOutcome};
+use crate::shard::pages::{FileId, PageFault, PageOp, PageRef};
 use crate::shard::reshard::{ReshardError, ReshardOp, Side};
 use crate::shard::store::{CheckpointEnd, ScrubSettings, Store, StoreSettings, WorkError};
 use crate::shard::tree::ReadStop;
@@ -182,8 +182,7 @@ impl OfflineShard {
     ) -> Result<(), ReshardError> {
         let mut ops = Vec::new();
         let read = self.store.on_read(token, result, &mut ops);
-        let (ReadOutcome::Page(at) | ReadOutcome::Checked(at) | ReadOutcome::Void(at)) =
-            read.map_err(|fault| self.failed(fault))?;
+        let at = read.map_err(|fault| self.failed(fault))?.page();
         self.awaits.take_if(|awaited| awaited.is_none_or(|awaited| awaited == at));
         self.in_flight -= 1;
         self.send(ops, out);

@@ -208,7 +208,7 @@ impl SimPageDisk {
     /// Ends an operation well: the answer for the shard.
     pub fn finish(&mut self, shard: ShardId, token: Token) -> Input {
         let op = self.take(shard, token);
-        if let PageAction::Read { extent } = op.action {
+        if let PageAction::Read { extent, .. } = op.action {
             let bytes = self.read(FileId(shard), extent);
             return Input::PageRead(shard, token, bytes.map(Bytes::from));
         }

@@ -142,9 +142,7 @@ impl Applier {
         out: &mut Outbox,
     ) {
         match read {
-            Ok(ReadOutcome::Page(at) | ReadOutcome::Void(at) | ReadOutcome::Checked(at)) => {
-                self.wake_for(ctx, Some(at), out);
-            }
+            Ok(read) => self.wake_for(ctx, Some(read.page()), out),
             Err(fault) => halt(&fault, out),
         }
     }

@@ -1,5 +1,6 @@
-//! Carries out the page files' operations for the shards of one core: in the core's reactor, past
-//! the page cache. Cuts run on blocking threads, since not every kernel's ring does them.
+//! Carries out the page files' operations for the shards of one core: in the core's reactor.
+//! Writes go past the kernel's cache. Cuts run on blocking threads, since not every kernel's ring
+//! does them.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fs::File;
@@ -56,6 +57,8 @@ struct RingOp {
     token: Token,
     offset: u64,
     work: RingWork,
+    /// It goes past the kernel's cache.
+    is_direct: bool,
     begun: Tick,
 }
 
@@ -84,6 +87,8 @@ impl RingWork {
 /// A page file, and how long it is.
 struct Growing {
     file: Arc<File>,
+    /// The same file, for reads through the kernel's cache.
+    cached: Arc<File>,
     len: u64,
 }
 
@@ -120,12 +125,14 @@ impl PageDisk {
         let page_dir = PageDir::new(dir.to_owned());
         let mut files = BTreeMap::new();
         for shard in shards {
-            let file = page_dir.open(FileId(shard), true).map_err(|error| {
+            let failed = |error| {
                 let path = dir.join(FileId(shard).file_name());
                 io::Error::other(format!("cannot open {}: {error}", path.display()))
-            })?;
+            };
+            let file = page_dir.open(FileId(shard), true).map_err(failed)?;
+            let cached = Arc::new(page_dir.open_cached(FileId(shard)).map_err(failed)?);
             let len = file.metadata()?.len();
-            files.insert(shard, Growing { file: Arc::new(file), len });
+            files.insert(shard, Growing { file: Arc::new(file), cached, len });
         }
         let depth = OPS_PER_FILE * files.len().max(1);
         Ok(PageDisk {
@@ -152,8 +159,9 @@ impl PageDisk {
     /// Begins an operation.
     pub(crate) fn begin(&mut self, shard: ShardId, op: PageOp) {
         let PageOp { token, action } = op;
+        let is_direct = !matches!(action, PageAction::Read { is_direct: false, .. });
         let (offset, work) = match action {
-            PageAction::Read { extent } => {
+            PageAction::Read { extent, .. } => {
                 let len = usize::try_from(extent.bytes()).expect("a page fits memory");
                 (extent.offset(), RingWork::Read(Aligned::new(len), 0))
             }
@@ -174,7 +182,7 @@ impl PageDisk {
             }
         };
         let queue = if work.weight().is_some() { &mut self.unpermitted } else { &mut self.waiting };
-        queue.push_back(RingOp { shard, token, offset, work, begun: self.clock.now() });
+        queue.push_back(RingOp { shard, token, offset, work, is_direct, begun: self.clock.now() });
         self.start_waiting();
     }
 
@@ -215,7 +223,7 @@ impl PageDisk {
         let shards = self.permits.as_ref().map_or(1, |permits| permits.shards);
         let file = self.file(op.shard);
         let step = file.step(&op, shards).map(|call| FileOp { number: UNHEARD, call });
-        let file = Arc::clone(&file.file);
+        let file = Arc::clone(if op.is_direct { &file.file } else { &file.cached });
         let own = FileOp { number: self.begun, call: next_call(&mut op) };
         self.in_flight.insert(self.begun, op);
         // SAFETY: the memory that the entry points to is on the heap and stays where it is while
@@ -350,8 +358,9 @@ mod tests {
         blocks
     }
 
+    /// Reads of odd units go through the kernel's cache.
     fn read(unit: u32, units: u32) -> PageAction {
-        PageAction::Read { extent: Extent { unit, units } }
+        PageAction::Read { extent: Extent { unit, units }, is_direct: unit.is_multiple_of(2) }
     }
 
     /// Carries the actions out side by side; what reads brought, by action.
@@ -447,7 +456,7 @@ mod tests {
     fn a_short_transfer_goes_on_until_it_is_told_why_it_was() {
         let op = |work| {
             let (shard, token, offset, begun) = (ShardId(0), Token(1), 0, Tick(1));
-            RingOp { shard, token, offset, work, begun }
+            RingOp { shard, token, offset, work, is_direct: true, begun }
         };
         let unit = i32::try_from(UNIT).expect("small");
         let write = || op(RingWork::Write(blocks(&[1; 3 * UNIT]), 0));

@@ -5,6 +5,8 @@ use std::io;
 
 use std::path::PathBuf;
 
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+
 use crate::runtime::storage::direct;
 use crate::runtime::storage::segments::fault;
 use crate::shard::disk::DiskFault;
@@ -26,6 +28,15 @@ impl PageDir {
         let mut options = OpenOptions::new();
         options.read(true).write(is_written);
         direct::open(&mut options, 0, &self.path.join(file.file_name()))
+    }
+
+    /// Opens a file for reads through the kernel's cache. The kernel reads nothing ahead: the
+    /// neighbours of a page are rarely needed, and may be free space that is being written.
+    pub(super) fn open_cached(&self, file: FileId) -> io::Result<File> {
+        let file = File::open(self.path.join(file.file_name()))?;
+        // It is only advice.
+        let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM);
+        Ok(file)
     }
 }
 

@@ -42,10 +42,13 @@ pub struct PageOp {
 /// What to do with the file. Offsets and lengths are multiples of 4 KiB.
 #[derive(Debug)]
 pub enum PageAction {
-    /// Read, past any cache: as many bytes as there are, fewer only at the file's end.
+    /// Read as many bytes as there are, fewer only at the file's end.
     Read {
         /// Where.
         extent: Extent,
+        /// Past any cache. Otherwise the kernel's cache may answer, even with what stood there
+        /// before the last write.
+        is_direct: bool,
     },
     /// Write, beyond the file's end too, which may then lie further on than that. Need not be
     /// durable when done.

@@ -57,6 +57,17 @@ pub enum ReadOutcome {
     Checked(PageRef),
     /// The page's place was freed meanwhile: no read may wait for it any more.
     Void(PageRef),
+    /// The kernel's cache may have had other bytes than the disk, so the page is read again.
+    Repeated(PageRef),
+}
+
+impl ReadOutcome {
+    /// The page. A reader that waits for it has to look for it again.
+    #[must_use]
+    pub fn page(self) -> PageRef {
+        let (Self::Page(at) | Self::Checked(at) | Self::Void(at) | Self::Repeated(at)) = self;
+        at
+    }
 }
 
 /// One page file. After any call `submit_pending` starts what can be started.
@@ -318,6 +329,10 @@ impl PageFile {
                 PageFault::Failed { file, what: "read of a page", at: Some(at.extent()), cause };
             self.fail(fault)
         })?;
+        if page.is_err() && !reading.is_direct {
+            self.reader.repeat_directly(reading);
+            return Ok(ReadOutcome::Repeated(at));
+        }
         let page = page.map_err(|damage| self.fail(PageFault::Damaged { file, at, damage }))?;
         Ok(match reading.purpose {
             ReadPurpose::Check => ReadOutcome::Checked(at),

@@ -3,7 +3,7 @@
 //!
 //! Invariants:
 //! - A page that a durable superblock reaches is not overwritten.
-//! - A page is verified before it is used.
+//! - A page is verified before it is used. Only a read past the kernel's cache finds it damaged.
 //! - A failed disk operation is final. One exception: if a page finds no space, only the checkpoint
 //!   fails.
 //!

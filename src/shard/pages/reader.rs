@@ -30,8 +30,18 @@ pub(super) enum ReadPurpose {
 pub(super) struct PageRead {
     pub(super) at: PageRef,
     pub(super) purpose: ReadPurpose,
+    /// It goes past the kernel's cache.
+    pub(super) is_direct: bool,
     /// Its extent became free meanwhile: what was read may be anything.
     pub(super) is_void: bool,
+}
+
+impl PageRead {
+    /// A check has to see what the disk holds, and what is borrowed must fill no cache.
+    fn new(at: PageRef, purpose: ReadPurpose) -> PageRead {
+        let is_direct = matches!(purpose, ReadPurpose::Borrow | ReadPurpose::Check);
+        PageRead { at, purpose, is_direct, is_void: false }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -56,14 +66,21 @@ impl PageReader {
             return false;
         }
         self.wished.insert(at);
-        self.enqueue(at, purpose);
+        self.enqueue(PageRead::new(at, purpose));
         true
     }
 
+    /// Repeats a read that has just ended, past the kernel's cache.
+    pub(super) fn repeat_directly(&mut self, read: PageRead) {
+        self.wished.insert(read.at);
+        self.enqueue(PageRead { is_direct: true, ..read });
+    }
+
     /// Pages that are read ahead go last.
-    fn enqueue(&mut self, at: PageRef, purpose: ReadPurpose) {
-        let place = if purpose == ReadPurpose::Ahead { self.waiting.len() } else { self.urgent() };
-        self.waiting.insert(place, PageRead { at, purpose, is_void: false });
+    fn enqueue(&mut self, read: PageRead) {
+        let is_ahead = read.purpose == ReadPurpose::Ahead;
+        let place = if is_ahead { self.waiting.len() } else { self.urgent() };
+        self.waiting.insert(place, read);
     }
 
     /// How many reads wait before those pages.
@@ -74,16 +91,17 @@ impl PageReader {
     /// A request has come to a page that may still wait among those that are read ahead.
     fn promote(&mut self, at: PageRef) {
         let urgent = self.urgent();
-        if let Some(place) = self.waiting.range(urgent..).position(|read| read.at == at) {
-            self.waiting.remove(urgent + place);
-            self.enqueue(at, ReadPurpose::Wish);
+        if let Some(place) = self.waiting.range(urgent..).position(|read| read.at == at)
+            && let Some(read) = self.waiting.remove(urgent + place)
+        {
+            self.enqueue(PageRead { purpose: ReadPurpose::Wish, ..read });
         }
     }
 
     pub(super) fn check(&mut self, at: PageRef) {
         assert!(!self.is_checking, "pages are checked one at a time");
         self.is_checking = true;
-        self.enqueue(at, ReadPurpose::Check);
+        self.enqueue(PageRead::new(at, ReadPurpose::Check));
     }
 
     pub(super) fn is_checking(&self) -> bool {
@@ -95,7 +113,8 @@ impl PageReader {
             let Some(reading) = self.take_next() else { return };
             let token = tokens.take();
             self.in_flight.insert(token, reading);
-            out.push(PageOp { token, action: PageAction::Read { extent: reading.at.extent() } });
+            let (extent, is_direct) = (reading.at.extent(), reading.is_direct);
+            out.push(PageOp { token, action: PageAction::Read { extent, is_direct } });
         }
     }
 

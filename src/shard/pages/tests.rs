@@ -228,7 +228,7 @@ impl Rig {
         let (PageOp { token, action }, synced) = self.pending.remove(at);
         let mut out = Vec::new();
         match action {
-            PageAction::Read { extent } => {
+            PageAction::Read { extent, .. } => {
                 let bytes = result.map(|()| self.disk.read(extent).to_vec());
                 let read = self.file.on_read(token, bytes.as_deref().map_err(|fault| *fault))?;
                 self.reads.push(read);

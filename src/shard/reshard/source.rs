@@ -10,7 +10,7 @@ use crate::base::limits::CHECKPOINT_SLICE_BYTES;
 use crate::base::range::KeyRange;
 use crate::base::record::Malformed;
 use crate::shard::disk::{DiskFault, Token};
-use crate::shard::pages::{CheckpointState, FileId, PageFile, PageRef, ReadOutcome};
+use crate::shard::pages::{CheckpointState, FileId, PageFile, PageRef};
 use crate::shard::tree::{
     Aggregate, Damaged, Form, LeafEntry, ReadStop, Replaced, Root, StoredVersion, TreeKind,
     TreeReader, UndoChain, UndoRecord, Walk, entry_sum, value_key,
@@ -138,8 +138,7 @@ impl ShardSource {
     ) -> Result<(), ReshardError> {
         let read = self.file.on_read(token, result.as_deref().map_err(|fault| *fault));
         let read = read.map_err(|fault| ReshardError::Fault { side: Side::Old, fault })?;
-        let (ReadOutcome::Page(at) | ReadOutcome::Checked(at) | ReadOutcome::Void(at)) = read;
-        self.awaits.take_if(|awaited| awaited.is_none_or(|awaited| awaited == at));
+        self.awaits.take_if(|awaited| awaited.is_none_or(|awaited| awaited == read.page()));
         self.submit_pending(out);
         Ok(())
     }

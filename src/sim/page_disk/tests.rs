@@ -72,7 +72,8 @@ fn write(unit: u32, byte: u8) -> PageAction {
 fn a_new_file_is_zeros_and_a_read_ends_with_it() {
     let mut rig = Rig::new();
     assert_eq!(rig.disk.settle(FileId(SHARD)), Ok(HEAD_BYTES as u64));
-    let token = rig.begin(PageAction::Read { extent: Extent { unit: 3, units: 4 } });
+    let token =
+        rig.begin(PageAction::Read { extent: Extent { unit: 3, units: 4 }, is_direct: true });
     assert!(rig.disk.is_read(SHARD, token) && !rig.disk.is_page_write(SHARD, token));
     let Input::PageRead(SHARD, at, Ok(bytes)) = rig.disk.finish(SHARD, token) else {
         panic!("a read was not answered as one");

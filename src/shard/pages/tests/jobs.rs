@@ -17,7 +17,7 @@ fn read_all(rig: &mut Rig) -> usize {
     rig.submit_pending();
     let mut deferred = 0;
     for (PageOp { token, action }, _) in std::mem::take(&mut rig.pending) {
-        let PageAction::Read { extent } = action else { panic!("{action:?}") };
+        let PageAction::Read { extent, .. } = action else { panic!("{action:?}") };
         let bytes = Bytes::copy_from_slice(rig.disk.read(extent));
         match rig.file.defer_read(token, &bytes) {
             true => deferred += 1,
@@ -75,6 +75,9 @@ fn damage_is_reported_whichever_thread_finds_it() {
         assert_eq!(read_all(&mut rig), 2);
         assert!(!has_thread || run_some(&mut rig.file) == 2);
         assert!(rig.file.open_deferred(&mut 1).is_some_and(|read| read.is_ok()));
+        assert_eq!(rig.file.open_deferred(&mut 1), Some(Ok(ReadOutcome::Repeated(refs[2]))));
+        assert_eq!(read_all(&mut rig), 1);
+        assert!(!has_thread || run_some(&mut rig.file) == 1);
         let read = rig.file.open_deferred(&mut 1);
         assert!(matches!(read, Some(Err(PageFault::Damaged { at, .. })) if at == refs[2]));
         assert_eq!(rig.file.page(refs[2]), None);

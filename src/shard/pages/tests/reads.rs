@@ -41,6 +41,38 @@ fn reads_in_flight_and_wishes_are_bounded() {
     assert!(rig.file.request_page(at(9_999)), "one has ended");
 }
 
+/// Whether each read under way goes past the kernel's cache.
+fn are_direct(rig: &Rig) -> Vec<bool> {
+    let is_direct = |op: &PageOp| matches!(op.action, PageAction::Read { is_direct: true, .. });
+    rig.pending.iter().map(|(op, _)| is_direct(op)).collect()
+}
+
+#[test]
+fn a_stale_block_of_the_kernels_cache_is_neither_served_nor_damage() {
+    let (mut rig, refs) = reopened(2, 1 << 20);
+    assert!(rig.file.request_page(refs[1]));
+    rig.submit_pending();
+    assert_eq!(are_direct(&rig), [false]);
+    let (op, _) = rig.pending.remove(0);
+    let stale = rig.disk.read(refs[0].extent()).to_vec();
+    assert_eq!(rig.file.on_read(op.token, Ok(&stale)), Ok(ReadOutcome::Repeated(refs[1])));
+    assert_eq!(rig.file.page(refs[1]), None);
+    assert!(rig.file.request_page(refs[1]));
+    rig.submit_pending();
+    assert_eq!(are_direct(&rig), [true]);
+    rig.settle();
+    assert_eq!(rig.file.page(refs[1]).as_deref(), Some(&content(1, 10_000)[..]));
+}
+
+#[test]
+fn the_scrub_and_the_audit_read_the_disk() {
+    let (mut rig, refs) = reopened(2, 1 << 20);
+    rig.file.check(refs[0]);
+    assert!(rig.file.borrow_page(refs[1]));
+    rig.submit_pending();
+    assert_eq!(are_direct(&rig), [true, true]);
+}
+
 #[test]
 fn a_damaged_page_is_not_served() {
     let (mut rig, refs) = reopened(3, 1 << 20);

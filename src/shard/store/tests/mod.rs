@@ -161,7 +161,7 @@ impl Paged {
         let PageOp { token, action } = self.pending.swap_remove(at);
         let unit = usize::try_from(UNIT_BYTES).expect("a small unit");
         let read = match action {
-            PageAction::Read { extent } => {
+            PageAction::Read { extent, .. } => {
                 self.read_bytes += extent.bytes();
                 let start = extent.unit as usize * unit;
                 let end = (start + extent.units as usize * unit).min(self.file.len());

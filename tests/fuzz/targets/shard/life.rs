@@ -191,7 +191,7 @@ impl Shard {
 
     fn finish(&mut self, at: usize) {
         let PageOp { token, action } = self.ops.swap_remove(at);
-        if let PageAction::Read { extent } = &action {
+        if let PageAction::Read { extent, .. } = &action {
             let bytes = Bytes::copy_from_slice(self.file.part(*extent));
             self.is_stopped |= self.store.on_read(token, Ok(bytes), &mut self.ops).is_err();
             return;
