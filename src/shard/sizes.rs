@@ -1,5 +1,5 @@
-//! Sizes of pages and page files. The simulator makes them small, so that a store of few keys has
-//! the shape of a large one.
+//! Sizes of pages, of page files and of their cache. The simulator makes them small, so that a
+//! store of few keys has the shape of a large one.
 //!
 //! What is on disk does not depend on them: a store may be opened with others.
 
@@ -16,6 +16,10 @@ const PAGE_MOVE_UNITS: u32 = 4_096;
 /// Above events and node leases, which gain more from their deltas, and below pods.
 const SEPARATED_BYTES_MIN: usize = 2 << 10;
 const SWEEP_BYTES: usize = 64 << 20;
+/// Half of it is for what is hot in a cluster: branches, the keys of pods, and leases.
+const CACHE_BASE_BYTES: usize = 96 << 20;
+/// Longer than the interval of node leases.
+const IDLE_MS: u64 = 30_000;
 
 /// Sizes of a shard's pages and of its file. Pages are measured before they are compressed.
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +46,19 @@ pub struct PageSizes {
     /// Bytes of leaves that a checkpoint cleans though no new value calls for it. It converts half
     /// as many.
     pub sweep_bytes: usize,
+    /// Bytes of the page cache while its misses are cheap.
+    pub cache_base_bytes: usize,
+    /// What was not used for so long leaves the memory: pages, layers, batches and entries.
+    pub idle_ms: u64,
+}
+
+impl PageSizes {
+    /// The base size of the cache of one of so many shards. A list needs as many leaves at a time
+    /// of each shard as it would of a single one, so each gets at least half.
+    #[must_use]
+    pub fn shard_cache_bytes(&self, shards: u16) -> usize {
+        self.cache_base_bytes / usize::from(shards.clamp(1, 2))
+    }
 }
 
 impl Default for PageSizes {
@@ -58,6 +75,8 @@ impl Default for PageSizes {
             loose_ms: PAGE_LOOSE_MS,
             separated_bytes_min: SEPARATED_BYTES_MIN,
             sweep_bytes: SWEEP_BYTES,
+            cache_base_bytes: CACHE_BASE_BYTES,
+            idle_ms: IDLE_MS,
         }
     }
 }

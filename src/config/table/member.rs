@@ -103,10 +103,10 @@ pub(super) const OWN: [Flag; 26] = [
     Flag::new("wal-segment-bytes", Size, "16777216", Hidden,
         "Size of a log segment."),
     Flag::new("page-cache-bytes", Size, "0", Own,
-        "Memory for the page cache, at least 16 MiB.\n\
+        "The most memory that the page cache grows to, at least 16 MiB.\n\
          0: an eighth of the memory that the process may use, up to 16 GiB."),
     Flag::new("memtable-bytes", Size, "0", Own,
-        "Memory for changes that no checkpoint has written yet, at least 16 MiB.\n\
+        "The most memory for changes that no checkpoint has written, at least 16 MiB.\n\
          0: a sixteenth of the memory that the process may use, 64 to 256 MiB,\n\
          but at most an eighth.\n\
          More memory means fewer page writes, and a longer start after a crash."),

@@ -8,7 +8,7 @@ use crate::node::mail::{ToCore, ToOrderer};
 use crate::node::{Damage, Notice, Outbox, StepContext, Stop, Topology};
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::mvcc::source::ReadStop;
-use crate::shard::pages::{FileId, PageFault, PageOp, PageRef, ReadOutcome};
+use crate::shard::pages::{FileId, PageAccess, PageFault, PageOp, PageRef, ReadOutcome};
 use crate::shard::store::{CheckpointEnd, WorkError};
 use crate::shard::wal::ChainPoint;
 
@@ -262,7 +262,7 @@ impl Applier {
         let is_free = self.work.awaits.is_none() && self.work.at.is_none() && !self.work.is_paused;
         let due = store.scrub_due(now).into_iter().chain(store.trim_due());
         let due = due.chain(store.shorten_due());
-        let work = self.work.retry_at.into_iter().chain(self.work.at);
+        let work = self.work.retry_at.into_iter().chain(self.work.at).chain(store.advance_due());
         work.chain(due.filter(|_| is_free)).min()
     }
 
@@ -280,7 +280,10 @@ impl Applier {
             self.work.retry_at = None;
             self.shard.store.retry_checkpoint();
         }
+        self.shard.store.set_access(PageAccess::Scan);
         let more = self.work(ctx, out);
+        self.shard.store.set_access(PageAccess::Point);
+        self.shard.store.advance(ctx.now);
         if self.shard.store.take_scrubbed() {
             ctx.shared.store.note_scrubbed(self.shard.id);
         }
@@ -289,7 +292,8 @@ impl Applier {
         }
         self.note_conversion(ctx, out);
         self.note_space(ctx, out);
-        if self.shard.store.wants_shortening() || self.shard.store.wants_sweep() {
+        let store = &self.shard.store;
+        if store.wants_shortening() || store.wants_sweep() || store.has_idle_layer() {
             self.ask_for_checkpoint(ctx, out);
         }
         if self.work.defragmentation == Some(DefragmentStage::Moves) && self.shard.store.is_short()

@@ -29,7 +29,7 @@ use crate::base::shared::RingIndex;
 use crate::base::{Revision, ShardId, Term};
 use crate::shard::eval::ReadKey;
 use crate::shard::pages::PageRef;
-use crate::shard::store::{Store, StoreSettings};
+use crate::shard::store::{Store, StoreMemory, StoreSettings};
 use crate::wire::call::Request;
 
 use apply::ApplyProgress;
@@ -111,6 +111,10 @@ impl Applier {
         let writes = ("writes without a term", self.early.len());
         let applying = ("what waits for a batch to be applied", self.progress.waiting());
         [reads, writes, applying].into_iter().chain(self.evaluator.iter().flat_map(Evaluator::held))
+    }
+
+    pub(super) fn memory(&self) -> StoreMemory {
+        self.shard.store.memory()
     }
 
     /// Whether sliced work goes on with the next step.

@@ -10,6 +10,8 @@ use crate::base::kube_key::{Class, KeyFlow};
 use crate::node::writes::classes::ClassQueues;
 use crate::node::{Outbox, StepContext};
 use crate::shard::mvcc::source::ReadStop;
+use crate::shard::pages::PageAccess;
+use crate::shard::store::Store;
 
 /// A whole slice, in the unit of the budget.
 const SLICE: usize = 1_000;
@@ -27,6 +29,16 @@ pub(super) struct QueuedRead {
     pub(super) flow: Option<KeyFlow>,
     /// Its client has left.
     pub(super) is_gone: Option<Arc<AtomicBool>>,
+}
+
+impl QueuedRead {
+    fn access(&self, store: &Store) -> PageAccess {
+        match &self.job {
+            ReadJob::HistoryWindow(.., cursor) => cursor.access(store),
+            _ if self.flow.is_some() => PageAccess::Scan,
+            _ => PageAccess::Point,
+        }
+    }
 }
 
 /// The reads of one shard that have not ended.
@@ -90,6 +102,7 @@ impl Applier {
     fn read_slice(&mut self, ctx: &mut StepContext, mut read: QueuedRead, out: &mut Outbox) {
         let is_gone = read.is_gone.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed));
         let (is_counted, before) = (read.flow.is_some(), read.job.taken());
+        self.shard.store.set_access(read.access(&self.shard.store));
         let spent = match self.step(ctx, &mut read.job, is_gone) {
             Ok(Some((core, mail))) => {
                 ctx.send_core(core, mail, out);
@@ -103,7 +116,8 @@ impl Applier {
             Ok(None) => {
                 // Even a read of single keys counts if it has more of them than a slice.
                 self.reads.spent += SLICE;
-                return self.reads.insert(FLOW_READS_MAX - 1, read);
+                self.reads.insert(FLOW_READS_MAX - 1, read);
+                0
             }
             Err(stop) => {
                 let awaited = match (&read.job, stop) {
@@ -116,6 +130,7 @@ impl Applier {
                 TURN_WAITING
             }
         };
+        self.shard.store.set_access(PageAccess::Point);
         self.reads.spent += if is_counted { spent } else { 0 };
     }
 }

@@ -1,13 +1,14 @@
-//! Pages in memory, expanded, up to a bound in bytes, which gives way to the few pages that one
-//! reader needs at the same time: else they would drive each other out for ever.
+//! Expanded pages in memory, up to a [target](super::cache_target) in bytes. That gives way to the
+//! few pages that one reader needs at the same time, or they would drive each other out for ever.
 //!
-//! Two queues: a page enters the small one, a tenth of the cache. Asked for again before it
-//! reaches the front, it moves on to the large one, where it stays for as long as it is asked
-//! for between two of its turns. So a scan passes through the small queue alone. (S3-FIFO
-//! without its memory of what went: Yang et al., SOSP 2023.)
+//! ```text
+//!  read or written ──▶ probation ── a point read came back to it ──▶ protected
+//!                         │                                              │
+//!                         ▼ unused for a turn, or for a long time        ▼ the same
+//! ```
 //!
-//! A **passing** page leaves soon even if there is room, unless it was read before. So a scan of
-//! all values reuses a little memory, where fresh memory would cost it a third of its time.
+//! Both are queues in which a page that was used gets another turn. Pages leave probation first,
+//! while it has more than its share. So scans and checkpoints leave the other half alone.
 //!
 //! A **borrowed** page always leaves after a few others. So an audit does not fill the cache.
 
@@ -17,24 +18,75 @@ use std::hash::BuildHasherDefault;
 
 use bytes::Bytes;
 
+use super::cache_target::CacheTarget;
 use super::extent::PageRef;
+use crate::base::Tick;
 use crate::base::number_hasher::NumberHasher;
 
-/// The share of the small queue: one part in so many.
-const SMALL_SHARE: usize = 10;
+/// The share of probation is one part in so many of the base size. A list needs a leaf of each
+/// checkpoint that wrote its values, and those that it reads ahead.
+const PROBATION_SHARE: usize = 2;
+/// Idle pages stay while the cache has less than one part in so many of its base size. So the few
+/// calls to a quiet store do not wait for the disk.
+const IDLE_SHARE: usize = 8;
+/// The cache looks so many times for idle pages within the time after which they are.
+const IDLE_LOOKS: u64 = 4;
+/// Uses within so long of a page's arrival belong to the call that brought it.
+const SAME_CALL_NS: u64 = 100_000_000;
+/// Pages that are looked at in one step while the cache shrinks.
+const SHRINK_SLICE: usize = 1_024;
 /// Places in a queue whose page is gone, before they are swept out.
 const GONE_MAX: usize = 64;
-/// Passing pages that stay at a time. A list needs one of each checkpoint that wrote its values.
-const PASSING_MAX: usize = 1_024;
 /// Borrowed pages that stay at a time: more than the ways from the roots to one version.
 const BORROWED_MAX: usize = 48;
-/// A passing page of more bytes holds a single huge value. No reader needs two of these at a time,
-/// so they do not share the protection of the pages that a reader needs.
+/// A leaf of values with more bytes holds a single huge one. No reader needs two of these at a
+/// time, so they do not share the protection of the pages that a reader needs.
 const HUGE_PAGE_BYTES: usize = 4 << 20;
-/// Huge pages that stay in a cache that is over its bound.
+/// Huge pages that stay in a cache that is over its target.
 const HUGE_PAGES_MIN: usize = 4;
-/// The cache remembers one passing page for so many of its bytes.
-const BYTES_PER_PASSED: usize = 16 << 10;
+
+/// How a reader goes through the pages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PageAccess {
+    /// It looks up single keys. Only this protects pages, and makes the cache grow.
+    #[default]
+    Point,
+    /// It passes many keys in order.
+    Scan,
+}
+
+/// The sizes of a cache.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct CacheSettings {
+    pub(super) base_bytes: usize,
+    pub(super) bytes_max: usize,
+    /// It keeps so many pages however large they are.
+    pub(super) pages_min: usize,
+    /// A page leaves when it was unused for so long.
+    pub(super) idle_ms: u64,
+}
+
+/// What a cache holds, and what it has counted since the start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CacheStats {
+    /// Bytes of its pages.
+    pub bytes: usize,
+    /// Bytes that it may hold at the moment.
+    pub target_bytes: usize,
+    /// Times that a page was found.
+    pub hits: u64,
+    /// Pages that had to be read.
+    pub misses: u64,
+}
+
+/// How a page was used since its last turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum PageUse {
+    Unused,
+    Used,
+    /// By a point read, after the call that brought it.
+    Reused,
+}
 
 #[derive(Debug)]
 struct CacheSlot {
@@ -42,51 +94,87 @@ struct CacheSlot {
     bytes: Bytes,
     /// Tells its place in a queue from those of earlier pages of that unit.
     entry: u64,
-    is_large: bool,
-    is_used: Cell<bool>,
+    is_protected: bool,
+    arrived: Tick,
+    usage: Cell<PageUse>,
+    last_used: Cell<Tick>,
+    /// The cache's traffic at that time.
+    traffic: Cell<usize>,
 }
+
+/// The unit and the entry of a page. It may be gone.
+type QueuePlace = (u32, u64);
 
 #[derive(Debug)]
 pub(super) struct Cache {
-    bytes_max: usize,
-    /// It keeps so many however large they are.
+    target: CacheTarget,
     pages_min: usize,
+    idle_ms: u64,
+    now: Tick,
+    idle_due: Tick,
     bytes: usize,
-    small_bytes: usize,
+    probation_bytes: usize,
+    probation_pages: usize,
     by_unit: HashMap<u32, CacheSlot, BuildHasherDefault<NumberHasher>>,
-    /// Unit and entry, oldest first. Places of pages that are gone are skipped.
-    small: VecDeque<(u32, u64)>,
-    large: VecDeque<(u32, u64)>,
-    passing: VecDeque<(u32, u64)>,
-    borrowed: VecDeque<(u32, u64)>,
-    huge: VecDeque<(u32, u64)>,
-    /// Checksums of pages that have passed, each at a place that follows from it.
-    passed: Vec<u32>,
+    /// The oldest page is first in each queue.
+    probation: VecDeque<QueuePlace>,
+    protected: VecDeque<QueuePlace>,
+    borrowed: VecDeque<QueuePlace>,
+    huge: VecDeque<QueuePlace>,
     entries: u64,
+    /// Bytes that would have entered a cache of the base size.
+    traffic: Cell<usize>,
+    /// Bytes that point reads would have missed there, since the target was last told.
+    saved_bytes: Cell<usize>,
+    hits: Cell<u64>,
+    misses: u64,
 }
 
 impl Cache {
-    pub(super) fn new(bytes_max: usize, pages_min: usize) -> Cache {
+    pub(super) fn new(settings: CacheSettings) -> Cache {
         Cache {
-            bytes_max,
-            pages_min: pages_min.max(1),
+            target: CacheTarget::new(settings.base_bytes, settings.bytes_max),
+            pages_min: settings.pages_min.max(1),
+            idle_ms: settings.idle_ms,
+            now: Tick(0),
+            idle_due: Tick(0),
             bytes: 0,
-            small_bytes: 0,
+            probation_bytes: 0,
+            probation_pages: 0,
             by_unit: HashMap::default(),
-            small: VecDeque::new(),
-            large: VecDeque::new(),
-            passing: VecDeque::new(),
+            probation: VecDeque::new(),
+            protected: VecDeque::new(),
             borrowed: VecDeque::new(),
             huge: VecDeque::new(),
-            passed: vec![0; 1 + bytes_max / BYTES_PER_PASSED],
             entries: 0,
+            traffic: Cell::new(0),
+            saved_bytes: Cell::new(0),
+            hits: Cell::new(0),
+            misses: 0,
         }
     }
 
-    pub(super) fn get(&self, at: PageRef) -> Option<Bytes> {
+    pub(super) fn get(&self, at: PageRef, access: PageAccess) -> Option<Bytes> {
         let slot = self.by_unit.get(&at.unit).filter(|slot| slot.at == at)?;
-        slot.is_used.set(true);
+        let is_reused = access == PageAccess::Point && self.now.since(slot.arrived) > SAME_CALL_NS;
+        let usage = if is_reused { PageUse::Reused } else { PageUse::Used };
+        slot.usage.set(slot.usage.get().max(usage));
+        slot.last_used.set(self.now);
+        self.hits.set(self.hits.get() + 1);
+        if access == PageAccess::Point {
+            self.count_saving(slot);
+        }
+        slot.traffic.set(self.traffic.get());
         Some(slot.bytes.clone())
+    }
+
+    /// Counts a hit if the page is only there because the cache has grown.
+    fn count_saving(&self, slot: &CacheSlot) {
+        let base_bytes = self.target.base_bytes();
+        if self.bytes > base_bytes && self.traffic.get() - slot.traffic.get() > base_bytes {
+            self.traffic.update(|bytes| bytes + slot.bytes.len());
+            self.saved_bytes.update(|bytes| bytes + slot.bytes.len());
+        }
     }
 
     /// Whether it holds the page. That is no use of it.
@@ -94,80 +182,56 @@ impl Cache {
         self.by_unit.get(&at.unit).is_some_and(|slot| slot.at == at)
     }
 
-    /// Bytes that it may hold.
-    pub(super) fn bytes_max(&self) -> usize {
-        self.bytes_max
+    /// Bytes of the pages that one reader may ask for ahead. More could leave probation before it
+    /// comes to them.
+    pub(super) fn ahead_bytes_max(&self) -> usize {
+        self.target.base_bytes() / 10
     }
 
-    /// Bytes of all pages in it.
-    #[cfg(test)]
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
+    pub(super) fn stats(&self) -> CacheStats {
+        let (target_bytes, hits) = (self.target.bytes(), self.hits.get());
+        CacheStats { bytes: self.bytes, target_bytes, hits, misses: self.misses }
     }
 
-    /// Puts a page in and others out.
-    pub(super) fn put(&mut self, at: PageRef, bytes: Bytes) {
-        self.remove(at.unit);
-        while self.by_unit.len() >= self.pages_min && self.bytes + bytes.len() > self.bytes_max {
-            self.evict();
+    // --- pages come -------------------------------------------------------------------------
+
+    /// Takes a page that a reader has missed.
+    pub(super) fn put_read(&mut self, at: PageRef, bytes: Bytes, access: PageAccess) {
+        self.misses += 1;
+        if access == PageAccess::Point {
+            self.target.missed(bytes.len());
         }
-        self.entries += 1;
-        let entry = self.entries;
-        self.bytes += bytes.len();
-        self.small_bytes += bytes.len();
-        self.small.push_back((at.unit, entry));
-        let is_used = Cell::new(false);
-        self.by_unit.insert(at.unit, CacheSlot { at, bytes, entry, is_large: false, is_used });
-    }
-
-    /// Puts in a page that was read, and may not be read again.
-    pub(super) fn put_passing(&mut self, at: PageRef, bytes: Bytes) {
-        let is_huge = bytes.len() > HUGE_PAGE_BYTES;
         self.put(at, bytes);
-        if is_huge {
-            self.note_huge(at);
-        }
-        let place = at.checksum as usize % self.passed.len();
-        if std::mem::replace(&mut self.passed[place], at.checksum) != at.checksum {
-            self.passing.push_back((at.unit, self.entries));
-        }
-        if self.passing.len() > PASSING_MAX
-            && let Some((unit, entry)) = self.passing.pop_front()
-            && self.by_unit.get(&unit).is_some_and(|slot| slot.entry == entry)
-        {
-            self.remove(unit);
-        }
     }
 
-    /// Puts in a page for a scan that does not come back to it.
+    /// The same for a scan that does not come back to it.
     pub(super) fn put_borrowed(&mut self, at: PageRef, bytes: Bytes) {
         if self.borrowed.len() == BORROWED_MAX
-            && let Some((unit, entry)) = self.borrowed.pop_front()
-            && self.by_unit.get(&unit).is_some_and(|slot| slot.entry == entry)
+            && let Some((unit, _)) = self.borrowed.pop_front().filter(|it| self.is_there(*it))
         {
             self.remove(unit);
         }
-        let is_huge = bytes.len() > HUGE_PAGE_BYTES;
-        self.put(at, bytes);
+        self.put_read(at, bytes, PageAccess::Scan);
         self.borrowed.push_back((at.unit, self.entries));
-        if is_huge {
-            self.note_huge(at);
-        }
+        self.limit_huge(at);
     }
 
-    /// Puts in a page that was written. No reader waits for it, so a huge one needs room.
+    /// Takes a page that was written. No reader waits for it, so a huge one needs room.
     pub(super) fn put_written(&mut self, at: PageRef, bytes: Bytes) {
-        if bytes.len() <= HUGE_PAGE_BYTES || self.bytes + bytes.len() <= self.bytes_max {
+        if bytes.len() <= HUGE_PAGE_BYTES || self.bytes + bytes.len() <= self.target.bytes() {
             self.put(at, bytes);
         }
     }
 
-    /// The newest page is huge: older ones like it go while the cache is over its bound.
-    fn note_huge(&mut self, at: PageRef) {
-        let pages = &self.by_unit;
-        self.huge.retain(|(unit, entry)| pages.get(unit).is_some_and(|slot| slot.entry == *entry));
-        self.huge.push_back((at.unit, self.entries));
-        while self.bytes > self.bytes_max
+    /// No reader needs the newest page together with another one like it. If it is huge, older ones
+    /// like it go while the cache is over its target.
+    pub(super) fn limit_huge(&mut self, newest: PageRef) {
+        if newest.logical as usize <= HUGE_PAGE_BYTES {
+            return;
+        }
+        self.huge = self.huge.iter().copied().filter(|place| self.is_there(*place)).collect();
+        self.huge.push_back((newest.unit, self.entries));
+        while self.bytes > self.target.bytes()
             && self.huge.len() > HUGE_PAGES_MIN
             && let Some((unit, _)) = self.huge.pop_front()
         {
@@ -175,150 +239,133 @@ impl Cache {
         }
     }
 
+    fn put(&mut self, at: PageRef, bytes: Bytes) {
+        self.remove(at.unit);
+        // A cache that is above its target only must not grow. It shrinks slice by slice.
+        let bytes_max = self.target.bytes().max(self.bytes);
+        while self.by_unit.len() >= self.pages_min && self.bytes + bytes.len() > bytes_max {
+            self.evict();
+        }
+        self.entries += 1;
+        self.traffic.update(|traffic| traffic + bytes.len());
+        self.bytes += bytes.len();
+        self.probation_bytes += bytes.len();
+        self.probation_pages += 1;
+        self.probation.push_back((at.unit, self.entries));
+        let slot = CacheSlot {
+            at,
+            bytes,
+            entry: self.entries,
+            is_protected: false,
+            arrived: self.now,
+            last_used: Cell::new(self.now),
+            usage: Cell::new(PageUse::Unused),
+            traffic: self.traffic.clone(),
+        };
+        self.by_unit.insert(at.unit, slot);
+    }
+
+    // --- pages go ---------------------------------------------------------------------------
+
+    /// Changes the upper bound of its target.
+    pub(super) fn set_bytes_max(&mut self, bytes_max: usize) {
+        self.target.set_bytes_max(bytes_max);
+    }
+
+    /// Gives up a slice of the memory that has not earned its keep by now.
+    pub(super) fn advance(&mut self, now: Tick) {
+        self.now = now;
+        self.target.advance(now, self.saved_bytes.take());
+        for _ in 0..SHRINK_SLICE {
+            if !self.is_over_target() {
+                break;
+            }
+            self.evict();
+        }
+        if self.idle_due <= now && self.remove_idle() < SHRINK_SLICE {
+            self.idle_due = now.plus_ms(self.idle_ms / IDLE_LOOKS);
+        }
+    }
+
+    /// When [`Cache::advance`] may have something to give up.
+    pub(super) fn due(&self) -> Option<Tick> {
+        self.is_over_target().then_some(self.now).or(self.has_spare().then_some(self.idle_due))
+    }
+
+    fn is_over_target(&self) -> bool {
+        self.bytes > self.target.bytes() && self.by_unit.len() > self.pages_min
+    }
+
+    fn has_spare(&self) -> bool {
+        self.bytes > self.target.base_bytes() / IDLE_SHARE
+            && (self.by_unit.len() > self.pages_min || self.bytes > HUGE_PAGE_BYTES)
+    }
+
+    /// Removes a slice of the idle pages, and returns how many.
+    fn remove_idle(&mut self) -> usize {
+        let is_idle = |(unit, entry): &&QueuePlace| {
+            let slot = self.by_unit.get(unit).filter(|slot| slot.entry == *entry);
+            slot.is_some_and(|slot| slot.last_used.get().plus_ms(self.idle_ms) <= self.now)
+        };
+        let places = self.probation.iter().chain(&self.protected);
+        let idle: Vec<QueuePlace> = places.filter(is_idle).take(SHRINK_SLICE).copied().collect();
+        let before = self.by_unit.len();
+        for (unit, _) in idle {
+            if self.has_spare() {
+                self.remove(unit);
+            }
+        }
+        before - self.by_unit.len()
+    }
+
     /// Forgets what stood at a unit.
     pub(super) fn remove(&mut self, unit: u32) {
         let Some(slot) = self.by_unit.remove(&unit) else { return };
         self.bytes -= slot.bytes.len();
-        if !slot.is_large {
-            self.small_bytes -= slot.bytes.len();
+        if !slot.is_protected {
+            self.probation_bytes -= slot.bytes.len();
+            self.probation_pages -= 1;
         }
-        if self.small.len() + self.large.len() > 2 * self.by_unit.len() + GONE_MAX {
+        if self.probation.len() + self.protected.len() > 2 * self.by_unit.len() + GONE_MAX {
             let pages = &self.by_unit;
-            let is_there = |(unit, entry): &(u32, u64)| {
+            let is_there = |(unit, entry): &QueuePlace| {
                 pages.get(unit).is_some_and(|slot| slot.entry == *entry)
             };
-            self.small.retain(is_there);
-            self.large.retain(is_there);
+            self.probation.retain(is_there);
+            self.protected.retain(is_there);
         }
     }
 
-    /// Looks at the page whose turn it is: it goes, or moves to the end of the large queue.
+    /// Looks at the page whose turn it is. It goes, or gets another turn.
     fn evict(&mut self) {
-        let is_small = self.small_bytes > self.bytes_max / SMALL_SHARE || self.large.is_empty();
-        let queue = if is_small { &mut self.small } else { &mut self.large };
-        let Some((unit, entry)) = queue.pop_front() else { return };
+        // Protected pages must not keep a reader from getting all that it needs together.
+        let is_over_share = self.probation_pages >= self.pages_min
+            && self.probation_bytes > self.target.base_bytes() / PROBATION_SHARE;
+        let place = match is_over_share || self.protected.is_empty() {
+            true => self.probation.pop_front(),
+            false => self.protected.pop_front(),
+        };
+        let (unit, entry) = place.expect("each page has a place in a queue");
         let slot = self.by_unit.get_mut(&unit).filter(|slot| slot.entry == entry);
         let Some(slot) = slot else { return };
-        if !slot.is_used.replace(false) {
-            self.remove(unit);
-            return;
+        match slot.usage.replace(PageUse::Unused) {
+            PageUse::Unused => return self.remove(unit),
+            PageUse::Reused if !slot.is_protected => {
+                slot.is_protected = true;
+                self.probation_bytes -= slot.bytes.len();
+                self.probation_pages -= 1;
+            }
+            PageUse::Used | PageUse::Reused => {}
         }
-        if !slot.is_large {
-            slot.is_large = true;
-            self.small_bytes -= slot.bytes.len();
-        }
-        self.large.push_back((unit, entry));
+        let queue = if slot.is_protected { &mut self.protected } else { &mut self.probation };
+        queue.push_back((unit, entry));
+    }
+
+    fn is_there(&self, place: QueuePlace) -> bool {
+        let (unit, entry) = place;
+        self.by_unit.get(&unit).is_some_and(|slot| slot.entry == entry)
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::base::limits::CACHE_PAGES_MIN as PAGES_MIN;
-
-    fn reference(unit: u32) -> PageRef {
-        PageRef { unit, units: 1, stored: 100, logical: 100, checksum: unit }
-    }
-
-    fn put(cache: &mut Cache, unit: u32) {
-        cache.put(reference(unit), Bytes::from(vec![0; 100]));
-    }
-
-    #[test]
-    fn it_stays_within_its_bound() {
-        let mut cache = Cache::new(10_000, 0);
-        for unit in 4..10_000 {
-            put(&mut cache, unit);
-            assert!(cache.bytes() <= 10_000);
-            if unit % 3 == 0 {
-                assert!(cache.get(reference(unit)).is_some());
-            }
-            if unit % 7 == 0 {
-                cache.remove(unit - 1);
-            }
-        }
-        assert!(cache.small.len() + cache.large.len() < 2 * 100 + GONE_MAX + 2);
-        let held: usize = cache.by_unit.values().map(|slot| slot.bytes.len()).sum();
-        assert_eq!(held, cache.bytes());
-        let small = cache.by_unit.values().filter(|slot| !slot.is_large);
-        assert_eq!(small.map(|slot| slot.bytes.len()).sum::<usize>(), cache.small_bytes);
-    }
-
-    #[test]
-    fn only_a_few_huge_pages_stay_beyond_its_bound() {
-        let (mut cache, huge) = (Cache::new(10_000, PAGES_MIN), vec![0; HUGE_PAGE_BYTES + 1]);
-        let huge = Bytes::from(huge);
-        put(&mut cache, 4);
-        cache.put_written(reference(5), huge.clone());
-        assert_eq!(cache.bytes(), 100);
-        (6..30).for_each(|unit| cache.put_passing(reference(unit), huge.clone()));
-        assert_eq!(cache.bytes(), 100 + HUGE_PAGES_MIN * huge.len());
-        assert!(cache.holds(reference(4)) && cache.holds(reference(29)));
-    }
-
-    #[test]
-    fn a_scan_does_not_drive_out_what_is_asked_for() {
-        let mut cache = Cache::new(10_000, 0);
-        for unit in 4..12 {
-            put(&mut cache, unit);
-            cache.get(reference(unit));
-        }
-        for unit in 100..10_000 {
-            put(&mut cache, unit);
-            cache.get(reference(4 + unit % 8));
-        }
-        assert!((4..12).all(|unit| cache.holds(reference(unit))));
-    }
-
-    #[test]
-    fn passing_pages_leave_a_cache_that_has_room_and_stay_when_they_come_again() {
-        let mut cache = Cache::new(1 << 30, 0);
-        let mut scan = || {
-            for at in (4..5_004).map(reference) {
-                if !cache.holds(at) {
-                    cache.put_passing(at, Bytes::from(vec![0; 100]));
-                }
-            }
-            cache.bytes() / 100
-        };
-        assert_eq!([scan(), scan()], [PASSING_MAX, 5_000]);
-    }
-
-    #[test]
-    fn borrowed_pages_never_fill_the_cache() {
-        let mut cache = Cache::new(1 << 30, 0);
-        for at in (4..5_004).chain(4..5_004).map(reference) {
-            cache.put_borrowed(at, Bytes::from(vec![0; 100]));
-            assert!(cache.get(at).is_some());
-        }
-        assert_eq!(cache.bytes(), 100 * BORROWED_MAX);
-    }
-
-    #[test]
-    fn what_one_reader_needs_stays_together_however_large_it_is() {
-        let mut cache = Cache::new(50, PAGES_MIN);
-        for unit in 4..1_000 {
-            put(&mut cache, unit);
-            assert_eq!(cache.by_unit.len(), PAGES_MIN.min(unit as usize - 3));
-        }
-        // It reads from the start until everything that it needs is there.
-        let mut needed = (2_000..2_026).map(reference);
-        for rounds in 0.. {
-            assert!(rounds < 100, "they drive each other out");
-            let Some(missing) = needed.clone().find(|at| cache.get(*at).is_none()) else { break };
-            put(&mut cache, missing.unit);
-        }
-        assert!(needed.all(|at| cache.holds(at)));
-    }
-
-    #[test]
-    fn another_page_at_the_unit_is_not_taken_for_it() {
-        let mut cache = Cache::new(1_000, 0);
-        put(&mut cache, 4);
-        let other = PageRef { checksum: 77, ..reference(4) };
-        assert!(cache.get(other).is_none());
-        cache.put(other, Bytes::from_static(b"x"));
-        assert!(cache.get(reference(4)).is_none());
-        assert_eq!(cache.bytes(), 1);
-    }
-}
+mod tests;

@@ -4,12 +4,13 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
+use crate::base::Tick;
 use crate::base::limits::PAGE_TRIM_UNITS;
 use crate::shard::PageSizes;
 use crate::shard::disk::{DiskFault, Token, TokenCounter};
 
 use super::allocator::Allocator;
-use super::cache::Cache;
+use super::cache::{Cache, CacheSettings, CacheStats, PageAccess};
 use super::checkpoint::{CheckpointEvent, FailedOperation, FileCheckpoint, FileStage};
 use super::disk::{FileId, PageAction, PageFault, PageOp};
 use super::extent::{Extent, PageRef, UNIT_BYTES};
@@ -82,7 +83,9 @@ pub struct PageFile {
     /// What was given back of what is free, in this life.
     holes: Holes,
     cache: Cache,
-    is_passing: fn(&[u8]) -> bool,
+    /// That of the reader whose turn it is.
+    access: PageAccess,
+    is_read_alone: fn(&[u8]) -> bool,
 
     reader: PageReader,
     checkpoint: FileCheckpoint,
@@ -107,7 +110,7 @@ pub struct PageFile {
 
 impl Pages for PageFile {
     fn page(&self, at: PageRef) -> Option<Bytes> {
-        self.checkpoint.unwritten(at).or_else(|| self.cache.get(at))
+        self.checkpoint.unwritten(at).or_else(|| self.cache.get(at, self.access))
     }
 
     fn holds(&self, at: PageRef) -> bool {
@@ -162,8 +165,8 @@ impl PageSink for PageFile {
 impl PageFile {
     /// The file whose newest superblock was found, and its length. One without a checkpoint can
     /// be written at once; any other when `adopt` was called. Every page that is read passes
-    /// the check of `form` before it is served. The cache holds so many bytes, and so many pages
-    /// however large they are.
+    /// the check of `form` before it is served. The cache holds at most so many bytes, but so many
+    /// pages however large they are.
     #[must_use]
     pub fn open(
         newest: Superblock,
@@ -182,8 +185,14 @@ impl PageFile {
             tokens: TokenCounter::default(),
             allocator: (newest.sequence == 0).then(Allocator::new),
             holes: Holes::default(),
-            cache: Cache::new(cache.0, cache.1),
-            is_passing: form.is_passing,
+            cache: Cache::new(CacheSettings {
+                base_bytes: sizes.shard_cache_bytes(identity.shards),
+                bytes_max: cache.0,
+                pages_min: cache.1,
+                idle_ms: sizes.idle_ms,
+            }),
+            access: PageAccess::default(),
+            is_read_alone: form.is_read_alone,
             reader: PageReader::default(),
             checkpoint: FileCheckpoint::new(),
             packing: VecDeque::new(),
@@ -212,25 +221,52 @@ impl PageFile {
         Ok(())
     }
 
+    // --- the cache --------------------------------------------------------------------------
+
+    /// Says how the pages are read from now on.
+    pub fn set_access(&mut self, access: PageAccess) {
+        self.access = access;
+    }
+
+    /// Changes the upper bound of the cache.
+    pub fn set_cache_bytes_max(&mut self, bytes_max: usize) {
+        self.cache.set_bytes_max(bytes_max);
+    }
+
+    /// Lets the cache give up the memory that has not earned its keep by now.
+    pub fn advance_cache(&mut self, now: Tick) {
+        self.cache.advance(now);
+    }
+
+    /// When that is worthwhile though nothing is read.
+    #[must_use]
+    pub fn cache_due(&self) -> Option<Tick> {
+        self.cache.due()
+    }
+
+    /// What the cache holds and has counted.
+    #[must_use]
+    pub fn cache_stats(&self) -> CacheStats {
+        self.cache.stats()
+    }
+
     // --- reading ----------------------------------------------------------------------------
 
     /// Asks for a page that the newest roots reach, or one of the checkpoint under way. False:
     /// too many are asked for; again when a read has ended.
     pub fn request_page(&mut self, at: PageRef) -> bool {
-        self.holds(at) || self.reader.request_page(at, ReadPurpose::Wish)
+        self.holds(at) || self.reader.request_page(at, ReadPurpose::Wish, self.access)
     }
 
     /// The same for a scan that does not come back to the page.
     pub fn borrow_page(&mut self, at: PageRef) -> bool {
-        self.holds(at) || self.reader.request_page(at, ReadPurpose::Borrow)
+        self.holds(at) || self.reader.request_page(at, ReadPurpose::Borrow, self.access)
     }
 
     /// Asks for pages, the first of them above all, and says whether that was taken on: else it is
     /// to be asked for again when any read has ended.
     pub fn wish_ahead(&mut self, wanted: &[PageRef]) -> bool {
-        // What is read ahead must not drive out what comes before it: new pages have a tenth of the
-        // cache until they are asked for twice.
-        let mut left = self.cache.bytes_max() / 10;
+        let mut left = self.ahead_bytes_max();
         let mut is_taken = false;
         // These may be a leaf and its patch, which a request needs together.
         let others = if wanted.len() <= 2 { ReadPurpose::Wish } else { ReadPurpose::Ahead };
@@ -243,10 +279,16 @@ impl PageFile {
             if place == 0 {
                 is_taken = self.request_page(*at);
             } else if !self.holds(*at) {
-                self.reader.request_page(*at, others);
+                self.reader.request_page(*at, others, self.access);
             }
         }
         is_taken
+    }
+
+    /// Bytes of the pages that one reader may ask for ahead.
+    #[must_use]
+    pub fn ahead_bytes_max(&self) -> usize {
+        self.cache.ahead_bytes_max()
     }
 
     /// Reads a page of the newest roots past the cache, to see whether it is intact.
@@ -341,9 +383,10 @@ impl PageFile {
                 ReadOutcome::Page(at)
             }
             ReadPurpose::Wish | ReadPurpose::Ahead => {
-                match (self.is_passing)(&page) {
-                    true => self.cache.put_passing(at, page),
-                    false => self.cache.put(at, page),
+                let is_read_alone = (self.is_read_alone)(&page);
+                self.cache.put_read(at, page, reading.access);
+                if is_read_alone {
+                    self.cache.limit_huge(at);
                 }
                 ReadOutcome::Page(at)
             }
@@ -554,12 +597,6 @@ impl PageFile {
     #[must_use]
     pub fn file_units(&self) -> u32 {
         self.disk_units
-    }
-
-    /// Bytes of pages in the cache, expanded.
-    #[cfg(test)]
-    pub(super) fn cached_bytes(&self) -> usize {
-        self.cache.bytes()
     }
 
     /// What made the file unusable, if anything did.

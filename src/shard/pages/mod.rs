@@ -27,6 +27,7 @@
 
 mod allocator;
 mod cache;
+mod cache_target;
 mod checkpoint;
 mod disk;
 mod extent;
@@ -45,6 +46,7 @@ use bytes::Bytes;
 use crate::base::record::Malformed;
 
 pub use allocator::{Allocator, Overlap};
+pub use cache::{CacheStats, PageAccess};
 pub use disk::{FileId, PageAction, PageFault, PageMedium, PageOp};
 pub use extent::{BadRef, Extent, PageRef, SUPERBLOCK_UNITS, UNIT_BYTES};
 pub use file::{HeldPages, PageCompletion, PageFile, ReadOutcome};
@@ -81,8 +83,8 @@ pub struct PageForm {
     pub encode: fn(&mut [u8]),
     /// Undoes that.
     pub decode: fn(&mut [u8]),
-    /// Whether a page that was read is kept only once it is read a second time.
-    pub is_passing: fn(&[u8]) -> bool,
+    /// Whether no reader needs a page together with another one like it.
+    pub is_read_alone: fn(&[u8]) -> bool,
 }
 
 /// Where a checkpoint puts pages, and finds those that it begins with.

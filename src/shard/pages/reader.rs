@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::base::limits::{PAGE_READS_IN_FLIGHT_MAX, PAGE_WISHES_MAX};
 use crate::shard::disk::{Token, TokenCounter};
 
+use super::cache::PageAccess;
 use super::disk::{PageAction, PageOp};
 use super::extent::PageRef;
 
@@ -30,6 +31,8 @@ pub(super) enum ReadPurpose {
 pub(super) struct PageRead {
     pub(super) at: PageRef,
     pub(super) purpose: ReadPurpose,
+    /// That of the first reader that asked for it.
+    pub(super) access: PageAccess,
     /// It goes past the kernel's cache.
     pub(super) is_direct: bool,
     /// Its extent became free meanwhile: what was read may be anything.
@@ -38,9 +41,9 @@ pub(super) struct PageRead {
 
 impl PageRead {
     /// A check has to see what the disk holds, and what is borrowed must fill no cache.
-    fn new(at: PageRef, purpose: ReadPurpose) -> PageRead {
+    fn new(at: PageRef, purpose: ReadPurpose, access: PageAccess) -> PageRead {
         let is_direct = matches!(purpose, ReadPurpose::Borrow | ReadPurpose::Check);
-        PageRead { at, purpose, is_direct, is_void: false }
+        PageRead { at, purpose, access, is_direct, is_void: false }
     }
 }
 
@@ -55,7 +58,12 @@ pub(super) struct PageReader {
 
 impl PageReader {
     /// Asks for a page. False: too many are asked for; again when a read has ended.
-    pub(super) fn request_page(&mut self, at: PageRef, purpose: ReadPurpose) -> bool {
+    pub(super) fn request_page(
+        &mut self,
+        at: PageRef,
+        purpose: ReadPurpose,
+        access: PageAccess,
+    ) -> bool {
         if self.wished.contains(&at) {
             if purpose != ReadPurpose::Ahead {
                 self.promote(at);
@@ -66,7 +74,7 @@ impl PageReader {
             return false;
         }
         self.wished.insert(at);
-        self.enqueue(PageRead::new(at, purpose));
+        self.enqueue(PageRead::new(at, purpose, access));
         true
     }
 
@@ -101,7 +109,7 @@ impl PageReader {
     pub(super) fn check(&mut self, at: PageRef) {
         assert!(!self.is_checking, "pages are checked one at a time");
         self.is_checking = true;
-        self.enqueue(PageRead::new(at, ReadPurpose::Check));
+        self.enqueue(PageRead::new(at, ReadPurpose::Check, PageAccess::Scan));
     }
 
     pub(super) fn is_checking(&self) -> bool {
@@ -179,7 +187,7 @@ mod tests {
         let (mut reader, mut tokens) = (PageReader::default(), TokenCounter::default());
         for (unit, logical) in (4..).zip([10 << 20, 10 << 20, 10 << 20, 100]) {
             let at = PageRef { unit, units: 1, stored: 100, logical, checksum: unit };
-            reader.request_page(at, ReadPurpose::Wish);
+            reader.request_page(at, ReadPurpose::Wish, PageAccess::Point);
         }
         for expected in [&[4, 7][..], &[5], &[6]] {
             let mut ops = Vec::new();

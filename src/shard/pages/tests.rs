@@ -177,7 +177,7 @@ const PLAIN: PageForm = PageForm {
     check: |_| Ok(()),
     encode: |page| page[0] ^= 1,
     decode: |page| page[0] ^= 1,
-    is_passing: |_| false,
+    is_read_alone: |_| false,
 };
 
 impl Rig {

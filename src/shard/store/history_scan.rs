@@ -468,7 +468,7 @@ impl Store {
     /// read is better read in order.
     fn changes_to_look_through(&self, keys: usize, changes_max: usize) -> usize {
         let history = self.trees.undo.map_or(0, |root| root.total.bytes);
-        match history < self.settings.cache_bytes as u64 / 2 {
+        match history < self.file.cache_stats().target_bytes as u64 / 2 {
             true => changes_max,
             false => changes_max.max(keys.saturating_mul(LOOK_THROUGH_PER_KEY)),
         }

@@ -14,6 +14,7 @@ use crate::base::record::{KeyTransition, Record};
 use crate::base::{ChangeId, Revision};
 use crate::shard::memtable::Versions;
 use crate::shard::mvcc::source::ReadStop;
+use crate::shard::pages::PageAccess;
 use crate::shard::tree::StoredVersion;
 
 /// Changes that are as much work as to look up a version below the layers.
@@ -102,6 +103,15 @@ impl HistoryCursor {
     /// place of its change. Some may lie beyond the window's end.
     pub(super) fn take_stored_versions(&mut self) -> Vec<(ChangeId, StoredVersion)> {
         self.gathered.as_mut().map(|scan| std::mem::take(&mut scan.stored)).unwrap_or_default()
+    }
+
+    /// How it reads pages. Changes in the layers need only the versions that they replace.
+    #[must_use]
+    pub fn access(&self, store: &Store) -> PageAccess {
+        match self.first_revision() > store.tree_revision {
+            true => PageAccess::Point,
+            false => PageAccess::Scan,
+        }
     }
 
     /// The first revision of which it reads changes.

@@ -22,6 +22,7 @@ mod history_scan;
 mod history_window;
 mod leases;
 mod live;
+mod memory;
 pub mod meta;
 mod old_versions;
 mod overlaid;
@@ -53,8 +54,8 @@ use crate::shard::PageSizes;
 use crate::shard::disk::{DiskFault, Token};
 use crate::shard::memtable::Memtable;
 use crate::shard::pages::{
-    PageFault, PageFile, PageJob, PageOp, PageRef, ReadOutcome, SUPERBLOCK_UNITS, Separation,
-    Superblock, UNIT_BYTES,
+    PageAccess, PageFault, PageFile, PageJob, PageOp, PageRef, ReadOutcome, SUPERBLOCK_UNITS,
+    Separation, Superblock, UNIT_BYTES,
 };
 use crate::shard::tree::{self, Root, TreeKind, TreeReader};
 
@@ -65,6 +66,7 @@ pub use hash::HashList;
 pub use history_window::HistoryCursor;
 pub use leases::{LeaseKeysAt, LeaseScan};
 pub use live::{LivePortion, LiveRecords};
+pub use memory::StoreMemory;
 pub use old_versions::{OldVersionCursor, OldVersions};
 pub use overlaid::Overlaid;
 pub use read::NewestHead;
@@ -75,6 +77,7 @@ pub use values::{LargeValue, ValueCursor};
 use allocator_scan::AllocatorScan;
 use checkpoint::StoreCheckpoint;
 use delta::Deltas;
+use memory::LayerWatch;
 use read::Trails;
 use scrub::Scrubbing;
 
@@ -84,7 +87,7 @@ const LAYER_SLICE_RECORDS: usize = 500;
 /// What a shard may take of the machine.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreSettings {
-    /// Bytes of pages in memory.
+    /// Bytes of pages in memory, at most.
     pub cache_bytes: usize,
     /// Pages in memory however large they are.
     pub cache_pages: usize,
@@ -168,6 +171,7 @@ pub struct Store {
     checkpoint: Option<StoreCheckpoint>,
     /// How far the log is ahead of the checkpoint, in thousandths of what makes one due.
     log_ahead: u64,
+    layer_watch: LayerWatch,
     scrubbing: Scrubbing,
     /// A pass over all pages has ended, and that was not reported yet.
     is_scrubbed: bool,
@@ -253,6 +257,7 @@ impl Store {
             tree_cut: Revision(-1),
             checkpoint: None,
             log_ahead: 0,
+            layer_watch: LayerWatch::default(),
             scrubbing: Scrubbing::Resting(None),
             is_scrubbed: false,
             trails: RefCell::default(),
@@ -430,6 +435,11 @@ impl Store {
         let are_taken: Vec<bool> = wanted.iter().map(|at| self.file.borrow_page(*at)).collect();
         self.file.submit_pending(out);
         are_taken.first() == Some(&true)
+    }
+
+    /// Says how the pages are read from now on.
+    pub fn set_access(&mut self, access: PageAccess) {
+        self.file.set_access(access);
     }
 
     /// Whether a page is in memory.

@@ -207,7 +207,7 @@ impl Store {
         filled.saturating_sub(pace)
     }
 
-    fn layer_bytes(&self) -> u64 {
+    pub(super) fn layer_bytes(&self) -> u64 {
         self.settings.memtable_bytes / 3
     }
 

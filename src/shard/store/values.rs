@@ -90,8 +90,7 @@ pub(super) struct ReadAhead {
 
 impl ReadAhead {
     pub(super) fn new(store: &Store) -> ReadAhead {
-        // New pages get only a tenth of the cache.
-        let bytes_left = VALUE_BYTES_AHEAD.min(store.settings.cache_bytes / 10);
+        let bytes_left = VALUE_BYTES_AHEAD.min(store.file.ahead_bytes_max());
         let leaf_bytes = store.settings.sizes.leaf_bytes;
         ReadAhead { numbers: Vec::new(), left: VALUES_AHEAD, bytes_left, leaf_bytes }
     }

@@ -43,7 +43,7 @@ pub const FORM: PageForm = PageForm {
     check,
     encode: offset_coding::encode,
     decode: offset_coding::decode,
-    is_passing: |page| page.starts_with(&[0, TreeKind::Values.tag()]),
+    is_read_alone: |page| page.starts_with(&[0, TreeKind::Values.tag()]),
 };
 
 /// The trees of a shard. All are alike but for what an entry counts as.

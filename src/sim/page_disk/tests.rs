@@ -206,8 +206,12 @@ impl Store {
         let front = Extent { unit: 0, units: SUPERBLOCK_UNITS };
         let head = disk.read(FileId(SHARD), front).expect("a file");
         let found = open(&head, length, &IDENTITY).unwrap_or_else(|refusal| panic!("{refusal}"));
-        let form =
-            PageForm { check: |_| Ok(()), encode: |_| {}, decode: |_| {}, is_passing: |_| false };
+        let form = PageForm {
+            check: |_| Ok(()),
+            encode: |_| {},
+            decode: |_| {},
+            is_read_alone: |_| false,
+        };
         PageFile::open(found.superblock, length, (1 << 20, 0), form, PageSizes::default())
     }
 

@@ -30,6 +30,7 @@ use crate::node::writes::waiting_writes::{WaitingWrites, window_bytes, write_of}
 use crate::node::{Outbox, StepContext};
 use crate::orderer::{LogOrder, Proposal};
 use crate::shard::eval::{self, Conditions, EvalStop, ReadKey, Write, WriteOutcome};
+use crate::shard::pages::PageAccess;
 use crate::wire::call::{Reply, Request};
 
 use blocked::{Aside, Until};
@@ -308,7 +309,9 @@ impl Evaluator {
         ctx: &mut StepContext,
         out: &mut Outbox,
     ) {
+        shard.store.set_access(PageAccess::Scan);
         self.gatherings.walk(shard, ctx, out);
+        shard.store.set_access(PageAccess::Point);
         if shard.store.has_room(self.overlay.bytes()) {
             self.gatherings.report(ctx, out);
         }

@@ -228,7 +228,7 @@ impl World {
         while let Some(read) = self.rig.pending.iter().position(is_read) {
             self.rig.finish(read).unwrap_or_else(|fault| panic!("{fault}"));
         }
-        assert!(self.rig.file.cached_bytes() <= CACHE_BYTES, "the cache is within its bound");
+        assert!(self.rig.file.cache_stats().bytes <= CACHE_BYTES, "the cache is within its bound");
     }
 
     /// The extents of all pages that the newest roots reach. No leaf is read.
