@@ -267,6 +267,17 @@ impl Orderer {
         Ok(())
     }
 
+    /// Entries up to this one are old, and need not stay in memory for other members.
+    pub fn expire(&mut self, upto: RaftIndex) {
+        self.driver.tail_mut().expire(upto);
+    }
+
+    /// Bytes of the entries that are in memory for other members.
+    #[must_use]
+    pub fn kept_bytes(&self) -> usize {
+        self.driver.tail().kept_bytes()
+    }
+
     /// Whether this member leads and another one has nearly all of its log.
     #[must_use]
     pub fn is_in_sync(&self, member: MemberId) -> bool {

@@ -15,6 +15,8 @@ use crate::base::{RaftIndex, Revision, Term};
 const ENTRY_COST_BYTES: usize = 2 * size_of::<TailEntry>() + 64;
 /// Memory of a chunk besides its bytes: its handle, and the header of its allocation.
 const CHUNK_COST_BYTES: usize = size_of::<(Bytes, u32)>() + 64;
+/// Old entries stay while the tail has less than one part in so many of its size.
+const EXPIRED_SHARE: usize = 16;
 
 /// What an entry means once it is committed.
 #[derive(Debug, Default)]
@@ -62,6 +64,9 @@ pub(super) struct Tail {
     kept_bytes_max: usize,
     kept_bytes: usize,
     unsendable: RaftIndex,
+    applied: RaftIndex,
+    /// Entries up to this one are so old that only a few of them are kept.
+    expired: RaftIndex,
 }
 
 impl Tail {
@@ -74,8 +79,16 @@ impl Tail {
             "a log that begins elsewhere than its checkpoint ends"
         );
         let unwritten = RaftIndex(base.index.0 + entries.len() as u64 + 1);
-        let unsendable = base.index;
-        let mut tail = Tail { base, entries, unwritten, kept_bytes_max, kept_bytes: 0, unsendable };
+        let mut tail = Tail {
+            base,
+            entries,
+            unwritten,
+            kept_bytes_max,
+            kept_bytes: 0,
+            unsendable: base.index,
+            applied: base.index,
+            expired: base.index,
+        };
         tail.kept_bytes = tail.entries.iter().map(|logged| tail.weigh(logged)).sum();
         tail
     }
@@ -144,8 +157,10 @@ impl Tail {
     /// Entries up to this one are applied. They go, but for those that other members may lack.
     pub(super) fn release(&mut self, applied: RaftIndex) {
         assert!(applied <= self.last().0, "entry {applied} is applied but not in the log");
+        self.applied = applied;
         while let Some(first) = self.entries.front() {
-            let is_kept = self.kept_bytes_max > 0 && self.kept_bytes <= self.kept_bytes_max;
+            let share = if first.entry.index <= self.expired { EXPIRED_SHARE } else { 1 };
+            let is_kept = self.kept_bytes_max > 0 && self.kept_bytes <= self.kept_bytes_max / share;
             if is_kept || first.entry.index > applied || first.entry.index >= self.unwritten {
                 return;
             }
@@ -153,6 +168,17 @@ impl Tail {
             self.base = first.point;
             self.entries.pop_front();
         }
+    }
+
+    /// Entries up to this one are old. A member that still lacks them gets them from the files.
+    pub(super) fn expire(&mut self, upto: RaftIndex) {
+        self.expired = upto;
+        self.release(self.applied);
+    }
+
+    /// Bytes of the entries, if any are kept for other members.
+    pub(super) fn kept_bytes(&self) -> usize {
+        self.kept_bytes
     }
 
     /// How many bytes are kept for other members from here on. Entries that came while there were
@@ -259,6 +285,22 @@ mod tests {
         assert_eq!(alone.base().0, RaftIndex(4));
         assert_eq!(one_of_three.base().0, RaftIndex(3), "two entries fit, with all that they cost");
         assert!(one_of_three.get(RaftIndex(4)).is_some_and(|four| !four.entry.chunks.is_empty()));
+    }
+
+    #[test]
+    fn few_old_entries_stay_and_all_that_are_not_applied() {
+        let two = 2 * (ENTRY_COST_BYTES + CHUNK_COST_BYTES + 8);
+        let mut tail = Tail::new(LogPoint::default(), VecDeque::new(), EXPIRED_SHARE * two);
+        (1..=20).for_each(|index| drop(tail.append(logged(index, 1))));
+        assert_eq!(written(&mut tail).len(), 20);
+        tail.release(RaftIndex(10));
+        let bases = [0, 5, 20].map(|upto| {
+            tail.expire(RaftIndex(upto));
+            tail.base().0
+        });
+        assert_eq!(bases, [0, 5, 10].map(RaftIndex));
+        tail.release(RaftIndex(20));
+        assert_eq!(tail.base().0, RaftIndex(18));
     }
 
     #[test]

@@ -69,6 +69,9 @@ struct RingUsage {
     /// The size of each later batch, and their sum.
     sizes: VecDeque<u64>,
     bytes: u64,
+    /// The newest batch may exceed it. Above it the oldest batches are evicted, and the orderer
+    /// waits if they are still needed.
+    bytes_max: u64,
 }
 
 /// The latest committed batches. The orderer writes, and all cores read.
@@ -80,9 +83,6 @@ pub struct BatchRing {
     pub(super) subscriptions: Mutex<Subscriptions>,
     pub(super) claims: CachePadded<Mutex<HubClaims>>,
     slots: Vec<RingSlot>,
-    /// Bytes of the batches; the newest batch may exceed it. Above it the oldest batches are
-    /// evicted, and the orderer waits if they are still needed.
-    bytes_max: u64,
     committed: CachePadded<AtomicU64>,
     /// Changes only while `claims` is locked.
     visible: CachePadded<AtomicU64>,
@@ -98,11 +98,10 @@ impl BatchRing {
             compact: AtomicI64::new(-1),
         };
         BatchRing {
-            usage: Mutex::default(),
+            usage: Mutex::new(RingUsage { bytes_max, ..RingUsage::default() }),
             subscriptions: Mutex::default(),
             claims: CachePadded::default(),
             slots: (0..slots).map(slot).collect(),
-            bytes_max,
             committed: CachePadded::default(),
             visible: CachePadded::default(),
         }
@@ -167,7 +166,7 @@ impl BatchRing {
     pub fn make_room_with(&self, mut dispose: impl FnMut(Arc<Batch>)) -> bool {
         let mut usage = lock(&self.usage);
         let mut unneeded = usage.evicted;
-        while usage.sizes.len() >= self.capacity() || usage.bytes > self.bytes_max {
+        while usage.sizes.len() >= self.capacity() || usage.bytes > usage.bytes_max {
             if unneeded == usage.evicted {
                 let mut claims = lock(&self.claims);
                 unneeded = claims.unclaimed_upto(self.visible.load(Ordering::Relaxed));
@@ -176,13 +175,33 @@ impl BatchRing {
                     return false;
                 }
             }
-            usage.evicted += 1;
-            usage.bytes -= usage.sizes.pop_front().expect("a full ring holds a batch");
-            let evicted = lock(&self.slot(usage.evicted).batch).take();
-            // Freeing a batch takes long, so the slot is unlocked first.
-            evicted.into_iter().for_each(|(_, batch)| dispose(batch));
+            self.evict(&mut usage, &mut dispose);
         }
         true
+    }
+
+    /// Evicts the batches up to a position that are not needed any more, while the ring is more
+    /// than a sixteenth full. They go to `dispose`, which must not use the ring.
+    pub fn expire(&self, upto: RingIndex, mut dispose: impl FnMut(Arc<Batch>)) {
+        let mut usage = lock(&self.usage);
+        let unneeded = lock(&self.claims).unclaimed_upto(self.visible.load(Ordering::Relaxed));
+        while usage.evicted < upto.min(unneeded) && usage.bytes > usage.bytes_max / 16 {
+            self.evict(&mut usage, &mut dispose);
+        }
+    }
+
+    /// Bytes of the batches that it holds.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        lock(&self.usage).bytes
+    }
+
+    fn evict(&self, usage: &mut RingUsage, dispose: &mut impl FnMut(Arc<Batch>)) {
+        usage.evicted += 1;
+        usage.bytes -= usage.sizes.pop_front().expect("the ring holds a batch");
+        let evicted = lock(&self.slot(usage.evicted).batch).take();
+        // Freeing a batch takes long, so the slot is unlocked first.
+        evicted.into_iter().for_each(|(_, batch)| dispose(batch));
     }
 
     /// Adds a batch and moves K. Only the orderer calls this, after it has made room.

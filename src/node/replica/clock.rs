@@ -135,6 +135,7 @@ impl Replica {
         self.log.wal.retain(retention, &mut out.disk);
         let held_bytes = i64::try_from(self.log.wal.held_bytes()).unwrap_or(i64::MAX);
         self.state.metrics.held_log_bytes.set(held_bytes);
+        self.expiry.tick(ctx, &mut self.log);
     }
 
     /// With each tick of a member that does not lead.

@@ -5,6 +5,7 @@
 //! | part | job |
 //! |---|---|
 //! | `log`, `checkpoints`, `log_space` | entries on their way to disk and to the shards |
+//! | `expiry` | when old entries leave the memory |
 //! | `role`, `terms`, `hand_over`, `leading` | who leads |
 //! | `rounds`, `pruning`, `defragmenting`, `logins`, `hash_checks` | what calls wait for |
 //! | `admission`, `backfill`, `copying`, `lending` | members that are new, lost or far behind |
@@ -33,6 +34,7 @@ mod clock;
 mod copying;
 mod defragmenting;
 mod divergence;
+mod expiry;
 mod full_disks;
 mod hand_over;
 mod hash_checks;
@@ -80,6 +82,7 @@ use backfill::Backfills;
 use copying::Copying;
 use defragmenting::Defragmenting;
 use divergence::Divergence;
+use expiry::Expiry;
 use full_disks::FullDisks;
 use hand_over::HandOver;
 use hash_checks::HashChecks;
@@ -121,6 +124,7 @@ const NEW_CLUSTER_FORMAT_MS: u64 = 10_000;
 pub struct Replica {
     log: MemberLog,
     log_space: LogSpace,
+    expiry: Expiry,
     store: StoreState,
     state: MemberState,
     role: TermRole,
@@ -204,6 +208,7 @@ impl Replica {
         Ok(Replica {
             log: log.map_err(BootError::Malformed)?,
             log_space: LogSpace::new(now),
+            expiry: Expiry::default(),
             store,
             reclaiming: Reclaiming::new(state.compact),
             recovery: Recovery::default(),
