@@ -135,7 +135,7 @@ const BANNED: [Banned; 17] = [
             ("src/runtime/storage/disk.rs", "paces the filling of a segment on a blocking thread"),
             ("src/runtime/storage/file.rs", "paces the emptying of a file on a thread of its own"),
             ("src/runtime/process/locked.rs", "asks the kernel again, before anything runs"),
-            ("src/runtime/process/memory.rs", "paces what is given back, on a thread of its own"),
+            ("src/runtime/serve/memory_keeper.rs", "watches the memory on a thread of its own"),
             ("src/runtime/core/watchdog.rs", "must run when a core does not"),
         ],
     ),

@@ -12,7 +12,7 @@ use super::limits::ANSWERS_BYTES_MAX;
 #[derive(Debug)]
 pub struct AnswerBudget {
     held: AtomicUsize,
-    bytes_max: usize,
+    bytes_max: AtomicUsize,
 }
 
 /// Bytes that the account holds until this is dropped.
@@ -32,7 +32,12 @@ impl AnswerBudget {
     /// An empty account with room for so many bytes.
     #[must_use]
     pub fn new(bytes_max: usize) -> AnswerBudget {
-        AnswerBudget { held: AtomicUsize::new(0), bytes_max }
+        AnswerBudget { held: AtomicUsize::new(0), bytes_max: AtomicUsize::new(bytes_max) }
+    }
+
+    /// Changes the room. What is held beyond it stays.
+    pub fn set_bytes_max(&self, bytes_max: usize) {
+        self.bytes_max.store(bytes_max, Ordering::Relaxed);
     }
 
     /// Bytes held.
@@ -45,14 +50,14 @@ impl AnswerBudget {
     /// read in pieces, each when its client has taken the one before.
     #[must_use]
     pub fn is_tight(&self) -> bool {
-        self.held() >= self.bytes_max / 2
+        self.held() >= self.bytes_max.load(Ordering::Relaxed) / 2
     }
 
     /// Whether all of the room is taken. From then on a large answer is refused that cannot be read
     /// in pieces, as that of a transaction.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.held() >= self.bytes_max
+        self.held() >= self.bytes_max.load(Ordering::Relaxed)
     }
 }
 

@@ -23,6 +23,73 @@ const LARGEST_VALUES_HELD: u64 = 11;
 /// The least that the page cache and the memtable get: changes of large requests come together.
 pub const CACHE_BYTES_MIN: u64 = 16 * MIB;
 
+/// What the flags say about memory. The sizes of the two caches are upper bounds.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MemoryFlags {
+    /// --page-cache-bytes.
+    pub page_cache_bytes: Option<u64>,
+    /// --memtable-bytes.
+    pub memtable_bytes: Option<u64>,
+    /// --answer-buffer-bytes.
+    pub answers_bytes: Option<usize>,
+    /// --max-request-bytes.
+    pub request_bytes: usize,
+    /// --cores.
+    pub cores: u16,
+}
+
+/// The sizes of a member's caches and buffers. They change with the memory that it may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemorySizes {
+    /// That memory.
+    pub usable_bytes: u64,
+    /// The most that the page cache may grow to.
+    pub page_cache_bytes: u64,
+    /// The memtable.
+    pub memtable_bytes: u64,
+    /// Answers that no client has taken.
+    pub answers_bytes: usize,
+    /// All other buffers.
+    pub buffers: MemoryBudget,
+}
+
+impl MemoryFlags {
+    /// The sizes for a process that may use so many bytes. A cache that does not fit gets less than
+    /// its flag says, down to its default. The page cache gives way first.
+    #[must_use]
+    pub fn sizes(&self, usable_bytes: u64) -> MemorySizes {
+        let budget = MemoryBudget::new(usable_bytes);
+        let (page_cache, memtable) = self.caches(budget);
+        let spare = usable_bytes.saturating_sub(beside_caches_bytes(self.cores));
+        let for_memtable = spare.saturating_sub(page_cache.min(budget.page_cache_bytes())) / 3 * 2;
+        let memtable_bytes = memtable.min(for_memtable.max(budget.memtable_bytes()));
+        let for_pages = spare.saturating_sub(memtable_bytes / 2 * 3);
+        let page_cache_bytes = page_cache.min(for_pages.max(budget.page_cache_bytes()));
+        let buffers = budget.beside_caches(page_cache_bytes, memtable_bytes);
+        let answers_bytes = self.answers_bytes.unwrap_or(buffers.answers_bytes());
+        MemorySizes { usable_bytes, page_cache_bytes, memtable_bytes, answers_bytes, buffers }
+    }
+
+    /// The least memory that gives the flags all they ask for, if a process may use so many bytes.
+    #[must_use]
+    pub fn needed_bytes(&self, usable_bytes: u64) -> u64 {
+        let (page_cache, memtable) = self.caches(MemoryBudget::new(usable_bytes));
+        let caches = page_cache.saturating_add(memtable.saturating_mul(3) / 2);
+        let usual = caches.saturating_add(beside_caches_bytes(self.cores)).max(MEMORY_BYTES_MIN);
+        let large = self.request_bytes.saturating_sub(REQUEST_BYTES_MAX) as u64;
+        usual.saturating_add(LARGEST_VALUES_HELD * large)
+    }
+
+    fn caches(&self, budget: MemoryBudget) -> (u64, u64) {
+        let page_cache = self.page_cache_bytes.unwrap_or(budget.page_cache_bytes());
+        (page_cache, self.memtable_bytes.unwrap_or(budget.memtable_bytes()))
+    }
+}
+
+fn beside_caches_bytes(cores: u16) -> u64 {
+    BESIDE_CACHES_BYTES + CORE_BYTES * u64::from(cores.saturating_sub(2))
+}
+
 /// The sizes that follow from the memory that a process may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryBudget {
@@ -54,25 +121,10 @@ impl MemoryBudget {
     }
 
     /// What is left for the buffers if flags give the two caches these sizes.
-    #[must_use]
-    pub fn beside_caches(self, page_cache_bytes: u64, memtable_bytes: u64) -> MemoryBudget {
+    fn beside_caches(self, page_cache_bytes: u64, memtable_bytes: u64) -> MemoryBudget {
         let by_default = self.page_cache_bytes() + self.memtable_bytes();
         let excess = page_cache_bytes.saturating_add(memtable_bytes).saturating_sub(by_default);
         MemoryBudget { bytes: self.bytes.saturating_sub(excess) }
-    }
-
-    /// The least memory for a member with these caches and cores.
-    #[must_use]
-    pub fn needed_bytes(page_cache_bytes: u64, memtable_bytes: u64, cores: u16) -> u64 {
-        let caches = page_cache_bytes.saturating_add(memtable_bytes.saturating_mul(3) / 2);
-        let beside = BESIDE_CACHES_BYTES + CORE_BYTES * u64::from(cores.saturating_sub(2));
-        caches.saturating_add(beside).max(MEMORY_BYTES_MIN)
-    }
-
-    /// What a member needs beyond that if requests may have so many bytes.
-    #[must_use]
-    pub fn large_requests_bytes(request_bytes: usize) -> u64 {
-        LARGEST_VALUES_HELD * request_bytes.saturating_sub(REQUEST_BYTES_MAX) as u64
     }
 
     /// The batches in the ring. The events that hubs encode of them take up to twice as much again.
@@ -225,18 +277,38 @@ mod tests {
 
     #[test]
     fn the_defaults_need_no_more_memory_than_there_is() {
+        let flags = MemoryFlags::default();
         for mib in [255, 256, 257, 300, 512, 1_000, 2_048, 1 << 20] {
-            let budget = MemoryBudget::new(mib * MIB);
-            let (cache, memtable) = (budget.page_cache_bytes(), budget.memtable_bytes());
-            assert_eq!(MemoryBudget::needed_bytes(cache, memtable, 2) <= mib * MIB, mib >= 256);
-            assert_eq!(budget.beside_caches(cache, memtable), budget);
+            assert_eq!(flags.needed_bytes(mib * MIB) <= mib * MIB, mib >= 256);
+            assert_eq!(flags.sizes(mib * MIB).buffers, MemoryBudget::new(mib * MIB));
         }
     }
 
     #[test]
     fn only_requests_above_the_default_size_need_more_memory() {
-        let more = [1 << 10, REQUEST_BYTES_MAX, 10 << 20].map(MemoryBudget::large_requests_bytes);
+        let more = [1 << 10, REQUEST_BYTES_MAX, 10 << 20].map(|request_bytes| {
+            let flags = MemoryFlags { request_bytes, ..MemoryFlags::default() };
+            flags.needed_bytes(MEMORY_BYTES_MIN) - MEMORY_BYTES_MIN
+        });
         assert_eq!(more, [0, 0, 187 * MIB / 2]);
+    }
+
+    #[test]
+    fn the_flags_of_the_caches_are_upper_bounds() {
+        let caches = |page_cache_mib: u64, memtable_mib: u64, usable_mib: u64| {
+            let flags = MemoryFlags {
+                page_cache_bytes: Some(page_cache_mib * MIB),
+                memtable_bytes: Some(memtable_mib * MIB),
+                ..MemoryFlags::default()
+            };
+            let sizes = flags.sizes(usable_mib * MIB);
+            [sizes.page_cache_bytes, sizes.memtable_bytes].map(|bytes| bytes / MIB)
+        };
+        assert_eq!(caches(4_096, 512, 8_192), [4_096, 512]);
+        assert_eq!(caches(4_096, 512, 2_048), [1_104, 512]);
+        assert_eq!(caches(4_096, 512, 256), [32, 32]);
+        assert_eq!(caches(16, 16, 8_192), [16, 16]);
+        assert_eq!(caches(16, 16, 200), [16, 16]);
     }
 
     #[test]

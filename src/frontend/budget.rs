@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
-use crate::base::memory::MemoryBudget;
+use crossbeam::atomic::AtomicCell;
+
+use crate::base::memory::{MemoryBudget, MemorySizes};
 
 /// All cores together gather so many times the parts of requests that one may. Above it a call that
 /// needs more is refused.
@@ -20,12 +22,9 @@ pub struct BufferBudget {
     pipelined_renewals: AtomicUsize,
     /// The streams that have such renewals.
     pipelines: AtomicUsize,
-    /// Answers handed to h2 and not written. Each core gets an equal share, and at most half. Above
-    /// its share, each of its connections may have one slice under way.
-    pub(super) unsent_bytes_per_core: usize,
-    /// Long messages of streams in JSON, with their text.
-    pub(super) text_bytes_per_core: usize,
-    pub(super) memory: MemoryBudget,
+    cores: usize,
+    memory: AtomicCell<MemoryBudget>,
+    answers_bytes: AtomicUsize,
 }
 
 impl BufferBudget {
@@ -37,10 +36,36 @@ impl BufferBudget {
             loan_bytes: AtomicU32::new(0),
             pipelined_renewals: AtomicUsize::new(0),
             pipelines: AtomicUsize::new(0),
-            memory,
-            unsent_bytes_per_core: memory.unsent_bytes() / usize::from(cores.max(2)),
-            text_bytes_per_core: memory.answers_bytes() / usize::from(cores.max(1)),
+            cores: usize::from(cores.max(1)),
+            memory: AtomicCell::new(memory),
+            answers_bytes: AtomicUsize::new(memory.answers_bytes()),
         }
+    }
+
+    /// Changes the limits. What is held beyond them stays.
+    pub fn resize(&self, sizes: MemorySizes) {
+        self.memory.store(sizes.buffers);
+        self.answers_bytes.store(sizes.answers_bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn memory(&self) -> MemoryBudget {
+        self.memory.load()
+    }
+
+    /// --answer-buffer-bytes.
+    pub(super) fn answers_bytes(&self) -> usize {
+        self.answers_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Answers handed to h2 and not written. Each core gets an equal share, and at most half. Above
+    /// its share, each of its connections may have one slice under way.
+    pub(super) fn unsent_bytes_per_core(&self) -> usize {
+        self.memory().unsent_bytes() / self.cores.max(2)
+    }
+
+    /// Long messages of streams in JSON, with their text.
+    pub(super) fn text_bytes_per_core(&self) -> usize {
+        self.memory().answers_bytes() / self.cores
     }
 
     /// Records that a stream now holds `after` bytes of requests instead of `before`. Most requests
@@ -83,7 +108,8 @@ impl WindowLoan {
         }
         let borrow = |total: u32| {
             let others = total - before;
-            self.bytes = wanted.min(self.budget.memory.window_loan_bytes() - others);
+            self.bytes =
+                wanted.min(self.budget.memory().window_loan_bytes().saturating_sub(others));
             Some(others + self.bytes)
         };
         // It cannot fail, because `borrow` always returns a value.

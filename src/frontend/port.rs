@@ -164,7 +164,7 @@ impl FrontendContext {
     ) -> FrontendContext {
         FrontendContext {
             load: port.shared().load.add_core(),
-            text_room: TextRoom::new(settings.budget.text_bytes_per_core),
+            text_room: TextRoom::new(&settings.budget),
             port,
             settings,
             meters,

@@ -37,8 +37,6 @@ pub struct FrontendSettings {
     pub txn_ops_max: usize,
     /// --max-concurrent-streams.
     pub streams_max: u32,
-    /// --answer-buffer-bytes.
-    pub answers_bytes_max: usize,
     /// --unread-timeout.
     pub unread_timeout_ms: u64,
     /// Time for an answer.
@@ -73,7 +71,6 @@ impl Default for FrontendSettings {
             request_bytes_max: limits::REQUEST_BYTES_MAX,
             txn_ops_max: limits::TXN_OPS_MAX,
             streams_max: limits::STREAMS_PER_CONNECTION,
-            answers_bytes_max: limits::ANSWERS_BYTES_MAX,
             unread_timeout_ms: limits::ANSWER_IDLE_MS,
             request_timeout_ms: REQUEST_TIMEOUT_MS,
             preface_timeout_ms: limits::PREFACE_TIMEOUT_MS,
@@ -100,14 +97,15 @@ impl FrontendSettings {
     /// Parts of requests, and answers in JSON, that one core holds. All cores hold twice as much.
     #[must_use]
     pub fn core_request_bytes_max(&self) -> usize {
-        self.budget.memory.core_request_bytes(self.message_bytes_max()).max(self.answers_bytes_max)
+        let requests = self.budget.memory().core_request_bytes(self.message_bytes_max());
+        requests.max(self.budget.answers_bytes())
     }
 
     /// The largest answer that is converted to JSON as a whole.
     #[must_use]
     pub fn json_answer_bytes_max(&self) -> usize {
         let for_largest = JSON_ANSWER_MESSAGES * self.message_bytes_max();
-        for_largest.max(self.answers_bytes_max / JSON_ANSWER_SHARE)
+        for_largest.max(self.budget.answers_bytes() / JSON_ANSWER_SHARE)
     }
 
     /// The largest body of a plain HTTP request: such a message in JSON.

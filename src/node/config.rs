@@ -3,12 +3,12 @@
 use crate::base::MemberId;
 use crate::base::format::StorageFormat;
 use crate::base::members::Members;
-use crate::base::memory::MemoryBudget;
+use crate::base::memory::{MemoryBudget, MemorySizes};
 use crate::config::Membership;
 use crate::node::audit::AuditSettings;
 use crate::shard::store;
 
-/// What is fixed for the whole process.
+/// The settings of the whole process. Only the sizes in memory change while it runs.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     /// This member's ID.
@@ -82,6 +82,19 @@ pub struct NodeConfig {
 }
 
 impl NodeConfig {
+    pub(super) fn resize(&mut self, sizes: MemorySizes) {
+        self.memory = sizes.buffers;
+        self.watch_stream_bytes = sizes.buffers.watch_stream_bytes();
+        self.page_cache_bytes = usize::try_from(sizes.page_cache_bytes).unwrap_or(usize::MAX);
+        self.memtable_bytes = sizes.memtable_bytes;
+        self.checkpoint_behind.1 = sizes.buffers.checkpoint_log_bytes();
+    }
+
+    /// Bytes of the page cache and of the memtable for one of so many shards.
+    pub(super) fn shard_memory(&self, shards: u16) -> (usize, u64) {
+        (self.page_cache_bytes / usize::from(shards), self.memtable_bytes / u64::from(shards))
+    }
+
     /// Milliseconds without a leader until an election.
     pub(super) fn election_ms(&self) -> u64 {
         self.tick_ms * self.election_ticks as u64

@@ -22,6 +22,7 @@ mod leadership;
 mod mail;
 pub(crate) mod member_state;
 pub(crate) mod members;
+mod memory;
 mod peer_message;
 mod reads;
 mod replica;
@@ -117,11 +118,11 @@ impl Core {
     ) -> Core {
         assert_eq!(replica.is_some(), core == Topology::ORDERER, "the member's log on {core}");
         let shards = topology.shards_on(core).iter().map(|shard| {
-            let shards = topology.router().shards();
+            let (cache_bytes, memtable_bytes) = config.shard_memory(topology.router().shards());
             let settings = store::StoreSettings {
-                cache_bytes: config.page_cache_bytes / usize::from(shards),
+                cache_bytes,
                 cache_pages: config.page_cache_pages,
-                memtable_bytes: config.memtable_bytes / u64::from(shards),
+                memtable_bytes,
                 seed: config.seed ^ u64::from(shard.0),
                 scrub: config.scrub,
                 sizes: config.page_sizes,
@@ -333,6 +334,7 @@ impl Core {
                 role.on_page_done(ctx, token, result, out);
             }
             Input::Peer(member, message) => self.receive(member, message, out),
+            Input::Resized(sizes) => self.resize(sizes, out),
             input => {
                 let replica = self.replica.as_mut().expect("only the first core has a log");
                 replica.input(&mut self.ctx, input, out);

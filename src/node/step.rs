@@ -21,6 +21,7 @@ use crate::base::alarms::Alarms;
 use crate::base::batch::Batch;
 use crate::base::garbage::Garbage;
 use crate::base::members::Members;
+use crate::base::memory::MemorySizes;
 use crate::base::shared::{RingIndex, RingPoint, Shared};
 use crate::base::{CopyId, CoreId, MemberId, RaftIndex, ShardId, Term, Tick};
 use crate::shard::disk::{DiskFault, Token};
@@ -71,6 +72,8 @@ pub enum Input {
     LentDamage(CopyId, DamagedPage),
     /// That copy has ended, or was given up.
     TakeBack(CopyId),
+    /// The memory that the process may use has changed. Every core is told.
+    Resized(MemorySizes),
     /// An operation of the log has ended.
     Disk(Token, Result<(), DiskFault>),
     /// A read of the log's files has ended: the bytes of each span.

@@ -267,6 +267,12 @@ impl Orderer {
         Ok(())
     }
 
+    /// Changes [`GroupConfig::tail_bytes`] and [`GroupConfig::excess_bytes`].
+    pub fn resize(&mut self, tail_bytes: usize, excess_bytes: usize) {
+        (self.tail_bytes, self.excess_bytes) = (tail_bytes, excess_bytes);
+        self.driver.tail_mut().resize(tail_bytes);
+    }
+
     /// Entries up to this one are old, and need not stay in memory for other members.
     pub fn expire(&mut self, upto: RaftIndex) {
         self.driver.tail_mut().expire(upto);

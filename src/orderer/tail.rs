@@ -176,6 +176,14 @@ impl Tail {
         self.release(self.applied);
     }
 
+    /// Changes how many bytes are kept for other members, if any are.
+    pub(super) fn resize(&mut self, bytes_max: usize) {
+        if self.kept_bytes_max > 0 {
+            self.kept_bytes_max = bytes_max.max(1);
+            self.release(self.applied);
+        }
+    }
+
     /// Bytes of the entries, if any are kept for other members.
     pub(super) fn kept_bytes(&self) -> usize {
         self.kept_bytes

@@ -332,6 +332,12 @@ impl Hub {
         self.streams.all[stream].stalled = stalled;
     }
 
+    /// Changes [`HubSettings::stream_bytes`] and [`HubSettings::kept_bytes`].
+    pub fn resize(&mut self, stream_bytes: usize, kept_bytes: usize) {
+        (self.settings.stream_bytes, self.settings.kept_bytes) = (stream_bytes, kept_bytes);
+        self.streams.stream_bytes = stream_bytes;
+    }
+
     /// Lets a stream's stalled watchers go on once half of its credit is there.
     pub(super) fn wake_stalled(&mut self, stream: usize) {
         let WatchStream { queued_bytes, stalled, .. } = &mut self.streams.all[stream];

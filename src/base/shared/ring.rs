@@ -190,6 +190,11 @@ impl BatchRing {
         }
     }
 
+    /// Changes how many bytes it holds, from the next time that the orderer makes room.
+    pub fn set_bytes_max(&self, bytes_max: u64) {
+        lock(&self.usage).bytes_max = bytes_max;
+    }
+
     /// Bytes of the batches that it holds.
     #[must_use]
     pub fn bytes(&self) -> u64 {

@@ -189,7 +189,7 @@ impl Connection {
             return BULK_SLICE_BYTES;
         }
         let own = CONNECTION_UNSENT_BYTES_MAX.saturating_sub(self.unsent);
-        let share = self.ctx.settings.budget.unsent_bytes_per_core;
+        let share = self.ctx.settings.budget.unsent_bytes_per_core();
         let core = share.saturating_sub(self.ctx.unsent_bytes().get());
         own.min(core).min(BULK_SLICE_BYTES)
     }

@@ -113,6 +113,16 @@ impl Applier {
         [reads, writes, applying].into_iter().chain(self.evaluator.iter().flat_map(Evaluator::held))
     }
 
+    /// Takes the new sizes of the configuration.
+    pub(super) fn resize(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
+        let (cache_bytes, memtable_bytes) = ctx.config.shard_memory(ctx.topology.router().shards());
+        self.shard.store.resize(cache_bytes, memtable_bytes);
+        self.tell_size(ctx);
+        if self.shard.store.wants_checkpoint() {
+            self.ask_for_checkpoint(ctx, out);
+        }
+    }
+
     pub(super) fn memory(&self) -> StoreMemory {
         self.shard.store.memory()
     }

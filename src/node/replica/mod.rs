@@ -296,6 +296,12 @@ impl Replica {
         moved
     }
 
+    /// Takes the new sizes of the configuration.
+    pub(in crate::node) fn resize(&mut self, config: &NodeConfig) {
+        let tail_bytes = config.memory.log_tail_bytes(config.memtable_bytes);
+        self.log.orderer.resize(tail_bytes, config.memory.unwritten_entries_bytes());
+    }
+
     /// Goes on with a large operation, one slice in each step.
     pub(in crate::node) fn background(&mut self, ctx: &mut StepContext, out: &mut Outbox) {
         if let Some(leadership) = self.role.leadership_mut() {

@@ -200,6 +200,10 @@ impl EventLoop {
                 }
                 Transfer::Reply(call, reply) => self.answer(call, reply),
                 Transfer::Task(start) => start(),
+                Transfer::Resized(sizes) => {
+                    self.orderer.iter().for_each(|orderer| orderer.snapshot_writer.resize(sizes));
+                    self.inputs.borrow_mut().push_back(Input::Resized(sizes));
+                }
             }
         }
     }

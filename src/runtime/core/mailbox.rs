@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crossbeam::queue::SegQueue;
 
 use crate::base::limits::MAIL_MAX;
+use crate::base::memory::MemorySizes;
 use crate::base::{CoreId, MemberId};
 use crate::frontend::grpc::task::DetachedConnection;
 use crate::node::{Input, Mail, Topology};
@@ -52,8 +53,8 @@ pub(in crate::runtime) struct MovingConnection {
     pub(in crate::runtime) connection: DetachedConnection<ClientPipe>,
 }
 
-/// What a core passes on when a connection moves. One queue carries all of it, so that no answer
-/// arrives before its connection.
+/// What reaches a core's event loop from other threads, mostly when a connection moves. One queue
+/// carries all of it, so that no answer arrives before its connection.
 pub(in crate::runtime) enum Transfer {
     /// The connection, its watches, and the input for them that the node has not taken yet.
     Connection(Box<MovingConnection>, DetachedWatches, Vec<Input>),
@@ -61,6 +62,8 @@ pub(in crate::runtime) enum Transfer {
     Reply(CallId, Reply),
     /// Starts the task that does a connection's I/O on this core.
     Task(Box<dyn FnOnce() + Send>),
+    /// The memory that the process may use has changed.
+    Resized(MemorySizes),
 }
 
 /// What a listener is for.

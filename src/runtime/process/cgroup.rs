@@ -8,6 +8,10 @@
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
+/// The files with a group's limits on memory. Above `memory.high` a process is slowed down until it
+/// hardly runs.
+pub(super) const MEMORY_LIMITS: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
+
 /// The least limit on memory, in bytes.
 pub(in crate::runtime) fn memory_max() -> Option<u64> {
     least_memory(&folders("memory"))
@@ -93,10 +97,8 @@ fn mount(line: &str) -> Option<Mount<'_>> {
 }
 
 fn least_memory(folders: &[PathBuf]) -> Option<u64> {
-    // Above `memory.high` a process is slowed down until it hardly runs.
-    let files = ["memory.max", "memory.high", "memory.limit_in_bytes"];
     let limits = folders.iter().flat_map(|folder| {
-        let own = files.iter().filter_map(|file| read(folder, file)?.trim().parse().ok());
+        let own = MEMORY_LIMITS.iter().filter_map(|file| read(folder, file)?.trim().parse().ok());
         own.chain(limit_above(folder)).collect::<Vec<u64>>()
     });
     limits.min()

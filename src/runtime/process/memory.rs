@@ -1,20 +1,13 @@
 //! Memory that the process may use, and what becomes of it when it is free.
 
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::time::Duration;
-use std::{fs, io, thread};
 
-use crate::base::memory::MemoryBudget;
 use crate::runtime::process::cgroup;
-use crate::runtime::process::signals::lower_priority;
 
 const TOTAL: &str = "MemTotal:";
-const GIVE_BACK_EVERY: Duration = Duration::from_millis(500);
-/// A busy server leaves out so many turns. It would take the memory again at once, and the kernel's
-/// work for that was a tenth of an update's cost.
-const BUSY_TURNS_MAX: u32 = 60;
-/// A server is busy if it takes so much CPU time between two turns.
-const BUSY_CPU_TIME: Duration = Duration::from_millis(25);
 /// The allocator gives back by itself what is free for so long.
 const ALLOCATOR_DELAY_MS: libc::c_long = 60_000;
 
@@ -59,6 +52,48 @@ impl MemoryGauge {
     }
 }
 
+/// Notices cheaply that a limit of this process has changed.
+#[derive(Debug)]
+pub(in crate::runtime) struct LimitWatch {
+    /// Names the cgroups of the process. It may be moved to others.
+    groups: String,
+    gauge: MemoryGauge,
+    /// Each file with a limit, and the start of its text.
+    files: Vec<(File, [u8; 24])>,
+}
+
+impl LimitWatch {
+    pub(in crate::runtime) fn own() -> LimitWatch {
+        let (groups, gauge) = (own_groups(), MemoryGauge::own());
+        let paths = gauge.0.iter().flat_map(|it| cgroup::MEMORY_LIMITS.map(|file| it.join(file)));
+        let files = paths.filter_map(|path| Some((File::open(path).ok()?, [0; 24]))).collect();
+        LimitWatch { groups, gauge, files }
+    }
+
+    /// Whether a limit differs from that at the last call.
+    pub(in crate::runtime) fn has_changed(&mut self) -> bool {
+        let mut has_changed = false;
+        for (file, known) in &mut self.files {
+            let mut text = [0; 24];
+            // A group that is gone has no limit.
+            let _ = file.read_at(&mut text, 0);
+            has_changed |= std::mem::replace(known, text) != text;
+        }
+        has_changed
+    }
+
+    pub(in crate::runtime) fn measure(&mut self) -> FreeMemory {
+        if self.groups != own_groups() {
+            *self = LimitWatch::own();
+        }
+        self.gauge.read()
+    }
+}
+
+fn own_groups() -> String {
+    fs::read_to_string("/proc/self/cgroup").unwrap_or_default()
+}
+
 /// Bytes of a page of memory: 4 KiB on x86-64, up to 64 KiB elsewhere.
 #[must_use]
 pub(in crate::runtime) fn page_bytes() -> u64 {
@@ -77,33 +112,26 @@ pub fn allow_huge_pages() {
     let _ = unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 0, 0, 0, 0) };
 }
 
-/// Starts the thread that gives free memory back to the kernel. Without it the allocator does that
-/// within an allocation: 300 MB of a merged layer took a core's
-/// thread 60 ms, for which every call on that core waited.
-///
-/// With little memory, the allocator gives it back at once: that thread may come too late.
-pub(in crate::runtime) fn give_back(budget: MemoryBudget) -> io::Result<()> {
-    let (delay_ms, busy_turns_max) =
-        if budget.keeps_free_memory() { (ALLOCATOR_DELAY_MS, BUSY_TURNS_MAX) } else { (0, 0) };
+/// Says whether the allocator keeps free memory until [`return_free_memory`]. Otherwise it returns
+/// it within an allocation: 300 MB of a merged layer took a core's thread 60 ms.
+pub(in crate::runtime) fn keep_free_memory(keeps: bool) {
+    let delay_ms = if keeps { ALLOCATOR_DELAY_MS } else { 0 };
     mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, delay_ms);
-    let work = move || {
-        lower_priority();
-        let (mut used, mut left_out) = (cpu_time(), 0);
-        loop {
-            thread::sleep(GIVE_BACK_EVERY);
-            let before = std::mem::replace(&mut used, cpu_time());
-            left_out += 1;
-            if used.saturating_sub(before) < BUSY_CPU_TIME || left_out > busy_turns_max {
-                left_out = 0;
-                mimalloc::collect(true);
-            }
-        }
-    };
-    thread::Builder::new().name("ringbolt-memory".to_owned()).spawn(work).map(drop)
+}
+
+/// Returns the allocator's free memory to the kernel.
+pub(in crate::runtime) fn return_free_memory() {
+    mimalloc::collect(true);
+}
+
+/// Bytes of this process that the kernel cannot drop.
+pub(in crate::runtime) fn own_bytes() -> u64 {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    bytes_of(&status, "RssAnon:").unwrap_or(0)
 }
 
 /// What all threads of the process have used so far.
-fn cpu_time() -> Duration {
+pub(in crate::runtime) fn cpu_time() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the call fills the struct and keeps nothing.
     #[expect(unsafe_code, reason = "std has no call for it")]

@@ -6,6 +6,7 @@
 //!
 //! Tests: tests/server/machine.rs, tests/server/crash.rs.
 
+mod memory_keeper;
 mod set_up;
 mod settings;
 mod store;
@@ -18,6 +19,7 @@ use self::set_up::run_core;
 use self::settings::start;
 use self::supervise::{Ports, announce_url};
 use crate::base::CoreId;
+use crate::base::memory::{MemoryFlags, MemorySizes};
 use crate::base::shared::Shared;
 use crate::config::{Config, Tracing};
 use crate::frontend::http::GatewayAccess;
@@ -40,7 +42,7 @@ use crate::runtime::net::tls::PortTls;
 use crate::runtime::peers::{PeerPort, give_orderer, peer_setup};
 use crate::runtime::process::metrics::ProcessMetrics;
 use crate::runtime::process::probe::Grant;
-use crate::runtime::process::{memory, rlimits, signals};
+use crate::runtime::process::{rlimits, signals};
 use crate::runtime::storage::datadir::DataDir;
 use crate::runtime::storage::mark_writer::MarkWriter;
 use crate::runtime::storage::snapshot_writer::SnapshotWriter;
@@ -56,6 +58,8 @@ struct ServerContext {
     shared: Arc<Shared>,
     mailboxes: Arc<Mailboxes>,
     node: Arc<NodeConfig>,
+    /// What the flags say, and the sizes at the start.
+    memory: (MemoryFlags, MemorySizes),
     /// What the shards start from, by number.
     starts: Vec<ShardStart>,
     /// The folder of their page files; `None`: the member has no store.
@@ -125,8 +129,8 @@ pub fn serve(
         .map_err(|error| format!("cannot start the threads that hash passwords: {error}"))?;
     let made = (clock, passwords, grant);
     let start = Arc::new(start(&config, data_dir, topology, &processors, &boot, connections, made));
-    memory::give_back(start.node.memory)
-        .map_err(|error| format!("cannot start the thread that gives memory back: {error}"))?;
+    memory_keeper::start(&start)
+        .map_err(|error| format!("cannot start the thread that watches the memory: {error}"))?;
     let (snapshot_writer, mark_writer) = writers(&start, data_dir)?;
     watch_cores(&start, &config).map_err(|error| format!("cannot start the watchdog: {error}"))?;
     if let (Some(tracing), Some(tracer)) = (&config.tracing, &start.settings.tracer) {
@@ -177,7 +181,7 @@ fn writers(
     data_dir: &DataDir,
 ) -> Result<(SnapshotWriter, MarkWriter), String> {
     let mailboxes = || Arc::clone(&start.mailboxes);
-    let snapshots = SnapshotWriter::start(data_dir.scratch(), &start.node, mailboxes())
+    let snapshots = SnapshotWriter::start(data_dir.scratch(), start.memory.1, mailboxes())
         .map_err(|error| format!("cannot start the thread that saves snapshots: {error}"))?;
     let marks = MarkWriter::start(data_dir.root.clone(), Arc::clone(&start.metrics), mailboxes())
         .map_err(|error| format!("cannot start the thread that writes marks: {error}"))?;

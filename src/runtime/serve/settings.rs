@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use super::ServerContext;
+use super::memory_keeper::size_caches;
 use crate::base::answers::AnswerBudget;
 use crate::base::audit::hash_entry;
 use crate::base::limits::{
@@ -11,7 +12,7 @@ use crate::base::limits::{
     request_timeout_ms,
 };
 use crate::base::members::{Member, Members};
-use crate::base::memory::{MEMORY_BYTES_MIN, MemoryBudget};
+use crate::base::memory::{MemoryFlags, MemorySizes};
 use crate::base::shared::Shared;
 use crate::base::{COMMIT, VERSION};
 use crate::compactor::Mode;
@@ -20,7 +21,6 @@ use crate::frontend::budget::BufferBudget;
 use crate::frontend::http::GatewayAccess;
 use crate::frontend::settings::FrontendSettings;
 use crate::frontend::spans::Tracer;
-use crate::log;
 use crate::node::audit::AuditSettings;
 use crate::node::{Boot, HashCheckSettings, NodeConfig, StoreState, Topology};
 use crate::runtime::auth::logins::PasswordHasher;
@@ -57,25 +57,23 @@ pub(super) fn start(
     let cores = u16::try_from(topology.all_cores().count()).expect("cores are few");
     let tracer = config.tracing.as_ref();
     let tracer = tracer.map(|it| Arc::new(Tracer::new(it.rate, signals::random_seed())));
-    let node = node_config(config, data_dir, cores);
-    let memory = node.memory;
-    let answers_bytes_max = config.limits.answers_bytes.unwrap_or(memory.answers_bytes());
-    let mut shared = Shared::within(cores, topology.router().shards(), RING_BATCHES, memory);
-    shared.answers = Arc::new(AnswerBudget::new(answers_bytes_max));
+    let memory_flags = memory_flags(config, cores);
+    let sizes = size_caches(&memory_flags, memory::allowed_bytes());
+    let node = node_config(config, data_dir, sizes);
+    let budget = Arc::new(BufferBudget::new(cores, sizes.buffers));
+    budget.resize(sizes);
+    let mut shared = Shared::within(cores, topology.router().shards(), RING_BATCHES, sizes.buffers);
+    shared.answers = Arc::new(AnswerBudget::new(sizes.answers_bytes));
     ServerContext {
         shared: Arc::new(shared),
         mailboxes: Arc::new(Mailboxes::new(&topology, &processors.beside_orderer())),
         node: Arc::new(node),
+        memory: (memory_flags, sizes),
         starts: boot.starts.clone(),
         shards_dir: (boot.store == StoreState::Whole).then(|| data_dir.shards()),
         data_dir: data_dir.root.clone(),
         forced_lineage: data_dir.lineage.filter(|_| config.membership.is_forced),
-        settings: FrontendSettings {
-            tracer: tracer.clone(),
-            answers_bytes_max,
-            budget: Arc::new(BufferBudget::new(cores, memory)),
-            ..settings(config, data_dir)
-        },
+        settings: FrontendSettings { tracer: tracer.clone(), budget, ..settings(config, data_dir) },
         clock,
         passwords,
         metrics: Arc::new(ProcessMetrics {
@@ -107,28 +105,14 @@ pub(super) fn start(
     }
 }
 
-/// The budget of the buffers, and the bytes of the page cache and of the memtable.
-fn share_memory(config: &Config, cores: u16) -> (MemoryBudget, u64, u64) {
-    let allowed = memory::allowed_bytes();
-    let budget = MemoryBudget::new(allowed);
-    let page_cache = config.page_cache_bytes.unwrap_or(budget.page_cache_bytes());
-    let memtable = config.memtable_bytes.unwrap_or(budget.memtable_bytes());
-    log!(Info, "sized the caches", "memory-bytes" => allowed, "page-cache-bytes" => page_cache,
-         "memtable-bytes" => memtable);
-    let needed = MemoryBudget::needed_bytes(page_cache, memtable, cores)
-        .saturating_add(MemoryBudget::large_requests_bytes(config.max_request_bytes));
-    if allowed < needed {
-        let remedy = match needed > MEMORY_BYTES_MIN {
-            true => {
-                "raise the limit, or lower --page-cache-bytes, --memtable-bytes, --cores or \
-                 --max-request-bytes"
-            }
-            false => "raise the limit to 256 MiB or more",
-        };
-        log!(Warn, "the memory limit is too small: the kernel may kill this member under load",
-             "memory-bytes" => allowed, "needed-bytes" => needed, "remedy" => remedy);
+fn memory_flags(config: &Config, cores: u16) -> MemoryFlags {
+    MemoryFlags {
+        page_cache_bytes: config.page_cache_bytes,
+        memtable_bytes: config.memtable_bytes,
+        answers_bytes: config.limits.answers_bytes,
+        request_bytes: config.max_request_bytes,
+        cores,
     }
-    (budget.beside_caches(page_cache, memtable), page_cache, memtable)
 }
 
 fn member_settings(config: &Config) -> MemberSettings {
@@ -152,7 +136,7 @@ fn audit_settings(config: &Config) -> AuditSettings {
     }
 }
 
-fn node_config(config: &Config, data_dir: &DataDir, cores: u16) -> NodeConfig {
+fn node_config(config: &Config, data_dir: &DataDir, sizes: MemorySizes) -> NodeConfig {
     let member = &data_dir.identity.member;
     let own = Member {
         name: config.name.clone(),
@@ -167,7 +151,7 @@ fn node_config(config: &Config, data_dir: &DataDir, cores: u16) -> NodeConfig {
         (founder.id, Member { name, peer_urls, ..Member::default() })
     });
     let founders = Members::founding(others.chain([(member.member_id, own)]));
-    let (memory, page_cache, memtable) = share_memory(config, cores);
+    let memory = sizes.buffers;
     let ticks = (config.election_ms / config.heartbeat_ms.max(1)).max(2);
     NodeConfig {
         member: member.member_id,
@@ -196,9 +180,9 @@ fn node_config(config: &Config, data_dir: &DataDir, cores: u16) -> NodeConfig {
         watch_stream_bytes: memory.watch_stream_bytes(),
         watch_fragment_bytes: config.max_request_bytes + REQUEST_OVERHEAD_BYTES,
         read_slice_records: READ_SLICE_RECORDS,
-        page_cache_bytes: usize::try_from(page_cache).unwrap_or(usize::MAX),
+        page_cache_bytes: usize::try_from(sizes.page_cache_bytes).unwrap_or(usize::MAX),
         page_cache_pages: CACHE_PAGES_MIN,
-        memtable_bytes: memtable,
+        memtable_bytes: sizes.memtable_bytes,
         checkpoint_behind: (config.checkpoint_records, memory.checkpoint_log_bytes()),
         checkpoint_pause_ns: CHECKPOINT_PAUSE_NS * u64::from(member.shards),
         scrub: ScrubSettings {

@@ -86,6 +86,11 @@ impl StoreCheckpoint {
         matches!(self.stage, CheckpointStage::Due { is_held: true })
     }
 
+    /// It takes as little further memory as it can.
+    pub(super) fn save_memory(&mut self) {
+        self.gathered.stop_copying();
+    }
+
     pub(super) fn progress(&self) -> CheckpointProgress {
         self.progress
     }

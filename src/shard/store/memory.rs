@@ -56,6 +56,17 @@ impl Store {
         self.layer_watch.is_idle
     }
 
+    /// Changes the upper bounds of the page cache and of the layers.
+    pub fn resize(&mut self, cache_bytes: usize, memtable_bytes: u64) {
+        if let Some(checkpoint) = &mut self.checkpoint
+            && memtable_bytes < self.settings.memtable_bytes
+        {
+            checkpoint.save_memory();
+        }
+        (self.settings.cache_bytes, self.settings.memtable_bytes) = (cache_bytes, memtable_bytes);
+        self.file.set_cache_bytes_max(cache_bytes);
+    }
+
     /// What it holds at the moment.
     #[must_use]
     pub fn memory(&self) -> StoreMemory {

@@ -214,6 +214,11 @@ impl UndoBuilder {
         Ok(last.map(|last| (last, chain)))
     }
 
+    /// From now on it reads the versions of the old tree a second time, and copies none.
+    pub(super) fn stop_copying(&mut self) {
+        self.copy_bytes_left = 0;
+    }
+
     /// Copies a version of the old tree if there is room. What waits must not keep a page.
     fn copy(&mut self, log: &[u8], before: Named) -> ReplacedVersion {
         let Some(left) = self.copy_bytes_left.checked_sub(log.len()) else {

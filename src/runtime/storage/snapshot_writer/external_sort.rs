@@ -95,6 +95,14 @@ impl ExternalSort {
         }
     }
 
+    /// What it holds beyond the new sizes goes to the file with the next record.
+    pub(super) fn resize(&mut self, memory: SortMemory) {
+        self.memory = memory;
+        if let Some(output) = &mut self.output {
+            output.values.resize(memory.window_bytes, memory.run_bytes);
+        }
+    }
+
     pub(super) fn into_file(self) -> File {
         self.scratch.file
     }

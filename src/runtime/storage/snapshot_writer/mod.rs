@@ -14,6 +14,7 @@ mod hasher;
 mod reorder;
 mod runs;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fs::{self, File, OpenOptions};
@@ -25,10 +26,10 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
-use crate::base::memory::MemoryBudget;
+use crate::base::memory::{MemoryBudget, MemorySizes};
 use crate::base::reject::Reject;
 use crate::log;
-use crate::node::{NodeConfig, SaveAction, SaveOp, SaveReport, ToOrderer};
+use crate::node::{SaveAction, SaveOp, SaveReport, ToOrderer};
 use crate::runtime::core::mailbox::Mailboxes;
 use crate::runtime::process::memory::allowed_bytes;
 use crate::runtime::process::signals::lower_priority;
@@ -42,34 +43,45 @@ use external_sort::SortMemory;
 const DISK_LEFT_BYTES_MIN: u64 = 128 << 20;
 
 /// The way to the keeper.
-pub(crate) struct SnapshotWriter(Sender<SaveOp>);
+pub(crate) struct SnapshotWriter {
+    work: Sender<(SaveOp, SortMemory)>,
+    memory: Cell<SortMemory>,
+}
 
 impl SnapshotWriter {
     /// Starts the thread. It ends when the keeper is dropped.
     pub(crate) fn start(
         folder: PathBuf,
-        config: &NodeConfig,
+        sizes: MemorySizes,
         mailboxes: Arc<Mailboxes>,
     ) -> io::Result<SnapshotWriter> {
         let (sender, receiver) = channel();
-        let window_bytes = config.memory.snapshot_window_bytes(config.memtable_bytes);
-        let memory = SortMemory { run_bytes: config.memory.snapshot_run_bytes(), window_bytes };
-        let work = move || keep(&folder, memory, &receiver, &mailboxes);
+        let work = move || keep(&folder, &receiver, &mailboxes);
         thread::Builder::new().name("ringbolt-save".to_owned()).spawn(work)?;
-        Ok(SnapshotWriter(sender))
+        Ok(SnapshotWriter { work: sender, memory: Cell::new(sort_memory(sizes)) })
+    }
+
+    /// Changes the memory of snapshots, also of those under way.
+    pub(crate) fn resize(&self, sizes: MemorySizes) {
+        self.memory.set(sort_memory(sizes));
     }
 
     /// Gives it something to do.
     pub(crate) fn begin(&self, op: SaveOp) {
         // The thread ends after this sender alone, or the process with it.
-        let _ = self.0.send(op);
+        let _ = self.work.send((op, self.memory.get()));
     }
 }
 
-fn keep(folder: &Path, memory: SortMemory, work: &Receiver<SaveOp>, mailboxes: &Mailboxes) {
+fn sort_memory(sizes: MemorySizes) -> SortMemory {
+    let window_bytes = sizes.buffers.snapshot_window_bytes(sizes.memtable_bytes);
+    SortMemory { run_bytes: sizes.buffers.snapshot_run_bytes(), window_bytes }
+}
+
+fn keep(folder: &Path, work: &Receiver<(SaveOp, SortMemory)>, mailboxes: &Mailboxes) {
     lower_priority();
     let mut spools = BTreeMap::new();
-    while let Ok(SaveOp { number, action }) = work.recv() {
+    while let Ok((SaveOp { number, action }, memory)) = work.recv() {
         if let SaveAction::End = action {
             spools.remove(&number).map(ExternalSort::into_file).into_iter().for_each(file::let_go);
             continue;
@@ -99,6 +111,7 @@ fn carry_out(
             free.insert(ExternalSort::new(file, memory))
         }
     };
+    spool.resize(memory);
     let mut part = None;
     match action {
         SaveAction::Add(records, announced) => {

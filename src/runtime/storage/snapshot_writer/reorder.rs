@@ -26,6 +26,10 @@ impl ReorderBuffer {
         ReorderBuffer { kept, kept_bytes: 0, window_bytes, run_bytes, spilled }
     }
 
+    pub(super) fn resize(&mut self, window_bytes: usize, run_bytes: usize) {
+        (self.window_bytes, self.run_bytes) = (window_bytes, run_bytes);
+    }
+
     pub(super) fn has_room(&self) -> bool {
         self.kept_bytes < self.window_bytes
     }

@@ -1,0 +1,155 @@
+//! The thread that keeps a member within its memory. It gives the caches and buffers new sizes when
+//! the limit changes or the machine runs short, and returns free memory to the kernel.
+
+use std::sync::Arc;
+use std::time::Duration;
+use std::{io, thread};
+
+use super::ServerContext;
+use crate::base::memory::{MEMORY_BYTES_MIN, MemoryFlags, MemorySizes};
+use crate::log;
+use crate::runtime::core::mailbox::Transfer;
+use crate::runtime::process::memory::{self, FreeMemory, LimitWatch};
+use crate::runtime::process::signals::lower_priority;
+
+/// The time between two turns. Under load, a member can take 20 MiB more within one.
+const BUSY_TURN: Duration = Duration::from_millis(50);
+const IDLE_TURN: Duration = Duration::from_millis(500);
+/// A server is busy if it takes more than one part in so many of a processor.
+const BUSY_SHARE: u32 = 20;
+/// A busy server returns free memory only so often. It would take it again at once, and the
+/// kernel's work for that was a tenth of an update's cost.
+const BUSY_RETURN_EVERY: Duration = Duration::from_secs(30);
+/// For so long after the sizes have shrunk, each turn returns free memory.
+const SHRINK_TIME: Duration = Duration::from_secs(10);
+/// How often the free memory is measured. That costs more than a look at the limits.
+const MEASURE_EVERY: Duration = Duration::from_secs(2);
+/// The sizes follow the free memory in steps of one part in so many.
+const STEP_SHARE: u64 = 8;
+
+/// The sizes for a process that may use so many bytes. The log gets them, too.
+pub(super) fn size_caches(flags: &MemoryFlags, usable_bytes: u64) -> MemorySizes {
+    let sizes = flags.sizes(usable_bytes);
+    log!(Info, "sized the caches", "memory-bytes" => usable_bytes,
+         "page-cache-bytes" => sizes.page_cache_bytes, "memtable-bytes" => sizes.memtable_bytes);
+    let needed = flags.needed_bytes(usable_bytes);
+    if usable_bytes < needed {
+        let remedy = match needed > MEMORY_BYTES_MIN {
+            true => {
+                "raise the limit, or lower --page-cache-bytes, --memtable-bytes, --cores or \
+                 --max-request-bytes"
+            }
+            false => "raise the limit to 256 MiB or more",
+        };
+        log!(Warn, "the memory limit is too small: the kernel may kill this member under load",
+             "memory-bytes" => usable_bytes, "needed-bytes" => needed, "remedy" => remedy);
+    }
+    sizes
+}
+
+pub(super) fn start(server: &Arc<ServerContext>) -> io::Result<()> {
+    let sizes = server.memory.1;
+    memory::keep_free_memory(sizes.buffers.keeps_free_memory());
+    let keeper = MemoryKeeper {
+        server: Arc::clone(server),
+        limits: LimitWatch::own(),
+        sizes,
+        allowed_bytes: sizes.usable_bytes,
+        measure_in: Duration::ZERO,
+        return_in: Duration::ZERO,
+        shrinks_for: Duration::ZERO,
+    };
+    thread::Builder::new().name("ringbolt-memory".to_owned()).spawn(|| keeper.run()).map(drop)
+}
+
+struct MemoryKeeper {
+    server: Arc<ServerContext>,
+    limits: LimitWatch,
+    sizes: MemorySizes,
+    /// The limit at the last measurement.
+    allowed_bytes: u64,
+    measure_in: Duration,
+    return_in: Duration,
+    shrinks_for: Duration,
+}
+
+impl MemoryKeeper {
+    fn run(mut self) {
+        lower_priority();
+        let (mut used, mut turn) = (memory::cpu_time(), BUSY_TURN);
+        loop {
+            thread::sleep(turn);
+            for left in [&mut self.measure_in, &mut self.return_in, &mut self.shrinks_for] {
+                *left = left.saturating_sub(turn);
+            }
+            if self.limits.has_changed() || self.measure_in.is_zero() {
+                self.measure();
+            }
+            let before = std::mem::replace(&mut used, memory::cpu_time());
+            let is_busy = used.saturating_sub(before) > turn / BUSY_SHARE;
+            self.return_free_memory(is_busy);
+            turn = if is_busy { BUSY_TURN } else { IDLE_TURN };
+        }
+    }
+
+    fn measure(&mut self) {
+        self.measure_in = MEASURE_EVERY;
+        let free = self.limits.measure();
+        let usable = usable_bytes(free, memory::own_bytes());
+        let has_new_limit = std::mem::replace(&mut self.allowed_bytes, free.allowed_bytes);
+        let has_new_limit = has_new_limit != free.allowed_bytes;
+        let before = self.sizes.usable_bytes;
+        let is_step = usable.abs_diff(before) > before / STEP_SHARE;
+        if usable != before && (has_new_limit || is_step) {
+            self.resize(usable);
+        }
+    }
+
+    fn resize(&mut self, usable_bytes: u64) {
+        if usable_bytes < self.sizes.usable_bytes {
+            self.shrinks_for = SHRINK_TIME;
+        }
+        self.sizes = size_caches(&self.server.memory.0, usable_bytes);
+        self.server.settings.budget.resize(self.sizes);
+        for core in self.server.topology.all_cores() {
+            self.server.mailboxes.transfer(core, Transfer::Resized(self.sizes));
+        }
+        memory::keep_free_memory(self.sizes.buffers.keeps_free_memory());
+    }
+
+    fn return_free_memory(&mut self, is_busy: bool) {
+        let is_tight = !self.sizes.buffers.keeps_free_memory() || !self.shrinks_for.is_zero();
+        if is_tight || !is_busy || self.return_in.is_zero() {
+            self.return_in = BUSY_RETURN_EVERY;
+            memory::return_free_memory();
+        }
+    }
+}
+
+/// The memory that a member plans with, if it has so many bytes now. That is all that it is allowed,
+/// unless others have taken much of it. The caches get less than a quarter of the result, so what is
+/// free may count twice.
+fn usable_bytes(memory: FreeMemory, own_bytes: u64) -> u64 {
+    let within_reach = own_bytes.saturating_add(memory.free_bytes.saturating_mul(2));
+    let is_short = within_reach < memory.allowed_bytes - memory.allowed_bytes / STEP_SHARE;
+    let usable = if is_short { within_reach.max(MEMORY_BYTES_MIN) } else { u64::MAX };
+    usable.min(memory.allowed_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_plans_with_less_only_if_others_have_taken_much() {
+        let usable_mib = |allowed: u64, free: u64, own: u64| {
+            let memory = FreeMemory { allowed_bytes: allowed << 20, free_bytes: free << 20 };
+            usable_bytes(memory, own << 20) >> 20
+        };
+        assert_eq!(usable_mib(16_000, 8_000, 100), 16_000);
+        assert_eq!(usable_mib(1_000, 10, 950), 1_000, "it has taken the memory itself");
+        assert_eq!(usable_mib(16_000, 500, 2_000), 3_000);
+        assert_eq!(usable_mib(16_000, 0, 100), 256);
+        assert_eq!(usable_mib(200, 0, 100), 200);
+    }
+}
