@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{Core, Outbox};
 use crate::base::memory::MemorySizes;
+use crate::shard::store::StoreMemory;
 
 impl Core {
     /// What is above its new size shrinks as soon as it can.
@@ -18,5 +19,19 @@ impl Core {
             self.ctx.shared.ring.set_bytes_max(sizes.buffers.ring_bytes() as u64);
             replica.resize(&self.ctx.config);
         }
+    }
+
+    /// Tells the metrics what the shards of this core hold.
+    pub(super) fn note_memory(&self) {
+        let sum = |figure: fn(StoreMemory) -> u64| {
+            let sum: u64 = self.shards.iter().map(|shard| figure(shard.memory())).sum();
+            i64::try_from(sum).unwrap_or(i64::MAX)
+        };
+        let metrics = &self.ctx.metrics.memory;
+        metrics.cache_bytes.set(sum(|shard| shard.cache.bytes as u64));
+        metrics.cache_target_bytes.set(sum(|shard| shard.cache.target_bytes as u64));
+        metrics.cache_hits.set(sum(|shard| shard.cache.hits));
+        metrics.cache_misses.set(sum(|shard| shard.cache.misses));
+        metrics.layer_bytes.set(sum(|shard| shard.layer_bytes));
     }
 }

@@ -60,7 +60,7 @@ pub use peer_message::{
 };
 pub use replica::{BootError, Replica};
 pub use reports::member_metrics::{Applied, MemberMetrics};
-pub use reports::node_metrics::{ClassMetrics, NodeMetrics};
+pub use reports::node_metrics::{ClassMetrics, MemoryMetrics, NodeMetrics};
 pub use reports::notice::{HashCheck, Mismatch, Notice, Obstacle, QuotaAlarmEvent};
 pub use snapshot::buckets::{Bucket, Contents};
 pub use start::boot::{Boot, Covered, Ownership, Refused, ShardStart, StoreState};
@@ -541,6 +541,7 @@ impl Core {
                 out.wake(at);
             }
         }
+        self.note_memory();
         out.more |= self.reader.background(&mut self.ctx, out);
         if let Some(replica) = &mut self.replica {
             replica.background(&mut self.ctx, out);

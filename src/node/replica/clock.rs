@@ -136,6 +136,8 @@ impl Replica {
         let held_bytes = i64::try_from(self.log.wal.held_bytes()).unwrap_or(i64::MAX);
         self.state.metrics.held_log_bytes.set(held_bytes);
         self.expiry.tick(ctx, &mut self.log);
+        self.state.metrics.ring_bytes.set(ctx.shared.ring.bytes().cast_signed());
+        self.state.metrics.tail_bytes.set(self.log.orderer.kept_bytes() as i64);
     }
 
     /// With each tick of a member that does not lead.

@@ -36,6 +36,10 @@ pub struct MemberMetrics {
     pub stalled_leads: Counter,
     /// Bytes of log that only other members need.
     pub held_log_bytes: Gauge,
+    /// Bytes of the batches in the ring.
+    pub ring_bytes: Gauge,
+    /// Bytes of the entries that are in memory for other members.
+    pub tail_bytes: Gauge,
     /// The number of the storage format.
     pub storage_format: Gauge,
     /// Entries that were read from the log's files for other members.
@@ -83,6 +87,8 @@ impl Default for MemberMetrics {
             is_disk_full: Gauge::default(),
             stalled_leads: Counter::default(),
             held_log_bytes: Gauge::default(),
+            ring_bytes: Gauge::default(),
+            tail_bytes: Gauge::default(),
             storage_format: Gauge::default(),
             entries_from_files: Counter::default(),
             promotions: Counter::default(),

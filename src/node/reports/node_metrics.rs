@@ -13,6 +13,21 @@ pub struct ClassMetrics {
     pub waits: Histogram<14>,
 }
 
+/// The memory of one core's shards.
+#[derive(Debug, Default)]
+pub struct MemoryMetrics {
+    /// Bytes of the pages in their caches.
+    pub cache_bytes: Gauge,
+    /// Bytes that the caches may hold at the moment.
+    pub cache_target_bytes: Gauge,
+    /// Times that a page was found there.
+    pub cache_hits: Gauge,
+    /// Pages that had to be read.
+    pub cache_misses: Gauge,
+    /// Bytes of their layers.
+    pub layer_bytes: Gauge,
+}
+
 /// What one core's shards and reads count.
 #[derive(Debug)]
 pub struct NodeMetrics {
@@ -42,6 +57,8 @@ pub struct NodeMetrics {
     pub forgotten: Counter,
     /// Shards that convert their pages to the storage format.
     pub converting: Gauge,
+    /// Their memory.
+    pub memory: MemoryMetrics,
     /// By class.
     pub classes: [ClassMetrics; 3],
     /// Time that Hash took, by the ticks of its first and last step.
@@ -68,6 +85,7 @@ impl Default for NodeMetrics {
             reads: Gauge::default(),
             forgotten: Counter::default(),
             converting: Gauge::default(),
+            memory: MemoryMetrics::default(),
             classes: std::array::from_fn(|_| ClassMetrics {
                 waiting: Gauge::default(),
                 refused: Counter::default(),

@@ -15,16 +15,17 @@ use crate::config::Gates;
 use crate::frontend::http::HealthMeters;
 use crate::frontend::http::metrics::{
     AgreementSample, Buckets, ClassSample, CompactionSample, DiskSample, GroupSample, LeaseSample,
-    MetricsSource, PeerMeters, ProcessSample, Sample, SpaceSample, StoreSample, WatchSample,
+    MemorySample, MetricsSource, PeerMeters, ProcessSample, Sample, SpaceSample, StoreSample,
+    WatchSample,
 };
 use crate::frontend::meters::Meters;
 use crate::frontend::spans::Tracer;
 use crate::lease::LeaseMetrics;
 use crate::log;
-use crate::node::{Applied, MemberMetrics, NodeMetrics};
+use crate::node::{Applied, MemberMetrics, MemoryMetrics, NodeMetrics};
 use crate::runtime::clock::Clock;
 use crate::runtime::log::duration;
-use crate::runtime::process::memory::page_bytes;
+use crate::runtime::process::memory::{own_bytes, page_bytes};
 use crate::runtime::process::rlimits::open_files_max;
 use crate::runtime::storage::disk::DiskMetrics;
 use crate::runtime::storage::page_disk::PageMetrics;
@@ -134,6 +135,8 @@ pub(in crate::runtime) struct ProcessMetrics {
     pub(in crate::runtime) core_stalls: Counter,
     /// Folders with data that is set aside. The writer of marks counts them.
     pub(in crate::runtime) set_aside_folders: Gauge,
+    /// The memory that the member plans with. The thread that watches it writes this.
+    pub(in crate::runtime) usable_bytes: Gauge,
     pub(in crate::runtime) tracer: Option<Arc<Tracer>>,
 }
 
@@ -234,6 +237,30 @@ impl Scraper {
             page_sync: Some(page_sync),
             page_read_bytes: Some(pages(|one| &one.read_bytes)),
             page_written_bytes: Some(pages(|one| &one.written_bytes)),
+        }
+    }
+
+    fn memory(&self) -> MemorySample {
+        let shards = |gauge: fn(&MemoryMetrics) -> &Gauge| {
+            self.nodes().map(|(_, node)| gauge(&node.memory).value()).sum()
+        };
+        let member = |gauge: fn(&MemberMetrics) -> &Gauge| {
+            self.metrics.leader.get().map_or(0, |(_, member)| gauge(member).value())
+        };
+        MemorySample {
+            usable_bytes: self.metrics.usable_bytes.value(),
+            anonymous_bytes: own_bytes(),
+            parts: vec![
+                ("page_cache", shards(|it| &it.cache_bytes)),
+                ("memtable", shards(|it| &it.layer_bytes)),
+                ("recent_writes", member(|it| &it.ring_bytes)),
+                ("raft_entries", member(|it| &it.tail_bytes)),
+                ("responses", self.shared.answers.held() as i64),
+                ("watch_history", self.shared.catch_up_memory.held() as i64),
+            ],
+            cache_target_bytes: shards(|it| &it.cache_target_bytes),
+            cache_hits: shards(|it| &it.cache_hits),
+            cache_misses: shards(|it| &it.cache_misses),
         }
     }
 
@@ -354,6 +381,7 @@ impl MetricsSource for Scraper {
             watch: self.watch(),
             lease: self.leases(),
             disk: self.disk(),
+            memory: Some(self.memory()),
             process: process(),
         }
     }

@@ -50,6 +50,7 @@ pub(super) fn size_caches(flags: &MemoryFlags, usable_bytes: u64) -> MemorySizes
 pub(super) fn start(server: &Arc<ServerContext>) -> io::Result<()> {
     let sizes = server.memory.1;
     memory::keep_free_memory(sizes.buffers.keeps_free_memory());
+    server.metrics.usable_bytes.set(sizes.usable_bytes.cast_signed());
     let keeper = MemoryKeeper {
         server: Arc::clone(server),
         limits: LimitWatch::own(),
@@ -110,6 +111,7 @@ impl MemoryKeeper {
             self.shrinks_for = SHRINK_TIME;
         }
         self.sizes = size_caches(&self.server.memory.0, usable_bytes);
+        self.server.metrics.usable_bytes.set(usable_bytes.cast_signed());
         self.server.settings.budget.resize(self.sizes);
         for core in self.server.topology.all_cores() {
             self.server.mailboxes.transfer(core, Transfer::Resized(self.sizes));

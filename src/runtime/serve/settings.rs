@@ -91,6 +91,7 @@ pub(super) fn start(
             repairs: boot.marks.repairs as u64 + u64::from(boot.is_damaged()),
             core_stalls: Default::default(),
             set_aside_folders: Default::default(),
+            usable_bytes: Default::default(),
             tracer,
         }),
         cors: config.cors.clone(),

@@ -10,6 +10,7 @@
 //! Tests: metrics/tests.rs.
 
 mod calls;
+mod memory;
 mod names;
 mod peers;
 mod queues;
@@ -28,6 +29,7 @@ use crate::base::MemberId;
 use crate::base::effect::AlarmKind;
 use crate::base::load::LoadFigures;
 use crate::base::metrics::Histogram;
+pub use memory::MemorySample;
 pub use peers::PeerMeters;
 
 /// Knows what all cores count.
@@ -71,6 +73,8 @@ pub struct Sample {
     pub lease: LeaseSample,
     /// The log's disk.
     pub disk: DiskSample,
+    /// Where the memory is.
+    pub memory: Option<MemorySample>,
     /// The process.
     pub process: ProcessSample,
 }
@@ -370,6 +374,7 @@ pub fn exposition(sample: &Sample, health: &HealthMeters) -> String {
     let mut text = Exposition { out: String::with_capacity(128 << 10) };
     table::write(sample, &mut text);
     names::write(sample, &mut text);
+    memory::write(sample, &mut text);
     peers::write(sample, &mut text);
     queues::write(sample, &mut text);
     resources::write(sample, &mut text);

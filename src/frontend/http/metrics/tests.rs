@@ -75,6 +75,7 @@ fn full() -> Sample {
             ttl: Some(buckets.clone()),
         },
         disk: disk(buckets),
+        memory: Some(MemorySample { parts: vec![("memtable", 7)], ..MemorySample::default() }),
         process: ProcessSample {
             cpu_s: Some(1.25),
             open_files: Some(9),
@@ -167,6 +168,7 @@ fn a_full_sample_is_well_formed_and_says_what_it_was_given() {
         ("etcd_debugging_server_alarms{alarm_type=\"NOSPACE\",server_id=\"ab\"}", 1.0),
         ("etcd_mvcc_put_total", 2.0),
         ("ringbolt_quota_reserve_bytes", 9.0),
+        ("ringbolt_memory_bytes{part=\"memtable\"}", 7.0),
         ("etcd_debugging_mvcc_keys_total", 1.0),
         ("etcd_mvcc_delete_total", 3.0),
         ("etcd_debugging_mvcc_compact_revision", -1.0),
