@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::disk::SimLogDisk;
+use super::memory::MemoryHazards;
 use super::page_disk::SimPageDisk;
 use crate::base::format::StorageFormat;
 use crate::base::kube_key::KUBERNETES_PREFIX;
@@ -25,6 +26,8 @@ use crate::shard::wal::{Layout, LogOp, LogVerdict};
 use crate::wire::call::{CallId, Reply, WatchMessage};
 
 const LOAD_SALT: u64 = 0xe_0000_0000;
+/// Chosen so that it concerns no seed that the tests keep for an earlier fault.
+const MEMORY_SALT: u64 = 0x6_31a1_0000_0000;
 const CORES_SALT: u64 = 0x11_0000_0000;
 /// The id of every simulated data directory.
 pub const DATA_DIR: u128 = 0x5eed_0000_0000_0000_0000_0000_0000_5eed;
@@ -49,6 +52,8 @@ pub struct MachinePlan {
     pub page_no_space_percent: u64,
     /// The round trip to the farthest member that its connections report; 0: not known.
     pub round_trip_ns: u64,
+    /// Its memory limit changes, and the kernel's cache has stale blocks.
+    pub has_memory_hazards: bool,
     /// The rest.
     pub node: NodeConfig,
 }
@@ -69,7 +74,7 @@ impl MachinePlan {
                 segment_bytes: 64 * 4096,
             },
             page_no_space_percent: 0,
-
+            has_memory_hazards: false,
             node: NodeConfig {
                 member: MemberId(1),
                 founders: Members::founding([(MemberId(1), Member::default())]),
@@ -219,6 +224,17 @@ impl MachinePlan {
         }
     }
 
+    /// Gives a quarter of the seeds memory hazards, by draws of their own. Their caches grow and
+    /// shrink, and what is idle for a moment leaves the memory.
+    pub fn draw_memory(&mut self, seed: u64) {
+        let mut prng = Prng::new(seed ^ MEMORY_SALT);
+        self.has_memory_hazards = prng.percent(25);
+        if self.has_memory_hazards {
+            self.node.page_sizes.cache_base_bytes = self.node.page_cache_bytes / 2;
+            self.node.page_sizes.idle_ms = 500 + prng.below(3_000);
+        }
+    }
+
     /// Gives a quarter of the seeds a large machine, by draws of their own. The roles of the cores
     /// change at 8 and at 16.
     pub fn draw_many_cores(&mut self, seed: u64) {
@@ -278,6 +294,7 @@ pub struct Machine {
     /// The same of page files.
     pub pages: Vec<(ShardId, pages::PageOp)>,
     page_jobs: pages::JobRunner,
+    memory_hazards: Option<MemoryHazards>,
     /// Work for the keeper of snapshots.
     pub saves: Vec<SaveOp>,
     /// Messages to other members.
@@ -359,6 +376,7 @@ impl Machine {
             disk: Vec::new(),
             pages: Vec::new(),
             page_jobs: pages::JobRunner::default(),
+            memory_hazards: plan.has_memory_hazards.then(|| MemoryHazards::new(&plan.node)),
             saves: Vec::new(),
             peers: Vec::new(),
             replies: Vec::new(),
@@ -441,8 +459,12 @@ impl Machine {
     /// Steps one core and collects what comes out of it. A member that halts says nothing more.
     pub fn step(&mut self, id: CoreId, now: Tick) -> Again {
         let SimCore { core, inputs, out } = &mut self.stations[usize::from(id.0)];
+        inputs.extend(self.memory_hazards.as_mut().and_then(MemoryHazards::resize));
         core.step(now, inputs, out);
         assert!(inputs.is_empty(), "a step takes all input");
+        if let Some(hazards) = &mut self.memory_hazards {
+            hazards.read_stale(&mut out.pages, inputs);
+        }
         self.disk.append(&mut out.disk);
         self.pages.append(&mut out.pages);
         // The shard itself does the others.
@@ -460,6 +482,6 @@ impl Machine {
             self.told.extend(out.watch.drain(..).map(|(call, message)| (id, call, message)));
             self.sent.extend(out.mail.drain(..).map(|(to, mail)| (id, to, mail)));
         }
-        Again { wake_at: out.wake_at, more: out.more }
+        Again { wake_at: out.wake_at, more: out.more || !inputs.is_empty() }
     }
 }

@@ -21,6 +21,7 @@ pub mod group;
 pub mod histories;
 pub mod machine;
 pub(crate) mod mail;
+mod memory;
 pub mod migration;
 pub mod model;
 pub mod page_disk;
