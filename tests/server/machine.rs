@@ -25,6 +25,8 @@ const MIB: u64 = 1 << 20;
 /// A line of the log about a member that has less than it could use.
 const SHORT: &str = "too little locked memory";
 const TOO_SMALL: &str = "the memory limit is too small";
+/// The file with the limit, in version 1 of control groups and in version 2.
+const MEMORY_LIMITS: [&str; 2] = ["memory.limit_in_bytes", "memory.max"];
 
 /// What the kernel allows a member.
 #[derive(Clone, Copy, Debug)]
@@ -325,7 +327,12 @@ impl Group {
 
     fn with_memory(bytes: u64) -> Option<Group> {
         let bytes = bytes.to_string();
-        Group::new("memory", &[("memory.limit_in_bytes", &bytes), ("memory.max", &bytes)])
+        Group::new("memory", &MEMORY_LIMITS.map(|file| (file, &*bytes)))
+    }
+
+    fn set_memory(&self, bytes: u64) {
+        let file = MEMORY_LIMITS.map(|file| self.0.join(file)).into_iter().find(|it| it.exists());
+        fs::write(file.expect("a limit"), bytes.to_string()).expect("a limit above the use");
     }
 
     /// Starts a member in the group.
@@ -431,6 +438,44 @@ fn a_member_works_within_256_mib() {
     // Swap space could hide that it takes more.
     let most = most.max(member.peak_memory_bytes());
     assert!(most < 240 * MIB, "{} MiB", most / MIB);
+}
+
+fn metric(member: &Member, name: &str) -> u64 {
+    let page = member.metrics();
+    let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    value.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("no {name} in {page}"))
+}
+
+#[test]
+fn a_member_follows_a_limit_that_changes_under_load() {
+    const KEYS: u64 = 1_500;
+    let Some(group) = Group::with_memory(4_096 * MIB) else {
+        return not_checked("no control group can be made");
+    };
+    let folder = Folder::new("resized");
+    let member = group.start(&folder, &["--page-cache-bytes=2GiB"]);
+    let mut limit = None;
+    run(async {
+        let (client, mut prng) = (member.client().await, Prng::new(1));
+        let mut value: Vec<u8> = (0..16_384).flat_map(|_| prng.next_u64().to_le_bytes()).collect();
+        for number in 0..2 * KEYS {
+            value.rotate_left(1);
+            let (key, value) = (bytes(&format!("k{}", number % KEYS)), value.clone().into());
+            let put = pb::PutRequest { key, value, prev_kv: true, ..Default::default() };
+            client.put(put).await.expect("a put");
+            if limit.is_none() && member.peak_memory_bytes() > 200 * MIB {
+                let lowered = (member.peak_memory_bytes() / MIB * 5 / 4).max(256) * MIB;
+                group.set_memory(*limit.insert(lowered));
+            }
+        }
+    });
+    let limit = limit.expect("the load takes that much");
+    // Swap space could hide that it takes more.
+    assert!(metric(&member, "ringbolt_memory_anonymous_bytes") < limit);
+    assert!(metric(&member, "ringbolt_memory_bytes{part=\"page_cache\"}") < 64 * MIB);
+    assert_eq!(metric(&member, "ringbolt_memory_usable_bytes"), limit);
+    group.set_memory(1_024 * MIB);
+    member.wait_logged(&format!("\"memory-bytes\":{}", 1_024 * MIB));
 }
 
 #[test]

@@ -23,6 +23,7 @@ mod checkpoints;
 mod idle_cores;
 mod large;
 mod leases;
+mod memory;
 mod peers;
 mod quota;
 mod reads;

@@ -107,6 +107,10 @@ fn least_memory(folders: &[PathBuf]) -> Option<u64> {
 /// The least limit of a group of version 1 and those above it, of which a container sees nothing
 /// else.
 fn limit_above(folder: &Path) -> Option<u64> {
+    // The statistics of a large group are costly, and those of version 2 have no such line.
+    if folder.join("cgroup.controllers").exists() {
+        return None;
+    }
     let stat = read(folder, "memory.stat")?;
     let limit = stat.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "))?;
     limit.trim().parse().ok()

@@ -41,9 +41,12 @@ impl MemoryGauge {
     }
 
     pub(crate) fn read(&self) -> FreeMemory {
-        let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+        self.read_beside(&fs::read_to_string("/proc/meminfo").unwrap_or_default())
+    }
+
+    fn read_beside(&self, meminfo: &str) -> FreeMemory {
         let [mut allowed_bytes, mut free_bytes] =
-            [TOTAL, "MemAvailable:"].map(|name| bytes_of(&meminfo, name).unwrap_or(1 << 30));
+            [TOTAL, "MemAvailable:"].map(|name| bytes_of(meminfo, name).unwrap_or(1 << 30));
         for (limit, used) in self.0.iter().filter_map(cgroup::memory_use) {
             allowed_bytes = allowed_bytes.min(limit);
             free_bytes = free_bytes.min(limit.saturating_sub(used));
@@ -64,7 +67,10 @@ pub(in crate::runtime) struct LimitWatch {
 
 impl LimitWatch {
     pub(in crate::runtime) fn own() -> LimitWatch {
-        let (groups, gauge) = (own_groups(), MemoryGauge::own());
+        LimitWatch::new(own_groups(), MemoryGauge::own())
+    }
+
+    fn new(groups: String, gauge: MemoryGauge) -> LimitWatch {
         let paths = gauge.0.iter().flat_map(|it| cgroup::MEMORY_LIMITS.map(|file| it.join(file)));
         let files = paths.filter_map(|path| Some((File::open(path).ok()?, [0; 24]))).collect();
         LimitWatch { groups, gauge, files }
@@ -82,11 +88,18 @@ impl LimitWatch {
         has_changed
     }
 
-    pub(in crate::runtime) fn measure(&mut self) -> FreeMemory {
+    /// `None` if the kernel does not say. A process that is out of files, for example, can open
+    /// none, and must not take that for the end of its limit.
+    pub(in crate::runtime) fn measure(&mut self) -> Option<FreeMemory> {
         if self.groups != own_groups() {
-            *self = LimitWatch::own();
+            *self = Some(LimitWatch::own()).filter(|new| !new.gauge.0.is_empty())?;
+            self.has_changed();
         }
-        self.gauge.read()
+        let mut memory = self.gauge.read_beside(&fs::read_to_string("/proc/meminfo").ok()?);
+        let limit_of = |text: &[u8]| str::from_utf8(text).ok()?.lines().next()?.parse().ok();
+        let limits = self.files.iter().filter_map(|(_, text)| limit_of(text));
+        memory.allowed_bytes = limits.fold(memory.allowed_bytes, u64::min);
+        Some(memory)
     }
 }
 
@@ -151,6 +164,22 @@ fn bytes_of(meminfo: &str, name: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_change_of_any_limit_is_noticed_once() {
+        for name in cgroup::MEMORY_LIMITS {
+            let group = tempfile::tempdir().expect("a folder");
+            let write = |file, text: &str| fs::write(group.path().join(file), text).expect("room");
+            write("memory.stat", "anon 1000\n");
+            write(name, "max\n");
+            let mut watch = LimitWatch::new(own_groups(), MemoryGauge(vec![group.path().into()]));
+            assert_eq!([watch.has_changed(), watch.has_changed()], [true, false]);
+            write(name, "30000\n");
+            assert_eq!([watch.has_changed(), watch.has_changed()], [true, false]);
+            let FreeMemory { allowed_bytes, free_bytes } = watch.measure().expect("a machine");
+            assert_eq!((allowed_bytes, free_bytes), (30_000, 29_000), "{name}");
+        }
+    }
 
     #[test]
     fn the_machine_says_how_much_it_has() {

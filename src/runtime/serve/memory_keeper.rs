@@ -24,16 +24,20 @@ const BUSY_RETURN_EVERY: Duration = Duration::from_secs(30);
 const SHRINK_TIME: Duration = Duration::from_secs(10);
 /// How often the free memory is measured. That costs more than a look at the limits.
 const MEASURE_EVERY: Duration = Duration::from_secs(2);
-/// The sizes follow the free memory in steps of one part in so many.
-const STEP_SHARE: u64 = 8;
+/// The sizes follow the free memory in steps of one part in so many, so that they do not flap.
+const STEP_SHARE: u64 = 4;
 
 /// The sizes for a process that may use so many bytes. The log gets them, too.
 pub(super) fn size_caches(flags: &MemoryFlags, usable_bytes: u64) -> MemorySizes {
     let sizes = flags.sizes(usable_bytes);
     log!(Info, "sized the caches", "memory-bytes" => usable_bytes,
          "page-cache-bytes" => sizes.page_cache_bytes, "memtable-bytes" => sizes.memtable_bytes);
-    let needed = flags.needed_bytes(usable_bytes);
-    if usable_bytes < needed {
+    sizes
+}
+
+pub(super) fn check_limit(flags: &MemoryFlags, allowed_bytes: u64) {
+    let needed = flags.needed_bytes(allowed_bytes);
+    if allowed_bytes < needed {
         let remedy = match needed > MEMORY_BYTES_MIN {
             true => {
                 "raise the limit, or lower --page-cache-bytes, --memtable-bytes, --cores or \
@@ -42,9 +46,8 @@ pub(super) fn size_caches(flags: &MemoryFlags, usable_bytes: u64) -> MemorySizes
             false => "raise the limit to 256 MiB or more",
         };
         log!(Warn, "the memory limit is too small: the kernel may kill this member under load",
-             "memory-bytes" => usable_bytes, "needed-bytes" => needed, "remedy" => remedy);
+             "memory-bytes" => allowed_bytes, "needed-bytes" => needed, "remedy" => remedy);
     }
-    sizes
 }
 
 pub(super) fn start(server: &Arc<ServerContext>) -> io::Result<()> {
@@ -95,14 +98,14 @@ impl MemoryKeeper {
 
     fn measure(&mut self) {
         self.measure_in = MEASURE_EVERY;
-        let free = self.limits.measure();
-        let usable = usable_bytes(free, memory::own_bytes());
-        let has_new_limit = std::mem::replace(&mut self.allowed_bytes, free.allowed_bytes);
-        let has_new_limit = has_new_limit != free.allowed_bytes;
-        let before = self.sizes.usable_bytes;
-        let is_step = usable.abs_diff(before) > before / STEP_SHARE;
-        if usable != before && (has_new_limit || is_step) {
+        let Some(free) = self.limits.measure() else { return };
+        let planned = self.sizes.usable_bytes;
+        let usable = usable_bytes(free, memory::own_bytes(), planned);
+        if usable != planned {
             self.resize(usable);
+        }
+        if std::mem::replace(&mut self.allowed_bytes, free.allowed_bytes) != free.allowed_bytes {
+            check_limit(&self.server.memory.0, free.allowed_bytes);
         }
     }
 
@@ -128,30 +131,44 @@ impl MemoryKeeper {
     }
 }
 
-/// The memory that a member plans with, if it has so many bytes now. That is all that it is allowed,
-/// unless others have taken much of it. The caches get less than a quarter of the result, so what is
-/// free may count twice.
-fn usable_bytes(memory: FreeMemory, own_bytes: u64) -> u64 {
+/// The memory that a member plans with, if it holds `own_bytes` and has planned with `planned`.
+/// That is all that it is allowed, unless others have taken much of it. The caches get less than a
+/// quarter of the result, so what is free may count twice.
+fn usable_bytes(memory: FreeMemory, own_bytes: u64, planned: u64) -> u64 {
     let within_reach = own_bytes.saturating_add(memory.free_bytes.saturating_mul(2));
-    let is_short = within_reach < memory.allowed_bytes - memory.allowed_bytes / STEP_SHARE;
-    let usable = if is_short { within_reach.max(MEMORY_BYTES_MIN) } else { u64::MAX };
-    usable.min(memory.allowed_bytes)
+    let is_near = within_reach.abs_diff(planned) <= planned / STEP_SHARE;
+    let usable =
+        if is_near && within_reach < memory.allowed_bytes { planned } else { within_reach };
+    usable.max(MEMORY_BYTES_MIN).min(memory.allowed_bytes)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// All in MiB.
+    fn usable(allowed: u64, free: u64, own: u64, planned: u64) -> u64 {
+        let memory = FreeMemory { allowed_bytes: allowed << 20, free_bytes: free << 20 };
+        usable_bytes(memory, own << 20, planned << 20) >> 20
+    }
+
     #[test]
     fn a_member_plans_with_less_only_if_others_have_taken_much() {
-        let usable_mib = |allowed: u64, free: u64, own: u64| {
-            let memory = FreeMemory { allowed_bytes: allowed << 20, free_bytes: free << 20 };
-            usable_bytes(memory, own << 20) >> 20
-        };
-        assert_eq!(usable_mib(16_000, 8_000, 100), 16_000);
-        assert_eq!(usable_mib(1_000, 10, 950), 1_000, "it has taken the memory itself");
-        assert_eq!(usable_mib(16_000, 500, 2_000), 3_000);
-        assert_eq!(usable_mib(16_000, 0, 100), 256);
-        assert_eq!(usable_mib(200, 0, 100), 200);
+        assert_eq!(usable(16_000, 8_000, 100, 16_000), 16_000);
+        assert_eq!(usable(1_000, 10, 950, 1_000), 1_000, "it has taken the memory itself");
+        assert_eq!(usable(16_000, 500, 2_000, 16_000), 3_000);
+        assert_eq!(usable(16_000, 0, 100, 16_000), 256);
+        assert_eq!(usable(200, 0, 100, 200), 200);
+    }
+
+    #[test]
+    fn it_follows_any_new_limit_and_only_large_changes_of_the_free_memory() {
+        assert_eq!([900, 1_100].map(|limit| usable(limit, limit - 200, 200, 1_000)), [900, 1_100]);
+        let mut planned = 16_000;
+        let plans = [6_100, 5_900, 6_100, 7_000, 8_000].map(|free| {
+            planned = usable(16_000, free, 0, planned);
+            planned
+        });
+        assert_eq!(plans, [16_000, 11_800, 11_800, 11_800, 16_000]);
     }
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use super::ServerContext;
-use super::memory_keeper::size_caches;
+use super::memory_keeper::{check_limit, size_caches};
 use crate::base::answers::AnswerBudget;
 use crate::base::audit::hash_entry;
 use crate::base::limits::{
@@ -59,6 +59,7 @@ pub(super) fn start(
     let tracer = tracer.map(|it| Arc::new(Tracer::new(it.rate, signals::random_seed())));
     let memory_flags = memory_flags(config, cores);
     let sizes = size_caches(&memory_flags, memory::allowed_bytes());
+    check_limit(&memory_flags, sizes.usable_bytes);
     let node = node_config(config, data_dir, sizes);
     let budget = Arc::new(BufferBudget::new(cores, sizes.buffers));
     budget.resize(sizes);
