@@ -215,6 +215,14 @@ class Member:
     def memory_mib(self, field: str = "VmRSS") -> float:
         return process_field(self.process.pid, "status", field) / 1024
 
+    def cached_mib(self) -> float:
+        """How much of the data directory is in the kernel's page cache."""
+        files = [str(path) for path in self.data.rglob("*") if path.is_file()]
+        command = ["fincore", "--bytes", "--noheadings", "--output=RES", *files]
+        # A file may be gone meanwhile.
+        sizes = subprocess.run(command, capture_output=True, check=False).stdout
+        return sum(map(int, sizes.split())) / MIB
+
     def take_peak_mib(self) -> float:
         """The most memory since the start, or since the last call."""
         peak = self.memory_mib("VmHWM")
