@@ -5,6 +5,7 @@ import dataclasses
 import json
 import os
 import re
+import shlex
 import subprocess
 import sys
 import time
@@ -89,7 +90,9 @@ class StealMeter:
 def command_line() -> str:
     """This script's command, without the folders of this machine."""
     words = [re.sub(r"(?<![^=])[~.\w-]*/(?:\S*/)?", "", word) for word in sys.argv[1:]]
-    return " ".join([f"perf/{Path(sys.argv[0]).name}", *words])
+    # The name of the result changes no figure.
+    words = [word for word in words if not word.startswith("--save-as=")]
+    return shlex.join([f"perf/{Path(sys.argv[0]).name}", *words])
 
 
 def path_of(load: str, server: str, folder: Path = FOLDER) -> Path:

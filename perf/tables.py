@@ -2,7 +2,7 @@
 
 import statistics
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable
 
 import comparison
 import results
@@ -49,25 +49,42 @@ def lines_of(load: str) -> dict[str, dict[str, list[float]]]:
     return lines
 
 
-def source(loads: Sequence[str]) -> str:
+def source(loads: Iterable[str]) -> str:
     saved = [results.read(load, "ringbolt") for load in loads]
-    commands = ", ".join(f"`{result['command']}`" for result in saved)
+    *others, last = (f"`{result['command']}`" for result in saved)
+    commands = f"{', '.join(others)} and {last}" if others else last
     commits = " and ".join(sorted({result["commit"] for result in saved}))
     return f"Measured with {commands} at commit {commits}."
 
 
-def figures(loads: str, *columns: str) -> str:
-    """A row for each line of some loads that has any of these figures. Commas separate loads."""
-    rows = []
-    for load in loads.split(","):
-        lines = lines_of(load)
-        for column in columns:
-            if not any(column in line for line in lines.values()):
-                sys.exit(f"the result of {load} has no figure {column!r}")
-        for title, line in lines.items():
-            cells = {name: " / ".join(map(results.plain, line.get(name, ()))) for name in columns}
-            rows += [{"what": title} | cells] if any(cells.values()) else []
-    return f"{comparison.markdown(rows)}\n\n{source(loads.split(','))}"
+def labelled(word: str) -> tuple[str, str]:
+    """What "NAME as LABEL" names, and what the table calls it."""
+    name, _, label = word.partition(" as ")
+    return name, label or name.rpartition(": ")[2]
+
+
+def figures(*words: str) -> str:
+    """The words are the columns, "rows", and the rows.
+
+    A column names a figure. A row names a load, and as "LOAD: TITLE" a line that it has shown.
+    """
+    split = words.index("rows")
+    columns = dict(map(labelled, words[:split]))
+    rows, loads = [], []
+    for row, label in map(labelled, words[split + 1 :]):
+        load, _, title = row.partition(": ")
+        line = lines_of(load).get(title, {})
+        cells = {
+            head: " / ".join(map(results.plain, line.get(n, ()))) for n, head in columns.items()
+        }
+        if not any(cells.values()):
+            sys.exit(f"the row {row!r} has none of the figures {', '.join(columns)}")
+        rows.append({"what": label} | cells)
+        loads.append(load)
+    for head in columns.values():
+        if not any(row[head] for row in rows):
+            sys.exit(f"no row of {loads[0]} has a figure for the column {head!r}")
+    return f"{comparison.markdown(rows)}\n\n{source(dict.fromkeys(loads))}"
 
 
 def nodes_sentence(link: str) -> str:
