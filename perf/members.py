@@ -72,6 +72,8 @@ def build() -> None:
     if not os.environ.get("ETCD_BIN"):
         command = ["go", "build", "-trimpath", "-o", ETCD, "."]
         subprocess.run(command, cwd=ROOT / "tests/go/etcd", check=True)
+    for binary in (RINGBOLT, ETCD):
+        program(binary)
 
 
 def argument_parser(description: str | None, epilog: str = "") -> argparse.ArgumentParser:
@@ -98,8 +100,16 @@ def argument_parser(description: str | None, epilog: str = "") -> argparse.Argum
 
 def run(main: Callable[[], int]) -> None:
     """Runs a script so that a signal, too, ends its members and removes their stores."""
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-        signal.signal(number, lambda received, _: sys.exit(128 + received))
+    numbers = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
+
+    def end(received: int, _: object) -> None:
+        # A second signal must not interrupt that.
+        for number in numbers:
+            signal.signal(number, lambda *_: None)
+        sys.exit(128 + received)
+
+    for number in numbers:
+        signal.signal(number, end)
     sys.exit(main())
 
 
