@@ -1,8 +1,9 @@
 """Makes tables and sentences of the published results."""
 
+import re
 import statistics
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 import comparison
 import results
@@ -37,10 +38,22 @@ def medians(result: Json) -> Figures:
     }
 
 
-def lines_of(load: str) -> dict[str, dict[str, list[float]]]:
+def command_of(result: Json) -> str:
+    """The command of a result, for any server."""
+    return re.sub(r"^(\S+) (ringbolt|etcd)\b", r"\1 SERVER", result["command"])
+
+
+def results_of(load: str, is_paired: bool) -> Sequence[Json]:
+    if not is_paired:
+        return [results.read(load, "ringbolt")]
+    ours, theirs = read_pair(load, "commit")
+    if command_of(ours) != command_of(theirs):
+        sys.exit(f"the two results of {load} differ in their command: measure both again")
+    return ours, theirs
+
+
+def lines_of(saved: Sequence[Json]) -> dict[str, dict[str, list[float]]]:
     """By the title of each line that a script has shown, the values of its figures."""
-    has_etcd = results.path_of(load, "etcd", results.PUBLISHED).exists()
-    saved = read_pair(load) if has_etcd else (results.read(load, "ringbolt"),)
     lines: dict[str, dict[str, list[float]]] = {}
     for result in saved:
         for figure, value in medians(result).items():
@@ -49,9 +62,9 @@ def lines_of(load: str) -> dict[str, dict[str, list[float]]]:
     return lines
 
 
-def source(loads: Iterable[str]) -> str:
+def source(loads: Iterable[str], is_paired: bool) -> str:
     saved = [results.read(load, "ringbolt") for load in loads]
-    *others, last = (f"`{result['command']}`" for result in saved)
+    *others, last = (f"`{command_of(one) if is_paired else one['command']}`" for one in saved)
     commands = f"{', '.join(others)} and {last}" if others else last
     commits = " and ".join(sorted({result["commit"] for result in saved}))
     return f"Measured with {commands} at commit {commits}."
@@ -63,7 +76,7 @@ def labelled(word: str) -> tuple[str, str]:
     return name, label or name.rpartition(": ")[2]
 
 
-def figures(*words: str) -> str:
+def figures(*words: str, is_paired: bool = False) -> str:
     """The words are the columns, "rows", and the rows.
 
     A column names a figure. A row names a load, and as "LOAD: TITLE" a line that it has shown.
@@ -73,7 +86,7 @@ def figures(*words: str) -> str:
     rows, loads = [], []
     for row, label in map(labelled, words[split + 1 :]):
         load, _, title = row.partition(": ")
-        line = lines_of(load).get(title, {})
+        line = lines_of(results_of(load, is_paired)).get(title, {})
         cells = {
             head: " / ".join(map(results.plain, line.get(n, ()))) for n, head in columns.items()
         }
@@ -84,7 +97,12 @@ def figures(*words: str) -> str:
     for head in columns.values():
         if not any(row[head] for row in rows):
             sys.exit(f"no row of {loads[0]} has a figure for the column {head!r}")
-    return f"{comparison.markdown(rows)}\n\n{source(dict.fromkeys(loads))}"
+    return f"{comparison.markdown(rows)}\n\n{source(dict.fromkeys(loads), is_paired)}"
+
+
+def pairs(*words: str) -> str:
+    """The same, with Ringbolt / etcd in each cell."""
+    return figures(*words, is_paired=True)
 
 
 def nodes_sentence(link: str) -> str:
