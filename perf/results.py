@@ -33,8 +33,9 @@ def last_change(built_at: str) -> str:
     """The last commit that had changed the server by then. Docs and simulators do not count."""
     git = ["git", "-C", str(members.ROOT)]
     sources = ["--", "src", ":!src/sim", "proto", "build.rs", "Cargo.toml", "Cargo.lock"]
+    # Git's own abbreviation grows with the repository.
     commit, newest = (
-        output_of(*git, "log", "-1", "--format=%h", at, *sources) for at in (built_at, "HEAD")
+        output_of(*git, "log", "-1", "--format=%H", at, *sources)[:7] for at in (built_at, "HEAD")
     )
     has_changes = commit == newest and output_of(*git, "diff", "HEAD", *sources)
     return (commit or built_at) + (", with changes" if has_changes else "")

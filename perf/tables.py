@@ -17,6 +17,8 @@ def read_pair(load: str, *shared: str) -> tuple[Json, Json]:
     for field in ("machine", "model", *shared):
         if ours.get(field) != theirs.get(field):
             sys.exit(f"the two results of {load} differ in their {field}: measure both again")
+    if len(ours["rounds"]) != len(theirs["rounds"]):
+        sys.exit(f"one of the two results of {load} lacks a round: run perf/all")
     return ours, theirs
 
 
@@ -90,6 +92,8 @@ def figures(*words: str, is_paired: bool = False) -> str:
         cells = {
             head: " / ".join(map(results.plain, line.get(n, ()))) for n, head in columns.items()
         }
+        if is_paired and any(len(line.get(name, ())) == 1 for name in columns):
+            sys.exit(f"only one server has a figure of the row {row!r}: measure both again")
         if not any(cells.values()):
             sys.exit(f"the row {row!r} has none of the figures {', '.join(columns)}")
         rows.append({"what": label} | cells)
