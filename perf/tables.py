@@ -19,6 +19,8 @@ def read_pair(load: str, *shared: str) -> tuple[Json, Json]:
             sys.exit(f"the two results of {load} differ in their {field}: measure both again")
     if len(ours["rounds"]) != len(theirs["rounds"]):
         sys.exit(f"one of the two results of {load} lacks a round: run perf/all")
+    if len({frozenset(one["figures"]) for one in ours["rounds"] + theirs["rounds"]}) > 1:
+        sys.exit(f"a round of {load} lacks a figure: measure both again")
     return ours, theirs
 
 
@@ -92,8 +94,6 @@ def figures(*words: str, is_paired: bool = False) -> str:
         cells = {
             head: " / ".join(map(results.plain, line.get(n, ()))) for n, head in columns.items()
         }
-        if is_paired and any(len(line.get(name, ())) == 1 for name in columns):
-            sys.exit(f"only one server has a figure of the row {row!r}: measure both again")
         if not any(cells.values()):
             sys.exit(f"the row {row!r} has none of the figures {', '.join(columns)}")
         rows.append({"what": label} | cells)
