@@ -4,30 +4,34 @@
 //! cache, so point reads have an **allowance** of missed bytes per second. What they miss beyond it
 //! makes the cache grow, and what they leave unused makes it shrink to its base size again.
 //!
+//! Growing costs as much as the misses do at first, because the kernel has to clear the new memory.
+//! So the allowance is saved up for bursts, and the cache grows slowly.
+//!
 //! A hit that the base size would have missed takes half as much of the allowance. So at twice that
 //! rate nothing is left for misses, and the cache grows until it holds all that is read.
 
 use crate::base::Tick;
 
 const NS_PER_S: u128 = 1_000_000_000;
-/// Bytes that the target grows by for each missed byte: the page that was read, and the one that
-/// the checkpoint writes in its place.
-const GROWTH: usize = 2;
+/// The allowance of so many seconds can be saved up.
+const CREDIT_S: usize = 10;
+/// The target grows by one part in so many of the bytes that are missed beyond the allowance.
+const GROWTH_SHARE: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct CacheTarget {
     base_bytes: usize,
     bytes_max: usize,
     bytes: usize,
-    /// What is left of one second's allowance. That is the base size, which is usually 1,500 leaves
-    /// of pods.
+    /// What is saved up of the allowance. That of a second is the base size, which is usually 1,500
+    /// leaves of pods.
     credit_bytes: usize,
     credited: Tick,
 }
 
 impl CacheTarget {
     pub(super) fn new(base_bytes: usize, bytes_max: usize) -> CacheTarget {
-        let (bytes, credit_bytes) = (base_bytes.min(bytes_max), base_bytes);
+        let (bytes, credit_bytes) = (base_bytes.min(bytes_max), CREDIT_S * base_bytes);
         CacheTarget { base_bytes, bytes_max, bytes, credit_bytes, credited: Tick(0) }
     }
 
@@ -49,7 +53,7 @@ impl CacheTarget {
     pub(super) fn missed(&mut self, bytes: usize) {
         let excess = bytes.saturating_sub(self.credit_bytes);
         self.credit_bytes -= bytes - excess;
-        self.set(self.bytes.saturating_add(GROWTH * excess));
+        self.set(self.bytes.saturating_add(excess / GROWTH_SHARE));
     }
 
     /// Since the last call, point reads have hit `saved_bytes` that the base size would miss.
@@ -59,7 +63,7 @@ impl CacheTarget {
         let earned = u128::from(passed_ns) * per_second as u128 / NS_PER_S;
         let credit = self.credit_bytes.saturating_add(earned.try_into().unwrap_or(usize::MAX));
         let credit = credit.saturating_sub(saved_bytes / 2);
-        self.credit_bytes = credit.min(per_second);
+        self.credit_bytes = credit.min(CREDIT_S * per_second);
         self.set(self.bytes.saturating_sub(credit - self.credit_bytes));
     }
 
@@ -87,15 +91,23 @@ mod tests {
     fn it_grows_only_while_misses_are_expensive() {
         let mut target = CacheTarget::new(96 * MIB, 3_000 * MIB);
         assert_eq!(miss(&mut target, 1_400, 600), 96);
-        assert!((1_500..2_500).contains(&miss(&mut target, 5_000, 4)), "{target:?}");
-        assert_eq!(miss(&mut target, 5_000, 4), 3_000);
-        assert_eq!(miss(&mut target, 1_000, 100), 96);
+        assert!((800..1_100).contains(&miss(&mut target, 5_000, 20)), "{target:?}");
+        assert_eq!(miss(&mut target, 5_000, 60), 3_000);
+        assert_eq!(miss(&mut target, 1_000, 120), 96);
+    }
+
+    #[test]
+    fn bursts_do_not_make_it_grow() {
+        let mut target = CacheTarget::new(96 * MIB, 3_000 * MIB);
+        for _ in 0..20 {
+            assert_eq!([miss(&mut target, 4_000, 3), miss(&mut target, 500, 9)], [96, 96]);
+        }
     }
 
     #[test]
     fn it_stays_large_while_a_small_cache_would_miss_much() {
         let mut target = CacheTarget::new(96 * MIB, 1_000 * MIB);
-        assert_eq!(miss(&mut target, 5_000, 4), 1_000);
+        assert_eq!(miss(&mut target, 5_000, 30), 1_000);
         let after = [3_200, 1_000].map(|saved_leaves| {
             (0..60)
                 .for_each(|_| target.advance(target.credited.plus_ms(1_000), saved_leaves << 16));
@@ -107,10 +119,10 @@ mod tests {
     #[test]
     fn it_stays_below_an_upper_bound_that_changes() {
         let mut target = CacheTarget::new(96 * MIB, 32 * MIB);
-        assert_eq!(miss(&mut target, 5_000, 4), 32);
+        assert_eq!(miss(&mut target, 5_000, 30), 32);
         target.set_bytes_max(1_000 * MIB);
         assert_eq!(target.bytes(), 96 * MIB);
-        assert_eq!(miss(&mut target, 5_000, 4), 1_000);
+        assert_eq!(miss(&mut target, 5_000, 30), 1_000);
         target.set_bytes_max(64 * MIB);
         assert_eq!(target.bytes(), 64 * MIB);
     }

@@ -63,7 +63,9 @@ fn gets_at_a_high_rate_grow_the_cache_and_lists_do_not() {
         assert!(rig.ask(0, Request::Range(all.clone())).is_ok());
         assert!(held(&rig)[2] <= 16, "{:?}", held(&rig));
     }
-    (0..3).for_each(|_| get_each(&mut rig));
+    get_each(&mut rig);
+    assert!(held(&rig)[2] <= 16, "a burst has grown it: {:?}", held(&rig));
+    (0..12).for_each(|_| get_each(&mut rig));
     assert_eq!(held(&rig)[2], 38);
 }
 
