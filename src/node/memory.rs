@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{Core, Outbox};
+use smallvec::SmallVec;
+
+use super::{Applier, Core, Outbox};
 use crate::base::memory::MemorySizes;
 use crate::shard::store::StoreMemory;
 
@@ -23,8 +25,10 @@ impl Core {
 
     /// Tells the metrics what the shards of this core hold.
     pub(super) fn note_memory(&self) {
-        let sum = |figure: fn(StoreMemory) -> u64| {
-            let sum: u64 = self.shards.iter().map(|shard| figure(shard.memory())).sum();
+        let shards =
+            SmallVec::<[StoreMemory; 2]>::from_iter(self.shards.iter().map(Applier::memory));
+        let sum = |figure: fn(&StoreMemory) -> u64| {
+            let sum: u64 = shards.iter().map(figure).sum();
             i64::try_from(sum).unwrap_or(i64::MAX)
         };
         let metrics = &self.ctx.metrics.memory;

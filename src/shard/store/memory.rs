@@ -63,7 +63,7 @@ impl Store {
         {
             checkpoint.save_memory();
         }
-        (self.settings.cache_bytes, self.settings.memtable_bytes) = (cache_bytes, memtable_bytes);
+        self.settings.memtable_bytes = memtable_bytes;
         self.file.set_cache_bytes_max(cache_bytes);
     }
 

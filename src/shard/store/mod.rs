@@ -87,7 +87,7 @@ const LAYER_SLICE_RECORDS: usize = 500;
 /// What a shard may take of the machine.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreSettings {
-    /// Bytes of pages in memory, at most.
+    /// Bytes of pages in memory, at most, until [`Store::resize`].
     pub cache_bytes: usize,
     /// Pages in memory however large they are.
     pub cache_pages: usize,
