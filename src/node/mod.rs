@@ -58,7 +58,7 @@ pub use members::described;
 pub use peer_message::{
     Dispute, FollowerReport, Greeting, Introduction, LeaderReport, PeerMessage,
 };
-pub use replica::{BootError, Replica};
+pub use replica::{BootError, PacingThreshold, Replica};
 pub use reports::member_metrics::{Applied, MemberMetrics};
 pub use reports::node_metrics::{ClassMetrics, MemoryMetrics, NodeMetrics};
 pub use reports::notice::{HashCheck, Mismatch, Notice, Obstacle, QuotaAlarmEvent};
@@ -117,8 +117,9 @@ impl Core {
         replica: Option<Replica>,
     ) -> Core {
         assert_eq!(replica.is_some(), core == Topology::ORDERER, "the member's log on {core}");
+        let shards_count = topology.router().shards();
         let shards = topology.shards_on(core).iter().map(|shard| {
-            let (cache_bytes, memtable_bytes) = config.shard_memory(topology.router().shards());
+            let (cache_bytes, memtable_bytes) = config.shard_memory(shards_count);
             let settings = store::StoreSettings {
                 cache_bytes,
                 cache_pages: config.page_cache_pages,
@@ -130,17 +131,15 @@ impl Core {
             Applier::new(shard, &starts[usize::from(shard.0)], settings)
         });
         let shards = shards.collect();
-        let shards_count = topology.router().shards();
         let oldest = starts.iter().min_by_key(|start| start.superblock.state.applied.index);
         let oldest = oldest.expect("a member has a shard").superblock.state;
         shared.begin_at(oldest.revision, oldest.compact_revision, oldest.applied.index);
-        let cores = topology.all_cores().count();
         let settings = HubSettings {
             stream_bytes: config.watch_stream_bytes,
             kept_bytes: config.memory.kept_windows_bytes(),
             slice: 4 * config.read_slice_records,
             pack_events: (config.read_slice_records / 4).max(2),
-            cores,
+            cores: topology.all_cores().count(),
             ..HubSettings::new(
                 shards_count,
                 config.progress_interval_ms,
@@ -153,6 +152,7 @@ impl Core {
         let ctx = StepContext {
             core,
             now: Tick(0),
+            awake_ns: 0,
             topology,
             shared,
             config,
@@ -263,6 +263,11 @@ impl Core {
     #[must_use]
     pub fn watch_metrics(&self) -> Arc<WatchMetrics> {
         Arc::clone(&self.watch_metrics)
+    }
+
+    /// The core's thread has been awake for so long since its start.
+    pub fn note_awake(&mut self, awake_ns: u64) {
+        self.ctx.awake_ns = awake_ns;
     }
 
     /// Takes all input and does what follows from it.

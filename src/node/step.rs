@@ -171,6 +171,8 @@ impl Outbox {
 pub(crate) struct StepContext {
     pub(crate) core: CoreId,
     pub(crate) now: Tick,
+    /// How long this core has not slept, since its start.
+    pub(crate) awake_ns: u64,
     pub(crate) topology: Arc<Topology>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) config: Arc<NodeConfig>,

@@ -84,6 +84,12 @@ impl Proposals {
         self.len() == 0
     }
 
+    /// Whether the next entry is decided already: it continues an operation, or was refused.
+    #[must_use]
+    pub fn has_begun(&self) -> bool {
+        self.oversize.is_some() || self.refused.is_some()
+    }
+
     /// Forms the next entry from all that waits, or none. Answers that need no entry of their own
     /// come out through `unchanged`.
     pub fn next(&mut self, unchanged: &mut Vec<Prepared>) -> Option<EntryDraft> {

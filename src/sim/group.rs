@@ -218,6 +218,7 @@ fn draw_founders(seed: u64, prng: &mut Prng) -> Vec<MachinePlan> {
         vary(plan, prng);
         plan.draw_load(seed);
         plan.draw_memory(seed);
+        plan.draw_pacing(seed);
         plan.draw_many_cores(seed);
         plan.node.audit.interval_ms = 300 + 400 * (seed % 3);
         plan.node.audit.span_ns = [3_000, 15_000, 50_000_000][(seed / 3 % 3) as usize];

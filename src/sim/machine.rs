@@ -15,8 +15,8 @@ use crate::base::shared::Shared;
 use crate::base::{CoreId, MemberId, RaftIndex, ShardId, Tick};
 use crate::compactor::Mode;
 use crate::node::{
-    Boot, Core, Input, Mail, NodeConfig, Outbox, Ownership, PeerMessage, Refused, Replica, SaveOp,
-    ShardStart, Stop, Topology,
+    Boot, Core, Input, Mail, NodeConfig, Outbox, Ownership, PacingThreshold, PeerMessage, Refused,
+    Replica, SaveOp, ShardStart, Stop, Topology,
 };
 use crate::router::Router;
 use crate::shard::PageSizes;
@@ -28,6 +28,7 @@ use crate::wire::call::{CallId, Reply, WatchMessage};
 const LOAD_SALT: u64 = 0xe_0000_0000;
 /// Chosen so that it concerns no seed that the tests keep for an earlier fault.
 const MEMORY_SALT: u64 = 0x6_31a1_0000_0000;
+const PACING_SALT: u64 = 0x7_9ace_0000_0000;
 const CORES_SALT: u64 = 0x11_0000_0000;
 /// The id of every simulated data directory.
 pub const DATA_DIR: u128 = 0x5eed_0000_0000_0000_0000_0000_0000_5eed;
@@ -108,6 +109,7 @@ impl MachinePlan {
                 kubernetes_prefix: KUBERNETES_PREFIX.to_owned(),
                 settings: Arc::default(),
                 write_window_bytes: 0,
+                pacing: PacingThreshold::default(),
                 writes_waiting_max: limits::WRITES_WAITING_MAX,
                 seed,
             },
@@ -232,6 +234,14 @@ impl MachinePlan {
         if self.has_memory_hazards {
             self.node.page_sizes.cache_base_bytes = self.node.page_cache_bytes / 2;
             self.node.page_sizes.idle_ms = 500 + prng.below(3_000);
+        }
+    }
+
+    /// Lets half of the seeds with memory hazards pace their entries at any load. The others include
+    /// those that the tests keep for an earlier fault.
+    pub fn draw_pacing(&mut self, seed: u64) {
+        if self.has_memory_hazards && Prng::new(seed ^ PACING_SALT).percent(50) {
+            self.node.pacing = PacingThreshold { writes_per_s: 0, awake_percent: 0 };
         }
     }
 

@@ -188,6 +188,7 @@ pub fn run(seed: u64, sink: Option<fn(&str)>) -> WorldReport {
     }
     plan.draw_load(seed);
     plan.draw_memory(seed);
+    plan.draw_pacing(seed);
     plan.draw_many_cores(seed);
     let (disk, pages) = (SimLogDisk::default(), SimPageDisk::new(plan.shards));
     let clock = SimClock::new(Tick(MS));

@@ -24,6 +24,7 @@ mod idle_cores;
 mod large;
 mod leases;
 mod memory;
+mod pacing;
 mod peers;
 mod quota;
 mod reads;

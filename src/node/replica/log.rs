@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::checkpoints::Checkpoints;
+use super::pacing::EntryPacer;
 use crate::base::canary::{Canary, is_planted};
 use crate::base::limits::BATCHES_IN_FLIGHT_MAX;
 use crate::base::log::HardState;
@@ -64,6 +65,9 @@ pub(super) struct MemberLog {
     found: RaftIndex,
     /// The payload of the last entry that this member has proposed.
     proposed_bytes: usize,
+    pacer: EntryPacer,
+    /// The pacer holds the next entry back.
+    is_paced: bool,
 }
 
 impl MemberLog {
@@ -112,6 +116,8 @@ impl MemberLog {
             awaiting: VecDeque::new(),
             found,
             proposed_bytes: 0,
+            pacer: EntryPacer::new(config.pacing),
+            is_paced: false,
         })
     }
 
@@ -161,8 +167,14 @@ impl MemberLog {
         out: &mut Outbox,
     ) -> bool {
         let mut moved = false;
+        if let Some(waiting) = proposals.as_ref().filter(|_| self.committed() < self.last()) {
+            self.pacer.note_overlap(waiting.len());
+        }
         while self.make_room(out) && self.in_flight() < BATCHES_IN_FLIGHT_MAX {
-            if let Some(waiting) = proposals.as_mut().filter(|_| !self.waits_for_followers(ctx)) {
+            if let Some(waiting) = proposals.as_mut()
+                && !self.waits_for_followers(ctx)
+                && (mode.is_stopping || !self.waits_for_writes(ctx, waiting, metrics, out))
+            {
                 moved |= self.form_entry(ctx, waiting, out);
             }
             if !self.orderer.has_unwritten() || !self.make_room(out) {
@@ -200,6 +212,22 @@ impl MemberLog {
             && (1..=NEAR_ROUND_TRIP_NS).contains(&ctx.shared.status.round_trip_ns())
     }
 
+    /// Whether writes go on gathering because the member is [busy](super::pacing).
+    fn waits_for_writes(
+        &mut self,
+        ctx: &StepContext,
+        waiting: &Proposals,
+        metrics: &MemberMetrics,
+        out: &mut Outbox,
+    ) -> bool {
+        let may_wait = self.proposed_bytes < LARGE_ENTRY_BYTES && !waiting.has_begun();
+        let until = self.pacer.holds_until(ctx.now, waiting.len()).filter(|_| may_wait);
+        let was_paced = std::mem::replace(&mut self.is_paced, until.is_some());
+        metrics.paced_entries.add(u64::from(self.is_paced && !was_paced));
+        until.into_iter().for_each(|at| out.wake(at));
+        self.is_paced
+    }
+
     /// Whether a lane is free, and has room for the next entry if one waits.
     fn make_room(&mut self, out: &mut Outbox) -> bool {
         self.wal.make_room(self.orderer.unwritten().peek(), &mut out.disk)
@@ -217,7 +245,7 @@ impl MemberLog {
         proposals: &mut Proposals,
         out: &mut Outbox,
     ) -> bool {
-        let mut unchanged = Vec::new();
+        let (mut unchanged, waiting) = (Vec::new(), proposals.len());
         let draft = proposals.next(&mut unchanged);
         let moved = !unchanged.is_empty();
         if moved && (self.orderer.is_lone() || is_planted(Canary::UnchangedWithoutRound)) {
@@ -233,6 +261,7 @@ impl MemberLog {
         }
         let chunks = self.orderer.unwritten().peek().into_iter().flat_map(|entry| &entry.chunks);
         self.proposed_bytes = chunks.map(|(bytes, _)| bytes.len()).sum();
+        self.pacer.note_entry(ctx.now, waiting - proposals.len(), ctx.awake_ns);
         true
     }
 

@@ -18,6 +18,8 @@ pub struct MemberMetrics {
     pub batches: Counter,
     /// Log writes begun.
     pub log_writes: Counter,
+    /// Entries that have waited for further writes.
+    pub paced_entries: Counter,
     /// Time that the shards took to forget what a compaction left unneeded.
     pub compactions: Histogram<14>,
     /// Checkpoints that all shards have ended.
@@ -78,6 +80,7 @@ impl Default for MemberMetrics {
         MemberMetrics {
             batches: Counter::default(),
             log_writes: Counter::default(),
+            paced_entries: Counter::default(),
             compactions: Histogram::new(100_000_000),
             checkpoints: Counter::default(),
             last_compaction: Gauge::default(),

@@ -229,7 +229,9 @@ impl EventLoop {
         self.woken.set(false);
         self.take_connections(sink);
         let now = self.clock.now();
-        self.placement().report(self.id, self.reactor.awake_ns(now));
+        let awake_ns = self.reactor.awake_ns(now);
+        self.core.borrow_mut().note_awake(awake_ns);
+        self.placement().report(self.id, awake_ns);
         if self.id == Topology::ORDERER {
             self.placement().decide(now, &mut self.load.borrow_mut());
         }

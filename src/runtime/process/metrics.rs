@@ -365,6 +365,7 @@ impl MetricsSource for Scraper {
                 is_lost: shared.status.is_lost(),
                 is_copying: shared.status.is_copying(),
                 repairs: if self.clock.now() < REPAIRS_END { self.metrics.repairs } else { 0 },
+                paced_entries: member.map_or(0, |member| member.paced_entries.value()),
                 stalled_leads: member.map_or(0, |member| member.stalled_leads.value()),
                 held_log_bytes: member
                     .map_or(0, |member| member.held_log_bytes.value().unsigned_abs()),

@@ -147,6 +147,8 @@ pub struct GroupSample {
     pub repairs: u64,
     /// Times that it gave up its lead because it made no progress.
     pub stalled_leads: u64,
+    /// Entries that have waited for further writes.
+    pub paced_entries: u64,
     /// Bytes of log that only other members need.
     pub held_log_bytes: u64,
     /// Entries that it has read from the log's files for other members.

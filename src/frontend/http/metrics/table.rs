@@ -63,7 +63,7 @@ const fn empty_ms<const N: usize, const FIRST_MS: u64>(
 use From::{Count, Empty, Real, Signed, Truth};
 
 #[rustfmt::skip]
-const FAMILIES: [Family; 118] = [
+const FAMILIES: [Family; 119] = [
     gauge("etcd_server_has_leader", Truth(|s| s.group.has_leader),
         "Whether a leader is known: 1 or 0."),
     gauge("etcd_server_is_leader", Truth(|s| s.group.is_leader),
@@ -242,6 +242,8 @@ const FAMILIES: [Family; 118] = [
         "Shards of this member that still convert their pages to that format."),
     gauge("ringbolt_log_held_bytes", Count(|s| Some(s.group.held_log_bytes)),
         "Bytes of log on disk that only other members need."),
+    counter("ringbolt_log_entries_paced_total", |s| Some(s.group.paced_entries),
+        "Entries for which this leader has let writes gather, because it was busy."),
     counter("ringbolt_log_entries_read_total", |s| Some(s.group.entries_from_files),
         "Entries that this leader has read from the log's files for members that lag."),
     counter("etcd_server_heartbeat_send_failures_total", |s| Some(s.group.late_heartbeats),

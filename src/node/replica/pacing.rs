@@ -1,0 +1,201 @@
+//! Lets writes gather before the next entry, while the member is busy.
+//!
+//! Each entry costs every member the same wake-ups, messages and sync, however few writes it has.
+//! So a busy leader starts its entries up to 4 ms apart. It never waits for more writes than are
+//! usually under way at once, because clients that wait for their answers send no more.
+
+use crate::base::Tick;
+
+/// The longest time from one entry to the next that writes wait for.
+const GAP_NS_MAX: u64 = 4_000_000;
+/// The gap is at most this time divided by the number of waiting writes.
+const WAIT_BUDGET_NS: u64 = 16_000_000;
+/// The load is measured for so long.
+const WINDOW_MS: u64 = 250;
+/// The usual number of concurrent writes is their mean, rounded up from one part in so many. So a
+/// rare second write does not make a single client wait.
+const ROUNDING_SHARE: u64 = 8;
+
+/// The least load at which entries are paced. Both figures must be reached.
+#[derive(Clone, Copy, Debug)]
+pub struct PacingThreshold {
+    /// Writes per second.
+    pub writes_per_s: u64,
+    /// The part of the time for which the core of the log is awake.
+    pub awake_percent: u64,
+}
+
+impl Default for PacingThreshold {
+    fn default() -> PacingThreshold {
+        PacingThreshold { writes_per_s: 750, awake_percent: 20 }
+    }
+}
+
+/// The load since a moment.
+#[derive(Debug, Default)]
+struct PacingWindow {
+    since: Tick,
+    /// How long the core had been awake by then.
+    awake_ns: u64,
+    entries: u64,
+    writes: u64,
+    /// The sum over the entries of the writes that were under way together with each.
+    concurrent: u64,
+}
+
+/// Says when the next entry is due.
+#[derive(Debug)]
+pub(super) struct EntryPacer {
+    threshold: PacingThreshold,
+    window: PacingWindow,
+    /// An entry waits only while it has fewer writes. 0 below the threshold.
+    wanted_writes: u64,
+    last_entry: Tick,
+    last_writes: u64,
+    /// The writes that have arrived before the last entry committed.
+    overlapping: u64,
+}
+
+impl EntryPacer {
+    pub(super) fn new(threshold: PacingThreshold) -> EntryPacer {
+        EntryPacer {
+            threshold,
+            window: PacingWindow::default(),
+            wanted_writes: 0,
+            last_entry: Tick(0),
+            last_writes: 0,
+            overlapping: 0,
+        }
+    }
+
+    /// So many writes wait, and the last entry has not committed yet.
+    pub(super) fn note_overlap(&mut self, waiting: usize) {
+        self.overlapping = waiting as u64;
+    }
+
+    /// The time until which so many writes wait for further ones, if it is still ahead.
+    pub(super) fn holds_until(&self, now: Tick, waiting: usize) -> Option<Tick> {
+        let waiting = Some(waiting as u64).filter(|it| (1..self.wanted_writes).contains(it))?;
+        let due = self.last_entry.plus_ns(GAP_NS_MAX.min(WAIT_BUDGET_NS / waiting));
+        (now < due).then_some(due)
+    }
+
+    /// An entry has taken so many writes. The core has been awake for so long since its start.
+    pub(super) fn note_entry(&mut self, now: Tick, writes: usize, awake_ns: u64) {
+        let window = &mut self.window;
+        window.entries += 1;
+        window.writes += writes as u64;
+        window.concurrent += self.last_writes + std::mem::take(&mut self.overlapping);
+        (self.last_entry, self.last_writes) = (now, writes as u64);
+        if now < window.since.plus_ms(WINDOW_MS) {
+            return;
+        }
+        let passed_ms = now.since(window.since) / 1_000_000;
+        let awake_ms = awake_ns.saturating_sub(window.awake_ns) / 1_000_000;
+        let is_busy = window.writes * 1_000 / passed_ms >= self.threshold.writes_per_s
+            && awake_ms * 100 / passed_ms >= self.threshold.awake_percent;
+        let usual = (ROUNDING_SHARE * window.concurrent).saturating_sub(window.entries);
+        let usual = usual.div_ceil(ROUNDING_SHARE * window.entries);
+        self.wanted_writes = if is_busy { usual } else { 0 };
+        self.window = PacingWindow { since: now, awake_ns, ..PacingWindow::default() };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use super::*;
+    use crate::base::prng::Prng;
+
+    const STEP_US: u64 = 10;
+    const COMMIT_US: u64 = 500;
+    /// From an answer to the next write of the same client.
+    const THINK_US: u64 = 100;
+    const MEASURED_S: u64 = 5;
+
+    /// Writes at random moments, and clients that send one write after the other.
+    #[derive(Clone, Copy, Default)]
+    struct Load {
+        per_second: u64,
+        clients: usize,
+        awake_percent: u64,
+    }
+
+    #[derive(Debug, Default, PartialEq, Eq)]
+    struct Outcome {
+        entries: u64,
+        writes: u64,
+        longest_us: u64,
+    }
+
+    /// Plays a log that has one entry under way at a time, and counts after a warm-up.
+    fn play(load: Load, threshold: PacingThreshold) -> Outcome {
+        let (mut pacer, mut prng) = (EntryPacer::new(threshold), Prng::new(1));
+        let mut returning = VecDeque::from_iter((0..load.clients as u64).map(|n| n * STEP_US));
+        let (mut waiting, mut commits_us, mut outcome) = (Vec::new(), 0, Outcome::default());
+        for us in (0..2 * MEASURED_S * 1_000_000).step_by(STEP_US as usize) {
+            if us == MEASURED_S * 1_000_000 {
+                outcome = Outcome::default();
+            }
+            if prng.below(1_000_000) < load.per_second * STEP_US {
+                waiting.push((us, false));
+            }
+            if returning.pop_front_if(|at| *at <= us).is_some() {
+                waiting.push((us, true));
+            }
+            let now = Tick(us * 1_000);
+            if us < commits_us {
+                pacer.note_overlap(waiting.len());
+            } else if !waiting.is_empty() && pacer.holds_until(now, waiting.len()).is_none() {
+                pacer.note_entry(now, waiting.len(), now.0 * load.awake_percent / 100);
+                commits_us = us + COMMIT_US;
+                outcome.entries += 1;
+                for (arrived_us, is_client) in waiting.drain(..) {
+                    outcome.writes += 1;
+                    outcome.longest_us = outcome.longest_us.max(commits_us - arrived_us);
+                    returning.extend(is_client.then_some(commits_us + THINK_US));
+                }
+            }
+        }
+        outcome
+    }
+
+    /// With pacing, and without.
+    fn both(load: Load) -> [Outcome; 2] {
+        let never = PacingThreshold { writes_per_s: u64::MAX, awake_percent: 0 };
+        [PacingThreshold::default(), never].map(|threshold| play(load, threshold))
+    }
+
+    #[test]
+    fn a_busy_member_makes_far_fewer_entries_and_no_write_waits_long() {
+        for per_second in [1_100, 3_000, 10_000] {
+            let [paced, plain] = both(Load { per_second, clients: 0, awake_percent: 50 });
+            assert!(paced.entries * 2 < plain.entries, "{paced:?}, {plain:?}");
+            assert!(paced.longest_us <= GAP_NS_MAX / 1_000 + COMMIT_US, "{paced:?}");
+        }
+    }
+
+    #[test]
+    fn few_writes_a_core_with_little_to_do_and_a_single_client_never_wait() {
+        for load in [
+            Load { per_second: 500, clients: 0, awake_percent: 100 },
+            Load { per_second: 5_000, clients: 0, awake_percent: 10 },
+            Load { per_second: 20, clients: 1, awake_percent: 100 },
+        ] {
+            let [paced, plain] = both(load);
+            assert!(paced.writes * 100 >= plain.writes * 97, "{paced:?}, {plain:?}");
+            assert!(load.clients > 0 || paced == plain, "{paced:?}, {plain:?}");
+        }
+    }
+
+    #[test]
+    fn clients_that_wait_for_their_answers_lose_little() {
+        for clients in [1, 2, 3, 8, 16, 32, 54, 128] {
+            let [paced, plain] = both(Load { per_second: 0, clients, awake_percent: 100 });
+            // Two large groups would take turns, so that the log is never idle.
+            let percent = if (17..100).contains(&clients) { 83 } else { 100 };
+            assert!(100 * paced.writes >= percent * plain.writes, "{paced:?}, {plain:?}");
+        }
+    }
+}
