@@ -237,8 +237,8 @@ impl MachinePlan {
         }
     }
 
-    /// Lets half of the seeds with memory hazards pace their entries at any load. The others include
-    /// those that the tests keep for an earlier fault.
+    /// Lets half of the seeds with memory hazards pace their entries at any load. The others
+    /// include those that the tests keep for an earlier fault.
     pub fn draw_pacing(&mut self, seed: u64) {
         if self.has_memory_hazards && Prng::new(seed ^ PACING_SALT).percent(50) {
             self.node.pacing = PacingThreshold { writes_per_s: 0, awake_percent: 0 };
