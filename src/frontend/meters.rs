@@ -142,7 +142,7 @@ pub struct Meters {
     pub slow_ranges: Counter,
     /// Lines about slow calls that the log has left out.
     pub dropped_lines: Counter,
-    /// Writes that were refused before the fair queues, by class.
+    /// Writes of its clients that any limiter has refused, by class.
     pub refused_writes: [Counter; 3],
     /// Times that the core has moved to another processor.
     pub core_moves: Counter,

@@ -21,6 +21,7 @@ use super::wakes::Wakes;
 use crate::base::limits::{REQUEST_REST_MS, time_for_request_ms};
 use crate::base::reject::Reject;
 use crate::base::{CoreId, Tick};
+use crate::frontend::services::check::is_write;
 use crate::frontend::spans::EndedSpan;
 use crate::frontend::status::Status;
 use crate::wire::auth::Credentials;
@@ -147,10 +148,13 @@ impl Connection {
         if let Some(index) = slot {
             self.count_request(index, &request);
         }
-        let is_admitted = crate::frontend::services::check::is_write(&request);
+        let write = is_write(&request).then(|| request.flow(&self.ctx.settings.kubernetes_prefix));
         let shared = self.ctx.port.shared();
-        if is_admitted && !self.ctx.has_place(&request, shared.writes.admit()) {
+        if let Some(flow) = write
+            && !self.ctx.has_place(&request, flow, shared.writes.admit())
+        {
             shared.writes.release(1);
+            self.ctx.meters.refused_writes[flow.class as usize].one();
             if let Some(index) = slot {
                 self.refuse_request(index, sub);
             }
@@ -169,8 +173,9 @@ impl Connection {
                 self.now.plus_ms(self.ctx.settings.request_timeout_ms)
             }
         };
+        let admitted = write.map(|flow| flow.class);
         let number =
-            self.calls.insert(NodeCall { slot, sub, is_admitted, is_refused: false, deadline });
+            self.calls.insert(NodeCall { slot, sub, admitted, is_refused: false, deadline });
         if let Some(stream) = slot.and_then(|index| self.slots.stream(index)) {
             stream.subs.push((sub, number));
             if !self.has_room(&request) {
@@ -201,7 +206,7 @@ impl Connection {
     /// that tries again at once would fill the core with its attempts, and all others would wait.
     fn refuse_request(&mut self, index: usize, sub: SubcallId) {
         let (slot, deadline) = (Some(index), self.now);
-        let call = NodeCall { slot, sub, is_admitted: false, is_refused: true, deadline };
+        let call = NodeCall { slot, sub, admitted: None, is_refused: true, deadline };
         let number = self.calls.insert(call);
         if let Some(stream) = self.slots.stream(index) {
             stream.subs.push((sub, number));
@@ -253,8 +258,11 @@ impl Connection {
         let Some(call) = self.calls.remove(number) else {
             return;
         };
-        if call.is_admitted {
+        let is_too_many = matches!(reply, Err(Reject::TooManyRequests));
+        if let Some(class) = call.admitted {
             self.ctx.port.shared().writes.release(1);
+            // The refusals of all limiters pass here, those of another member too.
+            self.ctx.meters.refused_writes[class as usize].add(u64::from(is_too_many));
         }
         let Some(index) = call.slot else {
             return;
@@ -264,7 +272,7 @@ impl Connection {
         };
         stream.subs.retain(|(_, known)| *known != number);
         let is_renewal = matches!(stream.kind, StreamKind::Grpc(KEEP_ALIVE, _)) && !call.is_refused;
-        if (call.is_admitted || is_renewal) && matches!(reply, Err(Reject::TooManyRequests)) {
+        if (call.admitted.is_some() || is_renewal) && is_too_many {
             return self.refuse_request(index, call.sub);
         }
         if matches!(reply, Err(Reject::NoRoom)) && self.answer_in_pieces(index) {
@@ -672,7 +680,7 @@ impl Drop for Connection {
         for index in open {
             self.cancel(index);
         }
-        let admitted = self.calls.iter().filter(|(_, call)| call.is_admitted).count();
+        let admitted = self.calls.iter().filter(|(_, call)| call.admitted.is_some()).count();
         self.ctx.port.shared().writes.release(i64::try_from(admitted).unwrap_or(i64::MAX));
         self.set_unsent(0);
         self.ctx.meters.http2_connections.add(-1);

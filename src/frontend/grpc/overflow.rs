@@ -5,7 +5,7 @@
 
 use std::cell::Cell;
 
-use crate::base::kube_key::Class;
+use crate::base::kube_key::{Class, KeyFlow};
 use crate::base::limits::{ADMITTED_MAX, ADMITTED_RESERVE};
 use crate::frontend::port::FrontendContext;
 use crate::wire::call::Request;
@@ -33,12 +33,16 @@ impl Majority {
 }
 
 impl FrontendContext {
-    /// Whether a write is admitted that is one of so many under way. Counts a refusal.
-    pub(in crate::frontend) fn has_place(&self, request: &Request, admitted: i64) -> bool {
+    /// Whether a write is admitted that is one of so many under way.
+    pub(in crate::frontend) fn has_place(
+        &self,
+        request: &Request,
+        flow: KeyFlow,
+        admitted: i64,
+    ) -> bool {
         if admitted <= ADMITTED_MAX {
             return true;
         }
-        let flow = request.flow(&self.settings.kubernetes_prefix);
         let reserve = match request {
             Request::LeaseGrant(_)
             | Request::LeaseRevoke(_)
@@ -48,8 +52,6 @@ impl FrontendContext {
             _ if self.flood.vote(flow.id) => 0,
             _ => BYSTANDERS_MAX,
         };
-        let has_place = admitted <= ADMITTED_MAX + reserve;
-        self.meters.refused_writes[flow.class as usize].add(u64::from(!has_place));
-        has_place
+        admitted <= ADMITTED_MAX + reserve
     }
 }

@@ -16,6 +16,7 @@ use super::tally::Tally;
 use super::wakes::{SlotWake, Wakes};
 use crate::base::Tick;
 use crate::base::answers::{AnswerBudget, Reservation};
+use crate::base::kube_key::Class;
 use crate::base::limits::{SNAPSHOT_IDLE_MS, STREAM_QUEUE_MESSAGES_MAX};
 use crate::base::number_hasher::NumberHasher;
 use crate::frontend::gateway::JsonAnswers;
@@ -369,8 +370,8 @@ pub(in crate::frontend) struct NodeCall {
     /// The stream that waits for it; none after that stream has ended.
     pub(in crate::frontend) slot: Option<usize>,
     pub(in crate::frontend) sub: SubcallId,
-    /// It counts among the admitted writes.
-    pub(in crate::frontend) is_admitted: bool,
+    /// Its class, if it counts among the admitted writes.
+    pub(in crate::frontend) admitted: Option<Class>,
     /// It is refused, and its client is told at the next housekeeping.
     pub(in crate::frontend) is_refused: bool,
     pub(in crate::frontend) deadline: Tick,
@@ -415,7 +416,7 @@ impl Calls {
     pub(in crate::frontend) fn detach(&mut self, number: u32) {
         if let Some(call) = self.calls.get_mut(&number) {
             call.slot = None;
-            if !call.is_admitted {
+            if call.admitted.is_none() {
                 self.calls.remove(&number);
             }
         }

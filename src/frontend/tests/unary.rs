@@ -367,6 +367,27 @@ fn a_request_whose_rest_does_not_come_holds_its_bytes_for_a_while_only() {
 }
 
 #[test]
+fn each_write_that_the_node_refuses_as_too_many_is_counted_once() {
+    run(async {
+        let rig = Rig::new(|_| Some(Err(Reject::TooManyRequests)));
+        let mut client = rig.connect().await;
+        for key in ["/registry/leases/ns/a", "/registry/events/ns/a", "/registry/events/ns/b"] {
+            let (response, mut send) = client.start(PUT);
+            send.send_data(framed(&put(key, 3)), true).expect("sent");
+            settle().await;
+            rig.advance(500);
+            let (_, end) = answer::<pb::PutResponse>(response).await;
+            assert_eq!(end, ended(2, "etcdserver: too many requests"));
+        }
+        let (_, end) = client.call::<pb::RangeResponse>(RANGE, &range(1)).await;
+        assert_eq!(end, ended(2, "etcdserver: too many requests"));
+        assert_eq!(rig.ctx.meters.refused_writes.each_ref().map(|it| it.value()), [1, 0, 2]);
+        client.close().await;
+        rig.assert_settled();
+    });
+}
+
+#[test]
 fn writes_beyond_the_admitted_ones_are_too_many() {
     run(async {
         let rig = Rig::new(plain_node);

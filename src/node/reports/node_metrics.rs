@@ -7,8 +7,6 @@ use crate::base::metrics::{Counter, Gauge, Histogram};
 pub struct ClassMetrics {
     /// Those that wait.
     pub waiting: Gauge,
-    /// Those that were refused.
-    pub refused: Counter,
     /// How long those have waited that did.
     pub waits: Histogram<14>,
 }
@@ -88,7 +86,6 @@ impl Default for NodeMetrics {
             memory: MemoryMetrics::default(),
             classes: std::array::from_fn(|_| ClassMetrics {
                 waiting: Gauge::default(),
-                refused: Counter::default(),
                 waits: Histogram::new(1_000_000),
             }),
             hashes: Histogram::new(10_000_000),

@@ -88,7 +88,7 @@ impl WaitingWrites {
             && let Some(write) = self.waiting.pop_longest()
         {
             ctx.metrics.classes[write.class as usize].waiting.add(-1);
-            refuse(ctx, &write, out);
+            ctx.answer(write.origin, Err(Reject::TooManyRequests), out);
         }
     }
 
@@ -108,7 +108,7 @@ impl WaitingWrites {
             if write.since.plus_ms(timeout_ms) > ctx.now {
                 return Some((write.origin, write.request));
             }
-            refuse(ctx, &write, out);
+            ctx.answer(write.origin, Err(Reject::TooManyRequests), out);
         }
         None
     }
@@ -120,9 +120,4 @@ impl WaitingWrites {
             writes.inspect(|write| ctx.metrics.classes[write.class as usize].waiting.add(-1));
         writes.map(|write| (write.origin, write.request)).collect()
     }
-}
-
-fn refuse(ctx: &mut StepContext, write: &WaitingWrite, out: &mut Outbox) {
-    ctx.metrics.classes[write.class as usize].refused.one();
-    ctx.answer(write.origin, Err(Reject::TooManyRequests), out);
 }

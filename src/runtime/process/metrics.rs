@@ -217,7 +217,6 @@ impl Scraper {
         let mut sample = ClassSample { name: class.name(), ..ClassSample::default() };
         for metrics in self.nodes().map(|(_, node)| &node.classes[class as usize]) {
             sample.waiting += metrics.waiting.value();
-            sample.refused += metrics.refused.value();
             sample.waits.add(&Buckets::in_s(&metrics.waits));
         }
         sample

@@ -166,8 +166,6 @@ pub struct ClassSample {
     pub name: &'static str,
     /// Those that wait.
     pub waiting: i64,
-    /// Those that were refused.
-    pub refused: u64,
     /// How long those have waited that did.
     pub waits: Buckets,
 }

@@ -13,8 +13,8 @@ pub(super) fn write(sample: &Sample, text: &mut Exposition) {
     let name = "ringbolt_queue_refusals_total";
     text.head(name, MetricKind::Counter, "Writes that were refused because too many waited.");
     for (at, class) in classes.iter().enumerate() {
-        let early: u64 = sample.meters.iter().map(|core| core.refused_writes[at].value()).sum();
-        text.row(name, &[("class", class.name)], class.refused + early);
+        let refused: u64 = sample.meters.iter().map(|core| core.refused_writes[at].value()).sum();
+        text.row(name, &[("class", class.name)], refused);
     }
     let name = "ringbolt_queue_wait_seconds";
     text.head(name, MetricKind::Histogram, "Time in the fair queues, of the writes that waited.");

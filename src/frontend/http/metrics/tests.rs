@@ -106,12 +106,7 @@ fn store(hashes: &Buckets) -> StoreSample {
         auth_revision: Some(4),
         format: 2,
         converting: 0,
-        classes: vec![ClassSample {
-            name: "critical",
-            waiting: 3,
-            refused: 1,
-            waits: hashes.clone(),
-        }],
+        classes: vec![ClassSample { name: "critical", waiting: 3, waits: hashes.clone() }],
         keys: Some(1),
         bytes: Some(4096),
         bytes_in_use: Some(4096),
