@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use smallvec::SmallVec;
-
 use super::{Applier, Core, Outbox};
 use crate::base::memory::MemorySizes;
 use crate::shard::store::StoreMemory;
@@ -25,17 +23,20 @@ impl Core {
 
     /// Tells the metrics what the shards of this core hold.
     pub(super) fn note_memory(&self) {
-        let shards =
-            SmallVec::<[StoreMemory; 2]>::from_iter(self.shards.iter().map(Applier::memory));
-        let sum = |figure: fn(&StoreMemory) -> u64| {
-            let sum: u64 = shards.iter().map(figure).sum();
-            i64::try_from(sum).unwrap_or(i64::MAX)
-        };
+        let mut sum = StoreMemory::default();
+        for StoreMemory { cache, layer_bytes } in self.shards.iter().map(Applier::memory) {
+            sum.cache.bytes += cache.bytes;
+            sum.cache.target_bytes += cache.target_bytes;
+            sum.cache.hits += cache.hits;
+            sum.cache.misses += cache.misses;
+            sum.layer_bytes += layer_bytes;
+        }
+        let gauge = |figure: u64| i64::try_from(figure).unwrap_or(i64::MAX);
         let metrics = &self.ctx.metrics.memory;
-        metrics.cache_bytes.set(sum(|shard| shard.cache.bytes as u64));
-        metrics.cache_target_bytes.set(sum(|shard| shard.cache.target_bytes as u64));
-        metrics.cache_hits.set(sum(|shard| shard.cache.hits));
-        metrics.cache_misses.set(sum(|shard| shard.cache.misses));
-        metrics.layer_bytes.set(sum(|shard| shard.layer_bytes));
+        metrics.cache_bytes.set(gauge(sum.cache.bytes as u64));
+        metrics.cache_target_bytes.set(gauge(sum.cache.target_bytes as u64));
+        metrics.cache_hits.set(gauge(sum.cache.hits));
+        metrics.cache_misses.set(gauge(sum.cache.misses));
+        metrics.layer_bytes.set(gauge(sum.layer_bytes));
     }
 }
