@@ -101,6 +101,8 @@ pub enum Canary {
     CloneCounts,
     /// An audit compares only the places and the lengths of versions.
     AuditIgnoresValues,
+    /// A watcher that has moved to a core which is further goes on from there.
+    MovedWatcherSkipsAhead,
     /// A switch is ordered although the operator has withdrawn the request.
     WithdrawnSwitchGoesOn,
     /// After a failed switch the new store is discarded, even if etcd is fenced already.

@@ -23,6 +23,7 @@ mod mail;
 pub(crate) mod member_state;
 pub(crate) mod members;
 mod memory;
+mod moving;
 mod peer_message;
 mod reads;
 mod replica;
@@ -46,15 +47,14 @@ use crate::base::reject::Reject;
 use crate::base::shared::Shared;
 use crate::base::{CoreId, LeaseId, MemberId, ShardId, Tick};
 use crate::shard::store;
-use crate::watch::{
-    AskId, Compacted, DetachedWatches, Hub, HubOutput, HubSettings, More, WatchMetrics,
-};
+use crate::watch::{AskId, Compacted, Hub, HubOutput, HubSettings, More, WatchMetrics};
 use crate::wire::call::{Answer, CallId, MemberRequest, Reply, Request};
 use crate::wire::peer::Standing;
 
 pub use config::{HashCheckSettings, NodeConfig};
 pub use mail::{Mail, Origin, Saved, SharedToken, Submission, ToCore, ToOrderer, ToShard};
 pub use members::described;
+pub use moving::MovingWatches;
 pub use peer_message::{
     Dispute, FollowerReport, Greeting, Introduction, LeaderReport, PeerMessage,
 };
@@ -217,16 +217,6 @@ impl Core {
         if let Some(replica) = &mut self.replica {
             replica.hand_over();
         }
-    }
-
-    /// Takes out the watch streams of a connection that moves to another core.
-    pub fn detach_watches(&mut self, connection: u32) -> DetachedWatches {
-        self.hub.detach(self.ctx.now, connection, &self.ctx.shared, &mut self.hub_out)
-    }
-
-    /// Goes on with the watch streams of a connection that has moved here. A step has to follow.
-    pub fn attach_watches(&mut self, now: Tick, watches: DetachedWatches) {
-        self.hub.attach(now, watches, &self.ctx.shared, &mut self.hub_out);
     }
 
     /// The process is told to stop: no more work of the core's own, and a stamp after the log.

@@ -15,8 +15,8 @@ use crate::base::shared::Shared;
 use crate::base::{CoreId, MemberId, RaftIndex, ShardId, Tick};
 use crate::compactor::Mode;
 use crate::node::{
-    Boot, Core, Input, Mail, NodeConfig, Outbox, Ownership, PacingThreshold, PeerMessage, Refused,
-    Replica, SaveOp, ShardStart, Stop, Topology,
+    Boot, Core, Input, Mail, MovingWatches, NodeConfig, Outbox, Ownership, PacingThreshold,
+    PeerMessage, Refused, Replica, SaveOp, ShardStart, Stop, Topology,
 };
 use crate::router::Router;
 use crate::shard::PageSizes;
@@ -458,6 +458,18 @@ impl Machine {
     /// Lays input before a core, for its next step.
     pub fn give(&mut self, core: CoreId, input: Input) {
         self.stations[usize::from(core.0)].inputs.push_back(input);
+    }
+
+    /// A connection leaves a core, which has to step soon.
+    pub fn detach_watches(&mut self, core: CoreId, connection: u32) -> MovingWatches {
+        let SimCore { core, inputs, .. } = &mut self.stations[usize::from(core.0)];
+        core.detach_watches(connection, inputs)
+    }
+
+    /// It arrives at another core, which has to step soon.
+    pub fn attach_watches(&mut self, core: CoreId, now: Tick, watches: MovingWatches) {
+        let SimCore { core, inputs, .. } = &mut self.stations[usize::from(core.0)];
+        core.attach_watches(now, watches, inputs);
     }
 
     /// Whether a core has input to step over.

@@ -4,6 +4,7 @@ mod balance;
 mod formats;
 mod hazards;
 mod lives;
+mod moves;
 mod pages;
 mod reshards;
 mod snapshots;
@@ -31,6 +32,7 @@ use crate::shard::disk::{DiskFault, Token};
 use crate::wire::auth::Caller;
 use crate::wire::call::{CallId, Reply, Request};
 use hazards::Hazards;
+use moves::Moves;
 use snapshots::Snapshots;
 use space::Space;
 
@@ -54,6 +56,8 @@ enum WorldEvent {
     Renew,
     Depose,
     Drain(CallId),
+    MoveOut,
+    MoveIn(u32),
     GiveUp(usize, OpId),
     Snapshot,
 }
@@ -78,6 +82,8 @@ pub struct WorldReport {
     pub events: usize,
     /// Watch messages that were fragments.
     pub fragments: usize,
+    /// Watchers that moved to another core with their connections.
+    pub moved_watchers: usize,
     /// Lives that ended in a crash.
     pub crashes: usize,
     /// Those of them that ended before the member served.
@@ -133,6 +139,7 @@ pub struct World {
     /// Draws when the store is written for another number of shards.
     reshards: Option<Prng>,
     space: Option<Space>,
+    moves: Option<Moves>,
     /// Of a large store.
     hazards: Option<Hazards>,
     snapshots: Snapshots,
@@ -227,6 +234,7 @@ pub fn run(seed: u64, sink: Option<fn(&str)>) -> WorldReport {
         topic,
         reshards: reshards::drawn(seed),
         space: Space::drawn(seed),
+        moves: Moves::drawn(seed),
         hazards,
         snapshots: Snapshots::default(),
         upgrade_after: formats::upgrade_after(seed),
@@ -305,6 +313,8 @@ impl World {
             WorldEvent::Renew => self.renew(),
             WorldEvent::Depose => self.depose(),
             WorldEvent::Drain(call) => self.drain(call),
+            WorldEvent::MoveOut => self.move_out(),
+            WorldEvent::MoveIn(connection) => self.move_in(connection),
             WorldEvent::GiveUp(client, id) => self.give_up(client, id),
             WorldEvent::Snapshot => self.snapshot(),
         }
@@ -419,6 +429,9 @@ impl World {
         }
         self.clock.after_ns(self.prng.below(MS), WorldEvent::Watch);
         self.clock.after_ns(MS, WorldEvent::Depose);
+        if self.moves.is_some() {
+            self.clock.after_ns(MS, WorldEvent::MoveOut);
+        }
         if self.hazards.is_some() {
             self.clock.after_ns(MS, WorldEvent::Snapshot);
         }

@@ -7,6 +7,7 @@ use super::HubOutput;
 use super::hub::Hub;
 use super::request::ScreenedRequest;
 use super::watcher::{Handle, WatchStream, Watcher, WatcherState};
+use crate::base::canary::{Canary, is_planted};
 use crate::base::shared::Shared;
 use crate::base::{Revision, Tick};
 use crate::wire::call::{CallId, WatchMessage};
@@ -107,7 +108,8 @@ impl Hub {
         self.watchers_made += 1;
         let serial = self.watchers_made;
         let Watcher { id, start, seen, standing, .. } = watcher;
-        let is_complete = watcher.held.is_none() && seen >= self.seen;
+        let is_level = seen >= self.seen || is_planted(Canary::MovedWatcherSkipsAhead);
+        let is_complete = watcher.held.is_none() && is_level;
         let slot = self.watchers.insert(Watcher { serial, stream, ..watcher });
         let stream = &mut self.streams.all[stream];
         stream.watchers.insert(id, slot);

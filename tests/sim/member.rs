@@ -32,7 +32,7 @@ fn seeds_give_the_answers_of_the_model() {
         "{} seeds in {cpu_s:.0} s of CPU: {} answers judged, {:.0} per second, {} watch events, \
          {} fragments, {} crashes, {} of them within a start, {} torn logs, {} halts, {} terms \
          cut short, {} starts from a checkpoint, {} from shards apart, {} snapshots, \
-         {} page reads, {} full disks, {} reshards, {} cut short",
+         {} page reads, {} full disks, {} reshards, {} cut short, {} watchers moved",
         reports.len(),
         sum(|report| report.judged),
         sum(|report| report.judged) as f64 / cpu_s,
@@ -50,6 +50,7 @@ fn seeds_give_the_answers_of_the_model() {
         sum(|report| report.full),
         sum(|report| report.resharded),
         sum(|report| report.reshards_cut),
+        sum(|report| report.moved_watchers),
     );
     assert!(failed.is_empty(), "seeds that fail: {failed:?}");
     if reports.len() >= 120 {
@@ -66,7 +67,8 @@ fn seeds_give_the_answers_of_the_model() {
             && sum(|report| report.page_reads) > 500
             && sum(|report| report.full) > 0
             && sum(|report| report.resharded) > 30
-            && sum(|report| report.reshards_cut) > 10;
+            && sum(|report| report.reshards_cut) > 10
+            && sum(|report| report.moved_watchers) > 1_000;
         assert!(reached, "the seeds reach too little");
     }
 }

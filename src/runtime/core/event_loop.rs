@@ -169,21 +169,11 @@ impl EventLoop {
         &self.mailboxes.placement
     }
 
-    /// Sends a connection to another core, with its watches. Its other calls stay, so that they
-    /// keep their order.
+    /// Sends a connection to another core, with its watches.
     pub(in crate::runtime) fn move_out(&self, to: CoreId, moving: MovingConnection) {
-        let slot = moving.facts.slot;
-        let (own, others) = self.inputs.take().into_iter().partition(|input| match input {
-            Input::Call(call, _, Request::Watch(_))
-            | Input::Gone(call)
-            | Input::Drained(call, _) => call.connection == slot,
-            _ => false,
-        });
-        self.inputs.replace(others);
         self.with_core(|core| {
-            let watches = core.detach_watches(slot);
-            let transfer = Transfer::Connection(Box::new(moving), watches, own.into());
-            self.mailboxes.transfer(to, transfer);
+            let watches = core.detach_watches(moving.facts.slot, &mut self.inputs.borrow_mut());
+            self.mailboxes.transfer(to, Transfer::Connection(Box::new(moving), watches));
         });
     }
 
@@ -193,9 +183,14 @@ impl EventLoop {
         }
         while let Some(transfer) = self.mailboxes.take_transfer(self.id) {
             match transfer {
-                Transfer::Connection(moving, watches, inputs) => {
-                    self.with_core(|core| core.attach_watches(self.clock.now(), watches));
-                    self.inputs.borrow_mut().extend(inputs);
+                Transfer::Connection(moving, watches) => {
+                    self.with_core(|core| {
+                        core.attach_watches(
+                            self.clock.now(),
+                            watches,
+                            &mut self.inputs.borrow_mut(),
+                        );
+                    });
                     sink.moved_in(*moving);
                 }
                 Transfer::Reply(call, reply) => self.answer(call, reply),

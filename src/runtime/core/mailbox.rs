@@ -10,7 +10,7 @@ use crate::base::limits::MAIL_MAX;
 use crate::base::memory::MemorySizes;
 use crate::base::{CoreId, MemberId};
 use crate::frontend::grpc::task::DetachedConnection;
-use crate::node::{Input, Mail, Topology};
+use crate::node::{Mail, MovingWatches, Topology};
 use crate::peers::Channel;
 use crate::runtime::core::balancer::ConnectionLoad;
 use crate::runtime::core::bell::Bell;
@@ -18,7 +18,6 @@ use crate::runtime::core::placement::Placement;
 use crate::runtime::core::reactor;
 use crate::runtime::net::client_pipe::ClientPipe;
 use crate::runtime::net::tls::Secure;
-use crate::watch::DetachedWatches;
 use crate::wire::call::{CallId, Reply};
 
 /// Connections on their way to one core. One more is closed.
@@ -56,8 +55,8 @@ pub(in crate::runtime) struct MovingConnection {
 /// What reaches a core's event loop from other threads, mostly when a connection moves. One queue
 /// carries all of it, so that no answer arrives before its connection.
 pub(in crate::runtime) enum Transfer {
-    /// The connection, its watches, and the input for them that the node has not taken yet.
-    Connection(Box<MovingConnection>, DetachedWatches, Vec<Input>),
+    /// The connection and its watches.
+    Connection(Box<MovingConnection>, MovingWatches),
     /// The answer to a call that was under way.
     Reply(CallId, Reply),
     /// Starts the task that does a connection's I/O on this core.

@@ -117,6 +117,9 @@ impl World {
         self.post = CoreMail::default();
         self.clients.clear();
         self.streams.clear();
+        if let Some(moves) = &mut self.moves {
+            moves.clear();
+        }
         self.given_up.clear();
         self.snapshots = Snapshots::default();
         self.observed = 0;

@@ -24,7 +24,8 @@ impl World {
             (_, None) | (0..15, _) if known < 6 => {
                 self.calls += 1;
                 let core = CoreId(self.prng.below(u64::from(self.plan.cores)) as u16);
-                let call = CallId { connection: 1_000_000, call: self.calls };
+                let (connection, core) = self.connect(core);
+                let call = CallId { connection, call: self.calls };
                 let pace = [US, 100 * US, 20 * MS][self.prng.below(3) as usize];
                 self.streams.insert(call, WatchedStream::new(core, call, pace));
                 self.create(call, committed);
@@ -41,8 +42,7 @@ impl World {
             (75..95, Some(call)) => self.ask_progress(call),
             (_, Some(call)) => {
                 if let Some(stream) = self.streams.remove(&call) {
-                    self.machine.give(stream.core, Input::Gone(call));
-                    self.wake_soon(stream.core);
+                    self.give_watched(stream.core, call, Input::Gone(call));
                 }
             }
             (_, None) => {}
@@ -67,8 +67,11 @@ impl World {
         let core = self.streams[&call].core;
         self.note(|_| format!("{call:?} {core} {request:?}"));
         let request = pb::WatchRequest { request_union: Some(request) };
-        self.machine.give(core, Input::Call(call, Caller::Anonymous, Request::Watch(request)));
-        self.wake_soon(core);
+        self.give_watched(
+            core,
+            call,
+            Input::Call(call, Caller::Anonymous, Request::Watch(request)),
+        );
     }
 
     /// Messages reach their streams.
@@ -105,8 +108,7 @@ impl World {
         let Some(stream) = self.streams.get_mut(&call) else { return };
         if let Some(bytes) = stream.queued.pop_front() {
             let core = stream.core;
-            self.machine.give(core, Input::Drained(call, bytes));
-            self.wake_soon(core);
+            self.give_watched(core, call, Input::Drained(call, bytes));
         }
     }
 }
