@@ -25,6 +25,7 @@ pub(crate) mod members;
 mod memory;
 mod moving;
 mod peer_message;
+pub mod placement;
 mod reads;
 mod replica;
 mod reports;

@@ -23,7 +23,7 @@ use crate::runtime::core::bell::Bell;
 use crate::runtime::core::mailbox::{Arrival, Mailboxes, MovingConnection, Transfer};
 use crate::runtime::core::notices;
 use crate::runtime::core::orderer_io::OrdererIo;
-use crate::runtime::core::placement::{LoadWindow, Placement};
+use crate::runtime::core::placement::Placement;
 use crate::runtime::core::processors::Mover;
 use crate::runtime::core::reactor::{self, Reactor};
 use crate::runtime::core::supervisor::Supervisor;
@@ -91,7 +91,6 @@ pub(in crate::runtime) struct EventLoop {
     woken: Cell<bool>,
     reactor: Rc<Reactor>,
     wake_at: Cell<Option<Tick>>,
-    load: RefCell<LoadWindow>,
     mover: Option<RefCell<Mover>>,
     pub(in crate::runtime) supervisor: Supervisor,
 }
@@ -122,7 +121,6 @@ impl EventLoop {
             woken: Cell::new(true),
             reactor: Reactor::current(),
             wake_at: Cell::new(Some(Tick(0))),
-            load: RefCell::default(),
             mover: parts.mover.map(RefCell::new),
             supervisor: Supervisor::default(),
         })
@@ -226,10 +224,7 @@ impl EventLoop {
         let now = self.clock.now();
         let awake_ns = self.reactor.awake_ns(now);
         self.core.borrow_mut().note_awake(awake_ns);
-        self.placement().report(self.id, awake_ns);
-        if self.id == Topology::ORDERER {
-            self.placement().decide(now, &mut self.load.borrow_mut());
-        }
+        self.placement().report(self.id, now, awake_ns);
         if self.mover.as_ref().is_some_and(|mover| mover.borrow_mut().look(now)) {
             self.frontend().inspect(|frontend| frontend.meters.core_moves.one());
         }

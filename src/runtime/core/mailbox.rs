@@ -12,9 +12,8 @@ use crate::base::{CoreId, MemberId};
 use crate::frontend::grpc::task::DetachedConnection;
 use crate::node::{Mail, MovingWatches, Topology};
 use crate::peers::Channel;
-use crate::runtime::core::balancer::ConnectionLoad;
 use crate::runtime::core::bell::Bell;
-use crate::runtime::core::placement::Placement;
+use crate::runtime::core::placement::{PlacedConnection, Placement};
 use crate::runtime::core::reactor;
 use crate::runtime::net::client_pipe::ClientPipe;
 use crate::runtime::net::tls::Secure;
@@ -48,7 +47,7 @@ pub(in crate::runtime) struct ConnectionFacts {
 /// A connection on its way from one core to another.
 pub(in crate::runtime) struct MovingConnection {
     pub(in crate::runtime) facts: ConnectionFacts,
-    pub(in crate::runtime) load: ConnectionLoad,
+    pub(in crate::runtime) placed: PlacedConnection,
     pub(in crate::runtime) connection: DetachedConnection<ClientPipe>,
 }
 

@@ -6,7 +6,6 @@
 //! Tests: in its files.
 
 pub(in crate::runtime) mod backend;
-pub(in crate::runtime) mod balancer;
 pub(in crate::runtime) mod bell;
 mod cpu_layout;
 pub(in crate::runtime) mod event_loop;

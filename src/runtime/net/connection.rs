@@ -16,11 +16,11 @@ use crate::frontend::http;
 use crate::frontend::http_call::HttpHandler;
 use crate::frontend::port::FrontendContext;
 use crate::frontend::sniff::{PREFACE, Protocol, sniff};
+use crate::node::placement::ConnectionKind;
 use crate::runtime::auth::logins::Peers;
-use crate::runtime::core::balancer::{ConnectionLoad, Intensity, Traffic};
 use crate::runtime::core::event_loop::{ConnectionSink, EventLoop};
 use crate::runtime::core::mailbox::{Arrival, ConnectionFacts, MovingConnection, Serves};
-use crate::runtime::core::placement::FreeSlot;
+use crate::runtime::core::placement::{FreeSlot, PlacedConnection};
 use crate::runtime::core::reactor;
 use crate::runtime::net::client_pipe::ClientPipe;
 use crate::runtime::net::pipe::SocketPipe;
@@ -84,10 +84,10 @@ impl ConnectionSink for Rc<ConnectionServer> {
         reactor::spawn(Rc::clone(self).serve(facts, pipe, client)).detach();
     }
 
-    fn moved_in(&self, MovingConnection { facts, load, connection }: MovingConnection) {
+    fn moved_in(&self, MovingConnection { facts, placed, connection }: MovingConnection) {
         self.addresses.borrow_mut().insert(facts.slot, facts.address);
         let connection = connection.attach(Rc::clone(&self.frontend), self.sites.of(&facts));
-        reactor::spawn(Rc::clone(self).serve_http2(facts, load, connection)).detach();
+        reactor::spawn(Rc::clone(self).serve_http2(facts, placed, connection)).detach();
     }
 }
 
@@ -111,7 +111,10 @@ impl ConnectionServer {
             (Protocol::Http2, http) if facts.serves.speaks_http2() => {
                 let pipe = ClientPipe::new(pipe);
                 let connection = Http2Connection::open(pipe, frontend, slot, client, http);
-                return self.serve_http2(facts, ConnectionLoad::new(facts.home), connection).await;
+                let kind =
+                    if facts.is_secure { ConnectionKind::Secure } else { ConnectionKind::Plain };
+                let placed = PlacedConnection::new(kind, facts.home);
+                return self.serve_http2(facts, placed, connection).await;
             }
             // A port for probes and metrics speaks HTTP/1 only, one for gRPC none of it.
             (Protocol::Http2, _) | (Protocol::Http1, None) => {}
@@ -124,47 +127,39 @@ impl ConnectionServer {
     async fn serve_http2(
         self: Rc<Self>,
         facts: ConnectionFacts,
-        load: ConnectionLoad,
+        placed: PlacedConnection,
         mut connection: Http2Connection<ClientPipe>,
     ) {
         let placement = self.event_loop.placement();
-        let mut traffic = Traffic::default();
         let elsewhere = |pipe: &mut ClientPipe, cx: &Context<'_>| {
-            let core = Some(placement.core_for(load.home())).filter(|core| *core != self.core);
-            if core.is_some() {
-                pipe.recall();
-            } else if facts.is_secure {
-                self.adjust_offload(pipe, &mut traffic, cx);
+            if placement.review(&placed, self.core, pipe.bytes()) {
+                self.move_tls(pipe, placed.place().tls_core, cx);
             }
-            core.filter(|_| !pipe.is_offloaded())
+            Some(placed.place().core).filter(|core| *core != self.core && !pipe.is_offloaded())
         };
-        let charge = |turn_ns| placement.balancer.charge(&load, self.core, turn_ns);
+        let charge = |turn_ns| placement.charge(&placed, self.core, turn_ns);
         if let Some(core) = reactor::in_turns(connection.run(elsewhere), charge).await {
             let connection = connection.detach(core, ClientPipe::release);
-            self.event_loop.move_out(core, MovingConnection { facts, load, connection });
+            self.event_loop.move_out(core, MovingConnection { facts, placed, connection });
         } else {
             drop(connection);
             self.ended(&facts);
         }
     }
 
-    /// Begins or ends the offload of a connection's TLS.
-    fn adjust_offload(&self, pipe: &mut ClientPipe, traffic: &mut Traffic, cx: &Context<'_>) {
-        let balancer = &self.event_loop.placement().balancer;
-        match balancer.intensity(traffic, pipe.bytes()) {
-            Some(Intensity::Low) => pipe.recall(),
-            Some(Intensity::High) if !pipe.is_offloaded() => {
-                let Some(core) = balancer.claim_idle_core(self.core) else { return };
-                let (task, mailboxes) = (pipe.offload(), Arc::clone(&self.event_loop.mailboxes));
-                self.event_loop.mailboxes.spawn_on(core, move || {
-                    let charge = move |turn_ns| mailboxes.placement.balancer.count(core, turn_ns);
-                    reactor::in_turns(task.run(), charge)
-                });
-                self.frontend.meters.tls_offloads.one();
-                cx.waker().wake_by_ref();
-            }
-            _ => {}
+    /// Begins the offload of a connection's TLS to a core, or ends it.
+    fn move_tls(&self, pipe: &mut ClientPipe, to: Option<CoreId>, cx: &Context<'_>) {
+        let Some(core) = to else { return pipe.recall() };
+        if pipe.is_offloaded() {
+            return;
         }
+        let task = pipe.offload();
+        let mailboxes = Arc::clone(&self.event_loop.mailboxes);
+        self.event_loop.mailboxes.spawn_on(core, move || {
+            reactor::in_turns(task.run(), move |turn_ns| mailboxes.placement.count(core, turn_ns))
+        });
+        self.frontend.meters.tls_offloads.one();
+        cx.waker().wake_by_ref();
     }
 
     fn ended(&self, facts: &ConnectionFacts) {

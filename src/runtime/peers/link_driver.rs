@@ -21,11 +21,12 @@ use tokio::sync::mpsc::{self, Sender, UnboundedReceiver};
 use super::link::Link;
 use super::link_io::{LinkIo, ReceivedFrames};
 use crate::base::CoreId;
+use crate::node::placement::ConnectionKind;
 use crate::node::{Input, Topology};
 use crate::peers::PeerFrame;
 use crate::runtime::clock::Clock;
-use crate::runtime::core::balancer::ConnectionLoad;
 use crate::runtime::core::mailbox::Mailboxes;
+use crate::runtime::core::placement::PlacedConnection;
 use crate::runtime::core::reactor;
 
 /// Reports that wait for core 0. With so many, the connection is not read.
@@ -41,14 +42,15 @@ enum LinkReport {
 /// A connection's I/O, and what decides where it runs.
 pub(super) struct LinkDriver {
     io: LinkIo,
-    load: ConnectionLoad,
+    placed: PlacedConnection,
     mailboxes: Arc<Mailboxes>,
     clock: Clock,
 }
 
 impl LinkDriver {
     pub(super) fn new(io: LinkIo, mailboxes: Arc<Mailboxes>, clock: Clock) -> Box<LinkDriver> {
-        Box::new(LinkDriver { io, load: ConnectionLoad::new(Topology::ORDERER), mailboxes, clock })
+        let placed = PlacedConnection::new(ConnectionKind::Member, Topology::ORDERER);
+        Box::new(LinkDriver { io, placed, mailboxes, clock })
     }
 
     /// Sends and receives until the connection ends. This runs on core 0.
@@ -73,7 +75,7 @@ impl LinkDriver {
         if !link.attend(cx, take) {
             return Poll::Ready(None);
         }
-        let core = self.wanted_core();
+        let core = self.wanted_core(Topology::ORDERER);
         if core != Topology::ORDERER {
             return Poll::Ready(Some(core));
         }
@@ -134,7 +136,7 @@ impl LinkDriver {
                     added.extend(more);
                 }
                 match self.turn(cx, core, added) {
-                    None if self.wanted_core() == core => Poll::Pending,
+                    None if self.wanted_core(core) == core => Poll::Pending,
                     received => Poll::Ready(received),
                 }
             });
@@ -144,7 +146,7 @@ impl LinkDriver {
             if has_ended {
                 return;
             }
-            if self.wanted_core() != core {
+            if self.wanted_core(core) != core {
                 break;
             }
             reactor::others_first().await;
@@ -163,11 +165,14 @@ impl LinkDriver {
         let begun = self.clock.now();
         self.io.add(frames);
         let received = self.io.turn(cx, begun);
-        self.mailboxes.placement.balancer.charge(&self.load, core, self.clock.now().since(begun));
+        self.mailboxes.placement.charge(&self.placed, core, self.clock.now().since(begun));
         received
     }
 
-    fn wanted_core(&self) -> CoreId {
-        self.mailboxes.placement.core_for_link(self.load.home())
+    /// Where the connection belongs, which runs on `core`.
+    fn wanted_core(&self, core: CoreId) -> CoreId {
+        // Bytes count only for clients.
+        self.mailboxes.placement.review(&self.placed, core, 0);
+        self.placed.place().core
     }
 }
