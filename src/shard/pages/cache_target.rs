@@ -1,11 +1,11 @@
 //! How large the page cache is allowed to be at the moment.
 //!
-//! A miss costs the expansion of a page. A few percent of a core are a fair price for a small
-//! cache, so point reads have an **allowance** of missed bytes per second. What they miss beyond it
-//! makes the cache grow, and what they leave unused makes it shrink to its base size again.
+//! A miss costs the expansion of a page. Up to a sixth of a core is a fair price for a small cache,
+//! so point reads have an **allowance** of missed bytes per second. What they miss beyond it makes
+//! the cache grow, and what they leave unused makes it shrink to its base size again.
 //!
-//! Growing costs as much as the misses do at first, because the kernel has to clear the new memory.
-//! So the allowance is saved up for bursts, and the cache grows slowly.
+//! While the cache grows, the kernel has to clear the new memory, which costs more than the misses
+//! do. That pays only for a load that lasts. So the allowance is saved up, and growth is slow.
 //!
 //! A hit that the base size would have missed takes half as much of the allowance. So at twice that
 //! rate nothing is left for misses, and the cache grows until it holds all that is read.
@@ -13,8 +13,10 @@
 use crate::base::Tick;
 
 const NS_PER_S: u128 = 1_000_000_000;
+/// The allowance of a second is so many times the base size. That is usually 6,000 leaves of pods.
+const ALLOWANCE_BASES: usize = 4;
 /// The allowance of so many seconds can be saved up.
-const CREDIT_S: usize = 10;
+const CREDIT_S: usize = 30;
 /// The target grows by one part in so many of the bytes that are missed beyond the allowance.
 const GROWTH_SHARE: usize = 4;
 
@@ -23,15 +25,15 @@ pub(super) struct CacheTarget {
     base_bytes: usize,
     bytes_max: usize,
     bytes: usize,
-    /// What is saved up of the allowance. That of a second is the base size, which is usually 1,500
-    /// leaves of pods.
+    /// What is saved up of the allowance.
     credit_bytes: usize,
     credited: Tick,
 }
 
 impl CacheTarget {
     pub(super) fn new(base_bytes: usize, bytes_max: usize) -> CacheTarget {
-        let (bytes, credit_bytes) = (base_bytes.min(bytes_max), CREDIT_S * base_bytes);
+        let bytes = base_bytes.min(bytes_max);
+        let credit_bytes = CREDIT_S * ALLOWANCE_BASES * base_bytes;
         CacheTarget { base_bytes, bytes_max, bytes, credit_bytes, credited: Tick(0) }
     }
 
@@ -58,7 +60,7 @@ impl CacheTarget {
 
     /// Since the last call, point reads have hit `saved_bytes` that the base size would miss.
     pub(super) fn advance(&mut self, now: Tick, saved_bytes: usize) {
-        let per_second = self.base_bytes;
+        let per_second = ALLOWANCE_BASES * self.base_bytes;
         let passed_ns = now.since(std::mem::replace(&mut self.credited, now));
         let earned = u128::from(passed_ns) * per_second as u128 / NS_PER_S;
         let credit = self.credit_bytes.saturating_add(earned.try_into().unwrap_or(usize::MAX));
@@ -90,9 +92,10 @@ mod tests {
     #[test]
     fn it_grows_only_while_misses_are_expensive() {
         let mut target = CacheTarget::new(96 * MIB, 3_000 * MIB);
-        assert_eq!(miss(&mut target, 1_400, 600), 96);
-        assert!((800..1_100).contains(&miss(&mut target, 5_000, 20)), "{target:?}");
-        assert_eq!(miss(&mut target, 5_000, 60), 3_000);
+        assert_eq!(miss(&mut target, 6_000, 600), 96);
+        assert_eq!(miss(&mut target, 12_000, 30), 96);
+        assert!((800..950).contains(&miss(&mut target, 12_000, 10)), "{target:?}");
+        assert_eq!(miss(&mut target, 12_000, 60), 3_000);
         assert_eq!(miss(&mut target, 1_000, 120), 96);
     }
 
@@ -100,15 +103,15 @@ mod tests {
     fn bursts_do_not_make_it_grow() {
         let mut target = CacheTarget::new(96 * MIB, 3_000 * MIB);
         for _ in 0..20 {
-            assert_eq!([miss(&mut target, 4_000, 3), miss(&mut target, 500, 9)], [96, 96]);
+            assert_eq!([miss(&mut target, 12_000, 20), miss(&mut target, 500, 30)], [96, 96]);
         }
     }
 
     #[test]
     fn it_stays_large_while_a_small_cache_would_miss_much() {
         let mut target = CacheTarget::new(96 * MIB, 1_000 * MIB);
-        assert_eq!(miss(&mut target, 5_000, 30), 1_000);
-        let after = [3_200, 1_000].map(|saved_leaves| {
+        assert_eq!(miss(&mut target, 12_000, 60), 1_000);
+        let after = [13_000, 4_000].map(|saved_leaves| {
             (0..60)
                 .for_each(|_| target.advance(target.credited.plus_ms(1_000), saved_leaves << 16));
             target.bytes() / MIB
@@ -119,10 +122,10 @@ mod tests {
     #[test]
     fn it_stays_below_an_upper_bound_that_changes() {
         let mut target = CacheTarget::new(96 * MIB, 32 * MIB);
-        assert_eq!(miss(&mut target, 5_000, 30), 32);
+        assert_eq!(miss(&mut target, 12_000, 60), 32);
         target.set_bytes_max(1_000 * MIB);
         assert_eq!(target.bytes(), 96 * MIB);
-        assert_eq!(miss(&mut target, 5_000, 30), 1_000);
+        assert_eq!(miss(&mut target, 12_000, 60), 1_000);
         target.set_bytes_max(64 * MIB);
         assert_eq!(target.bytes(), 64 * MIB);
     }

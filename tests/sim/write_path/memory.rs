@@ -65,7 +65,7 @@ fn gets_at_a_high_rate_grow_the_cache_and_lists_do_not() {
     }
     get_each(&mut rig);
     assert!(held(&rig)[2] <= 16, "a burst has grown it: {:?}", held(&rig));
-    (0..12).for_each(|_| get_each(&mut rig));
+    (0..90).for_each(|_| get_each(&mut rig));
     assert_eq!(held(&rig)[2], 38);
 }
 

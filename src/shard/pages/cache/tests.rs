@@ -93,8 +93,9 @@ fn it_grows_for_point_reads_at_a_high_rate_and_shrinks_after_them() {
         read(&mut cache, 0..2_000, Point);
         wait(&mut cache, 1_000);
     }
-    let CacheStats { hits, misses, .. } = cache.stats();
-    assert!(hits == 200_000 && misses < 14_000, "{misses} misses");
+    let misses = cache.stats().misses;
+    read(&mut cache, 0..2_000, Point);
+    assert_eq!(cache.stats().misses, misses);
     for second in 0..60 {
         read(&mut cache, 20 * second..20 * second + 20, Point);
         wait(&mut cache, 1_000);
@@ -121,7 +122,7 @@ fn idle_pages_leave_until_few_are_left() {
 #[test]
 fn it_shrinks_to_a_lower_bound_slice_by_slice() {
     let mut cache = cache(100, 100_000, 0);
-    (0..10).for_each(|_| read(&mut cache, 0..2_000, Point));
+    (0..20).for_each(|_| read(&mut cache, 0..2_000, Point));
     assert_eq!(cache.by_unit.len(), 2_000);
     cache.set_bytes_max(30 * PAGE_BYTES);
     wait(&mut cache, 0);
