@@ -29,8 +29,10 @@ const PROBATION_SHARE: usize = 2;
 /// Idle pages stay while the cache has less than one part in so many of its base size. So the few
 /// calls to a quiet store do not wait for the disk.
 const IDLE_SHARE: usize = 8;
-/// The cache looks so many times for idle pages within the time after which they are.
-const IDLE_LOOKS: u64 = 4;
+/// A page that no point read has come back to is idle after one part in so many of the usual time.
+const UNPROVEN_IDLE_SHARE: u64 = 3;
+/// The cache looks so many times for idle pages within the usual time.
+const IDLE_LOOKS: u64 = 6;
 /// Uses within so long of a page's arrival belong to the call that brought it.
 const SAME_CALL_NS: u64 = 100_000_000;
 /// Pages that are looked at in one step while the cache shrinks.
@@ -62,7 +64,7 @@ pub(super) struct CacheSettings {
     pub(super) bytes_max: usize,
     /// It keeps so many pages however large they are.
     pub(super) pages_min: usize,
-    /// A page leaves when it was unused for so long.
+    /// A page leaves when it was unused for so long, or sooner.
     pub(super) idle_ms: u64,
 }
 
@@ -100,6 +102,15 @@ struct CacheSlot {
     last_used: Cell<Tick>,
     /// The cache's traffic at that time.
     traffic: Cell<usize>,
+}
+
+impl CacheSlot {
+    /// When it has been unused for long enough to leave.
+    fn idle_at(&self, idle_ms: u64) -> Tick {
+        let is_proven = self.is_protected || self.usage.get() == PageUse::Reused;
+        let share = if is_proven { 1 } else { UNPROVEN_IDLE_SHARE };
+        self.last_used.get().plus_ms(idle_ms / share)
+    }
 }
 
 /// The unit and the entry of a page. It may be gone.
@@ -305,7 +316,7 @@ impl Cache {
     fn remove_idle(&mut self) -> usize {
         let is_idle = |(unit, entry): &&QueuePlace| {
             let slot = self.by_unit.get(unit).filter(|slot| slot.entry == *entry);
-            slot.is_some_and(|slot| slot.last_used.get().plus_ms(self.idle_ms) <= self.now)
+            slot.is_some_and(|slot| slot.idle_at(self.idle_ms) <= self.now)
         };
         let places = self.probation.iter().chain(&self.protected);
         let idle: Vec<QueuePlace> = places.filter(is_idle).take(SHRINK_SLICE).copied().collect();

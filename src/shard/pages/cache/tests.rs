@@ -120,6 +120,16 @@ fn idle_pages_leave_until_few_are_left() {
 }
 
 #[test]
+fn pages_that_were_read_only_once_leave_sooner() {
+    let mut cache = cache(800, 800, 0);
+    read(&mut cache, 0..500, Point);
+    wait(&mut cache, 1_000);
+    read(&mut cache, 0..200, Point);
+    (0..IDLE_MS / 2_000).for_each(|_| wait(&mut cache, 1_000));
+    assert!(holds_all(&cache, 0..200) && cache.by_unit.len() == 200);
+}
+
+#[test]
 fn it_shrinks_to_a_lower_bound_slice_by_slice() {
     let mut cache = cache(100, 100_000, 0);
     (0..20).for_each(|_| read(&mut cache, 0..2_000, Point));
