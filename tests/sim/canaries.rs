@@ -18,7 +18,7 @@ use ringbolt::sim::{group, world};
 
 use crate::seeds::first_line;
 
-const CANARIES: [Canary; 22] = [
+const CANARIES: [Canary; 23] = [
     Canary::AcknowledgedBeforeSync,
     Canary::SuperblockBeforePages,
     Canary::LogReleasedEarly,
@@ -30,6 +30,7 @@ const CANARIES: [Canary; 22] = [
     Canary::PatchIgnored,
     Canary::ValueFreedEarly,
     Canary::WindowIgnored,
+    Canary::MovedWatcherSkipsAhead,
     Canary::AcknowledgementOvertakesEntry,
     Canary::VoteBeforeDurable,
     Canary::ReplacedEntryAnswered,
