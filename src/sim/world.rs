@@ -213,7 +213,6 @@ pub fn run(seed: u64, sink: Option<fn(&str)>) -> WorldReport {
     if plan.node.quota_bytes.is_some() {
         workload.play_kubernetes();
     }
-    let cores = usize::from(plan.cores);
     let mut world = World {
         prng,
         clock,
@@ -228,8 +227,8 @@ pub fn run(seed: u64, sink: Option<fn(&str)>) -> WorldReport {
         calls: 0,
         given_up: BTreeMap::new(),
         observed: 0,
-        stepping: vec![false; cores],
-        waking: vec![None; cores],
+        stepping: vec![false; plan.cores.into()],
+        waking: vec![None; plan.cores.into()],
         is_busy: false,
         topic,
         reshards: reshards::drawn(seed),

@@ -6,7 +6,8 @@
 //! connections carry nearly all of its load. So a busy connection takes an idler core as its new
 //! home, and a very busy one leaves its TLS to a second core.
 //!
-//! Invariant: under a steady load the connections stop moving.
+//! Invariants:
+//! - Under a steady load the connections stop moving.
 //!
 //! Tests: tests.rs.
 

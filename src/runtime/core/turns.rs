@@ -25,11 +25,11 @@ pub(super) struct TurnQueue {
     queued: Cell<u64>,
 }
 
-type WaitingTurn = (Rc<Place>, Waker);
+type WaitingTurn = (Rc<TurnPlace>, Waker);
 
 /// What the queue knows of one connection.
 #[derive(Default)]
-struct Place {
+struct TurnPlace {
     state: Cell<TurnState>,
     last_turn_ns: Cell<u64>,
 }
@@ -65,7 +65,7 @@ impl TurnQueue {
         work: impl Future<Output = T>,
         charge: impl Fn(u64),
     ) -> T {
-        let (mut work, place) = (pin!(work), Rc::<Place>::default());
+        let (mut work, place) = (pin!(work), Rc::<TurnPlace>::default());
         poll_fn(|cx| {
             match place.state.get() {
                 TurnState::Waiting => return Poll::Pending,
@@ -86,7 +86,7 @@ impl TurnQueue {
     }
 
     /// A turn is due when it would end if all that wait shared half of the core evenly.
-    fn enqueue(&self, place: &Rc<Place>, task: &Waker, now: Tick) {
+    fn enqueue(&self, place: &Rc<TurnPlace>, task: &Waker, now: Tick) {
         let mut waiting = self.waiting.borrow_mut();
         let shared_ns = place.last_turn_ns.get().min(ROUND_NS) * 2 * waiting.len() as u64;
         let number = self.queued.replace(self.queued.get() + 1);
