@@ -93,7 +93,9 @@ fn it_grows_for_point_reads_at_a_high_rate_and_shrinks_after_them() {
         read(&mut cache, 0..2_000, Point);
         wait(&mut cache, 1_000);
     }
-    let misses = cache.stats().misses;
+    // Without growth, all 200,000 reads would miss.
+    let CacheStats { hits, misses, .. } = cache.stats();
+    assert!(hits == 200_000 && misses < 28_000, "{misses} misses");
     read(&mut cache, 0..2_000, Point);
     assert_eq!(cache.stats().misses, misses);
     for second in 0..60 {
