@@ -322,7 +322,7 @@ impl TreeWalk {
         let (shard, mut codec) = (self.owner.shard, None);
         for (page, height) in pages.iter().filter(|(_, height)| *height > 0) {
             let codec = codec.get_or_insert_with(|| Codec::new(self.owner, tree::FORM));
-            let branch = codec.open(*page, &files.read(shard, page.extent())?);
+            let branch = codec.open(*page, &files.read(shard, page.extent())?.into());
             let branch = branch.map_err(|damage| damaged(shard, &damage.to_string()))?;
             let children = tree::references(&branch).map_err(|what| damaged(shard, what.0))?;
             self.below.extend(children.into_iter().map(|child| (child, height - 1)));

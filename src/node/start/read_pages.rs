@@ -43,7 +43,7 @@ impl<'a> ReadPages<'a> {
         let file = self.file;
         let stored = self.files.read(file, at.extent());
         let stored = stored.map_err(|cause| Refused::Unreadable { file, cause })?;
-        let page = self.codec.borrow_mut().open(at, &stored);
+        let page = self.codec.borrow_mut().open(at, &stored.into());
         page.map_err(|damage| Refused::Damaged { file, what: damage.to_string() })
     }
 }

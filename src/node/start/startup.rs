@@ -266,7 +266,8 @@ impl FoundStore {
 fn is_gone(files: &dyn PageMedium, whose: &Ownership, damage: Damage) -> bool {
     damage.page.is_some_and(|(shard, page)| {
         let mut codec = Codec::new(PageOwner { data_dir: whose.store, shard }, tree::FORM);
-        files.read(FileId(shard), page.extent()).is_ok_and(|bytes| codec.open(page, &bytes).is_ok())
+        let stored = files.read(FileId(shard), page.extent());
+        stored.is_ok_and(|stored| codec.open(page, &stored.into()).is_ok())
     })
 }
 

@@ -165,7 +165,7 @@ struct Read<'a> {
 impl Pages for Read<'_> {
     fn page(&self, at: PageRef) -> Option<Bytes> {
         let stored = self.disk.read(self.file, at.extent()).expect("a page");
-        Some(self.codec.borrow_mut().open(at, &stored).expect("an intact page"))
+        Some(self.codec.borrow_mut().open(at, &stored.into()).expect("an intact page"))
     }
 
     fn holds(&self, _: PageRef) -> bool {

@@ -163,7 +163,8 @@ impl PageDisk {
         let (offset, work) = match action {
             PageAction::Read { extent, .. } => {
                 let len = usize::try_from(extent.bytes()).expect("a page fits memory");
-                (extent.offset(), RingWork::Read(Aligned::new(len), 0))
+                let memory = if is_direct { Aligned::new(len) } else { Aligned::anywhere(len) };
+                (extent.offset(), RingWork::Read(memory, 0))
             }
             PageAction::Write { unit, blocks } => {
                 (u64::from(unit) * UNIT_BYTES, RingWork::Write(blocks, 0))

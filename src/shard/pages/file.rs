@@ -309,9 +309,9 @@ impl PageFile {
     pub fn on_read(
         &mut self,
         token: Token,
-        result: Result<&[u8], DiskFault>,
+        result: Result<Bytes, DiskFault>,
     ) -> Result<ReadOutcome, PageFault> {
-        self.end_read(token, |codec, at| result.map(|bytes| codec.open(at, bytes)))
+        self.end_read(token, |codec, at| result.map(|bytes| codec.open(at, &bytes)))
     }
 
     /// Takes what a read brought, if no request waits for it. [`PageFile::open_deferred`] ends the

@@ -51,6 +51,9 @@ const SAMPLE_PIECE_BYTES: usize = 1 << 10;
 const BLOCK_END_BYTES: usize = 32;
 /// A page has to be so many times its sample to be judged by it.
 const SAMPLED_TIMES: usize = 4;
+/// A page of so many bytes keeps the memory that it was read into. That has up to two blocks more,
+/// which the cache does not count.
+const UNCOPIED_BYTES_MIN: usize = 32 << 10;
 
 /// Whose pages these are: part of every header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -306,11 +309,12 @@ impl Codec {
         self.compressor.compress2(&mut self.scratch, &self.folded).is_ok()
     }
 
-    /// The page that `at` refers to, checked, from what stands in its extent.
+    /// The page that `at` refers to, checked, from what stands in its extent. A large page that is
+    /// not compressed shares that memory.
     ///
     /// # Errors
     /// What stands there is not that page.
-    pub fn open(&mut self, at: PageRef, bytes: &[u8]) -> Result<Bytes, PageDamage> {
+    pub fn open(&mut self, at: PageRef, bytes: &Bytes) -> Result<Bytes, PageDamage> {
         let stored = bytes.get(..at.stored as usize).ok_or(PageDamage::Short)?;
         if crc32c(stored) != at.checksum {
             return Err(self.diagnose(at, stored));
@@ -323,6 +327,7 @@ impl Codec {
             return Err(PageDamage::Body);
         }
         let expanded = match found.form {
+            RAW if logical >= UNCOPIED_BYTES_MIN => bytes.slice_ref(body),
             RAW => Bytes::copy_from_slice(body),
             ZSTD => {
                 let mut out = Vec::with_capacity(logical);

@@ -230,7 +230,7 @@ impl Rig {
         match action {
             PageAction::Read { extent, .. } => {
                 let bytes = result.map(|()| self.disk.read(extent).to_vec());
-                let read = self.file.on_read(token, bytes.as_deref().map_err(|fault| *fault))?;
+                let read = self.file.on_read(token, bytes.map(Bytes::from))?;
                 self.reads.push(read);
             }
             action => {

@@ -136,7 +136,7 @@ impl ShardSource {
         result: Result<Bytes, DiskFault>,
         out: &mut Vec<ReshardOp>,
     ) -> Result<(), ReshardError> {
-        let read = self.file.on_read(token, result.as_deref().map_err(|fault| *fault));
+        let read = self.file.on_read(token, result);
         let read = read.map_err(|fault| ReshardError::Fault { side: Side::Old, fault })?;
         self.awaits.take_if(|awaited| awaited.is_none_or(|awaited| awaited == read.page()));
         self.submit_pending(out);

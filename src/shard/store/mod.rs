@@ -458,7 +458,7 @@ impl Store {
         result: Result<Bytes, DiskFault>,
         out: &mut Vec<PageOp>,
     ) -> Result<ReadOutcome, PageFault> {
-        let read = self.file.on_read(token, result.as_deref().map_err(|fault| *fault));
+        let read = self.file.on_read(token, result);
         self.file.submit_pending(out);
         read
     }

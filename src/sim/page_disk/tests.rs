@@ -276,7 +276,7 @@ impl Store {
             let Input::PageRead(SHARD, token, Ok(bytes)) = self.disk.finish(SHARD, token) else {
                 panic!("a read was begun");
             };
-            let read = self.file.on_read(token, Ok(&bytes));
+            let read = self.file.on_read(token, Ok(bytes));
             read.unwrap_or_else(|fault| panic!("{fault}"));
             assert_eq!(self.file.page(*at).expect("just read"), content(*seed));
         }

@@ -43,7 +43,7 @@ pub fn run(data: &[u8]) -> bool {
         put_number(&mut at, 12, &crc32c::crc32c(&bytes).to_le_bytes());
     }
     let Ok(at) = PageRef::decode(&at) else { return false };
-    match Codec::new(OURS, FORM).open(at, &bytes) {
+    match Codec::new(OURS, FORM).open(at, &bytes.into()) {
         Ok(page) => {
             assert_eq!(page.len(), at.logical as usize);
             true

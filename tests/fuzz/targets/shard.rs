@@ -174,7 +174,8 @@ impl Pages for File<'_> {
     fn page(&self, at: PageRef) -> Option<Bytes> {
         let bytes = self.0.get(at.unit as usize * UNIT..)?;
         let place = PageOwner { data_dir: OURS.data_dir, shard: OURS.shard };
-        Some(Codec::new(place, tree::FORM).open(at, bytes).expect("a page of an intact file"))
+        let page = Codec::new(place, tree::FORM).open(at, &Bytes::copy_from_slice(bytes));
+        Some(page.expect("a page of an intact file"))
     }
 
     fn holds(&self, _: PageRef) -> bool {

@@ -49,7 +49,7 @@ fn pages() {
         let mut bytes = joined(&blocks);
         mutate(&mut bytes[..at.stored as usize], &mut prng);
         at.checksum = crc32c::crc32c(&bytes[..at.stored as usize]);
-        if let Ok(page) = codec.open(at, &bytes) {
+        if let Ok(page) = codec.open(at, &bytes.into()) {
             assert_eq!(page.len(), at.logical as usize);
             accepted += 1;
         }

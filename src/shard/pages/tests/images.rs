@@ -3,11 +3,17 @@
 use super::*;
 use crate::base::limits::{PAGE_LOGICAL_BYTES_MAX, PAGE_PACK_BYTES};
 
-fn sealed(codec: &mut Codec, logical: &[u8]) -> (PageRef, Vec<u8>) {
+fn sealed(codec: &mut Codec, logical: &[u8]) -> (PageRef, Bytes) {
     let packed = codec.pack(logical);
     let extent = Extent { unit: 40, units: packed.units() };
     let (at, blocks) = packed.seal(extent, 9);
-    (at, joined(&blocks))
+    (at, joined(&blocks).into())
+}
+
+fn changed(bytes: &Bytes, change: impl FnOnce(&mut [u8])) -> Bytes {
+    let mut bytes = bytes.to_vec();
+    change(&mut bytes);
+    bytes.into()
 }
 
 #[test]
@@ -59,6 +65,16 @@ fn what_does_not_compress_takes_no_unit_more() {
 }
 
 #[test]
+fn what_does_not_compress_is_not_copied_unless_it_would_keep_much_padding() {
+    let mut codec = Codec::new(place(), PLAIN);
+    for (len, is_shared) in [(100, false), (4_000, false), (61_500, true)] {
+        let (at, bytes) = sealed(&mut codec, &content(3, len));
+        let page = codec.open(at, &bytes).expect("an intact page");
+        assert_eq!(bytes.as_ptr_range().contains(&page.as_ptr()), is_shared, "{len} B");
+    }
+}
+
+#[test]
 fn a_page_of_noise_with_some_text_in_it_is_compressed() {
     let mut codec = Codec::new(place(), PLAIN);
     let noise = content(3, logical_bytes_in(24));
@@ -73,11 +89,10 @@ fn a_page_of_noise_with_some_text_in_it_is_compressed() {
 fn every_flipped_bit_is_found() {
     let mut codec = Codec::new(place(), PLAIN);
     for seed in [1, 3] {
-        let (at, mut bytes) = sealed(&mut codec, &content(seed, 5_000));
+        let (at, bytes) = sealed(&mut codec, &content(seed, 5_000));
         for bit in 0..at.stored as usize * 8 {
-            bytes[bit / 8] ^= 1 << (bit % 8);
-            assert!(codec.open(at, &bytes).is_err(), "bit {bit} of seed {seed}");
-            bytes[bit / 8] ^= 1 << (bit % 8);
+            let flipped = changed(&bytes, |bytes| bytes[bit / 8] ^= 1 << (bit % 8));
+            assert!(codec.open(at, &flipped).is_err(), "bit {bit} of seed {seed}");
         }
         assert!(codec.open(at, &bytes).is_ok());
     }
@@ -88,11 +103,10 @@ fn the_damage_is_told() {
     let mut codec = Codec::new(place(), PLAIN);
     let logical = content(1, 9_000);
     let (at, bytes) = sealed(&mut codec, &logical);
-    assert_eq!(codec.open(at, &bytes[..at.stored as usize - 1]), Err(PageDamage::Short));
-    assert_eq!(codec.open(at, &vec![0; bytes.len()]), Err(PageDamage::NoPage));
-    let mut changed = bytes.clone();
-    changed[60] ^= 1;
-    assert_eq!(codec.open(at, &changed), Err(PageDamage::Changed { sequence: 9 }));
+    assert_eq!(codec.open(at, &bytes.slice(..at.stored as usize - 1)), Err(PageDamage::Short));
+    assert_eq!(codec.open(at, &changed(&bytes, |bytes| bytes.fill(0))), Err(PageDamage::NoPage));
+    let flipped = changed(&bytes, |bytes| bytes[60] ^= 1);
+    assert_eq!(codec.open(at, &flipped), Err(PageDamage::Changed { sequence: 9 }));
 
     let elsewhere = PageRef { unit: 41, ..at };
     let misplaced = PageDamage::Misplaced { shard: IDENTITY.shard, unit: 40 };
@@ -102,8 +116,7 @@ fn the_damage_is_told() {
     let mut foreign = Codec::new(PageOwner { data_dir: 1, ..place() }, PLAIN);
     assert_eq!(foreign.open(at, &bytes), Err(PageDamage::Foreign));
 
-    let mut newer = bytes.clone();
-    newer[8] = 3;
+    let newer = changed(&bytes, |bytes| bytes[8] = 3);
     let checksum = crc32c::crc32c(&newer[..at.stored as usize]);
     assert_eq!(codec.open(PageRef { checksum, ..at }, &newer), Err(PageDamage::Version(3)));
 }
@@ -114,8 +127,7 @@ fn a_body_expands_to_what_the_reference_says_or_not_at_all() {
     // A valid frame of zstd whose page is larger than its header and reference admit.
     let (at, bytes) = sealed(&mut codec, &[1; 100_000]);
     for logical in [1_u32, 99_999, 100_001] {
-        let mut lying = bytes.clone();
-        lying[40..44].copy_from_slice(&logical.to_le_bytes());
+        let lying = changed(&bytes, |bytes| bytes[40..44].copy_from_slice(&logical.to_le_bytes()));
         let checksum = crc32c::crc32c(&lying[..at.stored as usize]);
         let reference = PageRef { logical, checksum, ..at };
         assert_eq!(codec.open(reference, &lying), Err(PageDamage::Body), "{logical}");

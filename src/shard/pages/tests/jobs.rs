@@ -21,7 +21,7 @@ fn read_all(rig: &mut Rig) -> usize {
         let bytes = Bytes::copy_from_slice(rig.disk.read(extent));
         match rig.file.defer_read(token, &bytes) {
             true => deferred += 1,
-            false => rig.reads.push(rig.file.on_read(token, Ok(&bytes)).expect("an intact page")),
+            false => rig.reads.push(rig.file.on_read(token, Ok(bytes)).expect("an intact page")),
         }
     }
     deferred

@@ -54,8 +54,8 @@ fn a_stale_block_of_the_kernels_cache_is_neither_served_nor_damage() {
     rig.submit_pending();
     assert_eq!(are_direct(&rig), [false]);
     let (op, _) = rig.pending.remove(0);
-    let stale = rig.disk.read(refs[0].extent()).to_vec();
-    assert_eq!(rig.file.on_read(op.token, Ok(&stale)), Ok(ReadOutcome::Repeated(refs[1])));
+    let stale = Bytes::copy_from_slice(rig.disk.read(refs[0].extent()));
+    assert_eq!(rig.file.on_read(op.token, Ok(stale)), Ok(ReadOutcome::Repeated(refs[1])));
     assert_eq!(rig.file.page(refs[1]), None);
     assert!(rig.file.request_page(refs[1]));
     rig.submit_pending();
