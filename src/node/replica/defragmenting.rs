@@ -33,6 +33,11 @@ impl Defragmenting {
         }
     }
 
+    /// Whether a client waits for its answer.
+    pub(super) fn is_awaited(&self) -> bool {
+        !self.calls.is_empty()
+    }
+
     pub(super) fn ended(&mut self, ctx: &mut StepContext, shard: ShardId, out: &mut Outbox) {
         self.shards.remove(&shard);
         self.answer(ctx, out);

@@ -415,6 +415,7 @@ impl Replica {
     fn begin_checkpoint(&mut self, ctx: &mut StepContext, out: &mut Outbox) -> bool {
         let is_awaited = self.pruning.is_awaited(ctx.now)
             || self.lending.is_awaited()
+            || self.defragmenting.is_awaited()
             || self.reclaiming.is_under_way();
         ctx.shared.store.set_checkpoint_awaited(is_awaited);
         // Within the replay of a start a shard may be ahead of what is published. A change of

@@ -228,9 +228,10 @@ fn a_defragmentation_is_answered_after_its_checkpoint_or_after_four_seconds() {
     let call = rig.call(0, Request::Defragment);
     rig.run();
     rig.pass(3_000);
-    assert!(rig.reply(call).is_none());
+    assert!(rig.reply(call).is_none() && rig.machine.shared.store.is_checkpoint_awaited());
     rig.pass(1_600);
     assert!(rig.reply(call).is_some_and(|reply| reply.is_ok()));
+    assert!(!rig.machine.shared.store.is_checkpoint_awaited());
 }
 
 #[test]
