@@ -80,6 +80,12 @@ impl MemoryFlags {
         usual.saturating_add(LARGEST_VALUES_HELD * large)
     }
 
+    /// Whether the flags give the caches more of so many bytes than the defaults do.
+    #[must_use]
+    pub fn raises_caches(&self, usable_bytes: u64) -> bool {
+        self.sizes(usable_bytes).buffers != MemoryBudget::new(usable_bytes)
+    }
+
     fn caches(&self, budget: MemoryBudget) -> (u64, u64) {
         let page_cache = self.page_cache_bytes.unwrap_or(budget.page_cache_bytes());
         (page_cache, self.memtable_bytes.unwrap_or(budget.memtable_bytes()))

@@ -26,6 +26,8 @@ const SHRINK_TIME: Duration = Duration::from_secs(10);
 const MEASURE_EVERY: Duration = Duration::from_secs(2);
 /// The sizes follow the free memory in steps of one part in so many, so that they do not flap.
 const STEP_SHARE: u64 = 4;
+/// Up to one part in so many of the limit may be the kernel's own, and is taken for no neighbour.
+const KERNEL_SHARE: u64 = 8;
 
 /// The sizes for a process that may use so many bytes. The log gets them, too.
 pub(super) fn size_caches(flags: &MemoryFlags, usable_bytes: u64) -> MemorySizes {
@@ -100,7 +102,7 @@ impl MemoryKeeper {
         self.measure_in = MEASURE_EVERY;
         let Some(free) = self.limits.measure() else { return };
         let planned = self.sizes.usable_bytes;
-        let usable = usable_bytes(free, memory::own_bytes(), planned);
+        let usable = usable_bytes(&self.server.memory.0, free, memory::own_bytes(), planned);
         if usable != planned {
             self.resize(usable);
         }
@@ -132,10 +134,18 @@ impl MemoryKeeper {
 }
 
 /// The memory that a member plans with, if it holds `own_bytes` and has planned with `planned`.
-/// That is all that it is allowed, unless others have taken much of it. The caches get less than a
-/// quarter of the result, so what is free may count twice.
-fn usable_bytes(memory: FreeMemory, own_bytes: u64, planned: u64) -> u64 {
-    let within_reach = own_bytes.saturating_add(memory.free_bytes.saturating_mul(2));
+/// That is all that it is allowed, unless others have taken much of it.
+///
+/// By default the caches get less than a quarter of the result, so what is free may count twice.
+/// Flags can give them nearly all of it. Then others keep room to double, or half of what is left.
+fn usable_bytes(flags: &MemoryFlags, memory: FreeMemory, own_bytes: u64, planned: u64) -> u64 {
+    let left = own_bytes.saturating_add(memory.free_bytes);
+    let others = memory.allowed_bytes.saturating_sub(left);
+    let has_neighbour = others > memory.allowed_bytes / KERNEL_SHARE;
+    let within_reach = match has_neighbour && flags.raises_caches(left) {
+        true => left - others.min(left / 2),
+        false => left.saturating_add(memory.free_bytes),
+    };
     let is_near = within_reach.abs_diff(planned) <= planned / STEP_SHARE;
     let usable =
         if is_near && within_reach < memory.allowed_bytes { planned } else { within_reach };
@@ -149,7 +159,22 @@ mod tests {
     /// All in MiB.
     fn usable(allowed: u64, free: u64, own: u64, planned: u64) -> u64 {
         let memory = FreeMemory { allowed_bytes: allowed << 20, free_bytes: free << 20 };
-        usable_bytes(memory, own << 20, planned << 20) >> 20
+        usable_bytes(&MemoryFlags::default(), memory, own << 20, planned << 20) >> 20
+    }
+
+    #[test]
+    fn a_cache_that_a_flag_has_raised_leaves_room_for_a_growing_neighbour() {
+        let flags = MemoryFlags { page_cache_bytes: Some(1 << 30), ..MemoryFlags::default() };
+        let (allowed_bytes, rest_bytes) = (2_048 << 20, 200 << 20);
+        let mut planned = allowed_bytes;
+        for neighbour_bytes in (0..=1_600).step_by(200).map(|mib| mib << 20) {
+            let own_bytes = flags.sizes(planned).page_cache_bytes + rest_bytes;
+            assert!(own_bytes + neighbour_bytes < allowed_bytes, "{neighbour_bytes} B");
+            let free_bytes = allowed_bytes - own_bytes - neighbour_bytes;
+            let memory = FreeMemory { allowed_bytes, free_bytes };
+            planned = usable_bytes(&flags, memory, own_bytes, planned);
+            assert!(neighbour_bytes > 200 << 20 || planned == allowed_bytes);
+        }
     }
 
     #[test]
