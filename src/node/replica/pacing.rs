@@ -1,15 +1,17 @@
 //! Lets writes gather before the next entry, while the member is busy.
 //!
 //! Each entry costs every member the same wake-ups, messages and sync, however few writes it has.
-//! So a busy leader starts its entries up to 4 ms apart. It never waits for more writes than are
-//! usually under way at once, because clients that wait for their answers send no more.
+//! So a busy leader starts its entries further apart the busier it is, up to 8 ms. It never waits
+//! for more writes than are usually under way at once, because clients that wait for their answers
+//! send no more.
 
 use crate::base::Tick;
 
 /// The longest time from one entry to the next that writes wait for.
-const GAP_NS_MAX: u64 = 4_000_000;
-/// The gap is at most this time divided by the number of waiting writes.
-const WAIT_BUDGET_NS: u64 = 16_000_000;
+const GAP_NS_MAX: u64 = 8_000_000;
+/// With more waiting writes than this, the gap falls with the square of their number. A large entry
+/// gains little from growing further.
+const FULL_GAP_WRITES_MAX: u64 = 8;
 /// The load is measured for so long.
 const WINDOW_MS: u64 = 250;
 /// The usual number of concurrent writes is their mean, rounded up from one part in so many. So a
@@ -21,13 +23,25 @@ const ROUNDING_SHARE: u64 = 8;
 pub struct PacingThreshold {
     /// Writes per second.
     pub writes_per_s: u64,
-    /// The part of the time for which the core of the log is awake.
+    /// The part of the time for which the core of the log is awake. The gap grows from nothing
+    /// there to its full length at twice as much.
     pub awake_percent: u64,
 }
 
 impl Default for PacingThreshold {
     fn default() -> PacingThreshold {
-        PacingThreshold { writes_per_s: 750, awake_percent: 20 }
+        PacingThreshold { writes_per_s: 750, awake_percent: 15 }
+    }
+}
+
+impl PacingThreshold {
+    fn gap_ns(self, writes_per_s: u64, awake_percent: u64) -> u64 {
+        if writes_per_s < self.writes_per_s {
+            return 0;
+        }
+        let excess_percent = awake_percent.saturating_sub(self.awake_percent);
+        let gap_ns = (GAP_NS_MAX * excess_percent).checked_div(self.awake_percent);
+        gap_ns.map_or(GAP_NS_MAX, |gap_ns| gap_ns.min(GAP_NS_MAX))
     }
 }
 
@@ -48,7 +62,9 @@ struct PacingWindow {
 pub(super) struct EntryPacer {
     threshold: PacingThreshold,
     window: PacingWindow,
-    /// An entry waits only while it has fewer writes. 0 below the threshold.
+    /// What the load is worth. 0 below the threshold.
+    gap_ns: u64,
+    /// An entry waits only while it has fewer writes.
     wanted_writes: u64,
     last_entry: Tick,
     last_writes: u64,
@@ -61,6 +77,7 @@ impl EntryPacer {
         EntryPacer {
             threshold,
             window: PacingWindow::default(),
+            gap_ns: 0,
             wanted_writes: 0,
             last_entry: Tick(0),
             last_writes: 0,
@@ -76,7 +93,8 @@ impl EntryPacer {
     /// The time until which so many writes wait for further ones, if it is still ahead.
     pub(super) fn holds_until(&self, now: Tick, waiting: usize) -> Option<Tick> {
         let waiting = Some(waiting as u64).filter(|it| (1..self.wanted_writes).contains(it))?;
-        let due = self.last_entry.plus_ns(GAP_NS_MAX.min(WAIT_BUDGET_NS / waiting));
+        let gap_ns_max = GAP_NS_MAX * FULL_GAP_WRITES_MAX.pow(2) / waiting.pow(2);
+        let due = self.last_entry.plus_ns(self.gap_ns.min(gap_ns_max));
         (now < due).then_some(due)
     }
 
@@ -92,11 +110,10 @@ impl EntryPacer {
         }
         let passed_ms = now.since(window.since) / 1_000_000;
         let awake_ms = awake_ns.saturating_sub(window.awake_ns) / 1_000_000;
-        let is_busy = window.writes * 1_000 / passed_ms >= self.threshold.writes_per_s
-            && awake_ms * 100 / passed_ms >= self.threshold.awake_percent;
+        self.gap_ns =
+            self.threshold.gap_ns(window.writes * 1_000 / passed_ms, awake_ms * 100 / passed_ms);
         let usual = (ROUNDING_SHARE * window.concurrent).saturating_sub(window.entries);
-        let usual = usual.div_ceil(ROUNDING_SHARE * window.entries);
-        self.wanted_writes = if is_busy { usual } else { 0 };
+        self.wanted_writes = usual.div_ceil(ROUNDING_SHARE * window.entries);
         self.window = PacingWindow { since: now, awake_ns, ..PacingWindow::default() };
     }
 }
@@ -174,6 +191,16 @@ mod tests {
             assert!(paced.entries * 2 < plain.entries, "{paced:?}, {plain:?}");
             assert!(paced.longest_us <= GAP_NS_MAX / 1_000 + COMMIT_US, "{paced:?}");
         }
+    }
+
+    #[test]
+    fn the_gap_grows_with_the_load_of_the_core() {
+        let entries_per_s = [18, 24, 32, 90].map(|awake_percent| {
+            let load = Load { per_second: 900, clients: 0, awake_percent };
+            play(load, PacingThreshold::default()).entries / MEASURED_S
+        });
+        let [slight, some, much, full] = entries_per_s;
+        assert!(slight > 2 * some && some > much && much == full, "{entries_per_s:?}");
     }
 
     #[test]

@@ -40,5 +40,5 @@ fn only_a_member_whose_core_is_busy_paces_its_entries() {
         steady_puts(PacingThreshold { awake_percent: 0, ..Default::default() });
     assert!(plain >= 450 && paced <= 260, "{plain} and {paced} entries");
     // The gap, the log write, and the step that hears of it.
-    assert!(longest_ms <= 4 + 2 + 1, "{longest_ms} ms");
+    assert!(longest_ms <= 8 + 2 + 1, "{longest_ms} ms");
 }
