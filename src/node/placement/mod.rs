@@ -17,12 +17,11 @@ mod tests;
 use super::Topology;
 use crate::base::{CoreId, Tick};
 
-/// Connections spread when the cores together use this part of one processor for so long. Above it,
-/// queues on core 0 grow quickly. The time is short, so that a burst does not wait.
-const SPREAD_PERCENT: u64 = 75;
-const SPREAD_AFTER_MS: u64 = 50;
-/// While they are spread, the load is measured in periods of this length.
+/// The load is measured in periods of this length.
 const PERIOD_MS: u64 = 250;
+/// Connections spread when the cores together use this part of one processor for a period. Above
+/// it, queues on core 0 grow quickly. A shorter burst is not worth the wake-ups that follow.
+const SPREAD_PERCENT: u64 = 75;
 /// They gather when the cores together use less than this part of one processor, for so many
 /// periods in a row. The same load costs less on one core, so it will not spread them again.
 const GATHER_PERCENT: u64 = 60;
@@ -30,6 +29,8 @@ const GATHER_AFTER_PERIODS: u32 = 2;
 /// Both parts are divided by this on a machine so large that core 0 is no one's home. There, short
 /// queues are worth more than the CPU time of a few wake-ups.
 const LARGE_MACHINE_DIVISOR: u64 = 2;
+/// For the same reason, gathered connections spread there after so short a time.
+const LARGE_MACHINE_SPREAD_MS: u64 = 50;
 
 /// A connection whose home is core 0 counts as so many, because that core has the log too.
 const ORDERER_WEIGHT: u32 = 2;
@@ -148,7 +149,7 @@ fn home_cores(topology: &Topology, beside_orderer: &[CoreId]) -> Vec<HomeCore> {
 pub struct Placer {
     cores: Vec<CoreLoad>,
     homes: Vec<HomeCore>,
-    divisor: u64,
+    is_large: bool,
     measured_at: Tick,
     period: u64,
     is_spread: bool,
@@ -167,7 +168,7 @@ impl Placer {
         Placer {
             cores: topology.all_cores().map(load).collect(),
             homes: home_cores(topology, beside_orderer),
-            divisor: if topology.serves(Topology::ORDERER) { 1 } else { LARGE_MACHINE_DIVISOR },
+            is_large: !topology.serves(Topology::ORDERER),
             measured_at: Tick(0),
             period: 1,
             is_spread: false,
@@ -204,7 +205,8 @@ impl Placer {
     /// When the load has to be measured next.
     #[must_use]
     pub fn due(&self) -> Tick {
-        self.measured_at.plus_ms(if self.is_spread { PERIOD_MS } else { SPREAD_AFTER_MS })
+        let is_eager = self.is_large && !self.is_spread;
+        self.measured_at.plus_ms(if is_eager { LARGE_MACHINE_SPREAD_MS } else { PERIOD_MS })
     }
 
     /// Takes the times of all cores, when that is due.
@@ -220,12 +222,13 @@ impl Placer {
             load.times = times;
         }
         let percent: u64 = self.cores.iter().map(|load| load.awake_percent).sum();
+        let divisor = if self.is_large { LARGE_MACHINE_DIVISOR } else { 1 };
         if self.is_spread {
-            let is_quiet = percent < GATHER_PERCENT / self.divisor;
+            let is_quiet = percent < GATHER_PERCENT / divisor;
             self.quiet_periods = if is_quiet { self.quiet_periods + 1 } else { 0 };
             self.is_spread = self.quiet_periods < GATHER_AFTER_PERIODS;
             self.period += 1;
-        } else if percent >= SPREAD_PERCENT / self.divisor {
+        } else if percent >= SPREAD_PERCENT / divisor {
             self.is_spread = true;
             self.quiet_periods = 0;
             // A number is skipped, because the usage of gathered connections is not of one period.

@@ -126,12 +126,14 @@ fn under_any_steady_load_the_connections_stop_moving() {
 }
 
 #[test]
-fn connections_spread_soon_and_gather_late() {
+fn connections_spread_after_a_period_and_gather_after_two() {
     let mut member = ModelMember::new(2, 0, &[(0, 0), (1, 0)]);
     // Milliseconds, the load of core 0, and the cores of the connections after that.
     for (ms, percent, cores) in [
         (1_000, 70, [0, 0]),
-        (40, 100, [0, 0]),
+        (100, 100, [0, 0]),
+        (150, 40, [0, 0]),
+        (240, 100, [0, 0]),
         (10, 100, [0, 1]),
         (1_000, 65, [0, 1]),
         (250, 40, [0, 1]),
@@ -143,6 +145,15 @@ fn connections_spread_soon_and_gather_late() {
         member.run(ms);
         assert_eq!(member.cores(), cores, "{ms} ms of {percent} %");
     }
+}
+
+#[test]
+fn on_a_large_machine_a_short_burst_spreads_them() {
+    let mut member = ModelMember::new(8, 0, &[(1, 0)]);
+    member.run(1_000);
+    member.own_percent = 40;
+    member.run(50);
+    assert_eq!(member.cores(), [1]);
 }
 
 #[test]
