@@ -85,12 +85,14 @@ impl TurnQueue {
         .await
     }
 
-    /// A turn is due when it would end if all that wait shared half of the core evenly.
+    /// A turn is due when it would end if all that wait shared half of the core evenly. If
+    /// they are overdue, its time counts from the first of them, or it could pass none.
     fn enqueue(&self, place: &Rc<TurnPlace>, task: &Waker, now: Tick) {
         let mut waiting = self.waiting.borrow_mut();
         let shared_ns = place.last_turn_ns.get().min(ROUND_NS) * 2 * waiting.len() as u64;
         let number = self.queued.replace(self.queued.get() + 1);
-        waiting.insert((now.plus_ns(shared_ns), number), (Rc::clone(place), task.clone()));
+        let from = waiting.first_key_value().map_or(now, |((due, _), _)| now.min(*due));
+        waiting.insert((from.plus_ns(shared_ns), number), (Rc::clone(place), task.clone()));
         place.state.set(TurnState::Waiting);
     }
 }
@@ -135,6 +137,12 @@ mod tests {
         let (rounds, gaps) = serve(&[[500_000; 40].as_slice(), &[10_000]].concat());
         assert!(rounds.iter().all(|round| *round <= 3 * ROUND_NS), "{rounds:?}");
         assert!(2 * gaps[40] < gaps[39], "{gaps:?}");
+    }
+
+    #[test]
+    fn a_short_turn_also_passes_long_ones_that_are_overdue() {
+        let (_, gaps) = serve(&[[4_000_000; 10].as_slice(), &[10_000]].concat());
+        assert!(2 * gaps[10] < gaps[9], "{gaps:?}");
     }
 
     #[test]
