@@ -54,13 +54,19 @@ pub struct MemorySizes {
 }
 
 impl MemoryFlags {
-    /// The sizes for a process that may use so many bytes. A cache that does not fit gets less than
-    /// its flag says, down to its default. The page cache gives way first.
+    /// The sizes for a process that may use so many bytes.
     #[must_use]
     pub fn sizes(&self, usable_bytes: u64) -> MemorySizes {
+        self.sizes_within(usable_bytes, usable_bytes)
+    }
+
+    /// The same, if caches that flags have raised must fit into `room_bytes`. One that does not fit
+    /// gets less than its flag says, down to its default. The page cache gives way first.
+    #[must_use]
+    pub fn sizes_within(&self, usable_bytes: u64, room_bytes: u64) -> MemorySizes {
         let budget = MemoryBudget::new(usable_bytes);
         let (page_cache, memtable) = self.caches(budget);
-        let spare = usable_bytes.saturating_sub(beside_caches_bytes(self.cores));
+        let spare = usable_bytes.min(room_bytes).saturating_sub(beside_caches_bytes(self.cores));
         let for_memtable = spare.saturating_sub(page_cache.min(budget.page_cache_bytes())) / 3 * 2;
         let memtable_bytes = memtable.min(for_memtable.max(budget.memtable_bytes()));
         let for_pages = spare.saturating_sub(memtable_bytes / 2 * 3);
@@ -78,12 +84,6 @@ impl MemoryFlags {
         let usual = caches.saturating_add(beside_caches_bytes(self.cores)).max(MEMORY_BYTES_MIN);
         let large = self.request_bytes.saturating_sub(REQUEST_BYTES_MAX) as u64;
         usual.saturating_add(LARGEST_VALUES_HELD * large)
-    }
-
-    /// Whether the flags give the caches more of so many bytes than the defaults do.
-    #[must_use]
-    pub fn raises_caches(&self, usable_bytes: u64) -> bool {
-        self.sizes(usable_bytes).buffers != MemoryBudget::new(usable_bytes)
     }
 
     fn caches(&self, budget: MemoryBudget) -> (u64, u64) {

@@ -26,15 +26,10 @@ const SHRINK_TIME: Duration = Duration::from_secs(10);
 const MEASURE_EVERY: Duration = Duration::from_secs(2);
 /// The sizes follow the free memory in steps of one part in so many, so that they do not flap.
 const STEP_SHARE: u64 = 4;
-/// Up to one part in so many of the limit may be the kernel's own, and is taken for no neighbour.
-const KERNEL_SHARE: u64 = 8;
 
-/// The sizes for a process that may use so many bytes. The log gets them, too.
-pub(super) fn size_caches(flags: &MemoryFlags, usable_bytes: u64) -> MemorySizes {
-    let sizes = flags.sizes(usable_bytes);
-    log!(Info, "sized the caches", "memory-bytes" => usable_bytes,
+pub(super) fn log_sizes(sizes: MemorySizes) {
+    log!(Info, "sized the caches", "memory-bytes" => sizes.usable_bytes,
          "page-cache-bytes" => sizes.page_cache_bytes, "memtable-bytes" => sizes.memtable_bytes);
-    sizes
 }
 
 pub(super) fn check_limit(flags: &MemoryFlags, allowed_bytes: u64) {
@@ -60,6 +55,7 @@ pub(super) fn start(server: &Arc<ServerContext>) -> io::Result<()> {
         server: Arc::clone(server),
         limits: LimitWatch::own(),
         sizes,
+        plan: MemoryPlan::alone(sizes.usable_bytes),
         allowed_bytes: sizes.usable_bytes,
         measure_in: Duration::ZERO,
         return_in: Duration::ZERO,
@@ -72,6 +68,7 @@ struct MemoryKeeper {
     server: Arc<ServerContext>,
     limits: LimitWatch,
     sizes: MemorySizes,
+    plan: MemoryPlan,
     /// The limit at the last measurement.
     allowed_bytes: u64,
     measure_in: Duration,
@@ -101,22 +98,24 @@ impl MemoryKeeper {
     fn measure(&mut self) {
         self.measure_in = MEASURE_EVERY;
         let Some(free) = self.limits.measure() else { return };
-        let planned = self.sizes.usable_bytes;
-        let usable = usable_bytes(&self.server.memory.0, free, memory::own_bytes(), planned);
-        if usable != planned {
-            self.resize(usable);
+        self.plan.follow(free, memory::own_bytes());
+        let sizes = self.plan.sizes(&self.server.memory.0);
+        if sizes != self.sizes {
+            self.resize(sizes);
         }
         if std::mem::replace(&mut self.allowed_bytes, free.allowed_bytes) != free.allowed_bytes {
             check_limit(&self.server.memory.0, free.allowed_bytes);
         }
     }
 
-    fn resize(&mut self, usable_bytes: u64) {
-        if usable_bytes < self.sizes.usable_bytes {
+    fn resize(&mut self, sizes: MemorySizes) {
+        let before = std::mem::replace(&mut self.sizes, sizes);
+        let caches = |it: MemorySizes| it.page_cache_bytes + it.memtable_bytes;
+        if sizes.usable_bytes < before.usable_bytes || caches(sizes) < caches(before) {
             self.shrinks_for = SHRINK_TIME;
         }
-        self.sizes = size_caches(&self.server.memory.0, usable_bytes);
-        self.server.metrics.usable_bytes.set(usable_bytes.cast_signed());
+        log_sizes(sizes);
+        self.server.metrics.usable_bytes.set(sizes.usable_bytes.cast_signed());
         self.server.settings.budget.resize(self.sizes);
         for core in self.server.topology.all_cores() {
             self.server.mailboxes.transfer(core, Transfer::Resized(self.sizes));
@@ -133,23 +132,41 @@ impl MemoryKeeper {
     }
 }
 
-/// The memory that a member plans with, if it holds `own_bytes` and has planned with `planned`.
-/// That is all that it is allowed, unless others have taken much of it.
-///
-/// By default the caches get less than a quarter of the result, so what is free may count twice.
-/// Flags can give them nearly all of it. Then others keep room to double, or half of what is left.
-fn usable_bytes(flags: &MemoryFlags, memory: FreeMemory, own_bytes: u64, planned: u64) -> u64 {
-    let left = own_bytes.saturating_add(memory.free_bytes);
-    let others = memory.allowed_bytes.saturating_sub(left);
-    let has_neighbour = others > memory.allowed_bytes / KERNEL_SHARE;
-    let within_reach = match has_neighbour && flags.raises_caches(left) {
-        true => left - others.min(left / 2),
-        false => left.saturating_add(memory.free_bytes),
-    };
-    let is_near = within_reach.abs_diff(planned) <= planned / STEP_SHARE;
-    let usable =
-        if is_near && within_reach < memory.allowed_bytes { planned } else { within_reach };
-    usable.max(MEMORY_BYTES_MIN).min(memory.allowed_bytes)
+/// The memory that a member plans with. That is all that it is allowed, unless others have taken
+/// much of it.
+#[derive(Clone, Copy, Debug)]
+struct MemoryPlan {
+    /// The default caches get less than a quarter of this, so what is free may count twice.
+    usable_bytes: u64,
+    /// Caches that flags have raised get nearly all of this. So it leaves others the room to
+    /// double, or half of what they have not taken.
+    room_bytes: u64,
+}
+
+impl MemoryPlan {
+    fn alone(allowed_bytes: u64) -> MemoryPlan {
+        MemoryPlan { usable_bytes: allowed_bytes, room_bytes: allowed_bytes }
+    }
+
+    /// Takes a measurement, at which the member holds `own_bytes`.
+    fn follow(&mut self, memory: FreeMemory, own_bytes: u64) {
+        let FreeMemory { allowed_bytes, free_bytes } = memory;
+        let left = own_bytes.saturating_add(free_bytes);
+        let others = allowed_bytes.saturating_sub(left);
+        for (planned, within_reach) in [
+            (&mut self.usable_bytes, left.saturating_add(free_bytes)),
+            (&mut self.room_bytes, left - others.min(left / 2)),
+        ] {
+            let is_near = within_reach.abs_diff(*planned) <= *planned / STEP_SHARE;
+            let next =
+                if is_near && within_reach < allowed_bytes { *planned } else { within_reach };
+            *planned = next.max(MEMORY_BYTES_MIN).min(allowed_bytes);
+        }
+    }
+
+    fn sizes(self, flags: &MemoryFlags) -> MemorySizes {
+        flags.sizes_within(self.usable_bytes, self.room_bytes)
+    }
 }
 
 #[cfg(test)]
@@ -159,21 +176,42 @@ mod tests {
     /// All in MiB.
     fn usable(allowed: u64, free: u64, own: u64, planned: u64) -> u64 {
         let memory = FreeMemory { allowed_bytes: allowed << 20, free_bytes: free << 20 };
-        usable_bytes(&MemoryFlags::default(), memory, own << 20, planned << 20) >> 20
+        let mut plan = MemoryPlan::alone(planned << 20);
+        plan.follow(memory, own << 20);
+        plan.usable_bytes >> 20
+    }
+
+    /// The full page cache of a member that shares 2 GiB with a neighbour, after each of these
+    /// sizes of the neighbour. All in MiB.
+    fn caches_beside(flag: Option<u64>, neighbour: &[u64]) -> Vec<u64> {
+        let flags =
+            MemoryFlags { page_cache_bytes: flag.map(|mib| mib << 20), ..MemoryFlags::default() };
+        let mut plan = MemoryPlan::alone(2_048 << 20);
+        let cache_after = |taken: &u64| {
+            let own = (plan.sizes(&flags).page_cache_bytes >> 20) + 200;
+            let free = 2_048_u64.checked_sub(own + taken).expect("the kernel kills one of them");
+            plan.follow(
+                FreeMemory { allowed_bytes: 2_048 << 20, free_bytes: free << 20 },
+                own << 20,
+            );
+            plan.sizes(&flags).page_cache_bytes >> 20
+        };
+        neighbour.iter().map(cache_after).collect()
     }
 
     #[test]
-    fn a_cache_that_a_flag_has_raised_leaves_room_for_a_growing_neighbour() {
-        let flags = MemoryFlags { page_cache_bytes: Some(1 << 30), ..MemoryFlags::default() };
-        let (allowed_bytes, rest_bytes) = (2_048 << 20, 200 << 20);
-        let mut planned = allowed_bytes;
-        for neighbour_bytes in (0..=1_600).step_by(200).map(|mib| mib << 20) {
-            let own_bytes = flags.sizes(planned).page_cache_bytes + rest_bytes;
-            assert!(own_bytes + neighbour_bytes < allowed_bytes, "{neighbour_bytes} B");
-            let free_bytes = allowed_bytes - own_bytes - neighbour_bytes;
-            let memory = FreeMemory { allowed_bytes, free_bytes };
-            planned = usable_bytes(&flags, memory, own_bytes, planned);
-            assert!(neighbour_bytes > 200 << 20 || planned == allowed_bytes);
+    fn a_raised_cache_yields_to_a_growing_neighbour_but_not_below_its_default() {
+        let neighbour = [0, 200, 400, 600, 800, 1_000, 1_200, 1_400, 1_600, 0];
+        let (raised, default) =
+            (caches_beside(Some(1_024), &neighbour), caches_beside(None, &neighbour));
+        assert_eq!([raised[1], raised[8], raised[9]], [1_024, default[8], 1_024], "{raised:?}");
+    }
+
+    #[test]
+    fn a_raised_cache_does_not_follow_small_changes_of_a_neighbour() {
+        for taken in (0..400).step_by(20) {
+            let caches = caches_beside(Some(1_400), &[taken, taken + 40].repeat(4));
+            assert!(caches[1..].iter().all(|cache| *cache == caches[1]), "{caches:?}");
         }
     }
 

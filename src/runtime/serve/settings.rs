@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use super::ServerContext;
-use super::memory_keeper::{check_limit, size_caches};
+use super::memory_keeper::{check_limit, log_sizes};
 use crate::base::answers::AnswerBudget;
 use crate::base::audit::hash_entry;
 use crate::base::limits::{
@@ -58,7 +58,8 @@ pub(super) fn start(
     let tracer = config.tracing.as_ref();
     let tracer = tracer.map(|it| Arc::new(Tracer::new(it.rate, signals::random_seed())));
     let memory_flags = memory_flags(config, cores);
-    let sizes = size_caches(&memory_flags, memory::allowed_bytes());
+    let sizes = memory_flags.sizes(memory::allowed_bytes());
+    log_sizes(sizes);
     check_limit(&memory_flags, sizes.usable_bytes);
     let node = node_config(config, data_dir, sizes);
     let budget = Arc::new(BufferBudget::new(cores, sizes.buffers));
