@@ -48,16 +48,6 @@ impl Aligned {
         Aligned { memory, start, len }
     }
 
-    /// So many zeros at any address, for a read through the kernel's cache. They take no more
-    /// memory than that.
-    pub(super) fn anywhere(len: usize) -> Aligned {
-        Aligned { memory: vec![0; len], start: 0, len }
-    }
-
-    pub(in crate::runtime) fn len(&self) -> usize {
-        self.len
-    }
-
     /// What lies after the first `filled` bytes.
     pub(in crate::runtime) fn rest(&mut self, filled: usize) -> &mut [u8] {
         &mut self.memory[self.start + filled..self.start + self.len]

@@ -5,20 +5,21 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fs::File;
 use std::io;
+use std::mem::MaybeUninit;
 
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::base::block::Blocks;
+use crate::base::block::{BLOCK_BYTES, Blocks};
 use crate::base::limits::{PAGE_READS_IN_FLIGHT_MAX, PAGE_WRITES_IN_FLIGHT_MAX};
 use crate::base::metrics::{Counter, Histogram};
 use crate::base::{ShardId, Tick};
 use crate::node::Input;
 use crate::runtime::clock::Clock;
 use crate::runtime::core::backend::{FileCall, FileOp};
-use crate::runtime::storage::direct::{Aligned, may_go_on};
+use crate::runtime::storage::direct::may_go_on;
 use crate::runtime::storage::page_files::PageDir;
 use crate::runtime::storage::queue::{Completions, DiskQueue};
 use crate::runtime::storage::segments::errno_fault;
@@ -65,12 +66,45 @@ struct RingOp {
 /// What it does; of a transfer also how many bytes are through.
 enum RingWork {
     /// The kernel writes to this memory until the completion.
-    Read(Aligned, usize),
+    Read(PageBuffer, usize),
     /// The kernel reads these until the completion.
     Write(Blocks, usize),
     Sync,
     /// So many bytes.
     Punch(u64),
+}
+
+/// Memory for a read. It is not cleared first: that took 3 % of an update of an encrypted pod.
+struct PageBuffer {
+    /// The bytes before an address that the read accepts, and after them spare room for `len`.
+    memory: Vec<u8>,
+    len: usize,
+}
+
+impl PageBuffer {
+    fn new(len: usize, is_direct: bool) -> PageBuffer {
+        let alignment = if is_direct { BLOCK_BYTES } else { 1 };
+        let mut memory = Vec::<u8>::with_capacity(len + alignment - 1);
+        memory.resize(memory.as_ptr().align_offset(alignment), 0);
+        PageBuffer { memory, len }
+    }
+
+    /// What lies after the first `filled` bytes.
+    fn rest(&mut self, filled: usize) -> &mut [MaybeUninit<u8>] {
+        &mut self.memory.spare_capacity_mut()[filled..self.len]
+    }
+
+    /// # Safety
+    /// The kernel has written the first `filled` bytes.
+    // SAFETY: what is asked of the caller stands above.
+    #[expect(unsafe_code, reason = "only the caller knows what was read")]
+    unsafe fn into_bytes(mut self, filled: usize) -> Bytes {
+        assert!(filled <= self.len, "the kernel has read more than it was asked for");
+        let start = self.memory.len();
+        // SAFETY: the room is there, and the caller says that it is filled.
+        unsafe { self.memory.set_len(start + filled) };
+        Bytes::from(self.memory).slice(start..)
+    }
 }
 
 impl RingWork {
@@ -163,8 +197,7 @@ impl PageDisk {
         let (offset, work) = match action {
             PageAction::Read { extent, .. } => {
                 let len = usize::try_from(extent.bytes()).expect("a page fits memory");
-                let memory = if is_direct { Aligned::new(len) } else { Aligned::anywhere(len) };
-                (extent.offset(), RingWork::Read(memory, 0))
+                (extent.offset(), RingWork::Read(PageBuffer::new(len, is_direct), 0))
             }
             PageAction::Write { unit, blocks } => {
                 (u64::from(unit) * UNIT_BYTES, RingWork::Write(blocks, 0))
@@ -253,10 +286,11 @@ impl PageDisk {
             permits.release(weight);
         }
         match work {
-            RingWork::Read(mut memory, through) => {
+            RingWork::Read(memory, through) => {
                 self.metrics.read_bytes.add(through as u64);
-                memory.truncate(through);
-                let bytes = outcome.map(|()| Bytes::from_owner(memory));
+                // SAFETY: `through` is the sum of the kernel's results, each after the one before.
+                #[expect(unsafe_code, reason = "the kernel has filled the memory")]
+                let bytes = outcome.map(|()| unsafe { memory.into_bytes(through) });
                 return Some(Input::PageRead(shard, token, bytes));
             }
             RingWork::Write(_, through) => self.metrics.written_bytes.add(through as u64),
@@ -301,7 +335,7 @@ fn next_call(op: &mut RingOp) -> FileCall {
         RingWork::Read(memory, through) => {
             let offset = op.offset + *through as u64;
             let rest = memory.rest(*through);
-            FileCall::Read { into: rest.as_mut_ptr(), len: length(rest.len()), offset }
+            FileCall::Read { into: rest.as_mut_ptr().cast(), len: length(rest.len()), offset }
         }
         RingWork::Write(blocks, through) => {
             let offset = op.offset + *through as u64;
@@ -329,7 +363,7 @@ impl RingOp {
         };
         let (through, len, at_the_end) = match &mut self.work {
             RingWork::Sync | RingWork::Punch(_) => return Some(Ok(())),
-            RingWork::Read(memory, through) => (through, memory.len(), Ok(())),
+            RingWork::Read(memory, through) => (through, memory.len, Ok(())),
             RingWork::Write(blocks, through) => {
                 (through, blocks.padded_len(), Err(DiskFault::Short))
             }
@@ -461,7 +495,7 @@ mod tests {
         };
         let unit = i32::try_from(UNIT).expect("small");
         let write = || op(RingWork::Write(blocks(&[1; 3 * UNIT]), 0));
-        let read = || op(RingWork::Read(Aligned::new(3 * UNIT), 0));
+        let read = || op(RingWork::Read(PageBuffer::new(3 * UNIT, true), 0));
         let cases: [(RingOp, &[i32], Result<(), DiskFault>); 8] = [
             (write(), &[3 * unit], Ok(())),
             (write(), &[unit, 2 * unit], Ok(())),
