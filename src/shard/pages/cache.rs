@@ -18,7 +18,7 @@ use std::hash::BuildHasherDefault;
 
 use bytes::Bytes;
 
-use super::cache_target::CacheTarget;
+use super::cache_target::{CacheTarget, miss_cost};
 use super::extent::PageRef;
 use crate::base::Tick;
 use crate::base::number_hasher::NumberHasher;
@@ -184,7 +184,7 @@ impl Cache {
         let base_bytes = self.target.base_bytes();
         if self.bytes > base_bytes && self.traffic.get() - slot.traffic.get() > base_bytes {
             self.traffic.update(|bytes| bytes + slot.bytes.len());
-            self.saved_bytes.update(|bytes| bytes + slot.bytes.len());
+            self.saved_bytes.update(|bytes| bytes + miss_cost(slot.at));
         }
     }
 
@@ -210,7 +210,7 @@ impl Cache {
     pub(super) fn put_read(&mut self, at: PageRef, bytes: Bytes, access: PageAccess) {
         self.misses += 1;
         if access == PageAccess::Point {
-            self.target.missed(bytes.len());
+            self.target.missed(miss_cost(at));
         }
         self.put(at, bytes);
     }

@@ -10,6 +10,7 @@
 //! A hit that the base size would have missed takes half as much of the allowance. So at twice that
 //! rate nothing is left for misses, and the cache grows until it holds all that is read.
 
+use super::extent::PageRef;
 use crate::base::Tick;
 
 const NS_PER_S: u128 = 1_000_000_000;
@@ -19,6 +20,14 @@ const ALLOWANCE_BASES: usize = 4;
 const CREDIT_S: usize = 30;
 /// The target grows by one part in so many of the bytes that are missed beyond the allowance.
 const GROWTH_SHARE: usize = 4;
+/// A page that is not compressed counts so many times. All of its bytes come from the disk and pass
+/// through the kernel's cache, and that alone holds the rate of its misses below the allowance.
+const UNCOMPRESSED_WEIGHT: usize = 3;
+
+/// What a miss of this page takes of the allowance, in bytes.
+pub(super) fn miss_cost(at: PageRef) -> usize {
+    at.logical as usize * if at.stored > at.logical { UNCOMPRESSED_WEIGHT } else { 1 }
+}
 
 #[derive(Debug)]
 pub(super) struct CacheTarget {
@@ -97,6 +106,20 @@ mod tests {
         assert!((800..950).contains(&miss(&mut target, 12_000, 10)), "{target:?}");
         assert_eq!(miss(&mut target, 12_000, 60), 3_000);
         assert_eq!(miss(&mut target, 1_000, 120), 96);
+    }
+
+    #[test]
+    fn pages_that_are_not_compressed_make_it_grow_at_a_lower_rate() {
+        let grows = |stored, per_second| {
+            let at = PageRef { unit: 4, units: 16, stored, logical: 60_000, checksum: 0 };
+            let mut target = CacheTarget::new(96 * MIB, 3_000 * MIB);
+            for _ in 0..60 {
+                target.advance(target.credited.plus_ms(1_000), 0);
+                target.missed(per_second * miss_cost(at));
+            }
+            target.bytes() > target.base_bytes()
+        };
+        assert!(grows(60_048, 4_500) && !grows(60_048, 2_000) && !grows(8_000, 4_500));
     }
 
     #[test]
