@@ -24,6 +24,9 @@ const BUSY_RETURN_EVERY: Duration = Duration::from_secs(30);
 const SHRINK_TIME: Duration = Duration::from_secs(10);
 /// How often the free memory is measured. That costs more than a look at the limits.
 const MEASURE_EVERY: Duration = Duration::from_secs(2);
+const SHORT_MEASURE_EVERY: Duration = Duration::from_millis(250);
+/// Memory is short if less than one part in so many of the limit is free.
+const SHORT_SHARE: u64 = 4;
 /// The sizes follow the free memory in steps of one part in so many, so that they do not flap.
 const STEP_SHARE: u64 = 4;
 
@@ -98,6 +101,9 @@ impl MemoryKeeper {
     fn measure(&mut self) {
         self.measure_in = MEASURE_EVERY;
         let Some(free) = self.limits.measure() else { return };
+        if free.free_bytes < free.allowed_bytes / SHORT_SHARE {
+            self.measure_in = SHORT_MEASURE_EVERY;
+        }
         self.plan.follow(free, memory::own_bytes());
         let sizes = self.plan.sizes(&self.server.memory.0);
         if sizes != self.sizes {
@@ -153,8 +159,12 @@ impl MemoryPlan {
         let FreeMemory { allowed_bytes, free_bytes } = memory;
         let left = own_bytes.saturating_add(free_bytes);
         let others = allowed_bytes.saturating_sub(left);
+        // A cache that shrinks by half may free little: the allocator returns only whole runs. So
+        // near the end only what is free counts, unless the member has taken the memory itself.
+        let is_crowded = others > own_bytes;
+        let most = if is_crowded { free_bytes.saturating_mul(SHORT_SHARE) } else { u64::MAX };
         for (planned, within_reach) in [
-            (&mut self.usable_bytes, left.saturating_add(free_bytes)),
+            (&mut self.usable_bytes, left.saturating_add(free_bytes).min(most)),
             (&mut self.room_bytes, left - others.min(left / 2)),
         ] {
             let is_near = within_reach.abs_diff(*planned) <= *planned / STEP_SHARE;
@@ -219,7 +229,8 @@ mod tests {
     fn a_member_plans_with_less_only_if_others_have_taken_much() {
         assert_eq!(usable(16_000, 8_000, 100, 16_000), 16_000);
         assert_eq!(usable(1_000, 10, 950, 1_000), 1_000, "it has taken the memory itself");
-        assert_eq!(usable(16_000, 500, 2_000, 16_000), 3_000);
+        assert_eq!(usable(16_000, 1_500, 2_000, 16_000), 5_000);
+        assert_eq!(usable(2_048, 90, 540, 890), 360, "what it holds may not come back");
         assert_eq!(usable(16_000, 0, 100, 16_000), 256);
         assert_eq!(usable(200, 0, 100, 200), 200);
     }
