@@ -20,7 +20,7 @@ const BUSY_SHARE: u32 = 20;
 /// A busy server returns free memory only so often. It would take it again at once, and the
 /// kernel's work for that was a tenth of an update's cost.
 const BUSY_RETURN_EVERY: Duration = Duration::from_secs(30);
-/// For so long after the sizes have shrunk, each turn returns free memory.
+/// For so long after the sizes have shrunk, each turn returns free memory, and they do not grow.
 const SHRINK_TIME: Duration = Duration::from_secs(10);
 /// How often the free memory is measured. That costs more than a look at the limits.
 const MEASURE_EVERY: Duration = Duration::from_secs(2);
@@ -104,7 +104,9 @@ impl MemoryKeeper {
         if free.free_bytes < free.allowed_bytes / SHORT_SHARE {
             self.measure_in = SHORT_MEASURE_EVERY;
         }
-        self.plan.follow(free, memory::own_bytes());
+        // What a shrinking member returns is free only until the neighbour has come to it.
+        let may_grow = self.shrinks_for.is_zero() || free.allowed_bytes != self.allowed_bytes;
+        self.plan.follow(free, memory::own_bytes(), may_grow);
         let sizes = self.plan.sizes(&self.server.memory.0);
         if sizes != self.sizes {
             self.resize(sizes);
@@ -155,7 +157,7 @@ impl MemoryPlan {
     }
 
     /// Takes a measurement, at which the member holds `own_bytes`.
-    fn follow(&mut self, memory: FreeMemory, own_bytes: u64) {
+    fn follow(&mut self, memory: FreeMemory, own_bytes: u64, may_grow: bool) {
         let FreeMemory { allowed_bytes, free_bytes } = memory;
         let left = own_bytes.saturating_add(free_bytes);
         let others = allowed_bytes.saturating_sub(left);
@@ -170,7 +172,8 @@ impl MemoryPlan {
             let is_near = within_reach.abs_diff(*planned) <= *planned / STEP_SHARE;
             let next =
                 if is_near && within_reach < allowed_bytes { *planned } else { within_reach };
-            *planned = next.max(MEMORY_BYTES_MIN).min(allowed_bytes);
+            let ceiling = if may_grow { allowed_bytes } else { allowed_bytes.min(*planned) };
+            *planned = next.max(MEMORY_BYTES_MIN).min(ceiling);
         }
     }
 
@@ -187,7 +190,7 @@ mod tests {
     fn usable(allowed: u64, free: u64, own: u64, planned: u64) -> u64 {
         let memory = FreeMemory { allowed_bytes: allowed << 20, free_bytes: free << 20 };
         let mut plan = MemoryPlan::alone(planned << 20);
-        plan.follow(memory, own << 20);
+        plan.follow(memory, own << 20, true);
         plan.usable_bytes >> 20
     }
 
@@ -200,10 +203,8 @@ mod tests {
         let cache_after = |taken: &u64| {
             let own = (plan.sizes(&flags).page_cache_bytes >> 20) + 200;
             let free = 2_048_u64.checked_sub(own + taken).expect("the kernel kills one of them");
-            plan.follow(
-                FreeMemory { allowed_bytes: 2_048 << 20, free_bytes: free << 20 },
-                own << 20,
-            );
+            let memory = FreeMemory { allowed_bytes: 2_048 << 20, free_bytes: free << 20 };
+            plan.follow(memory, own << 20, true);
             plan.sizes(&flags).page_cache_bytes >> 20
         };
         neighbour.iter().map(cache_after).collect()
@@ -215,6 +216,17 @@ mod tests {
         let (raised, default) =
             (caches_beside(Some(1_024), &neighbour), caches_beside(None, &neighbour));
         assert_eq!([raised[1], raised[8], raised[9]], [1_024, default[8], 1_024], "{raised:?}");
+    }
+
+    #[test]
+    fn a_plan_that_may_not_grow_still_shrinks() {
+        let mut plan = MemoryPlan::alone(1_000 << 20);
+        let plans = [1_500, 200].map(|free: u64| {
+            let memory = FreeMemory { allowed_bytes: 2_048 << 20, free_bytes: free << 20 };
+            plan.follow(memory, 100 << 20, false);
+            plan.usable_bytes >> 20
+        });
+        assert_eq!(plans, [1_000, 500]);
     }
 
     #[test]
