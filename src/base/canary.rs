@@ -53,6 +53,8 @@ pub enum Canary {
     UnchangedWithoutRound,
     /// A leader reads without a round.
     LeaderReadsWithoutRound,
+    /// A follower's question confirms its own round although the two members are no quorum.
+    QuestionOfAnyMemberConfirms,
     /// A follower answers before it has applied what the leader had.
     AnswerBeforeApply,
     /// A member with an empty log votes though others have entries.

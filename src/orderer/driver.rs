@@ -15,7 +15,8 @@ use raft::prelude::{
     Message as RaftMessage, MessageType, Snapshot,
 };
 use raft::{
-    GetEntriesContext, ProgressState, RaftState, RawNode, StateRole, Storage, StorageError,
+    GetEntriesContext, ProgressState, RaftState, RawNode, ReadOnlyOption, StateRole, Storage,
+    StorageError,
 };
 
 use super::election::{ElectionTimer, ElectionWait};
@@ -261,8 +262,14 @@ impl Driver {
             return;
         }
         let (committed, sent) = (self.committed_index(), self.raft.raft.msgs.len());
+        // The crate has one way to answer without heartbeats, which it names after leases.
+        self.raft.raft.read_only.option = match self.is_confirmed_by(message) {
+            true => ReadOnlyOption::LeaseBased,
+            false => ReadOnlyOption::Safe,
+        };
         // What the crate refuses is a message that came too late.
         let _ = self.raft.step(to_raft(message));
+        self.raft.raft.read_only.option = ReadOnlyOption::Safe;
         // Two members that ask at the same moment would split the vote. The lower ID gives way.
         let raft = &mut self.raft.raft;
         if (message.kind, raft.state) == (MessageKind::PreVote, StateRole::PreCandidate)
@@ -284,6 +291,20 @@ impl Driver {
                 self.raft.raft.msgs.pop();
             }
         }
+    }
+
+    /// Whether a follower's ReadIndex is a whole round by itself. It shows what a heartbeat would:
+    /// the follower was still in this term after its reads began. The two must be a quorum.
+    fn is_confirmed_by(&self, message: &Message) -> bool {
+        let voters = &self.raft.store().voters;
+        let both = [message.from, MemberId(self.raft.raft.id)];
+        let is_quorum = || {
+            voters.iter().filter(|voter| both.contains(voter)).count() > voters.len() / 2
+                || is_planted(Canary::QuestionOfAnyMemberConfirms)
+        };
+        message.kind == MessageKind::ReadIndex
+            && self.leading() == Some(message.log_term)
+            && is_quorum()
     }
 
     /// Says to the leader that this member holds the log up to a committed entry.
@@ -647,8 +668,11 @@ impl Driver {
 
     /// A message of raft's with the payload of its entries. `None`: the tail does not have them any
     /// more, so raft has to look again.
-    fn to_member(&self, message: RaftMessage) -> Option<Message> {
+    fn to_member(&self, mut message: RaftMessage) -> Option<Message> {
         let kind = kind_of(message.get_msg_type())?;
+        if kind == MessageKind::ReadIndex {
+            message.log_term = self.raft.raft.term;
+        }
         let is_round = matches!(kind, MessageKind::ReadIndex | MessageKind::ReadIndexResponse);
         if is_round {
             // The crate carries the context of a round as an entry.

@@ -43,7 +43,8 @@ pub struct Message {
     pub to: MemberId,
     /// The sender's term.
     pub term: Term,
-    /// Term of the entry at `index`.
+    /// Term of the entry at `index`. In a ReadIndex, whose `term` raft needs to be 0, it is the
+    /// sender's term; 0 if the sender does not count for a quorum, or is of 0.2.0 or older.
     pub log_term: Term,
     /// The entry before the first one sent, or the last one stored.
     pub index: RaftIndex,

@@ -119,9 +119,13 @@ impl Admission {
         }
     }
 
-    /// Limits an acknowledgement while the data directory names a barrier entry. A start with that
-    /// mark votes for every candidate that holds the entry, even if its own log is damaged.
+    /// Limits what a message promises. A silent member may have forgotten a later term, so it
+    /// confirms no read. An acknowledgement ends at a barrier entry that the data directory names:
+    /// a start with that mark votes for every candidate that holds it, even with a damaged log.
     pub(super) fn limit(&self, message: &mut Message) {
+        if message.kind == MessageKind::ReadIndex && self.is_silent() {
+            message.log_term = Term(0);
+        }
         if let Loss::Admitted(_, barrier) = self.saved
             && message.kind == MessageKind::AppendResponse
             && !message.reject

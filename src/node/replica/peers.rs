@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use crate::base::canary::{Canary, is_planted};
-use crate::base::{MemberId, RaftIndex, Tick};
+use crate::base::{MemberId, RaftIndex, Term, Tick};
 use crate::node::{FollowerReport, Greeting};
 use crate::orderer::{Message, MessageKind};
 
@@ -117,8 +117,9 @@ impl PeerTable {
                     (message.index, message.digest) = (committed, 0);
                 }
             }
-            // The context would confirm a read.
+            // These would confirm a read.
             MessageKind::HeartbeatResponse => message.context.clear(),
+            MessageKind::ReadIndex => message.log_term = Term(0),
             _ => {}
         }
         Some(message)

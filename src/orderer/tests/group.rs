@@ -177,6 +177,41 @@ impl Group {
     }
 }
 
+/// What the leader sends when the second member asks for a round.
+fn after_question(group: &mut Group, change: fn(&mut Message)) -> Vec<MessageKind> {
+    let follower = group.member(2);
+    follower.orderer.read_index(7, &mut follower.out);
+    follower.out.messages.iter_mut().for_each(change);
+    group.deliver(2, 1);
+    group.member(1).out.messages.iter().map(|message| message.kind).collect()
+}
+
+#[test]
+fn the_question_of_one_voter_among_three_is_answered_at_once() {
+    let mut group = Group::new(3);
+    assert_eq!(after_question(&mut group, |_| ()), [MessageKind::ReadIndexResponse]);
+    group.deliver(1, 2);
+    let committed = group.member(1).orderer.commit_index();
+    assert_eq!(group.member(2).out.confirmed, [(7, committed)]);
+
+    let leader = group.member(1);
+    leader.orderer.read_index(8, &mut leader.out);
+    assert_eq!(leader.out.confirmed, [], "the leader's own round needs no other member");
+}
+
+#[test]
+fn any_other_question_waits_for_heartbeats() {
+    let heartbeats = |count| vec![MessageKind::Heartbeat; count];
+    assert_eq!(after_question(&mut Group::new(4), |_| ()), heartbeats(3));
+    let without_term = |message: &mut Message| message.log_term = Term(0);
+    assert_eq!(after_question(&mut Group::new(3), without_term), heartbeats(2));
+
+    let mut group = Group::new(3);
+    let (voters, learners) = ([1, 3].map(MemberId).into(), [MemberId(2)].into());
+    group.member(1).orderer.driver.set_members(voters, learners).expect("voters");
+    assert_eq!(after_question(&mut group, |_| ()), heartbeats(2), "a learner counts");
+}
+
 #[test]
 fn an_acknowledgement_does_not_overtake_its_entry() {
     let mut group = Group::new(3);

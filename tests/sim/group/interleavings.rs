@@ -183,6 +183,24 @@ fn frozen_clock() {
 }
 
 #[test]
+fn deposed_leader_keeps_one_follower_of_four() {
+    needs(Canary::QuestionOfAnyMemberConfirms, "stale", || {
+        let mut group = Script::new(5);
+        group.partition(&[0, 1]);
+        group.freeze(0);
+        group.freeze(1);
+        let leader = group.leader_among(&[2, 3, 4]).expect("a leader");
+        write(&mut group, leader, "k");
+        group.resume(0);
+        group.resume(1);
+        let call = group.call(1, Caller::Anonymous, get("k"));
+        group.run(500);
+        group.settle();
+        assert!(group.reply(call, 0).is_some_and(|reply| is_found(&reply)), "a stale read");
+    });
+}
+
+#[test]
 fn deposed_leader_answers_a_compare() {
     needs(Canary::UnchangedWithoutRound, "stale", || {
         let mut group = with_deposed_leader();
