@@ -90,7 +90,10 @@ def expect_web(node: Node) -> None:
     def all_answer() -> bool:
         pods = api.items(node, WEB_PODS)
         answers = node.run("for _ in {1..30}; do curl -sSf -m 5 http://10.96.0.80; done").split()
-        return len(pods) == 3 and all(map(is_ready, pods.values())) and set(answers) == set(pods)
+        conditions = {name: ready_condition(pod) for name, pod in pods.items()}
+        expect(len(pods) == 3 and all(map(is_ready, pods.values())), f"they are {conditions}")
+        expect(set(answers) == set(pods), f"of {sorted(pods)}, {set(answers)} answer")
+        return True
 
     until("the pods of the Deployment answer", all_answer)
 

@@ -53,6 +53,7 @@ def until(what: str, attempt: Callable[[], T | None], seconds: int = 300) -> T:
         try:
             if result := attempt():
                 return result
+            last = ""
         except (Failure, OSError) as error:
             last = f": {error}"
         time.sleep(1)
