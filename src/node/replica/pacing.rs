@@ -1,9 +1,9 @@
 //! Lets writes gather before the next entry, while the member is busy.
 //!
 //! Each entry costs every member the same wake-ups, messages and sync, however few writes it has.
-//! So a busy leader starts its entries further apart the busier it is, up to 8 ms. It never waits
-//! for more writes than are usually under way at once, because clients that wait for their answers
-//! send no more.
+//! So a busy leader starts its entries further apart the busier it is. But clients that wait for
+//! their answers send no more. So it never waits for more writes than are usually under way at
+//! once, and it stops waiting when they stop coming.
 
 use crate::base::Tick;
 
@@ -12,6 +12,9 @@ const GAP_NS_MAX: u64 = 8_000_000;
 /// With more waiting writes than this, the gap falls with the square of their number. A large entry
 /// gains little from growing further.
 const FULL_GAP_WRITES_MAX: u64 = 8;
+/// The writes have stopped coming after so many times their mean distance. Between independent
+/// writes, fewer than one pause in a hundred is that long.
+const SILENCE_FACTOR: u64 = 5;
 /// The load is measured for so long.
 const WINDOW_MS: u64 = 250;
 /// The usual number of concurrent writes is their mean, rounded up from one part in so many. So a
@@ -66,6 +69,10 @@ pub(super) struct EntryPacer {
     gap_ns: u64,
     /// An entry waits only while it has fewer writes.
     wanted_writes: u64,
+    /// It also goes if no write has come for so long.
+    silence_ns: u64,
+    /// When the newest waiting write was first seen, and how many waited then.
+    last_arrival: (Tick, u64),
     last_entry: Tick,
     last_writes: u64,
     /// The writes that have arrived before the last entry committed.
@@ -79,6 +86,8 @@ impl EntryPacer {
             window: PacingWindow::default(),
             gap_ns: 0,
             wanted_writes: 0,
+            silence_ns: 0,
+            last_arrival: (Tick(0), 0),
             last_entry: Tick(0),
             last_writes: 0,
             overlapping: 0,
@@ -91,10 +100,14 @@ impl EntryPacer {
     }
 
     /// The time until which so many writes wait for further ones, if it is still ahead.
-    pub(super) fn holds_until(&self, now: Tick, waiting: usize) -> Option<Tick> {
+    pub(super) fn holds_until(&mut self, now: Tick, waiting: usize) -> Option<Tick> {
         let waiting = Some(waiting as u64).filter(|it| (1..self.wanted_writes).contains(it))?;
         let gap_ns_max = GAP_NS_MAX * FULL_GAP_WRITES_MAX.pow(2) / waiting.pow(2);
-        let due = self.last_entry.plus_ns(self.gap_ns.min(gap_ns_max));
+        if waiting > self.last_arrival.1 {
+            self.last_arrival = (now, waiting);
+        }
+        let gap_ends = self.last_entry.plus_ns(self.gap_ns.min(gap_ns_max));
+        let due = gap_ends.min(self.last_arrival.0.plus_ns(self.silence_ns));
         (now < due).then_some(due)
     }
 
@@ -105,6 +118,7 @@ impl EntryPacer {
         window.writes += writes as u64;
         window.concurrent += self.last_writes + std::mem::take(&mut self.overlapping);
         (self.last_entry, self.last_writes) = (now, writes as u64);
+        self.last_arrival = (now, 0);
         if now < window.since.plus_ms(WINDOW_MS) {
             return;
         }
@@ -112,6 +126,7 @@ impl EntryPacer {
         let awake_ms = awake_ns.saturating_sub(window.awake_ns) / 1_000_000;
         self.gap_ns =
             self.threshold.gap_ns(window.writes * 1_000 / passed_ms, awake_ms * 100 / passed_ms);
+        self.silence_ns = SILENCE_FACTOR * now.since(window.since) / window.writes.max(1);
         let usual = (ROUNDING_SHARE * window.concurrent).saturating_sub(window.entries);
         self.wanted_writes = usual.div_ceil(ROUNDING_SHARE * window.entries);
         self.window = PacingWindow { since: now, awake_ns, ..PacingWindow::default() };
@@ -213,6 +228,14 @@ mod tests {
             let [paced, plain] = both(load);
             assert!(paced.writes * 100 >= plain.writes * 97, "{paced:?}, {plain:?}");
             assert!(load.clients > 0 || paced == plain, "{paced:?}, {plain:?}");
+        }
+    }
+
+    #[test]
+    fn such_clients_do_not_wait_for_the_rare_writes_of_others() {
+        for (per_second, clients) in [(100, 8), (100, 16), (500, 8), (500, 32)] {
+            let [paced, plain] = both(Load { per_second, clients, awake_percent: 100 });
+            assert!(4 * paced.writes >= 3 * plain.writes, "{paced:?}, {plain:?}");
         }
     }
 
