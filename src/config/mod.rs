@@ -330,6 +330,8 @@ pub struct Config {
     pub kubernetes_prefix: String,
     /// Bytes of the writes that are in flight at a time; 0: no limit.
     pub write_window_bytes: u64,
+    /// The longest time for which a busy leader lets writes gather.
+    pub write_delay_ns: u64,
     /// The storage format of a cluster that this member founds.
     pub initial_format: crate::base::format::StorageFormat,
     /// This process has taken over from etcd. No flag sets it.

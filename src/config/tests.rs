@@ -92,6 +92,16 @@ fn a_negative_duration_turns_off_what_it_times() {
 }
 
 #[test]
+fn the_delay_of_writes_is_bounded() {
+    assert_eq!(config(&[]).write_delay_ns, 16_000_000);
+    assert_eq!(config(&["--max-write-delay=0"]).write_delay_ns, 0);
+    assert_eq!(config(&["--max-write-delay=100ms"]).write_delay_ns, 100_000_000);
+    for flag in ["--max-write-delay=101ms", "--max-write-delay=-1ms"] {
+        assert!(refusal(&[flag]).contains("--max-write-delay must be between 0 and 100ms"));
+    }
+}
+
+#[test]
 fn a_log_level_has_the_spellings_that_etcd_takes() {
     for level in ["--log-level=WARN", "--log-level=warning"] {
         assert_eq!(config(&[level]).log.level, LogLevel::Warn);

@@ -151,6 +151,8 @@ pub(super) fn config(
         processors,
         kubernetes_prefix: text_of(settings, "kubernetes-prefix"),
         write_window_bytes: uint_of(settings, "write-window-bytes"),
+        write_delay_ns: write_delay_ns(settings)
+            .ok_or("--max-write-delay must be between 0 and 100ms")?,
         io: io(settings),
         shards,
         wal_sync: wal_sync(settings),
@@ -595,6 +597,11 @@ fn memory_of(settings: &GivenSettings, name: &str) -> Result<Option<u64>, String
         }
         bytes => Ok(Some(bytes)),
     }
+}
+
+/// A longer wait would come near the usual time between two heartbeats.
+fn write_delay_ns(settings: &GivenSettings) -> Option<u64> {
+    u64::try_from(ns_of(settings, "max-write-delay")).ok().filter(|ns| *ns <= 100_000_000)
 }
 
 fn u16_of(settings: &GivenSettings, name: &str) -> Result<Option<u16>, String> {

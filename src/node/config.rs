@@ -25,8 +25,8 @@ pub struct NodeConfig {
     pub election_ticks: usize,
     /// How large log entries get.
     pub entry_sizes: crate::orderer::EntrySizes,
-    /// The load from which on writes gather before an entry.
-    pub pacing: super::PacingThreshold,
+    /// When writes gather before an entry, and for how long.
+    pub pacing: super::PacingSettings,
     /// Automatic compaction.
     pub compaction: crate::compactor::Mode,
     /// Milliseconds between automatic progress messages of a watcher.

@@ -59,7 +59,7 @@ pub use moving::MovingWatches;
 pub use peer_message::{
     Dispute, FollowerReport, Greeting, Introduction, LeaderReport, PeerMessage,
 };
-pub use replica::{BootError, PacingThreshold, Replica};
+pub use replica::{BootError, PacingSettings, Replica};
 pub use reports::member_metrics::{Applied, MemberMetrics};
 pub use reports::node_metrics::{ClassMetrics, MemoryMetrics, NodeMetrics};
 pub use reports::notice::{HashCheck, Mismatch, Notice, Obstacle, QuotaAlarmEvent};

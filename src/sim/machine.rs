@@ -15,7 +15,7 @@ use crate::base::shared::Shared;
 use crate::base::{CoreId, MemberId, RaftIndex, ShardId, Tick};
 use crate::compactor::Mode;
 use crate::node::{
-    Boot, Core, Input, Mail, MovingWatches, NodeConfig, Outbox, Ownership, PacingThreshold,
+    Boot, Core, Input, Mail, MovingWatches, NodeConfig, Outbox, Ownership, PacingSettings,
     PeerMessage, Refused, Replica, SaveOp, ShardStart, Stop, Topology,
 };
 use crate::router::Router;
@@ -109,7 +109,7 @@ impl MachinePlan {
                 kubernetes_prefix: KUBERNETES_PREFIX.to_owned(),
                 settings: Arc::default(),
                 write_window_bytes: 0,
-                pacing: PacingThreshold::default(),
+                pacing: PacingSettings::default(),
                 writes_waiting_max: limits::WRITES_WAITING_MAX,
                 seed,
             },
@@ -241,7 +241,8 @@ impl MachinePlan {
     /// include those that the tests keep for an earlier fault.
     pub fn draw_pacing(&mut self, seed: u64) {
         if self.has_memory_hazards && Prng::new(seed ^ PACING_SALT).percent(50) {
-            self.node.pacing = PacingThreshold { writes_per_s: 0, awake_percent: 0 };
+            self.node.pacing =
+                PacingSettings { writes_per_s: 0, awake_percent: (0, 0), ..self.node.pacing };
         }
     }
 

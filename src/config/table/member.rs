@@ -81,7 +81,7 @@ pub(super) const MEMBER: [Flag; 31] = [
 ];
 
 #[rustfmt::skip]
-pub(super) const OWN: [Flag; 26] = [
+pub(super) const OWN: [Flag; 27] = [
     Flag::new("cores", Uint32Or("auto"), "auto", Own,
         "Cores to run on. 0: all that the process may use.\n\
          auto: the same, but at most 16, and at most one for each 128 MiB of memory.\n\
@@ -114,6 +114,9 @@ pub(super) const OWN: [Flag; 26] = [
         "Bytes of the writes that are in flight at a time. Others wait in fair queues.\n\
          A follower forwards four times as many bytes.\n\
          It grows with the distance between members. 0: no limit, so no write passes another."),
+    Flag::new("max-write-delay", Duration, "16ms", Own,
+        "The longest time for which a busy leader lets writes gather, at most 100ms.\n\
+         That saves CPU time on every member. 0: no write waits for others."),
     Flag::new("max-connections", Uint32, "20000", Own,
         "Most open connections of clients. 0: as many as the limit on open files allows."),
     Flag::new("max-concurrent-snapshots", Uint32, "2", Own,

@@ -92,7 +92,7 @@ use lending::Lending;
 use log::{MemberLog, WriteMode};
 use log_space::LogSpace;
 use logins::SharedLogins;
-pub use pacing::PacingThreshold;
+pub use pacing::PacingSettings;
 use peers::PeerTable;
 use pruning::Pruning;
 use role::TermRole;

@@ -7,11 +7,9 @@
 
 use crate::base::Tick;
 
-/// The longest time from one entry to the next that writes wait for.
-const GAP_NS_MAX: u64 = 8_000_000;
-/// With more waiting writes than this, the gap falls with the square of their number. A large entry
+/// With more waiting writes than this, the gap falls with the cube of their number. A large entry
 /// gains little from growing further.
-const FULL_GAP_WRITES_MAX: u64 = 8;
+const FULL_GAP_WRITES_MAX: u64 = 16;
 /// The writes have stopped coming after so many times their mean distance. Between independent
 /// writes, fewer than one pause in a hundred is that long.
 const SILENCE_FACTOR: u64 = 5;
@@ -21,30 +19,33 @@ const WINDOW_MS: u64 = 250;
 /// rare second write does not make a single client wait.
 const ROUNDING_SHARE: u64 = 8;
 
-/// The least load at which entries are paced. Both figures must be reached.
+/// How the gap between two entries follows the load.
 #[derive(Clone, Copy, Debug)]
-pub struct PacingThreshold {
-    /// Writes per second.
+pub struct PacingSettings {
+    /// The longest time from one entry to the next that writes wait for.
+    pub gap_ns_max: u64,
+    /// With fewer writes per second there is no gap.
     pub writes_per_s: u64,
-    /// The part of the time for which the core of the log is awake. The gap grows from nothing
-    /// there to its full length at twice as much.
-    pub awake_percent: u64,
+    /// The part of the time for which the core of the log is awake. The gap grows from nothing at
+    /// the first figure to its full length at the second.
+    pub awake_percent: (u64, u64),
 }
 
-impl Default for PacingThreshold {
-    fn default() -> PacingThreshold {
-        PacingThreshold { writes_per_s: 750, awake_percent: 15 }
+impl Default for PacingSettings {
+    fn default() -> PacingSettings {
+        PacingSettings { gap_ns_max: 16_000_000, writes_per_s: 750, awake_percent: (15, 25) }
     }
 }
 
-impl PacingThreshold {
+impl PacingSettings {
     fn gap_ns(self, writes_per_s: u64, awake_percent: u64) -> u64 {
-        if writes_per_s < self.writes_per_s {
-            return 0;
+        let (begin, full) = self.awake_percent;
+        match awake_percent {
+            _ if writes_per_s < self.writes_per_s => 0,
+            percent if percent >= full => self.gap_ns_max,
+            percent if percent <= begin => 0,
+            percent => self.gap_ns_max * (percent - begin) / (full - begin),
         }
-        let excess_percent = awake_percent.saturating_sub(self.awake_percent);
-        let gap_ns = (GAP_NS_MAX * excess_percent).checked_div(self.awake_percent);
-        gap_ns.map_or(GAP_NS_MAX, |gap_ns| gap_ns.min(GAP_NS_MAX))
     }
 }
 
@@ -63,9 +64,9 @@ struct PacingWindow {
 /// Says when the next entry is due.
 #[derive(Debug)]
 pub(super) struct EntryPacer {
-    threshold: PacingThreshold,
+    settings: PacingSettings,
     window: PacingWindow,
-    /// What the load is worth. 0 below the threshold.
+    /// What the load is worth. 0 while that is light.
     gap_ns: u64,
     /// An entry waits only while it has fewer writes.
     wanted_writes: u64,
@@ -80,9 +81,9 @@ pub(super) struct EntryPacer {
 }
 
 impl EntryPacer {
-    pub(super) fn new(threshold: PacingThreshold) -> EntryPacer {
+    pub(super) fn new(settings: PacingSettings) -> EntryPacer {
         EntryPacer {
-            threshold,
+            settings,
             window: PacingWindow::default(),
             gap_ns: 0,
             wanted_writes: 0,
@@ -102,7 +103,8 @@ impl EntryPacer {
     /// The time until which so many writes wait for further ones, if it is still ahead.
     pub(super) fn holds_until(&mut self, now: Tick, waiting: usize) -> Option<Tick> {
         let waiting = Some(waiting as u64).filter(|it| (1..self.wanted_writes).contains(it))?;
-        let gap_ns_max = GAP_NS_MAX * FULL_GAP_WRITES_MAX.pow(2) / waiting.pow(2);
+        let gap_ns_max =
+            self.settings.gap_ns_max * FULL_GAP_WRITES_MAX.pow(3) / waiting.saturating_pow(3);
         if waiting > self.last_arrival.1 {
             self.last_arrival = (now, waiting);
         }
@@ -125,7 +127,7 @@ impl EntryPacer {
         let passed_ms = now.since(window.since) / 1_000_000;
         let awake_ms = awake_ns.saturating_sub(window.awake_ns) / 1_000_000;
         self.gap_ns =
-            self.threshold.gap_ns(window.writes * 1_000 / passed_ms, awake_ms * 100 / passed_ms);
+            self.settings.gap_ns(window.writes * 1_000 / passed_ms, awake_ms * 100 / passed_ms);
         self.silence_ns = SILENCE_FACTOR * now.since(window.since) / window.writes.max(1);
         let usual = (ROUNDING_SHARE * window.concurrent).saturating_sub(window.entries);
         self.wanted_writes = usual.div_ceil(ROUNDING_SHARE * window.entries);
@@ -162,8 +164,8 @@ mod tests {
     }
 
     /// Plays a log that has one entry under way at a time, and counts after a warm-up.
-    fn play(load: Load, threshold: PacingThreshold) -> Outcome {
-        let (mut pacer, mut prng) = (EntryPacer::new(threshold), Prng::new(1));
+    fn play(load: Load, settings: PacingSettings) -> Outcome {
+        let (mut pacer, mut prng) = (EntryPacer::new(settings), Prng::new(1));
         let mut returning = VecDeque::from_iter((0..load.clients as u64).map(|n| n * STEP_US));
         let (mut waiting, mut commits_us, mut outcome) = (Vec::new(), 0, Outcome::default());
         for us in (0..2 * MEASURED_S * 1_000_000).step_by(STEP_US as usize) {
@@ -195,8 +197,8 @@ mod tests {
 
     /// With pacing, and without.
     fn both(load: Load) -> [Outcome; 2] {
-        let never = PacingThreshold { writes_per_s: u64::MAX, awake_percent: 0 };
-        [PacingThreshold::default(), never].map(|threshold| play(load, threshold))
+        let never = PacingSettings { gap_ns_max: 0, ..PacingSettings::default() };
+        [PacingSettings::default(), never].map(|settings| play(load, settings))
     }
 
     #[test]
@@ -204,15 +206,15 @@ mod tests {
         for per_second in [1_100, 3_000, 10_000] {
             let [paced, plain] = both(Load { per_second, clients: 0, awake_percent: 50 });
             assert!(paced.entries * 2 < plain.entries, "{paced:?}, {plain:?}");
-            assert!(paced.longest_us <= GAP_NS_MAX / 1_000 + COMMIT_US, "{paced:?}");
+            assert!(paced.longest_us <= 16_000 + COMMIT_US, "{paced:?}");
         }
     }
 
     #[test]
     fn the_gap_grows_with_the_load_of_the_core() {
-        let entries_per_s = [18, 24, 32, 90].map(|awake_percent| {
+        let entries_per_s = [16, 20, 26, 90].map(|awake_percent| {
             let load = Load { per_second: 900, clients: 0, awake_percent };
-            play(load, PacingThreshold::default()).entries / MEASURED_S
+            play(load, PacingSettings::default()).entries / MEASURED_S
         });
         let [slight, some, much, full] = entries_per_s;
         assert!(slight > 2 * some && some > much && much == full, "{entries_per_s:?}");

@@ -22,7 +22,7 @@ use crate::frontend::http::GatewayAccess;
 use crate::frontend::settings::FrontendSettings;
 use crate::frontend::spans::Tracer;
 use crate::node::audit::AuditSettings;
-use crate::node::{Boot, HashCheckSettings, NodeConfig, PacingThreshold, StoreState, Topology};
+use crate::node::{Boot, HashCheckSettings, NodeConfig, PacingSettings, StoreState, Topology};
 use crate::runtime::auth::logins::PasswordHasher;
 use crate::runtime::clock::Clock;
 use crate::runtime::core::mailbox::Mailboxes;
@@ -201,7 +201,7 @@ fn node_config(config: &Config, data_dir: &DataDir, sizes: MemorySizes) -> NodeC
         kubernetes_prefix: config.kubernetes_prefix.clone(),
         settings: Arc::new(member_settings(config)),
         write_window_bytes: config.write_window_bytes,
-        pacing: PacingThreshold::default(),
+        pacing: PacingSettings { gap_ns_max: config.write_delay_ns, ..PacingSettings::default() },
         writes_waiting_max: WRITES_WAITING_MAX,
         seed: signals::random_seed(),
     }

@@ -1,12 +1,12 @@
 //! A busy member lets writes gather before an entry.
 
-use ringbolt::node::PacingThreshold;
+use ringbolt::node::PacingSettings;
 
 use super::*;
 
 /// Sends a put every millisecond for three seconds, and lets each log write take two of them.
 /// Returns the entries of the last second, and the longest time to an answer in milliseconds.
-fn steady_puts(pacing: PacingThreshold) -> (u64, u64) {
+fn steady_puts(pacing: PacingSettings) -> (u64, u64) {
     let mut plan = MachinePlan::new(1, 1, 1);
     plan.node.pacing = pacing;
     let mut rig = Rig::new(plan);
@@ -35,10 +35,10 @@ fn steady_puts(pacing: PacingThreshold) -> (u64, u64) {
 #[test]
 fn only_a_member_whose_core_is_busy_paces_its_entries() {
     // The core of a rig is never awake.
-    let (plain, _) = steady_puts(PacingThreshold::default());
+    let (plain, _) = steady_puts(PacingSettings::default());
     let (paced, longest_ms) =
-        steady_puts(PacingThreshold { awake_percent: 0, ..Default::default() });
+        steady_puts(PacingSettings { awake_percent: (0, 0), ..Default::default() });
     assert!(plain >= 450 && paced <= 260, "{plain} and {paced} entries");
     // The gap, the log write, and the step that hears of it.
-    assert!(longest_ms <= 8 + 2 + 1, "{longest_ms} ms");
+    assert!(longest_ms <= 16 + 2 + 1, "{longest_ms} ms");
 }
