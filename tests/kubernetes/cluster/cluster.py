@@ -45,7 +45,7 @@ def boot(node: Node, version: str) -> None:
     node.write("/etc/cni/net.d/10-pods.conflist", json.dumps(network))
     node.start()
     install_kubernetes(node, version, ["kubeadm", "kubectl", "kubelet"])
-    load_images(node, version)
+    load_images(node, supplies.kubernetes_images(version))
     node.run("systemctl enable kubelet")
 
 
@@ -53,15 +53,14 @@ def install_kubernetes(node: Node, version: str, programs: list[str]) -> None:
     node.install(supplies.kubernetes(version) / name for name in programs)
 
 
-def load_images(node: Node, version: str) -> None:
-    folder = supplies.kubernetes_images(version).name
-    node.run(f"for image in /lab/{folder}/*; do ctr -n k8s.io images import $image; done")
+def load_images(node: Node, folder: Path) -> None:
+    node.run(f"for image in /lab/{folder.name}/*; do ctr -n k8s.io images import $image; done")
 
 
-def init(version: str, more_configuration: str) -> None:
+def init(version: str, more_configuration: str = "") -> None:
     say(f"kubeadm init on {FIRST.name}, with Kubernetes {version}")
     own = (FILES / "kubeadm.yaml").read_text() + f"kubernetesVersion: v{version}\n"
-    FIRST.write("/src/kubeadm.yaml", f"{own}---\n{more_configuration}")
+    FIRST.write("/src/kubeadm.yaml", "---\n".join(filter(None, [own, more_configuration])))
     printed = type_in(FIRST, "deploy/README.md", "kubeadm init")
     command = re.search(r"kubeadm join (?:.*\\\n)+.*--control-plane.*", printed)
     expect(command, "kubeadm init prints no command for further control-plane nodes")
@@ -69,7 +68,7 @@ def init(version: str, more_configuration: str) -> None:
     admit_pods(FIRST)
 
 
-def join(node: Node, flags: str) -> None:
+def join(node: Node, flags: str = "") -> None:
     say(f"kubeadm join on {node.name}")
     node.run(f"{(STATE / 'join').read_text()} {flags}")
     admit_pods(node)

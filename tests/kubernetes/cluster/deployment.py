@@ -69,6 +69,12 @@ def join(count: int = len(NODES)) -> None:
         cluster.expect_healthy(NODES[:count])
 
 
+def start(count: int = len(NODES)) -> None:
+    """A cluster on this build."""
+    create(NEW_KUBERNETES, supplies.new_ringbolt(), NEW_IMAGE, count)
+    join(count)
+
+
 def restart_kubelet(node: Node) -> None:
     """A new kubelet restarts all containers of its node, so the next node has to wait for that."""
     node.run("systemctl restart kubelet")
@@ -88,7 +94,7 @@ def upgrade() -> None:
     with api.writes():
         for node in NODES:
             cluster.install_kubernetes(node, NEW_KUBERNETES, ["kubeadm"])
-            cluster.load_images(node, NEW_KUBERNETES)
+            cluster.load_images(node, supplies.kubernetes_images(NEW_KUBERNETES))
             prepare(node, binary, NEW_IMAGE)
         for node in NODES:
             say(f"kubeadm upgrade on {node.name}")

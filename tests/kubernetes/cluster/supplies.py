@@ -70,12 +70,17 @@ def kubernetes(version: str) -> Path:
 
 
 def etcd() -> Path:
-    """The folder with etcd 3.6, which is the series that kubeadm 1.34 deploys."""
+    """The folder with etcd's tools, and etcd 3.6, which is the series that kubeadm 1.34 deploys."""
 
     def make(folder: Path) -> None:
-        source, package = ROOT / "tests/go/etcd-3.6", "go.etcd.io/etcd/server/v3"
         env = {**os.environ, "CGO_ENABLED": "0"}
-        run("go", "build", "-C", source, "-o", folder / "etcd", package, env=env)
+        for name, module, package in [
+            ("etcd", "etcd-3.6", "go.etcd.io/etcd/server/v3"),
+            ("etcdutl", "etcd-3.6", "go.etcd.io/etcd/etcdutl/v3"),
+            ("etcdctl", "etcdctl", "."),
+        ]:
+            source = ROOT / "tests/go" / module
+            run("go", "build", "-C", source, "-o", folder / name, package, env=env)
 
     return once(LAB / "etcd", "building etcd", make)
 

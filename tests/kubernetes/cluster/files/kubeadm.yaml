@@ -1,4 +1,4 @@
-# The test appends the version of Kubernetes, and the manual's InitConfiguration.
+# The test appends the version of Kubernetes, and for Ringbolt the manual's InitConfiguration.
 apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
 failCgroupV1: false
