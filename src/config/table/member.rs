@@ -116,7 +116,7 @@ pub(super) const OWN: [Flag; 27] = [
          It grows with the distance between members. 0: no limit, so no write passes another."),
     Flag::new("max-write-delay", Duration, "16ms", Own,
         "The longest time for which a busy leader lets writes gather, at most 100ms.\n\
-         That saves CPU time on every member. 0: no write waits for others."),
+         That saves CPU time on every member. 0 turns it off."),
     Flag::new("max-connections", Uint32, "20000", Own,
         "Most open connections of clients. 0: as many as the limit on open files allows."),
     Flag::new("max-concurrent-snapshots", Uint32, "2", Own,
