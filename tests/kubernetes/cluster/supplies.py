@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from commands import ROOT, run, say
-from images import with_libraries, write_image
+from images import Files, with_libraries, write_image
 
 LAB = Path(os.environ.get("LAB", ROOT / "target/cluster")).resolve()
 OLD_KUBERNETES, NEW_KUBERNETES = "1.33.4", "1.34.3"
@@ -26,6 +26,11 @@ PAUSE_SCRIPT = b"""#!/bin/sh
 [ "$1" != -v ] || exit 0
 trap 'exit 0' INT TERM
 while :; do sleep 100000 & wait; done
+"""
+# If kube-proxy 1.34.3 starts on the rules of an earlier process, no Service gets a route.
+PROXY_SCRIPT = b"""#!/bin/sh
+nft destroy table ip kube-proxy
+exec /kube-proxy "$@"
 """
 WEB_SCRIPT = b"""#!/bin/sh
 trap 'exit 0' TERM
@@ -104,6 +109,9 @@ def kubernetes_images(version: str) -> Path:
                 write_image(archive, image, {**busybox, "/pause": PAUSE_SCRIPT}, "/pause")
             elif name == "etcd":
                 write_image(archive, image, {path: etcd() / name}, path)
+            elif name == "kube-proxy":
+                own: Files = {path: PROXY_SCRIPT, "/kube-proxy": programs / name}
+                write_image(archive, image, {**libraries, **busybox, **own}, path)
             elif name != "coredns":
                 write_image(archive, image, {**libraries, path: programs / name}, path)
         write_image(folder / "sandbox.tar", PAUSE, {**busybox, "/pause": PAUSE_SCRIPT}, "/pause")
