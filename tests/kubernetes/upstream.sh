@@ -53,6 +53,7 @@ try() {
 	grep -a '^--- FAIL' "$log" || true
 	for word in PASS FAIL SKIP; do printf '%s %s, ' "$(grep -ac "^--- $word" "$log")" $word; done
 	echo "exit code $status; see $log"
+	! grep -aq '^--- PASS' "$log" || has_passed_any=1
 	return $status
 }
 
@@ -71,7 +72,7 @@ PATH=$lab/bin:$PATH
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 
-failed=()
+failed=() has_passed_any=0
 for suite; do
 	read -r module version <<<"${modules[$suite]}"
 	source=$lab/$suite-$version
@@ -84,4 +85,5 @@ for suite; do
 	done
 done
 ((${#failed[@]} == 0)) || { echo "=== FAILED: ${failed[*]}" >&2 && exit 1; }
+((has_passed_any)) || { echo "=== FAILED: no test has run" >&2 && exit 1; }
 echo "=== passed"

@@ -45,6 +45,8 @@ def is_ringbolt(node: Node) -> bool:
 def connect_to_all_members(node: Node) -> None:
     say(f"connecting the API server of {node.name} to all members")
     type_in(node, PAGE, "--etcd-servers=")
+    flag = node.run(f"grep etcd-servers {cluster.MANIFESTS}/kube-apiserver.yaml")
+    expect(all(member.address in flag for member in NODES), f"it has only {flag.strip()}")
     until("it is ready", lambda: node.run("curl -sk -m 5 https://127.0.0.1:6443/readyz") == "ok")
 
 

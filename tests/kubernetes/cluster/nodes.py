@@ -74,7 +74,7 @@ def runc(*words: str | Path) -> list[str | Path]:
 
 def open_lab(stays: bool) -> None:
     """Unless the lab stays, the kernel ends it with this process."""
-    expect(not lab_pid(), "a cluster is running already; remove it with `run down`")
+    expect(not lab_pid(), "another run has started a cluster")
     close_lab()
     STATE.mkdir(parents=True)
     unshare = ["unshare", "--mount", "--net", "--pid", "--mount-proc", "--kill-child"]
@@ -161,6 +161,7 @@ class Node:
 
     def create(self) -> None:
         """Makes its disk. The node sees the manual in /src/docs, and the supplies in /lab."""
+        expect(not self.file("/").exists(), f"{self.name} exists; this step needs a new cluster")
         self.file("/").parent.mkdir()
         run("cp", "-a", "--reflink=auto", debian(), self.file("/"))
         self.install([FILES / "boot"])
