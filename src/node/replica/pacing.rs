@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn such_clients_do_not_wait_for_the_rare_writes_of_others() {
+    fn sequential_clients_do_not_wait_for_the_rare_writes_of_others() {
         for (per_second, clients) in [(100, 8), (100, 16), (500, 8), (500, 32)] {
             let [paced, plain] = both(Load { per_second, clients, awake_percent: 100 });
             assert!(4 * paced.writes >= 3 * plain.writes, "{paced:?}, {plain:?}");
