@@ -53,7 +53,7 @@ use std::io::{self, Read};
 use std::ops::{ControlFlow, Range};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::bolt::read::BoltSource;
+use crate::bolt::read::{BoltError, BoltSource};
 
 /// Gets the name and the length of an object, and says whether the listing goes on.
 pub type NameVisit<'v> = dyn FnMut(&str, u64) -> ControlFlow<()> + 'v;
@@ -101,13 +101,13 @@ fn in_parallel<T: Sync, R: Send>(
 pub trait ScratchFile: BoltSource + io::Write + Send + Sync {}
 
 impl BoltSource for &Box<dyn ScratchFile> {
-    fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, String> {
+    fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, BoltError> {
         (***self).read(offset, len)
     }
 }
 
 impl BoltSource for Box<dyn ScratchFile> {
-    fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, String> {
+    fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, BoltError> {
         (**self).read(offset, len)
     }
 }
@@ -147,6 +147,8 @@ impl<F: FnMut(Range<u64>) -> Result<Vec<u8>, ArchiveError>> Read for Sequential<
 /// Reads the first bytes of a scratch file.
 fn read_scratch(file: &dyn ScratchFile, bytes: u64) -> impl Read {
     Sequential::new(0..bytes, 1 << 20, |span| {
-        Ok(file.read(span.start, (span.end - span.start) as usize)?)
+        Ok(file
+            .read(span.start, (span.end - span.start) as usize)
+            .map_err(|why| why.to_string())?)
     })
 }

@@ -11,6 +11,7 @@
 //!
 //! Tests: beside the code; `tests/go` opens the files with bbolt itself.
 
+pub mod copy;
 pub mod layout;
 pub mod read;
 pub(crate) mod write;

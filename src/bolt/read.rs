@@ -29,14 +29,14 @@ pub trait BoltSource {
     /// Reads so many bytes, all of which lie within the file.
     ///
     /// # Errors
-    /// Why they cannot be read.
-    fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, String>;
+    /// [`BoltError::Unreadable`].
+    fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, BoltError>;
 }
 
 impl BoltSource for &[u8] {
-    fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, String> {
+    fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, BoltError> {
         let bytes = usize::try_from(offset).ok().and_then(|at| self.get(at..)?.get(..len));
-        bytes.map(<[u8]>::to_vec).ok_or_else(|| "it ends early".to_owned())
+        bytes.map(<[u8]>::to_vec).ok_or_else(|| BoltError::Unreadable("it ends early".to_owned()))
     }
 }
 
@@ -131,7 +131,7 @@ impl<S: BoltSource> BoltReader<S> {
             if file_bytes < offset + len as u64 {
                 return Err(BoltError::NoBolt("it is too short"));
             }
-            let bytes = source.read(offset, len).map_err(BoltError::Unreadable)?;
+            let bytes = source.read(offset, len)?;
             let meta = bytes.get(PAGE_HEADER_BYTES..).unwrap_or_default();
             Meta::decode(meta).map_err(|BadLayout { why }| BoltError::NoBolt(why))
         };
@@ -165,6 +165,11 @@ impl<S: BoltSource> BoltReader<S> {
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.meta.pages * u64::from(self.meta.page_bytes)
+    }
+
+    /// The transaction as of which the file is read.
+    pub(super) fn transaction(&self) -> u64 {
+        self.meta.transaction
     }
 
     /// The bucket of all buckets, at its beginning.
@@ -247,7 +252,7 @@ impl<S: BoltSource> BoltReader<S> {
     /// # Errors
     /// [`BoltError::Unreadable`].
     pub fn value(&self, offset: u64, len: usize) -> Result<Bytes, BoltError> {
-        self.source.read(offset, len).map(Bytes::from).map_err(BoltError::Unreadable)
+        self.source.read(offset, len).map(Bytes::from)
     }
 
     fn load(&self, page: u64) -> Result<ReadNode, BoltError> {
@@ -260,7 +265,7 @@ impl<S: BoltSource> BoltReader<S> {
             let left = self.left.get().checked_sub(len);
             self.left.set(left.ok_or(broken("it is named by too many buckets"))?);
             let len = usize::try_from(len).expect("a page fits memory");
-            self.source.read(page * page_bytes, len).map_err(BoltError::Unreadable)
+            self.source.read(page * page_bytes, len)
         };
         let mut bytes = read(page_bytes)?;
         let header = PageHeader::decode(&bytes).map_err(|BadLayout { why }| broken(why))?;

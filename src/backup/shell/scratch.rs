@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 
 use crate::backup::{Object, Scratch, ScratchFile};
-use crate::bolt::read::BoltSource;
+use crate::bolt::read::{BoltError, BoltSource};
 use crate::runtime::process::signals::random_seed;
 use crate::runtime::storage::file::let_go;
 use crate::runtime::storage::snapshot_writer::{free_bytes, nameless};
@@ -84,9 +84,10 @@ impl Write for Nameless {
 }
 
 impl BoltSource for Nameless {
-    fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, String> {
+    fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, BoltError> {
         let mut bytes = vec![0; len];
-        self.file.read_exact_at(&mut bytes, offset).map(|()| bytes).map_err(|why| why.to_string())
+        let read = self.file.read_exact_at(&mut bytes, offset);
+        read.map(|()| bytes).map_err(|why| BoltError::Unreadable(why.to_string()))
     }
 }
 

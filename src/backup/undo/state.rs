@@ -73,6 +73,10 @@ impl SelectedState {
     /// # Errors
     /// Those of the scratch file.
     pub fn value(&self, key: &[u8]) -> Result<Option<Vec<u8>>, String> {
-        self.keys.get(key).map(|it| self.values.read(it.place.0, it.place.1)).transpose()
+        self.keys
+            .get(key)
+            .map(|it| self.values.read(it.place.0, it.place.1))
+            .transpose()
+            .map_err(|why| why.to_string())
     }
 }

@@ -13,7 +13,7 @@ pub(crate) struct Memory {
 }
 
 impl BoltSource for &Memory {
-    fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, String> {
+    fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, BoltError> {
         self.reads.set(self.reads.get() + 1);
         self.bytes_read.set(self.bytes_read.get() + len);
         let start = usize::try_from(offset).expect("a small file");

@@ -16,14 +16,14 @@ use super::log_files::LogFiles;
 use super::{gauges, rendezvous};
 use crate::base::MemberId;
 use crate::base::members::Members;
+use crate::bolt::copy::BucketCopy;
 use crate::client::endpoint::Endpoint;
 use crate::client::{ApiSettings, CallFailure, Client, scrape};
 use crate::config::{self, Config, EtcdRelease, Exit, Pair, Tls};
 use crate::migrate::crossing::PeerStage;
 use crate::migrate::findings::{Findings, Severity};
 use crate::offline::import::EtcdFile;
-use crate::offline::shell::etcd_files::read_bolt;
-use crate::offline::shell::import::Bytes;
+use crate::offline::shell::etcd_files::read_running_bolt;
 use crate::runtime::clock::pause;
 use crate::runtime::net::tls::{CertificateRefusal, refuse_client};
 use crate::runtime::peers::check_credentials;
@@ -82,18 +82,19 @@ pub(crate) fn check(data_dir: Option<&Path>, client_files: &[String]) -> Result<
     Ok(check.findings)
 }
 
-/// A new cluster needs some seconds to agree on its version, and a read beside a write may fail.
-fn read_settled_store(fence: &Fence<'_>) -> Result<EtcdFile<Bytes>, String> {
-    let is_settled = |file: &EtcdFile<Bytes>| {
+/// A new cluster needs some seconds to agree on its version.
+fn read_settled_store(fence: &Fence<'_>) -> Result<EtcdFile<BucketCopy>, String> {
+    let is_settled = |file: &EtcdFile<BucketCopy>| {
         file.minor_version().is_ok_and(|version| !["", "3.0."].contains(&&version[..]))
     };
     for _ in 0..40 {
-        if let Some(file) = read_bolt(&fence.bolt_file()).ok().filter(is_settled) {
+        let file = read_running_bolt(&fence.bolt_file())?;
+        if is_settled(&file) {
             return Ok(file);
         }
         pause(Duration::from_millis(250));
     }
-    read_bolt(&fence.bolt_file())
+    read_running_bolt(&fence.bolt_file())
 }
 
 fn read_flags(process: &EtcdProcess, findings: &mut Findings) -> Option<Config> {
@@ -264,7 +265,7 @@ impl MoveCheck<'_> {
         }
     }
 
-    fn version(&mut self, etcd: &LocalEtcd, file: &EtcdFile<Bytes>) {
+    fn version(&mut self, etcd: &LocalEtcd, file: &EtcdFile<BucketCopy>) {
         let status = etcd.status().map_err(|why| why.text);
         let Some(status) = self.findings.require("version", status) else { return };
         let cluster = self.findings.require("version", file.minor_version().map_err(of_store));

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use super::fence::Fence;
 use super::log_files::LogFiles;
 use crate::base::members::{MemberChange, Members};
+use crate::bolt::read::BoltSource;
 use crate::config::EtcdRelease;
 use crate::migrate::agreement::EntryDigest;
 use crate::migrate::v2_store::V2Store;
@@ -48,16 +49,26 @@ pub(super) struct RaftState {
 
 impl RaftState {
     /// Changes of members count up to the last entry of `file`.
-    pub(super) fn of_stopped(fence: &Fence<'_>, file: &EtcdFile<Bytes>) -> Result<Self, String> {
+    pub(super) fn of_stopped(
+        fence: &Fence<'_>,
+        file: &EtcdFile<impl BoltSource>,
+    ) -> Result<Self, String> {
         RaftState::read(fence, file, file.facts().consistent_index)
     }
 
     /// All changes of members count. An idle etcd 3.5 may not save its bolt file after one.
-    pub(super) fn of_running(fence: &Fence<'_>, file: &EtcdFile<Bytes>) -> Result<Self, String> {
+    pub(super) fn of_running(
+        fence: &Fence<'_>,
+        file: &EtcdFile<impl BoltSource>,
+    ) -> Result<Self, String> {
         RaftState::read(fence, file, u64::MAX)
     }
 
-    fn read(fence: &Fence<'_>, file: &EtcdFile<Bytes>, applied: u64) -> Result<Self, String> {
+    fn read(
+        fence: &Fence<'_>,
+        file: &EtcdFile<impl BoltSource>,
+        applied: u64,
+    ) -> Result<Self, String> {
         let version = file.minor_version().map_err(of_store)?;
         let is_3_5 = EtcdRelease::of(&version) == Some(EtcdRelease::V3_5);
         // etcd deletes the log before its newest snapshot, so the files are opened first.
@@ -89,7 +100,7 @@ impl RaftState {
     /// running etcd names.
     pub(super) fn members(
         &self,
-        file: &EtcdFile<Bytes>,
+        file: &EtcdFile<impl BoltSource>,
         listed: Option<Members>,
     ) -> Result<Members, String> {
         let stored = file.members().map_err(of_store)?;

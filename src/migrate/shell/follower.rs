@@ -16,6 +16,7 @@ use super::translator::{TranslatorShell, spawn, stop_etcd};
 use crate::base::members::Members;
 use crate::base::memory::MemoryBudget;
 use crate::base::{LeaseId, RaftIndex, Revision, Tick};
+use crate::bolt::read::BoltSource;
 use crate::client::ClientError;
 use crate::config::TakeOver;
 use crate::log;
@@ -25,7 +26,7 @@ use crate::migrate::note::MoveStage;
 use crate::migrate::translate::{Translator, note_of};
 use crate::node::Input;
 use crate::offline::import::{EtcdFile, EtcdLog, LogFileState};
-use crate::offline::shell::etcd_files::{lock, read_bolt};
+use crate::offline::shell::etcd_files::{lock, read_bolt, read_running_bolt};
 use crate::offline::shell::import::Bytes;
 use crate::offline::shell::{self as offline, OfflineEvent, ProgressReporter};
 use crate::offline::store::{Memory, OfflineProgress, OfflineWork};
@@ -61,7 +62,7 @@ pub(super) fn run(
     let (config, fence) = (&shell.config, Fence::of(&shell.config));
     let mut etcd = shell.connect()?;
     // What would be refused after the snapshot must not cost etcd one in each attempt.
-    read_members(&fence, &etcd, &read_bolt(&fence.bolt_file())?)?;
+    read_members(&fence, &etcd, &read_running_bolt(&fence.bolt_file())?)?;
     etcd.0.allow(LONG_CALL_TIME);
     let (file, snapshot) = save_snapshot(shell, &etcd)?;
     let members = read_members(&fence, &etcd, &file)?;
@@ -108,7 +109,7 @@ pub(super) fn run(
 fn read_members(
     fence: &Fence<'_>,
     etcd: &LocalEtcd,
-    file: &EtcdFile<Bytes>,
+    file: &EtcdFile<impl BoltSource>,
 ) -> Result<Members, String> {
     let (state, listed) = (RaftState::of_running(fence, file)?, etcd.members()?);
     state.refuse_v2_keys()?;

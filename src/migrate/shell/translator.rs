@@ -25,7 +25,7 @@ use crate::migrate::crossing::PeerStage;
 use crate::migrate::note::Note;
 use crate::migrate::status::MoveReport;
 use crate::migrate::supervisor::TranslatorMessage;
-use crate::offline::shell::etcd_files::read_bolt;
+use crate::offline::shell::etcd_files::read_running_bolt;
 use crate::runtime::clock::{Clock, pause};
 use crate::runtime::peers::check_credentials;
 use crate::runtime::process::signals;
@@ -132,7 +132,7 @@ impl TranslatorShell {
         let settings = AttemptSettings {
             own: head.member,
             attempt: attempt_id,
-            members: read_bolt(&fence.bolt_file())?.members().map_err(of_store)?,
+            members: read_running_bolt(&fence.bolt_file())?.members().map_err(of_store)?,
             etcd_version: assignment.etcd_version,
             election_ms: config.election_ms,
         };

@@ -400,7 +400,7 @@ impl WalFrame {
     /// `None` at the end.
     fn read(file: &dyn BoltSource, at: u64, len: u64) -> Result<Option<WalFrame>, String> {
         let Some(left) = len.checked_sub(at + HEAD_BYTES) else { return Ok(None) };
-        let head = file.read(at, HEAD_BYTES as usize)?;
+        let head = file.read(at, HEAD_BYTES as usize).map_err(|why| why.to_string())?;
         let head = u64::from_le_bytes(head.try_into().map_err(|_| damaged(at))?);
         if head == 0 {
             return Ok(None);
@@ -409,7 +409,8 @@ impl WalFrame {
         if record_len > BOLT_PAGE_BYTES_MAX {
             return Err(damaged(at));
         }
-        let record = file.read(at + HEAD_BYTES, record_len.min(left) as usize)?.into();
+        let record = file.read(at + HEAD_BYTES, record_len.min(left) as usize);
+        let record = record.map_err(|why| why.to_string())?.into();
         Ok(Some(WalFrame { record, record_len, end: at + HEAD_BYTES + record_len + padding }))
     }
 
@@ -438,8 +439,8 @@ impl WalFrame {
 fn expect_zeros(file: &dyn BoltSource, from: u64, len: u64) -> Result<(), String> {
     let zeros = vec![0; ZEROS_BYTES.min(len) as usize];
     for at in (from..len).step_by(ZEROS_BYTES as usize) {
-        let bytes = file.read(at, ZEROS_BYTES.min(len - at) as usize)?;
-        if !zeros.starts_with(&bytes) {
+        let bytes = file.read(at, ZEROS_BYTES.min(len - at) as usize);
+        if !zeros.starts_with(&bytes.map_err(|why| why.to_string())?) {
             return Err(damaged(from));
         }
     }

@@ -5,7 +5,13 @@ use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 
 use super::import::{Bytes, open};
+use crate::bolt::copy::BucketCopy;
 use crate::offline::import::{EtcdFile, EtcdLog};
+
+const CLUSTER_BUCKETS: [&str; 8] =
+    ["alarm", "auth", "authRoles", "authUsers", "cluster", "members", "members_removed", "meta"];
+/// One takes some microseconds, and a transaction of etcd takes two syncs.
+const READ_ATTEMPTS: usize = 100;
 
 /// Takes the lock that an etcd holds on its store while it runs, for as long as the result lives.
 pub(crate) fn lock(path: &Path, root: &Path) -> Result<File, String> {
@@ -21,10 +27,27 @@ pub(crate) fn lock(path: &Path, root: &Path) -> Result<File, String> {
     }
 }
 
-/// Opens etcd's store, or a snapshot of it.
+/// Opens the store of a stopped etcd, or a snapshot.
 pub(crate) fn read_bolt(path: &Path) -> Result<EtcdFile<Bytes>, String> {
     let (file, len) = open(path)?;
     EtcdFile::open(Bytes(file), len).map_err(|why| format!("{}: {why}", path.display()))
+}
+
+/// What the store of a running etcd says about its cluster. Keys and leases cannot be read.
+pub(crate) fn read_running_bolt(path: &Path) -> Result<EtcdFile<BucketCopy>, String> {
+    let mut failure = "etcd changes it faster than it can be read".to_owned();
+    for _ in 0..READ_ATTEMPTS {
+        let (file, len) = open(path)?;
+        match BucketCopy::of(&Bytes(file), len, &CLUSTER_BUCKETS) {
+            Ok(Some(copy)) => {
+                return EtcdFile::open(copy, len)
+                    .map_err(|why| format!("{}: {why}", path.display()));
+            }
+            Ok(None) => {}
+            Err(why) => failure = why.to_string(),
+        }
+    }
+    Err(format!("{}: {failure}", path.display()))
 }
 
 /// Reads a log whose files are in these folders, from the entry `held` on. `None`: it has no files.

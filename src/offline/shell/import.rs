@@ -8,7 +8,7 @@ use aws_lc_rs::digest::{Context, SHA256};
 
 use super::etcd_files::read_log;
 use crate::base::Revision;
-use crate::bolt::read::BoltSource;
+use crate::bolt::read::{BoltError, BoltSource};
 use crate::config::offline_memtable_by_rule;
 use crate::offline::import::{
     self, EtcdFile, EtcdLog, FileHash, FileStatus, Import, ImportError, Imported,
@@ -61,10 +61,10 @@ pub struct ImportReport {
 pub(crate) struct Bytes(pub(crate) File);
 
 impl BoltSource for Bytes {
-    fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, String> {
+    fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, BoltError> {
         let mut bytes = vec![0; len];
-        self.0.read_exact_at(&mut bytes, offset).map_err(|why| why.to_string())?;
-        Ok(bytes)
+        let read = self.0.read_exact_at(&mut bytes, offset);
+        read.map(|()| bytes).map_err(|why| BoltError::Unreadable(why.to_string()))
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use crate::backup::{Archive, ArchiveError, ArchiveFault, NameVisit, Scratch, ScratchFile};
 use crate::base::prng::Prng;
-use crate::bolt::read::BoltSource;
+use crate::bolt::read::{BoltError, BoltSource};
 
 #[derive(Debug)]
 pub(crate) struct ModelBucket {
@@ -97,9 +97,8 @@ impl Archive for ModelBucket {
 }
 
 impl BoltSource for Vec<u8> {
-    fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, String> {
-        let part = self.get(offset as usize..).and_then(|rest| rest.get(..len));
-        Ok(part.ok_or("it is cut short")?.to_vec())
+    fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, BoltError> {
+        BoltSource::read(&&self[..], offset, len)
     }
 }
 

@@ -16,7 +16,7 @@ use ringbolt::bolt::layout::{
     BucketHeader, ELEMENT_BYTES, LeafElement, Meta, NO_FREELIST, PAGE_BYTES, PAGE_HEADER_BYTES,
     PageHeader, PageKind,
 };
-use ringbolt::bolt::read::BoltSource;
+use ringbolt::bolt::read::{BoltError, BoltSource};
 use ringbolt::node::{Input, Ownership};
 use ringbolt::offline::import::{EtcdFile, EtcdSnap, Import, status};
 use ringbolt::offline::store::{Memory, OfflineWork};
@@ -36,7 +36,7 @@ const STEPS_MAX: usize = 100_000;
 struct File(Vec<u8>, Cell<u64>);
 
 impl BoltSource for &File {
-    fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, String> {
+    fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, BoltError> {
         self.1.set(self.1.get() + len as u64);
         let start = usize::try_from(offset).expect("an offset within the file");
         Ok(self.0.get(start..start + len).expect("bytes within the file").to_vec())
