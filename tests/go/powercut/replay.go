@@ -30,6 +30,9 @@ func replay(args []string) error {
 	count := flags.Int("cuts", 200, "how many power cuts to try")
 	seed := flags.Uint64("seed", 1, "decides the cuts, and which cached writes survive")
 	_ = flags.Parse(args)
+	if *count < 1 {
+		return errors.New("at least one power cut is needed")
+	}
 
 	file, err := os.Open(*logPath)
 	if err != nil {
@@ -52,18 +55,25 @@ func replay(args []string) error {
 	return r.tryCuts(*count)
 }
 
-// tryCuts puts half of the cuts into flushes, some of them into the same one if there are few.
+// chooseCuts returns so many different cuts in order. Half of them are in flushes, if there are enough.
+func (r *replayer) chooseCuts(count int, between, inFlush []int) []int {
+	pick := func(from []int, count int) []int {
+		r.random.Shuffle(len(from), func(a, b int) { from[a], from[b] = from[b], from[a] })
+		return from[:min(count, len(from))]
+	}
+	cuts := pick(inFlush, max(count/2, count-len(between)))
+	return slices.Sorted(slices.Values(slices.Concat(cuts, pick(between, count-len(cuts)))))
+}
+
 func (r *replayer) tryCuts(count int) error {
 	between, inFlush := r.log.cuts()
 	if len(inFlush) == 0 {
 		return errors.New("the log has no flush, so the guest's disk has had no cache")
 	}
-	cuts := make([]int, count)
-	for number := range cuts {
-		from := [][]int{between, inFlush}[number%2]
-		cuts[number] = from[r.random.IntN(len(from))]
+	cuts := r.chooseCuts(count, between, inFlush)
+	if len(cuts) < count {
+		return fmt.Errorf("the log has only %d places for %d power cuts", len(cuts), count)
 	}
-	slices.Sort(cuts)
 
 	applied := 0
 	for number, cut := range cuts {
