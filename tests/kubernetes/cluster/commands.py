@@ -46,6 +46,13 @@ def run(
     return ended.stdout
 
 
+def build(*words: str | Path) -> str:
+    """As `run`, but the command's progress and errors go to the terminal."""
+    ended = subprocess.run(words, stdout=subprocess.PIPE, text=True)
+    expect(ended.returncode == 0, f"{words[0]} ends with code {ended.returncode}")
+    return ended.stdout
+
+
 def until(what: str, attempt: Callable[[], T | None], seconds: int = 300) -> T:
     """Repeats an attempt until it neither fails nor returns something empty."""
     deadline, last = time.monotonic() + seconds, ""

@@ -9,7 +9,7 @@ import cluster
 import manual
 import supplies
 from cluster import FIRST, MANIFESTS, type_in
-from commands import expect, say, until
+from commands import expect, run, say, until
 from nodes import CERTIFICATES, NODES, Node
 from supplies import NEW_IMAGE, NEW_KUBERNETES, OLD_IMAGE, OLD_KUBERNETES
 
@@ -40,19 +40,22 @@ def create(version: str, binary: Path, image: str, count: int = len(NODES)) -> N
     expect(f"etcd-{FIRST.name}" in shown, f"kubectl does not show the store's pod:\n{shown}")
     keys = type_in(FIRST, PAGE, "kubectl exec")
     expect(f"/registry/minions/{FIRST.name}" in keys.split(), f"the node has no key:\n{keys}")
-    expect_image(FIRST, image)
+    expect_image(FIRST, binary, image)
     cluster.deploy_web()
 
 
-def expect_image(node: Node, image: str) -> None:
-    """The store runs from this image, with the io_uring that the patch allows."""
+def expect_image(node: Node, binary: Path, image: str) -> None:
+    """The store is this binary, runs from this image, and uses io_uring."""
 
     def running() -> list[str]:
         pod = api.call(node, f"{cluster.SYSTEM_PODS}/etcd-{node.name}")
         return [status["image"] for status in pod["status"].get("containerStatuses", [])]
 
     until(f"the store on {node.name} runs from {image}", lambda: running() == [image], 120)
-    has_ring = 'ringbolt_io_backend{backend="uring"' in cluster.metrics(node)
+    metrics = cluster.metrics(node)
+    commit = run(binary, "--version").partition("Git SHA: ")[2].strip()
+    expect(f'ringbolt_build_info{{commit="{commit}"' in metrics, f"{node.name} lacks {commit}")
+    has_ring = 'ringbolt_io_backend{backend="uring"' in metrics
     expect(has_ring, f"the store on {node.name} does not use io_uring")
 
 
@@ -102,7 +105,7 @@ def upgrade() -> None:
                 type_in(node, PAGE, "kubeadm upgrade apply", {"VERSION": UPGRADE_TO})
             else:
                 type_in(node, PAGE, "kubeadm upgrade node")
-            expect_image(node, NEW_IMAGE)
+            expect_image(node, binary, NEW_IMAGE)
         for node in NODES:
             cluster.install_kubernetes(node, NEW_KUBERNETES, ["kubectl", "kubelet"])
             restart_kubelet(node)
@@ -168,7 +171,7 @@ def reset() -> None:
         prepare(node, supplies.new_ringbolt(), NEW_IMAGE)
         cluster.join(node, PATCHES)
         cluster.expect_healthy()
-    expect_image(node, NEW_IMAGE)
+    expect_image(node, supplies.new_ringbolt(), NEW_IMAGE)
     cluster.expect_web(node)
 
 

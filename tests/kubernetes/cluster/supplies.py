@@ -6,7 +6,7 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-from commands import ROOT, run, say
+from commands import ROOT, build, expect, run, say
 from images import Files, with_libraries, write_image
 
 LAB = Path(os.environ.get("LAB", ROOT / "target/cluster")).resolve()
@@ -125,16 +125,18 @@ def new_ringbolt() -> Path:
     if binary := os.environ.get("RINGBOLT_BIN"):
         return Path(binary).resolve()
     say("building Ringbolt as for a release")
-    return ROOT / run(ROOT / "docs/deploy/build-binary").strip()
+    return ROOT / build(ROOT / "docs/deploy/build-binary").strip()
 
 
 def old_ringbolt() -> Path:
     def make(folder: Path) -> None:
+        is_shallow = run("git", "-C", ROOT, "rev-parse", "--is-shallow-repository").strip()
+        expect(is_shallow == "false", "0.2.0 is built from the history: `git fetch --unshallow`")
         folder.mkdir()
         run("git", "-C", ROOT, "archive", f"--output={folder}/sources.tar", OLD_RELEASE)
         run("tar", "-x", "-C", folder, "-f", folder / "sources.tar")
         manifest, target = f"--manifest-path={folder}/Cargo.toml", f"--target-dir={folder}/target"
-        run("cargo", "build", "--locked", "--profile=quick", manifest, target)
+        build("cargo", "build", "--locked", "--profile=quick", manifest, target)
 
     if binary := os.environ.get("RINGBOLT_OLD_BIN"):
         return Path(binary).resolve()
@@ -147,5 +149,4 @@ def image_archive(name: str) -> Path:
 
 def make_image(binary: Path, name: str) -> None:
     """Makes Ringbolt's image with the script of a release."""
-    built = run(ROOT / "docs/deploy/build-image", binary, name).strip()
-    shutil.move(ROOT / built, image_archive(name))
+    run(ROOT / "docs/deploy/build-image", binary, name, image_archive(name))
