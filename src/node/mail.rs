@@ -391,6 +391,8 @@ pub enum ToOrderer {
     Audited(Option<Box<SpanSum>>),
     /// A page found no space, so the alarm is due.
     DiskFull,
+    /// A snapshot is short of disk space. The log and the pages still have some.
+    SnapshotNeedsSpace,
     /// A client wants the next part of a snapshot.
     Snapshot(Origin, Arc<SnapshotTicket>),
     /// The thread that writes snapshots has done what it was asked for the snapshot of this number.

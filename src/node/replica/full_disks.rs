@@ -51,6 +51,16 @@ impl FullDisks {
         Retention { after, bytes_max, frees_space: now < self.releases_until }
     }
 
+    /// Frees the log that only other members need, and holds none for a while.
+    pub(super) fn release_held_log(&mut self, now: Tick, wal: &mut Wal, out: &mut Outbox) {
+        self.unheld_until = now.plus_ms(UNHELD_MS);
+        if wal.held_bytes() > 0 {
+            self.releases_until = now.plus_ms(RELEASE_MS);
+            out.notices.push(Notice::HeldLogReleased(wal.held_bytes()));
+        }
+        wal.retain(self.retention(now, RaftIndex(0), 0), &mut out.disk);
+    }
+
     /// An operation of this member found no space. True if its disk counts as full from now on.
     pub(super) fn lacks_space(
         &mut self,
@@ -59,12 +69,7 @@ impl FullDisks {
         wal: &mut Wal,
         out: &mut Outbox,
     ) -> bool {
-        self.unheld_until = now.plus_ms(UNHELD_MS);
-        if wal.held_bytes() > 0 {
-            self.releases_until = now.plus_ms(RELEASE_MS);
-            out.notices.push(Notice::HeldLogReleased(wal.held_bytes()));
-        }
-        wal.retain(self.retention(now, RaftIndex(0), 0), &mut out.disk);
+        self.release_held_log(now, wal, out);
         let is_new = now >= self.releases_until && self.insert(state.own, now.plus_ms(FULL_MS));
         if is_new {
             state.metrics.is_disk_full.set(1);

@@ -53,6 +53,9 @@ impl Replica {
                 self.log_space.checkpoint_failed();
                 self.lacks_space(ctx, out);
             }
+            ToOrderer::SnapshotNeedsSpace => {
+                self.full_disks.release_held_log(ctx.now, &mut self.log.wal, out);
+            }
             ToOrderer::Mismatch(revision) => self.state.mismatch = Some(Mismatch::Key(revision)),
             ToOrderer::Audited(found) => self.summed_up(ctx, found.map(|found| *found), out),
             ToOrderer::WantsCheckpoint => self.log.checkpoints.want(),

@@ -25,11 +25,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
+use std::time::Duration;
 
 use crate::base::memory::{MemoryBudget, MemorySizes};
 use crate::base::reject::Reject;
 use crate::log;
 use crate::node::{SaveAction, SaveOp, SaveReport, ToOrderer};
+use crate::runtime::clock::pause;
 use crate::runtime::core::mailbox::Mailboxes;
 use crate::runtime::process::memory::allowed_bytes;
 use crate::runtime::process::signals::lower_priority;
@@ -41,6 +43,9 @@ use external_sort::SortMemory;
 /// Space on the disk that a scratch file leaves to the log and the checkpoints. It is looked at
 /// after each run, so what is sorted in memory can always be saved.
 const DISK_LEFT_BYTES_MIN: u64 = 128 << 20;
+/// How long a snapshot waits for more space.
+const SPACE_LOOKS: u32 = 20;
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The way to the keeper.
 pub(crate) struct SnapshotWriter {
@@ -86,7 +91,7 @@ fn keep(folder: &Path, work: &Receiver<(SaveOp, SortMemory)>, mailboxes: &Mailbo
             spools.remove(&number).map(ExternalSort::into_file).into_iter().for_each(file::let_go);
             continue;
         }
-        let done = carry_out((folder, memory), &mut spools, number, action);
+        let done = carry_out((folder, memory), &mut spools, number, action, mailboxes);
         let saved = done.map_err(|error| refusal(folder, &error));
         let has_failed = saved.is_err();
         mailboxes.report(ToOrderer::Saved(number, saved));
@@ -101,13 +106,14 @@ fn carry_out(
     spools: &mut BTreeMap<u64, ExternalSort>,
     number: u64,
     action: SaveAction,
+    mailboxes: &Mailboxes,
 ) -> io::Result<SaveReport> {
     let spool = match spools.entry(number) {
         Entry::Occupied(known) => known.into_mut(),
         Entry::Vacant(free) => {
             let file = nameless(&folder.join("snapshot.scratch"))?;
             // The first run is written before space is looked at below.
-            check_space(&file)?;
+            check_space(&file, mailboxes)?;
             free.insert(ExternalSort::new(file, memory))
         }
     };
@@ -117,12 +123,12 @@ fn carry_out(
         SaveAction::Add(records, announced) => {
             for record in &records {
                 if spool.add(record)? {
-                    check_space(spool.file())?;
+                    check_space(spool.file(), mailboxes)?;
                 }
             }
             for value in announced {
                 if spool.announce(value)? {
-                    check_space(spool.file())?;
+                    check_space(spool.file(), mailboxes)?;
                 }
             }
         }
@@ -133,11 +139,18 @@ fn carry_out(
     Ok(SaveReport { part, demand: spool.demand() })
 }
 
-fn check_space(file: &File) -> io::Result<()> {
-    match free_bytes(file)? < DISK_LEFT_BYTES_MIN {
-        true => Err(io::ErrorKind::StorageFull.into()),
-        false => Ok(()),
+/// If space is short, the log that is held for other members goes first.
+fn check_space(file: &File, mailboxes: &Mailboxes) -> io::Result<()> {
+    for look in 0..SPACE_LOOKS {
+        if free_bytes(file)? >= DISK_LEFT_BYTES_MIN {
+            return Ok(());
+        }
+        if look == 0 {
+            mailboxes.report(ToOrderer::SnapshotNeedsSpace);
+        }
+        pause(LOOK_EVERY);
     }
+    Err(io::ErrorKind::StorageFull.into())
 }
 
 /// Sorts the records of a snapshot in a scratch file beside the file that it is to become.
