@@ -4,7 +4,7 @@ use std::thread;
 
 use super::args::CtlArgs;
 use super::connect::endpoints;
-use super::member::all_endpoints;
+use super::member::all_members;
 use super::move_back::CANCEL;
 use super::print::OutputFormat;
 use super::print::fields::FieldLines;
@@ -84,7 +84,10 @@ const DEFRAGMENT: &str = "/etcdserverpb.Maintenance/Defragment";
 
 /// The servers that the command is about.
 fn asked(args: &CtlArgs) -> Result<Vec<String>, CtlError> {
-    if args.is_on("cluster") { all_endpoints(args, true) } else { endpoints(args) }
+    if !args.is_on("cluster") {
+        return endpoints(args);
+    }
+    Ok(all_members(args, true)?.flat_map(|member| member.client_ur_ls).collect())
 }
 
 fn connect(args: &CtlArgs, endpoint: &str) -> Result<Api, CtlError> {

@@ -206,14 +206,13 @@ fn downgrade(ctl: &mut Ctl<'_>, action: DowngradeAction, name: &str) -> Result<(
     })
 }
 
-/// Where all members are reached by clients.
-pub(super) fn all_endpoints(
+/// The members, for a command with `--cluster`.
+pub(super) fn all_members(
     args: &CtlArgs,
     is_linearizable: bool,
-) -> Result<Vec<String>, CtlError> {
+) -> Result<impl Iterator<Item = pb::Member>, CtlError> {
     let answer = args.connect().and_then(|api| ask_list(&api, is_linearizable));
     let what = "failed to fetch endpoints from etcd cluster member list:";
     let wrong = |why: CtlError| CtlError::new(ERROR, format!("{what} {}", why.text));
-    let members = answer.map_err(wrong)?.members;
-    Ok(members.into_iter().flat_map(|member| member.client_ur_ls).collect())
+    Ok(answer.map_err(wrong)?.members.into_iter())
 }

@@ -12,7 +12,7 @@ mod top;
 
 use super::args::CtlArgs;
 use super::connect::endpoints;
-use super::member::all_endpoints;
+use super::member::all_members;
 use super::print::OutputFormat;
 use super::{BAD_ARGS, Ctl, CtlCommand, CtlError};
 use crate::client::CallFailure;
@@ -30,7 +30,12 @@ pub(super) fn escaped(bytes: &[u8]) -> String {
 
 /// The endpoints that are asked. The list of members is needed most when there is no quorum.
 fn asked(args: &CtlArgs) -> Result<Vec<String>, CtlError> {
-    if args.is_on("cluster") { all_endpoints(args, false) } else { endpoints(args) }
+    if !args.is_on("cluster") {
+        return endpoints(args);
+    }
+    // A learner refuses these calls.
+    let voters = all_members(args, false)?.filter(|member| !member.is_learner);
+    Ok(voters.flat_map(|member| member.client_ur_ls).collect())
 }
 
 /// Whether the server is one without the service, such as etcd.
