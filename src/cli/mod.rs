@@ -109,7 +109,9 @@ fn prepare(
     connections_max(grant.cores).map_err(refuse)?;
     check_threads(grant.cores).map_err(refuse)?;
     let shards = config.shards.unwrap_or_else(|| config::shards_by_rule(grant.cores));
-    let handover = migrate::before_start(&mut config, &args, shards).map_err(refuse)?;
+    let handover = migrate::before_start(&mut config, &args, shards);
+    let refuse = |message| refuse(config.advice(message));
+    let handover = handover.map_err(refuse)?;
     let location = DataLocation { root: &config.data_dir, wal_dir: config.wal_dir.as_deref() };
     let data_dir = new_member::open(&config, location, grant.cores).map_err(refuse)?;
     settle(&config, &data_dir).map_err(refuse)?;

@@ -334,6 +334,8 @@ pub struct Config {
     pub write_delay_ns: u64,
     /// The storage format of a cluster that this member founds.
     pub initial_format: crate::base::format::StorageFormat,
+    /// The file of `--config-file`. Flags and variables are ignored beside it.
+    pub file: Option<String>,
     /// This process has taken over from etcd. No flag sets it.
     pub has_moved: bool,
     /// Rest between two passes over all pages; 0: there are none.
@@ -347,6 +349,18 @@ pub struct Config {
 }
 
 impl Config {
+    /// Adds to an advice about flags where they belong, if a file has the settings.
+    #[must_use]
+    pub fn advice(&self, text: String) -> String {
+        match &self.file {
+            Some(file) if text.contains(" --") => format!(
+                "{text}; this member ignores flags beside --config-file, so write `--name=value` \
+                 as `name: value` into {file}, and `--name` as `name: true`"
+            ),
+            _ => text,
+        }
+    }
+
     /// Where clients reach this member, as it tells them and other members.
     #[must_use]
     pub fn client_urls(&self) -> Vec<String> {
@@ -484,6 +498,7 @@ pub fn load(
     }
     args::check_support(&settings, &mut warnings);
     let mut config = validate::config(&settings, from_file, &mut warnings).map_err(Exit::refuse)?;
+    config.file = from_file.then_some(path);
     config.typed_flags = args::typed_flags(args);
     config.typed_flags.retain(|name| name != "force-new-cluster");
     config.typed_flags.extend(config.membership.is_forced.then(|| "force-new-cluster".to_owned()));

@@ -162,6 +162,7 @@ pub(super) fn config(
         memtable_bytes: memory_of(settings, "memtable-bytes")?,
         log_retention_bytes: uint_of(settings, "log-retention-bytes"),
         initial_format: initial_format(settings),
+        file: None,
         has_moved: false,
         page_scrub_interval_ms: ms_of(settings, "page-scrub-interval"),
         audit_interval_ms: ms_of(settings, "audit-interval"),

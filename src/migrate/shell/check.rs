@@ -162,7 +162,7 @@ impl MoveCheck<'_> {
                  Ringbolt's log will share the disk of the store",
                 log.display()
             );
-            self.findings.add(Severity::Warning, "disks", text);
+            self.findings.add(Severity::Warning, "disks", self.config.advice(text));
         }
     }
 
