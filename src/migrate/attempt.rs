@@ -245,6 +245,13 @@ impl MoveAttempt {
                 self.obey(now, Some(at), &note, out);
                 if self.settings.members.get(note.member).is_some() {
                     let peer = self.peers.entry(note.member).or_default();
+                    let is_new = peer.note.as_ref().is_none_or(|it| it.0.attempt != note.attempt);
+                    // The last probe may have met the member while it restarted.
+                    if is_new
+                        && peer.answer.take_if(|it| matches!(it, PeerStage::Absent(_))).is_some()
+                    {
+                        peer.probe.due = now;
+                    }
                     peer.note = Some((note, self.backlog.position(now)));
                 }
             }

@@ -131,6 +131,20 @@ fn a_silent_member_is_told_from_a_dead_one() {
 }
 
 #[test]
+fn a_member_that_was_probed_during_its_swap_is_not_called_unreachable() {
+    let mut movers = Movers::new();
+    (movers.running, movers.peer_stage) = (2, PeerStage::Absent("refused".to_owned()));
+    movers.run(13);
+    let refused = AttemptInput::Probed(MemberId(3), movers.peer_stage.clone());
+    movers.peer_stage = PeerStage::Etcd;
+    movers.run(31);
+    movers.feed(0, refused);
+    (movers.all[2], movers.running) = (attempt(3, 31), 3);
+    movers.feed(2, AttemptInput::Tick { is_requested: false });
+    assert!(!movers.status().contains("cannot switch"), "{}", movers.status());
+}
+
+#[test]
 fn a_late_or_different_member_ends_the_round_and_the_next_one_can_succeed() {
     for (digest, expected) in [(None, "within a minute: m3"), (Some(8), "m3 have different data")] {
         let mut movers = Movers::new();
