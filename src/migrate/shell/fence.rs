@@ -163,7 +163,7 @@ impl<'a> Fence<'a> {
             None => Ok(()),
         };
         match step {
-            FenceStep::CopyLog => in_wal_dir(copy_log),
+            FenceStep::CopyLog => in_wal_dir(copy_log_anew),
             FenceStep::KeepEtcdStore => {
                 let (folder, file) = (self.snapshot_folder(), self.bolt_file());
                 let kept = keep(&self.kept_folders(&folder), &|to| link(&file, &to.join("db")));
@@ -253,6 +253,14 @@ fn move_files(from: &Path, to: &Path) -> io::Result<()> {
         }?;
     }
     Ok(())
+}
+
+/// A takeover that was cancelled may have left segments of another import.
+fn copy_log_anew(log: &Path, wal_dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(wal_dir)? {
+        Some(entry?.path()).filter(|path| is_segment(path)).map_or(Ok(()), fs::remove_file)?;
+    }
+    copy_log(log, wal_dir)
 }
 
 /// Copies the segments that are not there yet.
