@@ -15,6 +15,10 @@ const RESTART_MS: u64 = 2_000;
 /// Time between two lines of progress.
 const PROGRESS_MS: u64 = 2_000;
 
+const BLANK: &str = "this member has no data of etcd, and has not switched: Ringbolt has started \
+    on an empty directory. If the other members still run etcd, stop it, run `ringbolt utl \
+    set-aside` on the directory, put etcd back, and replace the member";
+
 /// What the command sees in a data directory.
 #[derive(Clone, Debug, Default)]
 pub struct MoveView {
@@ -24,6 +28,8 @@ pub struct MoveView {
     pub is_fenced: bool,
     /// Whether Ringbolt has served there since then, as part of a quorum.
     pub has_served: bool,
+    /// Whether Ringbolt has made the directory itself, and has not served there.
+    pub is_blank: bool,
     /// `None` between two attempts.
     pub report: Option<MoveReport>,
     /// Why the last attempt, switch or start has failed.
@@ -110,6 +116,9 @@ impl SwitchCommand {
     /// Takes one input.
     pub fn step(&mut self, now: Tick, input: SwitchInput, out: &mut Vec<SwitchOutput>) {
         let outcome = match (self.phase.clone(), input) {
+            (_, SwitchInput::View(view)) if view.is_blank => {
+                Some(SwitchOutcome::Failed(BLANK.to_owned()))
+            }
             (_, SwitchInput::View(view)) if view.is_fenced => self.after_fence(now, &view, out),
             (SwitchPhase::Asked { attempt, since }, SwitchInput::View(view)) => {
                 self.await_switch(now >= since.plus_ms(SWITCH_MS), attempt, view, out)

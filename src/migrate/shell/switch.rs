@@ -10,6 +10,7 @@ use super::folder::MoveFolder;
 use crate::migrate::switch::{MoveView, SwitchCommand, SwitchInput, SwitchOutcome, SwitchOutput};
 use crate::runtime::clock::Clock;
 use crate::runtime::process::signals;
+use crate::runtime::storage::datadir::is_used;
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
@@ -70,6 +71,17 @@ fn look(root: &Path, folder: &MoveFolder, attempt: Option<u64>) -> Result<MoveVi
     let has_request = attempt.is_some_and(|attempt| folder.has_request(attempt));
     let (is_stopped, problem) = (folder.is_stopped(), folder.problem());
     let is_fenced = fence.has_decoy();
-    let has_served = is_fenced && !folder.exists() && !fence.new_folder().exists();
-    Ok(MoveView { is_running, is_fenced, has_served, report, problem, is_stopped, has_request })
+    let is_settled = is_fenced && !folder.exists() && !fence.new_folder().exists();
+    let is_blank = is_settled && !is_used(root) && !fence.kept_bolt_file().exists();
+    let has_served = is_settled && !is_blank;
+    Ok(MoveView {
+        is_running,
+        is_fenced,
+        has_served,
+        is_blank,
+        report,
+        problem,
+        is_stopped,
+        has_request,
+    })
 }

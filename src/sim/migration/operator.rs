@@ -69,6 +69,7 @@ impl MoveOperator {
 fn look(node: &MovingNode) -> MoveView {
     let folder = node.dir.folder.as_ref();
     MoveView {
+        is_blank: false,
         is_running: node.is_running(),
         is_fenced: node.dir.has_decoy,
         has_served: node.has_served(),

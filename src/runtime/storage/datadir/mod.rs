@@ -312,8 +312,14 @@ impl DataDir {
     /// Whether the member has ever served from it: from then on an empty log is a lost one.
     #[must_use]
     pub fn is_used(&self) -> bool {
-        used_mark(&self.root).exists()
+        is_used(&self.root)
     }
+}
+
+/// Whether a member has ever served from this directory, or has taken it over.
+#[must_use]
+pub fn is_used(root: &Path) -> bool {
+    used_mark(root).exists()
 }
 
 fn used_mark(root: &Path) -> PathBuf {
