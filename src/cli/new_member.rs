@@ -3,7 +3,7 @@
 use super::discovery;
 use crate::config::{Config, shards_by_rule};
 use crate::runtime::names;
-use crate::runtime::peers::{Newcomer, ask_founders, join, recall};
+use crate::runtime::peers::{Newcomer, ask_founders, is_among_etcds, join, recall};
 use crate::runtime::storage::datadir::{DataDir, DataLocation, Inheritance, NewMember};
 
 /// Opens the server's data directory, and makes it first if there is none.
@@ -24,6 +24,14 @@ pub(super) fn open(config: &Config, at: DataLocation<'_>, cores: u16) -> Result<
 /// trusts its flags.
 fn identify(config: &Config, cores: u16) -> Result<Newcomer, String> {
     let config = discovered(config)?;
+    if config.move_from.is_some() && is_among_etcds(&config) {
+        return Err(format!(
+            "{} has no data of etcd, and the other members still run etcd: put etcd back on this \
+             node, replace the member with `etcdctl member remove` and `member add`, and then swap \
+             it again",
+            config.data_dir.display()
+        ));
+    }
     if config.group.existing {
         return join(&config);
     }

@@ -221,7 +221,7 @@ fn member_refusal(reject: Reject) -> Option<(Code, &'static str)> {
         Reject::UpgradeUnready => (
             C::FailedPrecondition,
             "not all members run and read the newest storage format: start or upgrade the members \
-             that `ringbolt ctl storage status` names",
+             that `ringbolt ctl storage status` names, or remove those that are gone for good",
         ),
         Reject::UpgradeNeeded => (
             C::InvalidArgument,

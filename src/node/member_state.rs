@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::Stop;
 use super::reports::member_metrics::MemberMetrics;
 use super::{Boot, Mismatch, NodeConfig, Outbox, Roster, StepContext, StoreState};
 use crate::base::access::Directory;
@@ -17,6 +18,10 @@ use crate::lease::{LeaseMetrics, LeaseTable};
 
 /// Election timeouts under a leader after which a removed member is told so in any case.
 const LEAVING_TIMEOUTS: usize = 4;
+
+const REMOVED_AND_FORCED: &str = "this member was removed from its cluster, so \
+    --force-new-cluster cannot start it: force another survivor, or save this member's data with \
+    `ringbolt utl snapshot save saved.db --data-dir DATA_DIR`, and restore that snapshot";
 
 /// The member's own state as of the newest published entry.
 #[derive(Debug)]
@@ -66,6 +71,8 @@ pub(super) struct MemberState {
     pub(super) mismatch: Option<Mismatch>,
     pub(super) metrics: Arc<MemberMetrics>,
     pub(super) lease_metrics: Arc<LeaseMetrics>,
+    /// The start was forced, and the log has this member's own removal.
+    is_forced_after_removal: bool,
     /// What the checkpoint of the start covers.
     covered: RaftIndex,
 }
@@ -132,6 +139,7 @@ impl MemberState {
             alarms,
             directory: Arc::new(first.directory()),
             has_new_access: true,
+            is_forced_after_removal: is_forced && members.is_removed(config.member),
             members: Arc::new(members),
             has_new_members: true,
             leaving: BTreeMap::new(),
@@ -180,6 +188,7 @@ impl MemberState {
                 }
                 self.forced_out.remove(&change.id);
                 if index <= self.forced_upto {
+                    self.is_forced_after_removal |= members.is_removed(self.own);
                     let others = members.iter().map(|(id, _)| id).filter(|id| *id != self.own);
                     self.forced_out.extend(others);
                     members.stay_alone(self.own);
@@ -285,6 +294,9 @@ impl MemberState {
         committed: RaftIndex,
         out: &mut Outbox,
     ) -> bool {
+        if std::mem::take(&mut self.is_forced_after_removal) {
+            out.stop(Stop::Fault(REMOVED_AND_FORCED.to_owned()));
+        }
         let before = self.leaving.len();
         let ticks_max = LEAVING_TIMEOUTS * ctx.config.election_ticks;
         self.leaving.retain(|_, (after, ticks)| *after > committed && *ticks < ticks_max);

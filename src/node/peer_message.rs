@@ -158,6 +158,10 @@ pub struct Greeting {
     pub audits: bool,
     /// Its cluster's history ID; 0: not known.
     pub history: u64,
+    /// Its revision; 0: not known.
+    pub revision: Revision,
+    /// Its live keys.
+    pub keys: u64,
     /// Whether its log says that this member has run.
     pub knows_receiver: bool,
     /// The newest storage format that both its release and this one read.

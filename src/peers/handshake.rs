@@ -15,7 +15,7 @@ use super::hello::VERSIONS;
 use super::history::differing_ids;
 use crate::base::format::StorageFormat;
 use crate::base::members::Members;
-use crate::base::{MemberId, RaftIndex};
+use crate::base::{MemberId, RaftIndex, Revision};
 use crate::node::{Core, Dispute, Greeting, Introduction, Stop, described};
 use crate::wire::peer::Standing;
 
@@ -201,6 +201,8 @@ pub fn greeting(hello: &Hello, has_called: bool) -> Greeting {
         has_digests: hello.version >= 3,
         audits: hello.audits,
         history: hello.history,
+        revision: Revision(hello.revision),
+        keys: hello.keys,
         knows_receiver: hello.knows_receiver,
         newest_format: StorageFormat::of(hello.newest_format.max(1))
             .unwrap_or(StorageFormat::NEWEST),
@@ -235,7 +237,6 @@ fn check_ids(own: &Hello, theirs: &Hello) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Revision;
     use crate::base::members::{Member, MemberChange};
     use crate::peers::Lineage;
 

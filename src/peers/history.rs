@@ -124,7 +124,7 @@ impl Handshake<'_> {
         let cause = if !is_listed {
             "this member was rolled back, and its cluster has another one in its place"
         } else if theirs.voters.iter().all(|id| *id == theirs.to) {
-            "this member was rolled back, and is the only voter of its cluster"
+            "this member was rolled back, and the cluster that went on has no voter to copy from"
         } else {
             return rejoin(theirs, RejoinCause::RolledBack);
         };

@@ -45,7 +45,7 @@ fn status(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
         }
         line!(out, "Storage format {format}; `ringbolt ctl storage upgrade` sets format {newest}");
         for member in unready {
-            line!(out, "Member {member:x} has to be started or upgraded first");
+            line!(out, "Member {member:x} has to be started, upgraded or removed first");
         }
     })
 }

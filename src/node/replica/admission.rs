@@ -99,7 +99,7 @@ impl Admission {
             true => {
                 "a quorum of the other members, since it may have had data before; if it has never \
                  run and that quorum will not return, start it once with --first-start; if it has \
-                 run, start a member that has data with --force-new-cluster"
+                 run, `ringbolt ctl doctor` says which member needs --force-new-cluster"
             }
             false => "a quorum of the other members, since its own log is incomplete",
         }

@@ -535,8 +535,8 @@ impl Replica {
             Some("a leader whose log has not forked from its own")
         } else if !self.is_open() && !self.follows() {
             Some(
-                "a leader: most members have to run and to reach each other; if most have lost \
-                 their data, start one that has data with --force-new-cluster",
+                "a leader: most members have to run and to reach each other; `ringbolt ctl \
+                 doctor` says what to do, and whether any member needs --force-new-cluster",
             )
         } else if !self.has_store() || self.copying.is_active() {
             Some("a copy of another member's store")
@@ -595,6 +595,12 @@ impl Replica {
     #[must_use]
     pub fn last_index(&self) -> RaftIndex {
         self.log.last()
+    }
+
+    /// The term of that entry. Raft compares logs by it first.
+    #[must_use]
+    pub fn last_term(&self) -> Term {
+        self.log.orderer.point(self.log.last()).unwrap_or_default().term
     }
 
     /// No entry up to this one can be sent to another member.

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use crate::base::canary::{Canary, is_planted};
-use crate::base::{MemberId, RaftIndex, Term, Tick};
+use crate::base::{MemberId, RaftIndex, Revision, Term, Tick};
 use crate::node::{FollowerReport, Greeting};
 use crate::orderer::{Message, MessageKind};
 
@@ -32,6 +32,10 @@ pub(super) struct Peer {
     told: Option<RaftIndex>,
     /// Its cluster's history ID; 0: not known.
     pub(super) history: u64,
+    /// Its revision at its greeting; 0: not known.
+    pub(super) revision: Revision,
+    /// Its live keys at that time.
+    pub(super) keys: u64,
     /// When its last message of raft came.
     heard: Option<Tick>,
     /// When it last asked to be admitted.
@@ -83,6 +87,8 @@ impl PeerTable {
             audits: greeting.audits,
             told: None,
             history,
+            revision: greeting.revision,
+            keys: greeting.keys,
             ..known
         };
         self.0.insert(member, peer);

@@ -4,7 +4,7 @@
 use super::Replica;
 use crate::base::shared::Shared;
 use crate::base::shell::SET_ASIDE;
-use crate::base::{MemberId, RaftIndex, Term};
+use crate::base::{MemberId, RaftIndex, Revision, Term};
 use crate::node::{Mark, Outbox, PeerMessage, SavedDigests, StepContext, Stop};
 use crate::orderer::{Fork, LogPoint, proven_equal};
 use crate::wire::peer::Standing;
@@ -24,6 +24,8 @@ impl Replica {
             grants_rejoin: self.divergence.grants_rejoin(to),
             store_bytes: shared.store.bytes_in_use(),
             audited: orderer.digests().audited.map(|index| index.0),
+            is_lost: self.admission.is_lost(),
+            is_suspect: self.divergence.suspicion().is_some(),
             ..Standing::default()
         }
     }
@@ -126,10 +128,17 @@ impl Replica {
             }
             return self.shun(member, peer.life, index, ctx.now, out);
         }
+        let (revision, keys) = (ctx.shared.ring.visible().revision, ctx.shared.store.keys());
+        let theirs = match peer.revision {
+            Revision(0) => "has not told its revision".to_owned(),
+            revision => format!("had revision {revision} with {} keys at its greeting", peer.keys),
+        };
         out.stop(Stop::Fault(format!(
             "{why}: this member or another one has lost data, or runs on an old copy of its \
-             directory. This member may have writes that the cluster lacks, so save them with \
-             `ringbolt utl snapshot save FILE --data-dir DATA_DIR`. To rejoin, then run {SET_ASIDE}"
+             directory. This member has revision {revision} with {keys} keys, and member \
+             {member:x} {theirs}. This member may have writes that the cluster lacks, so save them \
+             with `ringbolt utl snapshot save FILE --data-dir DATA_DIR`. To rejoin, then run \
+             {SET_ASIDE}"
         )));
     }
 

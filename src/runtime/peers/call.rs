@@ -23,7 +23,7 @@ impl<T: Read + Write> BlockingPipe for T {}
 /// Why no hello has come.
 #[derive(Debug)]
 pub(crate) enum HelloError {
-    /// An HTTP server has answered, such as etcd.
+    /// An HTTP server has answered, such as etcd, or an etcd has called.
     SpeaksHttp,
     Other(String),
 }
@@ -82,7 +82,7 @@ pub(super) fn blocking(
 pub(super) fn read_hello(pipe: &mut dyn BlockingPipe) -> Result<Hello, HelloError> {
     let mut head = [0; Preamble::BYTES];
     pipe.read_exact(&mut head).map_err(failed)?;
-    if Preamble::is_http(&head) {
+    if Preamble::is_http(&head) || head.starts_with(b"GET /raft") {
         return Err(HelloError::SpeaksHttp);
     }
     let preamble = Preamble::decode(&head).map_err(|malformed| malformed.0.to_owned())?;

@@ -1,12 +1,13 @@
 //! Finds out who a member with an empty directory is in a cluster that runs: the others know it by
 //! its peer URLs.
 
+use std::cell::Cell;
 use std::cmp::Reverse;
-use std::sync::mpsc::{channel, sync_channel};
+use std::sync::mpsc::{Receiver, channel, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-use super::call::{blocking, call, read_hello};
+use super::call::{HelloError, blocking, call, read_hello};
 use super::dialer::{PeerAddress, local_address};
 use crate::base::MemberId;
 use crate::config::{Config, Founder, InitialCluster, Resolve, Url};
@@ -74,11 +75,50 @@ pub fn ask_founders(config: &Config, flagged: &NewMember) -> Option<Newcomer> {
 /// Listens for a moment before a member bootstraps alone. If other members call, its disk was
 /// replaced and it belongs to their cluster: kubeadm's flags name only the member itself.
 /// `cluster_id` is the one that it would bootstrap.
+#[must_use]
+pub fn recall(config: &Config, cluster_id: u64) -> Option<Newcomer> {
+    let mut callers: Vec<Hello> = Vec::new();
+    let is_meant = |hello: &Hello| hello.to != 0 && hello.welcomes(cluster_id, token(config));
+    listen(config, |called| {
+        callers.extend(called.ok().filter(is_meant));
+        callers.iter().any(|caller| caller.has_leader)
+    });
+    rejoined(config, callers.iter().max_by_key(|caller| caller.rank())?)
+}
+
+/// Whether an initial member answers as an etcd, or an etcd calls this member.
+#[must_use]
+pub fn is_among_etcds(config: &Config) -> bool {
+    let has_etcd = Cell::new(false);
+    let note =
+        |why: &HelloError| has_etcd.set(has_etcd.get() || matches!(why, HelloError::SpeaksHttp));
+    let answers = ask_all(config, ANSWERS_MS, |_, why| note(&why));
+    if answers.is_empty() && !has_etcd.get() {
+        listen(config, |called| called.inspect_err(note).is_ok() || has_etcd.get());
+    }
+    has_etcd.get()
+}
+
+/// Hands what each caller says to `is_enough`, until that says so or two seconds have passed.
 ///
 /// It does not listen at an address that other machines cannot reach, or at a port that cannot be
 /// served.
-#[must_use]
-pub fn recall(config: &Config, cluster_id: u64) -> Option<Newcomer> {
+fn listen(config: &Config, mut is_enough: impl FnMut(Result<Hello, HelloError>) -> bool) {
+    let Some((acceptor, arrivals)) = open_peer_port(config) else { return };
+    acceptor.open();
+    let clock = Clock::new();
+    let until = clock.now().plus_ms(RECALL_MS);
+    while let Some(left) = until.0.checked_sub(clock.now().0).map(Duration::from_nanos)
+        && let Ok(Arrival { stream, secure, .. }) = arrivals.recv_timeout(left)
+    {
+        let pipe = blocking(stream, secure).map_err(HelloError::from);
+        if is_enough(pipe.and_then(|mut pipe| read_hello(&mut pipe))) {
+            return;
+        }
+    }
+}
+
+fn open_peer_port(config: &Config) -> Option<(Acceptor, Receiver<Arrival>)> {
     let own = &config.group.advertise_peer;
     let is_local =
         |url: &Url| url.is_unix() || ["localhost", "127.0.0.1", "::1"].contains(&url.host());
@@ -86,28 +126,15 @@ pub fn recall(config: &Config, cluster_id: u64) -> Option<Newcomer> {
     if own.iter().all(is_local) || lacks_tls || config.membership.is_forced {
         return None;
     }
-    let (urls, clock) = (&config.listen_peer, Clock::new());
+    let urls = &config.listen_peer;
     let port =
         listener::open("listen-peer-urls", urls, Serves::Peers, config.socket_reuse_port).ok()?;
     let tls = config.peer_tls.as_ref().map(|tls| PortTls::load(tls, &config.data_dir));
     let (give, arrivals) = sync_channel(CALLERS_MAX);
     let give = Box::new(move |arrival| drop(give.try_send(arrival)));
-    let acceptor =
-        Acceptor::new(port, tls.transpose().ok()?, CALLERS_MAX, clock, (give, Box::new(|| ())))
-            .ok()?;
-    acceptor.open();
-    let until = clock.now().plus_ms(RECALL_MS);
-    let mut callers: Vec<Hello> = Vec::new();
-    while !callers.iter().any(|caller| caller.has_leader)
-        && let Some(left) = until.0.checked_sub(clock.now().0).map(Duration::from_nanos)
-        && let Ok(Arrival { stream, secure, .. }) = arrivals.recv_timeout(left)
-    {
-        let hello = blocking(stream, secure).and_then(|mut pipe| Ok(read_hello(&mut pipe)?));
-        let is_meant = |hello: &Hello| hello.to != 0 && hello.welcomes(cluster_id, token(config));
-        callers.extend(hello.ok().filter(is_meant));
-    }
-    drop(acceptor);
-    rejoined(config, callers.iter().max_by_key(|caller| caller.rank())?)
+    let tls = tls.transpose().ok()?;
+    let acceptor = Acceptor::new(port, tls, CALLERS_MAX, Clock::new(), (give, Box::new(|| ())));
+    Some((acceptor.ok()?, arrivals))
 }
 
 fn log_rejoin(hello: &Hello) {
@@ -142,19 +169,29 @@ fn rejoined(config: &Config, caller: &Hello) -> Option<Newcomer> {
     Some(Newcomer::joining(member, caller))
 }
 
-/// Asks all other members that `--initial-cluster` names at once, and returns the answers that
-/// list members, the preferred ones first. `failed` hears of the others.
-fn ask_all(config: &Config, patience_ms: u64, failed: impl Fn(&Url, String)) -> Vec<Hello> {
+/// Asks all other members that `--initial-cluster` names.
+fn ask_all(config: &Config, patience_ms: u64, failed: impl Fn(&Url, HelloError)) -> Vec<Hello> {
+    let own = own_urls(&config.group);
+    let urls = config.group.members.iter().map(|(_, url)| url.clone());
+    let others = urls.filter(|url| !own.iter().any(|own| own.is_same_place(url)));
+    ask_at(config, others.collect(), patience_ms, failed)
+}
+
+/// Asks at all of these URLs at once, and returns the answers that list members, the preferred ones
+/// first. `failed` hears of the others.
+pub(super) fn ask_at(
+    config: &Config,
+    urls: Vec<Url>,
+    patience_ms: u64,
+    failed: impl Fn(&Url, HelloError),
+) -> Vec<Hello> {
     // With --peer-auto-tls this makes the certificate, which the threads must not do together.
     let _ = config.peer_tls.as_ref().map(|tls| PortTls::load(tls, &config.data_dir));
-    let (own, (give, given)) = (own_urls(&config.group), channel());
-    for (_, url) in &config.group.members {
-        if !own.iter().any(|own| own.is_same_place(url)) {
-            let (ask, url, give) =
-                (ask_members(config, vec![url.clone()]), url.clone(), give.clone());
-            // A member that no thread can ask counts as silent.
-            let _ = thread::Builder::new().spawn(move || drop(give.send((url, ask()))));
-        }
+    let (give, given) = channel();
+    for url in urls {
+        let (ask, give) = (ask_members(config, vec![url.clone()]), give.clone());
+        // A member that no thread can ask counts as silent.
+        let _ = thread::Builder::new().spawn(move || drop(give.send((url, ask()))));
     }
     drop(give);
     let (clock, mut answers) = (Clock::new(), Vec::new());
@@ -163,7 +200,7 @@ fn ask_all(config: &Config, patience_ms: u64, failed: impl Fn(&Url, String)) -> 
         let until = begun.plus_ms(if answers.is_empty() { patience_ms } else { ANSWERS_MS });
         match given.recv_timeout(Duration::from_nanos(until.0.saturating_sub(clock.now().0))) {
             Ok((_, Ok(answer))) if !answer.members.is_empty() => answers.push(answer),
-            Ok((url, Ok(_))) => failed(&url, "it does not know the others yet".to_owned()),
+            Ok((url, Ok(_))) => failed(&url, "it does not know the others yet".to_owned().into()),
             Ok((url, Err(why))) => failed(&url, why),
             Err(_) => break,
         }
@@ -176,7 +213,7 @@ fn ask_all(config: &Config, patience_ms: u64, failed: impl Fn(&Url, String)) -> 
 fn ask_members(
     config: &Config,
     urls: Vec<Url>,
-) -> impl FnOnce() -> Result<Hello, String> + Send + use<> {
+) -> impl FnOnce() -> Result<Hello, HelloError> + Send + use<> {
     let hello = Hello {
         release: crate::base::VERSION.to_owned(),
         name: config.name.clone(),
@@ -187,7 +224,7 @@ fn ask_members(
     let (tls, data_dir) = (config.peer_dial_tls.clone(), config.data_dir.clone());
     let address =
         PeerAddress { member: MemberId(0), urls, tls, data_dir, local: local_address(config) };
-    move || call(&address, &hello, |_| ()).map(|(answer, _)| answer).map_err(String::from)
+    move || call(&address, &hello, |_| ()).map(|(answer, _)| answer)
 }
 
 fn founder(member: &Member) -> Founder {
@@ -205,8 +242,12 @@ fn founder(member: &Member) -> Founder {
 pub fn join(config: &Config) -> Result<Newcomer, String> {
     let answers = ask_all(config, JOIN_MS, |url, why| {
         log!(Warn, "cannot ask a member who belongs to the cluster",
-             "url" => url.as_str(), "error" => why);
+             "url" => url.as_str(), "error" => String::from(why));
     });
+    // The members that the flags name may all have been replaced since. The present ones call.
+    if let Some(newcomer) = answers.is_empty().then(|| recall(config, 0)).flatten() {
+        return Ok(newcomer);
+    }
     let place = |answer: &Hello| {
         let me = names::patiently(|resolve| find_self(&config.group, &answer.members, resolve))?;
         let learners = answer.members.iter().filter(|member| member.is_learner).count();

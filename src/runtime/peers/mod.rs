@@ -23,9 +23,11 @@ mod link_io;
 mod links;
 mod long_frames;
 mod port;
+mod survivors;
 
 pub(crate) use call::HelloError;
 pub(crate) use held_ports::{HeldPorts, check_credentials, greet};
-pub use join::{Newcomer, ask_founders, join, recall};
+pub use join::{Newcomer, ask_founders, is_among_etcds, join, recall};
 pub(in crate::runtime) use links::Links;
 pub(in crate::runtime) use port::{PeerPort, give_orderer, peer_setup};
+pub(in crate::runtime) use survivors::warn_of_survivors;

@@ -39,7 +39,7 @@ use crate::runtime::core::watchdog::Watchdog;
 use crate::runtime::net::acceptor::{Acceptor, Give};
 use crate::runtime::net::listener::{self, Listener};
 use crate::runtime::net::tls::PortTls;
-use crate::runtime::peers::{PeerPort, give_orderer, peer_setup};
+use crate::runtime::peers::{PeerPort, give_orderer, peer_setup, warn_of_survivors};
 use crate::runtime::process::metrics::ProcessMetrics;
 use crate::runtime::process::probe::Grant;
 use crate::runtime::process::{rlimits, signals};
@@ -123,6 +123,9 @@ pub fn serve(
     let ClientPorts(clients) = clients.map_or_else(|| ClientPorts::bind(&config), Ok)?;
     let [metrics, peers] = listeners(&config)?;
     signals::block().map_err(|error| format!("cannot wait for signals: {error}"))?;
+    if config.membership.is_forced {
+        warn_of_survivors(&config, identity, &boot);
+    }
     let clock = Clock::new();
     let logins = Logins::new(clock, config.bcrypt_cost, tokens);
     let passwords = PasswordHasher::open(logins, cores, config.limits.waiting_logins)

@@ -147,7 +147,9 @@ pub(super) async fn orderer_core(
 /// Without a quorum the member answers no call, so the log has to tell how far it has got.
 fn log_waiting(start: &ServerContext, event_loop: &EventLoop, what: &str) {
     let index = event_loop.look(|core| core.replica().map(Replica::last_index));
+    let term = event_loop.look(|core| core.replica().map(Replica::last_term));
     log!(Warn, "this member does not serve yet", "waits-for" => what,
+         "last-entry-term" => term.unwrap_or_default().0,
          "raft-index" => index.unwrap_or_default().0,
          "revision" => start.shared.ring.visible().revision.0);
     notify::waiting(&format!("waiting for {what}"));
@@ -210,7 +212,8 @@ async fn leave(
                  "revision" => start.shared.ring.visible().revision.0,
                  "keys" => start.shared.store.keys(),
                  "remedy" => format!("do not delete it, since it may have writes that a forced \
-                     cluster lacks; move it aside with `{}`", set_aside_command(&start.data_dir)));
+                     cluster lacks; to use this machine again, run `{}`, and then `etcdctl \
+                     member add`", set_aside_command(&start.data_dir)));
             signals::ProcessEnd::Code(0)
         }
         Stop::Split(why) => {
