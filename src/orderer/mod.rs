@@ -534,6 +534,17 @@ impl Orderer {
         self.driver.tail().point(index).or_else(|| self.digests.at(index))
     }
 
+    /// The effects of the entries that are not known to be committed, in order.
+    pub fn uncommitted_effects(&self) -> impl Iterator<Item = &Effect> {
+        let tail = self.driver.tail();
+        let entries = (self.committed.0 + 1..).map_while(|index| tail.get(RaftIndex(index)));
+        let effects = entries.flat_map(|logged| match &logged.body {
+            EntryBody::Effects { effects, .. } => &effects[..],
+            EntryBody::Void => &[],
+        });
+        effects.map(|placed| &placed.effect)
+    }
+
     /// Whether the log of a member that has committed this entry has forked from this one.
     #[must_use]
     pub fn contradicts(&self, committed: LogPoint) -> bool {

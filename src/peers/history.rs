@@ -25,6 +25,12 @@ impl Lineage {
         let since_ms = now_ms.max(self.since_ms.saturating_add(1));
         Lineage { id: self.id, kind: Kind::Forced.into(), since_ms }
     }
+
+    /// When the history was last forced; 0: it was not.
+    #[must_use]
+    pub fn forced_ms(&self) -> u64 {
+        if self.kind() == Kind::Forced { self.since_ms } else { 0 }
+    }
 }
 
 impl Hello {

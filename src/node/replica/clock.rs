@@ -109,6 +109,7 @@ impl Replica {
         self.watch_headroom(ctx, out);
         self.watch_divergence(ctx, out);
         self.tell_committed(out);
+        self.show_standing();
         self.note_unverified(ctx, out);
         self.audit(ctx, out);
         self.defragmenting.answer(ctx, out);

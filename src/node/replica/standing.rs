@@ -2,6 +2,7 @@
 //! each tick. `orderer/digests.rs` has the digests, and `divergence.rs` what follows from a fork.
 
 use super::Replica;
+use crate::base::effect::{AlarmKind, Effect};
 use crate::base::shared::Shared;
 use crate::base::shell::SET_ASIDE;
 use crate::base::{MemberId, RaftIndex, Revision, Term};
@@ -25,9 +26,36 @@ impl Replica {
             store_bytes: shared.store.bytes_in_use(),
             audited: orderer.digests().audited.map(|index| index.0),
             is_lost: self.admission.is_lost(),
-            is_suspect: self.divergence.suspicion().is_some(),
+            is_suspect: self.divergence.suspicion().is_some() || self.waits_under_alarm(),
             ..Standing::default()
         }
+    }
+
+    /// Shows in the metrics what decides which survivor a cluster is recovered from. They need
+    /// neither a login nor a quorum.
+    pub(super) fn show_standing(&self) {
+        let metrics = &self.state.metrics;
+        metrics.last_index.set(self.log.last().0.cast_signed());
+        metrics.last_term.set(self.last_term().0.cast_signed());
+        metrics.history.set(self.state.history.cast_signed());
+        metrics.has_store.set(self.has_store().into());
+        metrics.is_disputed.set((self.is_disputed() || self.waits_under_alarm()).into());
+    }
+
+    /// Whether this member has no leader, and the alarm CORRUPT would name it after a forced start.
+    /// After a restart it does not know that the newest alarms are committed.
+    fn waits_under_alarm(&self) -> bool {
+        if self.role.term().is_some() || self.role.followed().is_some() {
+            return false;
+        }
+        let mut alarms = self.state.alarms.clone();
+        for effect in self.log.orderer.uncommitted_effects() {
+            if let Effect::Alarm { member, kind, raised } = effect {
+                alarms.set((*member, *kind), *raised);
+            }
+        }
+        let names = |id| alarms.cause((id, AlarmKind::Corrupt)).is_some();
+        names(self.state.own) || names(MemberId(0))
     }
 
     /// An entry at which the log of a member differs from this one's, if either of them knows one.

@@ -72,6 +72,16 @@ pub struct MemberMetrics {
     pub audited_spans: Counter,
     /// 1 from a difference between any members until an audit without one.
     pub audit_differs: Gauge,
+    /// The index of the log's last entry. This and the next four are as of the last tick.
+    pub last_index: Gauge,
+    /// The term of that entry.
+    pub last_term: Gauge,
+    /// The bits of the cluster's history ID.
+    pub history: Gauge,
+    /// 1 while this member has a whole store.
+    pub has_store: Gauge,
+    /// 1 while an audit or an alarm says that this member differs, and no quorum has decided.
+    pub is_disputed: Gauge,
     alarms: Mutex<Vec<(MemberId, AlarmKind)>>,
 }
 
@@ -107,6 +117,11 @@ impl Default for MemberMetrics {
             last_audit: Gauge::default(),
             audited_spans: Counter::default(),
             audit_differs: Gauge::default(),
+            last_index: Gauge::default(),
+            last_term: Gauge::default(),
+            history: Gauge::default(),
+            has_store: Gauge::default(),
+            is_disputed: Gauge::default(),
             alarms: Mutex::default(),
         }
     }

@@ -15,8 +15,8 @@ use crate::config::Gates;
 use crate::frontend::http::HealthMeters;
 use crate::frontend::http::metrics::{
     AgreementSample, Buckets, ClassSample, CompactionSample, DiskSample, GroupSample, LeaseSample,
-    MemorySample, MetricsSource, PeerMeters, ProcessSample, Sample, SpaceSample, StoreSample,
-    WatchSample,
+    MemorySample, MetricsSource, PeerMeters, ProcessSample, Sample, SpaceSample, StandingSample,
+    StoreSample, WatchSample,
 };
 use crate::frontend::meters::Meters;
 use crate::frontend::spans::Tracer;
@@ -123,6 +123,8 @@ pub(in crate::runtime) struct ProcessMetrics {
     pub(in crate::runtime) health: Arc<HealthMeters>,
     pub(in crate::runtime) peers: PeerMetrics,
     pub(in crate::runtime) member: MemberId,
+    /// The part of the standing that is fixed at the start.
+    pub(in crate::runtime) origin: StandingSample,
     /// The backend, and why it is that one.
     pub(in crate::runtime) io: (&'static str, &'static str),
     pub(in crate::runtime) quota_bytes: u64,
@@ -312,6 +314,20 @@ impl Scraper {
         }
     }
 
+    fn standing(&self) -> Option<StandingSample> {
+        let (_, member) = self.metrics.leader.get()?;
+        Some(StandingSample {
+            history: member.history.value().cast_unsigned(),
+            voters: self.shared.status.members().voters().collect(),
+            term: self.shared.status.term().0,
+            last_index: member.last_index.value(),
+            last_term: member.last_term.value(),
+            has_store: member.has_store.value() > 0,
+            is_disputed: member.is_disputed.value() > 0,
+            ..self.metrics.origin.clone()
+        })
+    }
+
     fn leases(&self) -> LeaseSample {
         let Some((leases, _)) = self.metrics.leader.get() else { return LeaseSample::default() };
         LeaseSample {
@@ -376,6 +392,7 @@ impl MetricsSource for Scraper {
                 slow_applies: Some(self.metrics.applies.slow.value()),
             },
             agreement: self.agreement(),
+            standing: self.standing(),
             store: self.store(),
             compaction: self.compaction(),
             watch: self.watch(),

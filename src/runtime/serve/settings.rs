@@ -19,6 +19,7 @@ use crate::compactor::Mode;
 use crate::config::{AutoCompaction, Config, TokenConfig};
 use crate::frontend::budget::BufferBudget;
 use crate::frontend::http::GatewayAccess;
+use crate::frontend::http::metrics::StandingSample;
 use crate::frontend::settings::FrontendSettings;
 use crate::frontend::spans::Tracer;
 use crate::node::audit::AuditSettings;
@@ -87,6 +88,7 @@ pub(super) fn start(
             peers: PeerMetrics::default(),
             io: (grant.io.name(), grant.reason),
             member: identity.member.member_id,
+            origin: origin(data_dir),
             quota_bytes: config.quota_bytes.unwrap_or(0),
             gates: config.gates.clone(),
             is_extensive: config.extensive_metrics,
@@ -226,5 +228,14 @@ fn settings(config: &Config, data_dir: &DataDir) -> FrontendSettings {
         warn_unary_ns: config.warn_unary_ns,
         kubernetes_prefix: config.kubernetes_prefix.clone(),
         ..FrontendSettings::default()
+    }
+}
+
+fn origin(data_dir: &DataDir) -> StandingSample {
+    StandingSample {
+        cluster: data_dir.identity.member.cluster_id,
+        birth: data_dir.identity.birth,
+        forced_ms: data_dir.lineage.map_or(0, |lineage| lineage.forced_ms()),
+        ..StandingSample::default()
     }
 }

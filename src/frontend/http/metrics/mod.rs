@@ -15,6 +15,7 @@ mod names;
 mod peers;
 mod queues;
 mod resources;
+mod standing;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -31,6 +32,7 @@ use crate::base::load::LoadFigures;
 use crate::base::metrics::Histogram;
 pub use memory::MemorySample;
 pub use peers::PeerMeters;
+pub use standing::StandingSample;
 
 /// Knows what all cores count.
 pub trait MetricsSource {
@@ -63,6 +65,8 @@ pub struct Sample {
     pub group: GroupSample,
     /// Whether the members agree.
     pub agreement: AgreementSample,
+    /// Where the member's history began, and how far its log goes.
+    pub standing: Option<StandingSample>,
     /// The store.
     pub store: StoreSample,
     /// Compactions.
@@ -376,6 +380,7 @@ pub fn exposition(sample: &Sample, health: &HealthMeters) -> String {
     names::write(sample, &mut text);
     memory::write(sample, &mut text);
     peers::write(sample, &mut text);
+    standing::write(sample, &mut text);
     queues::write(sample, &mut text);
     resources::write(sample, &mut text);
     calls::write(sample, &mut text);

@@ -31,6 +31,7 @@ fn full() -> Sample {
     Sample {
         core_stalls: 0,
         agreement: AgreementSample::default(),
+        standing: Some(StandingSample::default()),
         member_id: MemberId(0x8e9e_05c5_2164_694d),
         io: Some(("epoll", "seccomp")),
         command_line: Vec::new(),
