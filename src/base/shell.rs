@@ -1,7 +1,7 @@
 //! Commands that messages give the operator to run.
 
 /// Moves the data of a member aside, in messages that do not know its directory.
-pub const SET_ASIDE: &str = "`mv DATA_DIR/member DATA_DIR/member.aside`";
+pub const SET_ASIDE: &str = "`ringbolt utl set-aside --data-dir DATA_DIR`";
 
 /// A text as one word of a shell.
 #[must_use]

@@ -1,5 +1,6 @@
 //! The steps that start etcd from the snapshot of `move-back`, for the flags that the members have.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use crate::base::Revision;
@@ -7,6 +8,8 @@ use crate::base::shell::shell_word;
 use crate::config::{EtcdRelease, QUOTA_BYTES_DEFAULT};
 use crate::wire::etcdserverpb as pb;
 use crate::wire::ringbolt::MemberSettings;
+
+const STOP_STEP: &str = "Stop all members. Leave their data directories where they are.";
 
 /// A member, and its settings if it has told them.
 pub type BackMember = (pb::Member, Option<MemberSettings>);
@@ -20,26 +23,33 @@ pub struct WayBack {
     pub file_bytes: u64,
     /// Its revision.
     pub revision: Revision,
+    /// The beginning of its checksum.
+    pub checksum: String,
     /// The etcd that is to start.
     pub release: EtcdRelease,
     /// All members.
     pub members: Vec<BackMember>,
-    /// Whether the alarm NOSPACE is raised. The snapshot has it too.
-    pub is_full: bool,
+    /// The names of the alarms that are raised. The snapshot has them too.
+    pub alarms: BTreeSet<&'static str>,
 }
 
 impl WayBack {
     /// The numbered steps.
     #[must_use]
     pub fn steps(&self) -> String {
-        let WayBack { file, revision, release, .. } = self;
-        let mut steps = vec![self.stop_step(), self.restore_step()];
+        let WayBack { file, revision, checksum, release, .. } = self;
+        let mut steps = vec![STOP_STEP.to_owned(), self.restore_step()];
         steps.extend(self.flags_step());
         steps.extend(self.quota_step());
-        steps.push(format!("Start etcd {release} on each of these machines."));
-        if self.is_full {
-            steps
-                .push("Run `etcdctl alarm disarm`: the snapshot has the alarm NOSPACE.".to_owned());
+        steps.push(format!(
+            "Put etcd {release} back in the place of Ringbolt, and start it on each of these \
+             machines. With systemd, that is the unit's binary. With kubeadm, it is the image in \
+             the manifest; also stop giving kubeadm the patch. A Ringbolt that starts instead \
+             takes the restored directory over again."
+        ));
+        if !self.alarms.is_empty() {
+            let alarms = Vec::from_iter(self.alarms.iter().copied()).join(" and ");
+            steps.push(format!("Run `etcdctl alarm disarm`: the snapshot has the alarm {alarms}."));
         }
         for (member, _) in self.members.iter().filter(|(member, _)| !is_restored(member)) {
             steps.push(format!(
@@ -48,6 +58,12 @@ impl WayBack {
                 member.peer_ur_ls.join(",")
             ));
         }
+        steps.push(format!(
+            "Prove that etcd serves the data of the snapshot. Use the same flags for the \
+             connection as before:\n\n   ringbolt ctl move-back --verify {} --expect-checksum \
+             {checksum}",
+            shell_word(file)
+        ));
         let mut text = format!("Snapshot saved at {file}; revision {revision}\n\n");
         for (number, step) in (1..).zip(steps) {
             // Memory takes every byte.
@@ -60,40 +76,17 @@ impl WayBack {
         self.members.iter().filter(|(member, _)| is_restored(member))
     }
 
-    fn stop_step(&self) -> String {
-        let mut text =
-            "Stop all members, and move their data directories away. If a directory is a \
-                        mount point, move its contents."
-                .to_owned();
-        for (member, settings) in self.restored() {
-            let _ = match settings {
-                Some(it) if it.wal_dir.is_empty() => Ok(()),
-                Some(it) => write!(
-                    text,
-                    "\n   On {}, move the --wal-dir {} away too.",
-                    member.name, it.wal_dir
-                ),
-                None => write!(
-                    text,
-                    "\n   {} has not told its flags. If it has a --wal-dir, move that away too, \
-                     and set WAL_DIR to it.",
-                    member.name
-                ),
-            };
-        }
-        text
-    }
-
     fn restore_step(&self) -> String {
+        let checksum = &self.checksum;
         let named_urls = self.restored().flat_map(|(member, _)| {
             member.peer_ur_ls.iter().map(move |url| format!("{}={url}", member.name))
         });
         let cluster = shell_word(&named_urls.collect::<Vec<_>>().join(","));
         let mut text = format!(
-            "Copy the snapshot to each machine. Restore it there with the etcdutl of etcd {}, as \
-             the user that runs etcd. etcdutl refuses a directory that exists: for a mount point, \
-             set DATA_DIR or WAL_DIR to a new folder within it, and move the contents of that \
-             folder up afterwards.\n\n",
+            "Copy the snapshot to each machine, and run that member's command there. It sets \
+             Ringbolt's data aside, and needs the etcdutl of etcd {}: set ETCDUTL to that, unless \
+             it is the first in the PATH. If the member runs in a container, set DATA_DIR and \
+             WAL_DIR to its folders on the machine.\n\n",
             self.release
         );
         for (member, settings) in self.restored() {
@@ -105,16 +98,22 @@ impl WayBack {
                     let wal_dir = variable_or("WAL_DIR", wal_dir);
                     format!("{} --wal-dir {wal_dir}", variable_or("DATA_DIR", data_dir))
                 }
-                None => r#""$DATA_DIR" --wal-dir "$WAL_DIR""#.to_owned(),
+                None => {
+                    let name = &member.name;
+                    let _ =
+                        writeln!(text, "   {name} has not told its flags, so set DATA_DIR there:");
+                    r#""${DATA_DIR:?}" --wal-dir "${WAL_DIR-}""#.to_owned()
+                }
             };
             let [file, name, urls] =
                 [&self.file, &member.name, &member.peer_ur_ls.join(",")].map(|it| shell_word(it));
             let _ = writeln!(
                 text,
-                "   etcdutl snapshot restore {file} --data-dir {folders} --name {name} \
+                "   ringbolt utl snapshot restore {file} --expect-checksum {checksum} --replace \
+                 --etcdutl \"${{ETCDUTL:-etcdutl}}\" --data-dir {folders} --name {name} \
                  --initial-advertise-peer-urls {urls} --initial-cluster {cluster} \
-                 --initial-cluster-token back-{}",
-                self.revision
+                 --initial-cluster-token {}",
+                cluster_token(checksum)
             );
         }
         text
@@ -156,6 +155,13 @@ impl WayBack {
     }
 }
 
+/// The token of the cluster that etcd forms from the snapshot with this checksum. Members with
+/// different snapshots must not form one cluster.
+#[must_use]
+pub fn cluster_token(checksum: &str) -> String {
+    format!("back-{checksum}")
+}
+
 fn is_restored(member: &pb::Member) -> bool {
     !member.is_learner && !member.name.is_empty()
 }
@@ -180,7 +186,8 @@ mod tests {
 
     fn steps(release: EtcdRelease, members: Vec<BackMember>) -> String {
         let (file, revision) = ("back.db".to_owned(), Revision(7));
-        WayBack { file, file_bytes: 90 << 20, revision, release, members, is_full: false }.steps()
+        let (alarms, checksum) = (["CORRUPT"].into(), "c7".to_owned());
+        WayBack { file, file_bytes: 90 << 20, revision, checksum, release, members, alarms }.steps()
     }
 
     #[test]
@@ -191,12 +198,26 @@ mod tests {
         let text = steps(EtcdRelease::V3_6, vec![member("it's", Some(settings)), learner]);
         let commands: Vec<&str> = text.lines().filter(|line| line.starts_with("   ")).collect();
         let expected = concat!(
-            r#"   etcdutl snapshot restore back.db --data-dir "${DATA_DIR:-/a \"b\"}" "#,
+            r#"   ringbolt utl snapshot restore back.db --expect-checksum c7 --replace "#,
+            r#"--etcdutl "${ETCDUTL:-etcdutl}" --data-dir "${DATA_DIR:-/a \"b\"}" "#,
             r"--name 'it'\''s' --initial-advertise-peer-urls 'https://[::1]:2380' ",
-            r"--initial-cluster 'it'\''s=https://[::1]:2380' --initial-cluster-token back-7"
+            r"--initial-cluster 'it'\''s=https://[::1]:2380' --initial-cluster-token back-c7"
         );
-        assert_eq!(commands, [expected]);
-        assert!(text.contains("3. Start etcd 3.6") && text.contains("4. The restore leaves out"));
+        assert_eq!(
+            commands,
+            [expected, "   ringbolt ctl move-back --verify back.db --expect-checksum c7"]
+        );
+        for step in
+            ["3. Put etcd 3.6 back", "alarm CORRUPT", "5. The restore leaves out", "6. Prove"]
+        {
+            assert!(text.contains(step), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_command_of_a_member_that_has_not_answered_needs_its_directory() {
+        let text = steps(EtcdRelease::V3_6, vec![member("m1", None)]);
+        assert!(text.contains(r#"--data-dir "${DATA_DIR:?}""#), "{text}");
     }
 
     #[test]

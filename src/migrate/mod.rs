@@ -27,6 +27,7 @@
 pub(crate) mod agreement;
 pub(crate) mod attempt;
 pub(crate) mod back;
+pub(crate) mod back_proof;
 pub(crate) mod back_steps;
 mod backlog;
 mod comparison;

@@ -8,6 +8,7 @@
 
 pub(crate) mod diff;
 pub mod import;
+pub(crate) mod last_state;
 pub(crate) mod reshard;
 pub(crate) mod salvage;
 pub(crate) mod shell;

@@ -136,6 +136,11 @@ impl ReplayedMeta {
         }
     }
 
+    /// The alarms and the members.
+    pub(super) fn into_cluster(self) -> (Alarms, Members) {
+        (self.alarms, self.accounts.unwrap_or_default().1)
+    }
+
     /// The granted TTL of each lease.
     pub(super) fn into_lease_ttls(self) -> BTreeMap<LeaseId, i64> {
         self.leases

@@ -40,9 +40,9 @@ impl fmt::Display for DiskFault {
 
 /// What brings back what a member's disk has lost. The runtime fills in the commands.
 pub(crate) const REMEDY: &str = "if a quorum of other members is healthy, move this member's data \
-     aside with `mv DATA_DIR/member DATA_DIR/member.aside` and start it again; otherwise restore a \
-     backup, or save what can be read with `ringbolt utl snapshot salvage salvaged.db --data-dir \
-     DATA_DIR`";
+     aside with `ringbolt utl set-aside --data-dir DATA_DIR` and start it again; otherwise restore \
+     a backup, or save what can be read with `ringbolt utl snapshot salvage salvaged.db \
+     --data-dir DATA_DIR`";
 
 /// Why a member does not start from what it finds, in front of the remedy.
 pub(crate) const NO_START: &str =

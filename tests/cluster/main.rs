@@ -14,3 +14,4 @@ mod peer_tls;
 mod repair;
 mod runbooks;
 mod salvage;
+mod set_aside;

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -69,6 +70,9 @@ func TestMoveGuide(t *testing.T) {
 				first.follow("3. Switch")
 				for _, n := range nodes {
 					n.awaitLog("took over from etcd")
+					if kind == "systemd" {
+						n.follow("Clean up")
+					}
 					if got := contents(t, n.server); got != before {
 						t.Errorf("%s holds\n%s\nand not\n%s", n.name, got, before)
 					}
@@ -94,7 +98,7 @@ func furnish(s *server, isKubeadm bool, etcd string) *guidedNode {
 		must(s.t, os.Symlink(target, place(path)))
 	}
 	for path, text := range map[string]string{
-		"/bin/systemctl": "#!/bin/sh\n" + systemctlStub, "/bin/podman": "#!/bin/sh\n" + podmanStub, "/bin/ctr": "#!/bin/sh\ncat",
+		"/bin/systemctl": "#!/bin/sh\n" + systemctlStub, "/bin/podman": "#!/bin/sh\n" + podmanStub, "/bin/ctr": "#!/bin/sh",
 		"/etc/kubernetes/manifests/etcd.yaml": fmt.Sprintf(etcdManifest, "    - "+strings.Join(n.usual, "\n    - ")+"\n"),
 	} {
 		must(s.t, os.WriteFile(place(path), []byte(strings.ReplaceAll(text, "ROOT", s.dir)), 0o700))
@@ -140,8 +144,10 @@ func (n *guidedNode) follow(heading string) {
 		n.t.Fatalf("the guide has no commands below %q", heading)
 	}
 	script = regexp.MustCompile(`/(etc|usr|var|root)/`).ReplaceAllString(script, n.dir+"$0")
-	shell := exec.CommandContext(n.t.Context(), "/bin/sh", "-e", "-c", script)
-	shell.Env = []string{"PATH=" + n.dir + "/bin:" + n.dir + "/usr/local/bin:/usr/bin:/bin", "ETCDCTL_ENDPOINTS=" + n.address}
+	// An operator's shell does not stop at an error.
+	shell := exec.CommandContext(n.t.Context(), "/bin/bash", "--norc", "-i")
+	shell.Stdin, shell.SysProcAttr = strings.NewReader(script+"exit\n"), &syscall.SysProcAttr{Setsid: true}
+	shell.Env = []string{"PATH=" + n.dir + "/bin:" + n.dir + "/usr/local/bin:/usr/bin:/bin", "ETCDCTL_ENDPOINTS=" + n.address, "HISTFILE=/dev/null"}
 	var said []byte
 	manifest, ended := n.manifest(), make(chan error)
 	go func() {

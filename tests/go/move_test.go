@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -44,22 +45,35 @@ func TestMoveBack(t *testing.T) {
 		backup := s.save()
 		before := inventory(t, s)
 		steps := moveBack(t, s, "", "--to", version, file)
-		for _, s := range members {
-			s.kill()
-			must(t, os.RemoveAll(s.data()))
+		moveBack(t, s, "it is Ringbolt", "--verify", file)
+		if said, err := restoreAsPrinted(s, steps, folder).CombinedOutput(); !strings.Contains(string(said), "a server runs") {
+			t.Fatalf("a restore beside the server: %v: %s", err, said)
 		}
 		for _, s := range members {
-			lines := strings.Split(steps, "\n")
-			own := slices.IndexFunc(lines, func(line string) bool { return strings.Contains(line, "--name "+s.name) })
-			restore := exec.Command("/bin/sh", "-c", lines[own])
-			restore.Env = []string{"PATH=" + folder, "DATA_DIR=" + s.data()}
-			succeed(t, restore)
+			s.kill()
+		}
+		for _, s := range members {
+			succeed(t, restoreAsPrinted(s, steps, folder))
+			if said, err := restoreAsPrinted(s, steps, folder).CombinedOutput(); !strings.Contains(string(said), "nothing was changed") {
+				t.Fatalf("a second restore: %v: %s", err, said)
+			}
 			s.path = filepath.Join(folder, "etcd")
 		}
 		for _, s := range runCluster(t, members) {
 			sameInventory(t, s, before)
 		}
+		if said := moveBack(t, s, "", "--verify", file); strings.Count(said, "the snapshot's hash") != 3 {
+			t.Errorf("the proof says %s", said)
+		}
+		moveBack(t, s, "another move back", "--verify", file, "--expect-checksum=1")
 		goesOn(t, s)
+		written, err := s.client().Put(s.context(), "later", "")
+		must(t, err)
+		_, err = s.client().Compact(s.context(), written.Header.Revision)
+		must(t, err)
+		if said := moveBack(t, s, "", "--verify", file); strings.Count(said, "the cluster ID of this restore") != 3 {
+			t.Errorf("after a compaction the proof says %s", said)
+		}
 
 		// An ordinary backup does as well.
 		alone := newServer(t, filepath.Join(folder, "etcd"), "alone", nil)
@@ -70,6 +84,20 @@ func TestMoveBack(t *testing.T) {
 		sameInventory(t, alone, before)
 		goesOn(t, alone)
 	})
+}
+
+func TestMoveBackRefusesTheDataOfACorruptMember(t *testing.T) {
+	if judge == "etcd" {
+		notChecked(t, "etcd has no move-back")
+	}
+	members, file := runCluster(t, newCluster(t, 3)), filepath.Join(t.TempDir(), "back.db")
+	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: members[0].member.ID, Alarm: pb.AlarmType_CORRUPT}
+	_, err := pb.NewMaintenanceClient(members[0].conn).Alarm(members[0].context(), alarm)
+	must(t, err)
+	moveBack(t, members[0], "CORRUPT names this member", "--to=3.6", file)
+	if steps := moveBack(t, members[1], "", "--to=3.6", file); !strings.Contains(steps, "has the alarm CORRUPT") {
+		t.Errorf("the steps do not name the alarm:\n%s", steps)
+	}
 }
 
 // TestMoveBackStopsChanges: after the snapshot nothing changes, whatever restarts or is disarmed.
@@ -169,6 +197,15 @@ func moveBack(t *testing.T, s *server, refusal string, words ...string) string {
 		t.Fatalf("move-back %q: %v: %s", words, err, said)
 	}
 	return string(said)
+}
+
+// restoreAsPrinted is a member's command in the steps of move-back. The folder has etcd's programs.
+func restoreAsPrinted(s *server, steps, folder string) *exec.Cmd {
+	tools := s.t.TempDir()
+	must(s.t, os.Symlink(executable, filepath.Join(tools, "ringbolt")))
+	restore := exec.Command("/bin/sh", "-c", regexp.MustCompile(".*--name "+s.name+" .*").FindString(steps))
+	restore.Env = []string{"PATH=" + tools + ":" + folder}
+	return restore
 }
 
 func succeed(t *testing.T, command *exec.Cmd) {

@@ -127,7 +127,7 @@ fn a_salvage_names_the_key_of_a_damaged_value_and_saves_all_else() {
     let save = ["utl", "snapshot", "save", &file.display().to_string(), "--data-dir", &data];
     let refusal = tool(&save).expect_err("a damaged store");
     assert!(refusal.contains(&format!("snapshot salvage salvaged.db --data-dir {data}`")));
-    assert!(refusal.contains(&format!("`mv {data}/member {data}/member.aside-")), "{refusal}");
+    assert!(refusal.contains(&format!("`ringbolt utl set-aside --data-dir {data}`")), "{refusal}");
 
     let (report, missing, member) = stopped.salvaged();
     assert_eq!(losses(&report), ["the key \"large/a\""]);

@@ -415,3 +415,26 @@ fn one_full_member_does_not_stop_the_others() {
     cluster.member(0).wait_logged("the disk has space again");
     run(cluster.compare());
 }
+
+#[test]
+fn the_log_that_is_held_for_a_stopped_member_yields_to_a_snapshot() {
+    let Some(disk) = Disk::mount("held-log", 256 * MIB) else { return };
+    let mut cluster =
+        Cluster::new("held-log", "http", &[SMALL[0], SMALL[1], "--memtable-bytes=16MiB"]);
+    let link = cluster.folders[0].path.join("data");
+    std::os::unix::fs::symlink(disk.at().join("data"), link).expect("a link");
+    cluster.start(&ALL);
+    cluster.kill(2);
+    run(async {
+        cluster.write_and_read(&[0, 1], "first").await;
+        let (client, value) = (cluster.client(0).await, "v".repeat(1 << 20));
+        for _ in 0..110 {
+            let answer = client.put(put("k", &value)).await.expect("a put");
+            client.compact(revision(answer.header.as_ref())).await.expect("a compaction");
+        }
+    });
+    let file = cluster.folders[0].path.join("etcd.db");
+    member::ctl(&cluster.ports[0].client, &["snapshot", "save", &file.to_string_lossy()])
+        .expect("a snapshot");
+    cluster.member(0).wait_logged("releasing the log that is held");
+}

@@ -224,7 +224,7 @@ fn a_cluster_gets_the_newest_format_only_while_all_members_run() {
         cluster.start(&[0, 1]);
         let endpoint = cluster.ports[0].client.clone();
         let status = || ctl(&endpoint, &["storage", "status"]).expect("an answer");
-        assert!(status().contains("has to be started or upgraded first"), "{}", status());
+        assert!(status().contains("has to be started, upgraded or removed"), "{}", status());
         let refusal = ctl(&endpoint, &["storage", "upgrade"]).expect_err("a member is missing");
         assert!(refusal.contains("ringbolt ctl storage status"), "{refusal}");
         cluster.start(&[2]);

@@ -1,6 +1,10 @@
 //! `move-back`: stops all changes of a Ringbolt cluster, saves the snapshot from which etcd goes
 //! on, and prints the remaining steps.
 
+mod verify;
+
+use std::collections::BTreeSet;
+use std::path::Path;
 use std::thread;
 
 use super::args::CtlArgs;
@@ -14,6 +18,7 @@ use crate::console::units;
 use crate::migrate::back::BackOutcome;
 use crate::migrate::back_steps::{BackMember, WayBack};
 use crate::migrate::shell::back::{BackNews, BackShell, saved_bytes, stop_alarm};
+use crate::offline::shell::import::short_checksum;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 use crate::wire::ringbolt::{FormatRequest, FormatResponse};
@@ -29,14 +34,25 @@ pub(super) const COMMAND: CtlCommand = CtlCommand {
     flags: &[
         flag("to", "", "the version of etcd: 3.5, 3.6 or 3.7"),
         flag("cancel", "false", "let Ringbolt take writes again"),
+        flag("verify", "false", "prove that all members are etcd now, and serve the data of FILE"),
+        flag(
+            "expect-checksum",
+            "",
+            "with --verify: refuse another FILE than the printed steps name",
+        ),
         flag(
             "force",
             "false",
-            "go on although members do not answer; with --cancel you confirm that no etcd was \
-             started from the snapshot",
+            "go on although members do not answer, or the alarm CORRUPT names this one; with \
+             --cancel you confirm that no etcd was started from the snapshot",
         ),
     ],
-    run: |ctl| if ctl.args.is_on("cancel") { cancel(ctl) } else { move_back(ctl) },
+    run: |ctl| match (ctl.args.is_on("cancel"), ctl.args.is_on("verify")) {
+        (false, false) => move_back(ctl),
+        (true, false) => cancel(ctl),
+        (false, true) => verify::verify(ctl),
+        (true, true) => Err(CtlError::new(BAD_ARGS, "--cancel and --verify exclude each other")),
+    },
 };
 
 fn move_back(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
@@ -57,6 +73,7 @@ fn move_back(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
         let remedy = "start or upgrade them; add --force only if they are gone for good";
         require_all(ctl, &format, remedy)?;
     }
+    refuse_corrupt(ctl, &api)?;
     let was_stopped = stop_alarm(&api, AlarmAction::Get)?;
     let outcome = shell.run(&api, &file, was_stopped, &mut |news| match news {
         BackNews::Stopped(revision) => ctl.warn(&format!(
@@ -71,11 +88,13 @@ fn move_back(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let (why, state) = match outcome {
         BackOutcome::Saved(revision) => {
             let stopped = format!("writes are stopped: run this command again, or {CANCEL}");
-            let (members, is_full) =
+            let (members, alarms) =
                 survey(&ctl.args, &api, format).map_err(|why| why.within(&stopped))?;
+            let checksum = short_checksum(Path::new(&file), None)
+                .map_err(|why| CtlError::new(ERROR, why.to_string()).within(&stopped))?;
             let file_bytes = saved_bytes(&file);
-            return ctl
-                .say(WayBack { file, file_bytes, revision, release, members, is_full }.steps());
+            let way = WayBack { file, file_bytes, revision, checksum, release, members, alarms };
+            return ctl.say(way.steps());
         }
         BackOutcome::Undone(why) => (why, "the cluster takes writes again".to_owned()),
         BackOutcome::MayBeStopped(why) => (why, format!("writes may be stopped until {CANCEL}")),
@@ -84,15 +103,39 @@ fn move_back(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     Err(CtlError::new(shell.signal.map_or(ERROR, |signal| 128 + signal), text))
 }
 
-/// Asks each member for its settings, and whether the alarm NOSPACE is raised. `own` is what the
+/// Refuses, without `--force`, to give every etcd the data of a member that may be wrong.
+fn refuse_corrupt(ctl: &mut Ctl<'_>, api: &Api) -> Result<(), CtlError> {
+    let answer: pb::AlarmResponse = api.ask(path::ALARM, &pb::AlarmRequest::default())?;
+    let own = answer.header.map_or(0, |header| header.member_id);
+    let mut corrupt = answer.alarms.iter().filter(|it| it.alarm() == pb::AlarmType::Corrupt);
+    let why = match corrupt.find(|alarm| [0, own].contains(&alarm.member_id)) {
+        None => return Ok(()),
+        Some(pb::AlarmMember { member_id: 0, .. }) => {
+            "the alarm CORRUPT says that no majority has the same data: compare the members with \
+             `ringbolt utl diff`, and add --force at the one whose data every etcd is to get"
+        }
+        Some(_) => {
+            "the alarm CORRUPT names this member, and every etcd would get its data: name another \
+             member in --endpoints"
+        }
+    };
+    if !ctl.args.is_on("force") {
+        return Err(CtlError::new(ERROR, why));
+    }
+    ctl.warn("The alarm CORRUPT says that this member's data may be wrong. Every etcd will get it");
+    Ok(())
+}
+
+/// Asks each member for its settings, and which alarms are raised. `own` is what the
 /// connected member has answered. The others are asked at their client URLs.
 fn survey(
     args: &CtlArgs,
     api: &Api,
     own: FormatResponse,
-) -> Result<(Vec<BackMember>, bool), CtlError> {
-    let list: pb::MemberListResponse =
+) -> Result<(Vec<BackMember>, BTreeSet<&'static str>), CtlError> {
+    let mut list: pb::MemberListResponse =
         api.ask(path::MEMBER_LIST, &pb::MemberListRequest { linearizable: true })?;
+    list.members.sort_by(|one, other| one.name.cmp(&other.name));
     let alarms: pb::AlarmResponse = api.ask(path::ALARM, &pb::AlarmRequest::default())?;
     let settings_of = |member: &pb::Member| {
         let is_from_it =
@@ -108,7 +151,7 @@ fn survey(
         let asked: Vec<_> = list.members.iter().map(ask).collect();
         asked.into_iter().map(|one| one.join().expect("a panic ends the process")).collect()
     });
-    Ok((members, alarms.alarms.iter().any(|alarm| alarm.alarm() == pb::AlarmType::Nospace)))
+    Ok((members, alarms.alarms.iter().map(|alarm| alarm.alarm().as_str_name()).collect()))
 }
 
 fn cancel(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {

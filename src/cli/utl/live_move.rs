@@ -7,9 +7,11 @@ use crate::base::shell::shell_word;
 use crate::console::args::Args;
 use crate::console::flag::flag;
 use crate::console::progress::ProgressLine;
+use crate::migrate::shell::cancel::cancel;
 use crate::migrate::shell::check::check;
 use crate::migrate::shell::switch::{self, SwitchNews};
 use crate::migrate::switch::{SwitchCommand, SwitchOutcome};
+use crate::runtime::storage::datadir::BOLT;
 
 pub(super) const COMMAND: UtlCommand = UtlCommand {
     name: "move",
@@ -19,10 +21,13 @@ pub(super) const COMMAND: UtlCommand = UtlCommand {
             directories. Each member keeps the entries of etcd's log that are not known to be \
             committed, and the next leader decides them. Run it on one member. Ctrl-C calls the \
             switch off until it is ordered.\nWith --check it tells whether a move can begin beside \
-            the etcd that serves, and changes nothing. Run that on each member.",
+            the etcd that serves, and changes nothing. Run that on each member.\nWith --cancel it \
+            fails if etcd can no longer start on this directory. Otherwise it removes what a \
+            stopped move or takeover has left.",
     flags: &[
         flag("data-dir", "", "the member's data directory"),
         flag("check", "false", "check the running etcd, and the certificates of its clients"),
+        flag("cancel", "false", "prepare this member's return to etcd, if it has not switched"),
         flag("wait", "false", "first wait until all members are ready"),
         flag("switch", "false", "switch from etcd to Ringbolt; fails unless all members are ready"),
     ],
@@ -31,14 +36,23 @@ pub(super) const COMMAND: UtlCommand = UtlCommand {
 
 fn run(args: &Args, streams: &mut UtlOutput<'_>) -> Result<String, UtlError> {
     let (waits, switches) = (args.flags.is_on("wait"), args.flags.is_on("switch"));
-    if args.flags.is_on("check") {
-        return match waits || switches {
-            true => Err(UtlError::of_words("--check goes with neither --wait nor --switch")),
-            false => run_check(args, streams),
-        };
+    let (checks, cancels) = (args.flags.is_on("check"), args.flags.is_on("cancel"));
+    if checks && (waits || switches) {
+        return Err(UtlError::of_words("--check goes with neither --wait nor --switch"));
+    }
+    if cancels && (checks || waits || switches) {
+        return Err(UtlError::of_words("--cancel goes with none of --check, --wait and --switch"));
+    }
+    if checks {
+        return run_check(args, streams);
     }
     no_words(args)?;
     let dir = needed(args, "data-dir").map_err(UtlError::of_words)?;
+    if cancels {
+        let is_moving = cancel(Path::new(dir)).map_err(|why| format!("{dir}: {why}"))?;
+        let rest = if is_moving { "; the move ends when the member stops" } else { "" };
+        return Ok(format!("This member has not switched, and etcd can start on {dir}{rest}\n"));
+    }
     let is_terminal = streams.is_terminal;
     let mut progress = ProgressLine { out: &mut *streams.err, is_terminal, is_quiet: false };
     let command = SwitchCommand::new(waits, switches);
@@ -51,6 +65,10 @@ fn run(args: &Args, streams: &mut UtlOutput<'_>) -> Result<String, UtlError> {
     let text = match outcome {
         SwitchOutcome::Status(text) => return Ok(text),
         SwitchOutcome::Switched => return Ok("This member has switched to Ringbolt\n".to_owned()),
+        SwitchOutcome::NoMove if !Path::new(dir).join(BOLT).exists() => format!(
+            "no move runs in {dir}, which has no data of etcd: check --data-dir; if the member has \
+             lost its disk, put etcd back on this node, and replace the member"
+        ),
         SwitchOutcome::NoMove => {
             format!("no move runs in {dir}: start the member with --move-from")
         }

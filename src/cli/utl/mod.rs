@@ -15,15 +15,18 @@ mod live_move;
 mod print;
 mod reshard;
 mod salvage;
+mod set_aside;
 mod small;
 mod snapshot;
 
 use std::ffi::OsString;
 use std::io::Write;
+use std::path::Path;
 
 use crate::console::args::{Args, Invocation};
 use crate::console::flag::{ToolFlag, flag};
 use crate::console::program::{self, Program};
+use crate::runtime::storage::datadir::DataLocation;
 
 // etcdutl's exit codes.
 const FAILED: i32 = 1;
@@ -83,6 +86,7 @@ const GROUPS: [(&str, &[UtlCommand]); 2] = [
         &[
             snapshot::SAVE,
             salvage::COMMAND,
+            set_aside::COMMAND,
             diff::COMMAND,
             snapshot::IMPORT,
             live_move::COMMAND,
@@ -171,6 +175,12 @@ fn no_words(args: &Args) -> Result<(), UtlError> {
     let Some(word) = args.words.first() else { return Ok(()) };
     let text = format!("{:?} is no flag; flags begin with --", String::from_utf8_lossy(word));
     Err(UtlError::of_words(text))
+}
+
+/// A data directory, and the folder that `--wal-dir` names.
+fn location<'a>(dir: &'a str, args: &'a Args) -> DataLocation<'a> {
+    let wal_dir = Some(args.flags.text("wal-dir")).filter(|dir| !dir.is_empty());
+    DataLocation { root: Path::new(dir), wal_dir: wal_dir.map(Path::new) }
 }
 
 /// A flag's value, which has to be there.

@@ -46,6 +46,9 @@ fn losses(report: &SalvageReport) -> Vec<String> {
     if let Some(dir) = &report.short_log {
         losses.push(format!("the last writes, because the log of {dir} is damaged or missing"));
     }
+    for dir in &report.unread {
+        losses.push(format!("any last writes that only {dir} had, which cannot be read"));
+    }
     if report.lacks_meta {
         let text = "leases, alarms, users and roles; authentication is OFF in the snapshot";
         losses.push(text.to_owned());

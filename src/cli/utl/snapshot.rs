@@ -3,16 +3,20 @@
 use std::path::Path;
 
 use super::print::{PrintedRow, RowField, printer};
-use super::{UtlCommand, UtlError, UtlOutput, file, needed, no_words};
+use super::{UtlCommand, UtlError, UtlOutput, file, location, needed, no_words, set_aside};
 use crate::cli::new_member;
 use crate::config::{self, Exit, go};
 use crate::console::args::Args;
 use crate::console::flag::{ToolFlag, flag};
 use crate::console::progress::ProgressLine;
 use crate::console::units;
+use crate::migrate::shell::back::restore_for_etcd;
 use crate::offline::import::FileStatus;
 use crate::offline::shell::OfflineEvent;
-use crate::offline::shell::import::{ImportReport, ImportSource, import, status};
+use crate::offline::shell::import::{
+    ImportReport, ImportSource, import, saved_state, short_checksum, status,
+};
+use crate::offline::shell::replace::StoppedDir;
 use crate::offline::shell::save::save;
 use crate::offline::store::OfflineProgress;
 use crate::runtime::process::machine;
@@ -32,6 +36,9 @@ const PEER_URL: ToolFlag =
 const SHARDS: ToolFlag =
     flag("shards", "", "keyspace shards, 1 to 16; empty: one for each four cores, at most 4");
 
+/// The flags from which a member's IDs follow.
+const MEMBER_FLAGS: [&str; 4] = [NAME.name, CLUSTER.name, TOKEN.name, PEER_URL.name];
+
 pub(super) const STATUS: UtlCommand = UtlCommand {
     name: "snapshot status",
     words: "FILE",
@@ -50,6 +57,19 @@ pub(super) const RESTORE: UtlCommand = UtlCommand {
             each of its members. The server does not need these flags again.",
     flags: &[
         flag("data-dir", "", "the new directory; it must be empty or not exist; default NAME.etcd"),
+        flag(
+            "replace",
+            "false",
+            "restore into the directory of a stopped member, and set its old data aside as the \
+             last step; the new data gets the owner of the directory, and the old --wal-dir",
+        ),
+        flag(
+            "expect-checksum",
+            "",
+            "for the commands that move-back prints: refuse another snapshot, and a store to \
+             --replace that has later writes",
+        ),
+        flag("etcdutl", "", "with --replace: restore for etcd, with this etcdutl of etcd's own"),
         WAL_DIR,
         NAME,
         CLUSTER,
@@ -122,12 +142,52 @@ fn run_restore(args: &Args, streams: &mut UtlOutput<'_>) -> Result<String, UtlEr
     let one = || UtlError::of_words("snapshot restore requires exactly one argument");
     let file = file(args).ok_or_else(one)?;
     let bump = bump(args)?;
+    let (path, skips_hash) = (Path::new(&file), args.flags.is_on("skip-hash-check"));
+    let source = ImportSource::Snapshot { path, skips_hash };
+    if args.flags.is_given("expect-checksum") {
+        short_checksum(path, Some(args.flags.text("expect-checksum")))
+            .map_err(|why| why.to_string())?;
+    }
+    if args.flags.is_on("replace") {
+        return replace(&file, source, bump, args, streams);
+    }
+    if args.flags.is_given("etcdutl") {
+        return Err(UtlError::of_words("--etcdutl needs --replace"));
+    }
     let dir = match args.flags.text("data-dir") {
         "" => format!("{}.etcd", args.flags.text("name")),
         dir => dir.to_owned(),
     };
-    let (path, skips_hash) = (Path::new(&file), args.flags.is_on("skip-hash-check"));
-    make(ImportSource::Snapshot { path, skips_hash }, &dir, bump, args, streams)
+    Ok(said(&dir, &make(source, location(&dir, args), bump, args, streams)?))
+}
+
+fn replace(
+    file: &str,
+    source: ImportSource<'_>,
+    bump: Option<u64>,
+    args: &Args,
+    streams: &mut UtlOutput<'_>,
+) -> Result<String, UtlError> {
+    let dir = needed(args, "data-dir").map_err(UtlError::of_words)?;
+    let stopped = StoppedDir::lock(location(dir, args))?;
+    stopped.refuse_other_member(args.flags.text("name"))?;
+    if args.flags.is_given("expect-checksum") {
+        stopped.refuse_later_writes(&saved_state(Path::new(file))?)?;
+    }
+    let new = stopped.new_folder()?;
+    let done = if args.flags.is_given("etcdutl") {
+        stopped.refuse_etcd()?;
+        let names =
+            MEMBER_FLAGS.iter().chain(&["bump-revision", "mark-compacted", "skip-hash-check"]);
+        let restored =
+            restore_for_etcd(args.flags.text("etcdutl"), file, &new, &given(names, args));
+        restored.map_err(|why| format!("{why}; nothing was changed"))?;
+        format!("{dir} holds the store for etcd\n")
+    } else {
+        said(dir, &make(source, DataLocation::from(&new), bump, args, streams)?)
+    };
+    let aside = stopped.replace()?;
+    Ok(aside.as_deref().map(set_aside::said).unwrap_or_default() + &done)
 }
 
 fn run_save(args: &Args, streams: &mut UtlOutput<'_>) -> Result<String, UtlError> {
@@ -160,23 +220,28 @@ fn run_import(args: &Args, streams: &mut UtlOutput<'_>) -> Result<String, UtlErr
     no_words(args)?;
     let from = needed(args, "from-data-dir").map_err(UtlError::of_words)?;
     let dir = needed(args, "data-dir").map_err(UtlError::of_words)?;
-    make(ImportSource::DataDir(Path::new(from)), dir, None, args, streams)
+    let source = ImportSource::DataDir(Path::new(from));
+    Ok(said(dir, &make(source, location(dir, args), None, args, streams)?))
 }
 
 fn make(
     origin: ImportSource<'_>,
-    dir: &str,
+    location: DataLocation<'_>,
     bump: Option<u64>,
     args: &Args,
     streams: &mut UtlOutput<'_>,
-) -> Result<String, UtlError> {
+) -> Result<ImportReport, UtlError> {
     let member = member(args)?;
-    let wal_dir = Some(args.flags.text("wal-dir")).filter(|dir| !dir.is_empty()).map(Path::new);
-    let location = DataLocation { root: Path::new(dir), wal_dir };
     let done = with_progress(streams, "comparing the checksum", |interval_ms, told| {
         import(origin, (location, member), bump, interval_ms, told)
     });
-    Ok(said(dir, &done?))
+    Ok(done?)
+}
+
+/// Those of these flags that are given, as words.
+fn given<'n>(names: impl Iterator<Item = &'n &'static str>, args: &Args) -> Vec<String> {
+    let given = names.filter(|name| args.flags.is_given(name));
+    given.map(|name| format!("--{name}={}", args.flags.text(name))).collect()
 }
 
 /// What is added to the revision. Both flags or none: one without the other would not help.
@@ -192,16 +257,7 @@ fn bump(args: &Args) -> Result<Option<u64>, UtlError> {
 
 /// The member as a server with the same flags would make it, or the server's refusal.
 fn member(args: &Args) -> Result<NewMember, String> {
-    let names = [
-        "name",
-        "initial-cluster",
-        "initial-cluster-token",
-        "initial-advertise-peer-urls",
-        "shards",
-    ];
-    let given = names.iter().filter(|name| args.flags.is_given(name));
-    let given: Vec<String> =
-        given.map(|name| format!("--{name}={}", args.flags.text(name))).collect();
+    let given = given(MEMBER_FLAGS.iter().chain(&["shards"]), args);
     let unread = |path: &str| Err(std::io::Error::other(format!("{path} is not asked for")));
     let (config, _) =
         config::load(&given, std::iter::empty(), &unread).map_err(|exit| match exit {

@@ -1,6 +1,9 @@
-//! Runs the decisions of `ctl move-back` against a member.
+//! Runs the decisions of `ctl move-back` against a member, and restores its snapshot for etcd.
 
 use std::fs;
+use std::io;
+use std::path::Path;
+use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
@@ -12,6 +15,7 @@ use crate::client::{Api, ClientError};
 use crate::migrate::back::{BackInput, BackOutcome, BackOutput, MoveBack};
 use crate::runtime::clock::Clock;
 use crate::runtime::process::signals;
+use crate::runtime::storage::datadir::DataLocation;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
@@ -129,6 +133,25 @@ fn newest_revision(api: &Api) -> Result<Revision, ClientError> {
     let read = pb::RangeRequest { key, count_only: true, ..pb::RangeRequest::default() };
     let read: pb::RangeResponse = api.ask(path::RANGE, &read)?;
     Ok(Revision(read.header.map_or(0, |header| header.revision)))
+}
+
+/// Has etcd's `program` restore a snapshot into a new folder, with these further flags.
+pub(crate) fn restore_for_etcd(
+    program: &str,
+    file: &str,
+    folder: &Path,
+    flags: &[String],
+) -> io::Result<()> {
+    let remedy = "name the etcdutl of etcd with --etcdutl, or with ETCDUTL in a printed command";
+    let mut command = Command::new(program);
+    command.args(["snapshot", "restore", file, "--data-dir"]).arg(folder).args(flags);
+    let why = match command.stdin(Stdio::null()).stdout(io::stderr()).status() {
+        Err(why) => format!("cannot run {program}: {why}; {remedy}"),
+        Ok(status) if !status.success() => format!("{program} has failed with {status}"),
+        Ok(_) if DataLocation::from(folder).has_etcd_store() == Ok(true) => return Ok(()),
+        Ok(_) => format!("{program} has made no store for etcd, so it may be Ringbolt: {remedy}"),
+    };
+    Err(io::Error::other(why))
 }
 
 /// The length of the saved file.

@@ -13,7 +13,7 @@ use super::etcd_state::{RaftState, of_store};
 use super::fence::Fence;
 use super::local_etcd::{self, Environment, LocalEtcd};
 use super::log_files::LogFiles;
-use super::{gauges, rendezvous};
+use super::{gauges, outlook, rendezvous};
 use crate::base::MemberId;
 use crate::base::members::Members;
 use crate::bolt::copy::BucketCopy;
@@ -29,6 +29,7 @@ use crate::runtime::net::tls::{CertificateRefusal, refuse_client};
 use crate::runtime::peers::check_credentials;
 use crate::runtime::process::machine;
 use crate::runtime::process::memory::{FreeMemory, MemoryGauge};
+use crate::runtime::storage::datadir::purge_warning;
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 
@@ -52,9 +53,13 @@ pub(crate) fn check(data_dir: Option<&Path>, client_files: &[String]) -> Result<
         clients.push((file.clone(), pem.map_err(|why| format!("cannot read {file}: {why}"))?));
     }
     let (memory, size) = (MemoryGauge::of(process.pid).read(), machine::size());
+    // The packages are those of this machine, also if etcd runs in a container.
+    let purge =
+        data_dir.into_iter().chain(process.folders.iter().map(Path::new)).find_map(purge_warning);
     process.enter()?;
 
     let mut findings = Findings::default();
+    purge.into_iter().for_each(|text| findings.add(Severity::Warning, "packages", text));
     let Some(config) = read_flags(&process, &mut findings) else { return Ok(findings) };
     let fence = Fence::of(&config);
     let head = LogFiles::open(fence.log_folder()).and_then(|files| files.head())?;
@@ -74,6 +79,7 @@ pub(crate) fn check(data_dir: Option<&Path>, client_files: &[String]) -> Result<
             check.findings.require("members", members).inspect(|members| check.members(members));
         }
         check.v2_api(&settings);
+        outlook::add_findings(&etcd, &settings, &file, &mut check.findings);
     }
     if let Some(state) = state {
         check.findings.require("v2 data", state.refuse_v2_keys());

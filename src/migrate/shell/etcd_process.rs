@@ -13,6 +13,8 @@ pub(super) struct EtcdProcess {
     /// Its flags.
     pub(super) args: Vec<String>,
     pub(super) env: Environment,
+    /// The folders of its store and of its log, as it sees them.
+    pub(super) folders: Vec<PathBuf>,
     pub(super) user: u32,
     groups: Vec<u32>,
     /// The mount points that it sees.
@@ -51,8 +53,12 @@ impl EtcdProcess {
         let variables = variables.iter().filter_map(|variable| variable.split_once('='));
         let mounts = fs::read_to_string(format!("/proc/{pid}/mountinfo"))?;
         let mounts = mounts.lines().filter_map(|line| line.split(' ').nth(4));
+        let files = fs::read_dir(format!("/proc/{pid}/fd"))?.flatten();
+        let files = files.filter_map(|file| fs::read_link(file.path()).ok());
+        let own = files.filter(|it| it.ends_with(BOLT) || it.extension() == Some("wal".as_ref()));
         Ok(EtcdProcess {
             pid,
+            folders: own.filter_map(|file| Some(file.parent()?.to_owned())).collect(),
             args: words_of(pid, "cmdline")?.into_iter().skip(1).collect(),
             env: variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
             user: ids("Uid:").last().copied().unwrap_or(0),

@@ -16,11 +16,10 @@ use crate::config::Config;
 use crate::log;
 use crate::migrate::fence::{FenceFacts, FenceStage, FenceStep};
 use crate::runtime::storage::datadir::{
-    BEFORE, BOLT, DataLocation, STORE, failed, is_decoy, make_folder, sync_folder,
+    BEFORE, BOLT, DataLocation, NEW_FOLDER, STORE, failed, is_decoy, is_used, make_folder,
+    sync_folder,
 };
 
-/// A whole data directory, in which the new store is made.
-const NEW: &str = "member/ringbolt.new";
 /// In the new directory: the checksum of etcd's log as it was imported.
 const LOG_END: &str = "etcd-log-end";
 
@@ -42,7 +41,7 @@ impl<'a> Fence<'a> {
         let facts = FenceFacts {
             has_etcd_store: self.0.has_etcd_store()?,
             has_decoy: self.has_decoy(),
-            has_new_folder: self.at(NEW).exists(),
+            has_new_folder: self.at(NEW_FOLDER).exists(),
             has_new_store: self.new_store().exists(),
             has_store: self.at(STORE).exists(),
         };
@@ -53,13 +52,19 @@ impl<'a> Fence<'a> {
         is_decoy(&self.at(BOLT))
     }
 
+    /// Whether Ringbolt has made the directory itself, and has not served there.
+    pub(super) fn is_blank(&self) -> bool {
+        let has_moved = self.new_folder().exists() || self.kept_bolt_file().exists();
+        self.has_decoy() && !has_moved && !is_used(self.0.root)
+    }
+
     /// Where the new store is made.
     pub(super) fn new_folder(&self) -> PathBuf {
-        self.at(NEW)
+        self.at(NEW_FOLDER)
     }
 
     fn new_store(&self) -> PathBuf {
-        self.at(NEW).join(STORE)
+        self.at(NEW_FOLDER).join(STORE)
     }
 
     /// Where etcd has its store, before the fence.
@@ -100,7 +105,7 @@ impl<'a> Fence<'a> {
     pub(super) fn discard_new(&self) -> Result<(), String> {
         assert!(!self.has_decoy(), "the only store of a member is discarded");
         self.clear_rehearsal();
-        if self.at(NEW).join(LOG_END).exists() {
+        if self.at(NEW_FOLDER).join(LOG_END).exists() {
             let segments =
                 fs::read_dir(self.new_store().join("wal")).into_iter().flatten().flatten();
             // If that folder is a link already, it also shows etcd's log.
@@ -118,9 +123,9 @@ impl<'a> Fence<'a> {
     }
 
     fn remove_new(&self) -> Result<(), String> {
-        match fs::remove_dir_all(self.at(NEW)) {
+        match fs::remove_dir_all(self.at(NEW_FOLDER)) {
             Err(why) if why.kind() != io::ErrorKind::NotFound => {
-                Err(failed("remove", &self.at(NEW), &why))
+                Err(failed("remove", &self.at(NEW_FOLDER), &why))
             }
             _ => Ok(()),
         }
@@ -128,13 +133,13 @@ impl<'a> Fence<'a> {
 
     /// Whether etcd's log had this checksum when it was imported.
     pub(super) fn has_imported(&self, checksum: u32) -> bool {
-        let noted = fs::read_to_string(self.at(NEW).join(LOG_END));
+        let noted = fs::read_to_string(self.at(NEW_FOLDER).join(LOG_END));
         noted.is_ok_and(|noted| noted == checksum.to_string())
     }
 
     /// Fences etcd, whose log has this checksum, and puts our store in its place.
     pub(super) fn cross(&self, checksum: u32) -> Result<(), String> {
-        self.0.replace_file(NEW, LOG_END, checksum.to_string().as_bytes())?;
+        self.0.replace_file(NEW_FOLDER, LOG_END, checksum.to_string().as_bytes())?;
         self.finish(FenceStage::Open)
     }
 
@@ -180,7 +185,7 @@ impl<'a> Fence<'a> {
                 .map_err(|why| failed("make", &self.at(STORE), &why)),
             FenceStep::CleanUp => {
                 // Both ends of the rename are durable before its source is removed.
-                for folder in [self.at("member"), self.at(NEW).join("member")] {
+                for folder in [self.at("member"), self.at(NEW_FOLDER).join("member")] {
                     if folder.exists() {
                         sync_folder(&folder).map_err(|why| failed("sync", &folder, &why))?;
                     }

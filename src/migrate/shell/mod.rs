@@ -12,6 +12,7 @@
 //! Tests: fence/tests.rs; tests/go/live_move_test.go and move_past_test.go.
 
 pub(crate) mod back;
+pub(crate) mod cancel;
 pub(crate) mod check;
 mod etcd_process;
 mod etcd_state;
@@ -21,6 +22,7 @@ mod follower;
 mod gauges;
 mod local_etcd;
 mod log_files;
+mod outlook;
 mod rendezvous;
 mod supervisor;
 pub(crate) mod switch;

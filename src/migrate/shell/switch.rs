@@ -10,7 +10,6 @@ use super::folder::MoveFolder;
 use crate::migrate::switch::{MoveView, SwitchCommand, SwitchInput, SwitchOutcome, SwitchOutput};
 use crate::runtime::clock::Clock;
 use crate::runtime::process::signals;
-use crate::runtime::storage::datadir::is_used;
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
@@ -72,7 +71,7 @@ fn look(root: &Path, folder: &MoveFolder, attempt: Option<u64>) -> Result<MoveVi
     let (is_stopped, problem) = (folder.is_stopped(), folder.problem());
     let is_fenced = fence.has_decoy();
     let is_settled = is_fenced && !folder.exists() && !fence.new_folder().exists();
-    let is_blank = is_settled && !is_used(root) && !fence.kept_bolt_file().exists();
+    let is_blank = is_settled && fence.is_blank();
     let has_served = is_settled && !is_blank;
     Ok(MoveView {
         is_running,

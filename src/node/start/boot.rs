@@ -271,7 +271,7 @@ impl Refused {
     /// Whether stored bytes are damaged, so that another member's store would help. It would not
     /// help a disk that cannot be read, or files of another member or release.
     #[must_use]
-    pub(in crate::node) fn is_damage(&self) -> bool {
+    pub(crate) fn is_damage(&self) -> bool {
         matches!(
             self,
             Refused::Log(Corrupt::Entry { .. } | Corrupt::Gap { .. } | Corrupt::Empty)
@@ -355,6 +355,15 @@ impl Boot {
             Some(saved) => saved.digests.begin_anew(first),
             None => LogDigests::new(first),
         }
+    }
+
+    /// The newest entry up to this index, or else the one that the oldest checkpoint covers.
+    #[must_use]
+    pub fn point_at(&self, index: RaftIndex) -> LogPoint {
+        let state = self.oldest().state;
+        let base = LogPoint::unknown(state.applied.index, state.applied.term);
+        let entries = self.entries.iter().take_while(|entry| entry.index <= index);
+        entries.fold(LogPoint { revision: Some(state.revision), ..base }, LogPoint::then)
     }
 
     /// Leases and their TTLs in seconds.

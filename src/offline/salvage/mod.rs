@@ -98,6 +98,8 @@ pub struct SalvageReport {
     pub unknown_leases: usize,
     /// The member with the newest log, if the end of that log is missing.
     pub short_log: Option<String>,
+    /// Members of which nothing could be read, if the others are no quorum.
+    pub unread: Vec<String>,
     /// Why members were not used, or only in part.
     pub notes: Vec<String>,
 }
@@ -111,7 +113,7 @@ pub fn salvage(
     sink: &mut dyn FnMut(&Record) -> Result<(), String>,
 ) -> Result<(Contents, SalvageReport), String> {
     let mut report = SalvageReport::default();
-    let members = usable(sources, &mut report.notes)?;
+    let members = usable(sources, &mut report.notes, &mut report.unread)?;
     let (mut gaps, mut logged, mut leases) =
         (vec![KeyGap::all()], BTreeSet::new(), BTreeSet::new());
     let mut save = |record: &Record| {
@@ -135,6 +137,10 @@ pub fn salvage(
     let (revision, (term, index)) = (first.revision(), first.end());
     let short_log = first.has_short_log.then(|| first.source.name.clone());
     let contents = meta.into_contents((index, term), &Members::default(), revision);
+    let voters = contents.members.iter().filter(|member| !member.is_learner).count();
+    if 2 * (sources.len() - report.unread.len()) > voters {
+        report.unread.clear();
+    }
     Ok((contents, SalvageReport { revision, gaps, short_log, ..report }))
 }
 
@@ -142,12 +148,16 @@ pub fn salvage(
 fn usable<'a>(
     sources: &'a [SalvageSource<'a>],
     notes: &mut Vec<String>,
+    unread: &mut Vec<String>,
 ) -> Result<Vec<Remains<'a>>, String> {
     let mut found = Vec::new();
     for source in sources {
         match Remains::read(source)? {
             Some(remains) => found.push(remains),
-            None => notes.push(format!("{} has no checkpoint that can be read", source.name)),
+            None => {
+                notes.push(format!("{} has no checkpoint that can be read", source.name));
+                unread.push(source.name.clone());
+            }
         }
     }
     found.sort_by_key(|remains| Reverse((remains.end(), !remains.has_short_log)));

@@ -1,18 +1,20 @@
 //! Makes a data directory of a snapshot that an etcd handed out, or of one's own directory.
 
 use std::fs::{File, TryLockError};
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use aws_lc_rs::digest::{Context, SHA256};
 
 use super::etcd_files::read_log;
-use crate::base::Revision;
+use crate::base::{RaftIndex, Revision};
 use crate::bolt::read::{BoltError, BoltSource};
 use crate::config::offline_memtable_by_rule;
 use crate::offline::import::{
     self, EtcdFile, EtcdLog, FileHash, FileStatus, Import, ImportError, Imported,
 };
+use crate::offline::last_state::SavedState;
 use crate::offline::shell::{self, OfflineEvent, ProgressReporter};
 use crate::offline::store::{Memory, OfflineProgress};
 use crate::runtime::process::memory;
@@ -83,6 +85,42 @@ pub fn status(path: &Path) -> Result<FileStatus, String> {
 /// A sentence that names the file.
 pub fn hash_kv(path: &Path, at: Option<Revision>) -> Result<FileHash, String> {
     read(path, |file| import::hash_kv(file, at))
+}
+
+/// The beginning of the checksum that a snapshot ends with. It tells apart snapshots of one
+/// revision, whose leases or users may differ.
+///
+/// # Errors
+/// The file cannot be read, or has another checksum than `expected`.
+pub fn short_checksum(path: &Path, expected: Option<&str>) -> io::Result<String> {
+    let (mut bytes, name) = ([0; 6], path.display());
+    let read = File::open(path).and_then(|file| {
+        file.read_exact_at(&mut bytes, file.metadata()?.len().saturating_sub(TRAILER_BYTES))
+    });
+    read.map_err(|why| io::Error::new(why.kind(), format!("cannot read {name}: {why}")))?;
+    let found = bytes.map(|byte| format!("{byte:02x}")).concat();
+    match expected.filter(|expected| *expected != found) {
+        None => Ok(found),
+        Some(expected) => Err(io::Error::other(format!(
+            "{name} has the checksum {found}, and not {expected}, so it is of another move back: \
+             copy the right snapshot to this machine; nothing was changed"
+        ))),
+    }
+}
+
+/// The last entry, the revision and the members of a file. As [`status`].
+///
+/// # Errors
+/// A sentence that names the file.
+pub fn saved_state(path: &Path) -> Result<SavedState, String> {
+    read(path, |file| {
+        let entry = (file.facts().term, RaftIndex(file.facts().consistent_index));
+        Ok(SavedState {
+            entry,
+            revision: import::hash_kv(file, None)?.revision,
+            members: file.members()?,
+        })
+    })
 }
 
 fn read<T>(
@@ -231,7 +269,7 @@ fn birth(path: &Path, bump: Option<u64>, pace: &mut ProgressReporter<'_>) -> Res
 }
 
 /// Hashes the first bytes of a file.
-fn hash_of(file: &File, end: u64, pace: &mut ProgressReporter<'_>) -> std::io::Result<Context> {
+fn hash_of(file: &File, end: u64, pace: &mut ProgressReporter<'_>) -> io::Result<Context> {
     let (mut hash, mut bytes, mut at) = (Context::new(&SHA256), vec![0; IMPORT_HASH_BYTES], 0);
     while at < end {
         let len = usize::try_from(end - at).unwrap_or(usize::MAX).min(bytes.len());
@@ -245,7 +283,7 @@ fn hash_of(file: &File, end: u64, pace: &mut ProgressReporter<'_>) -> std::io::R
 
 /// Compares the checksum after the pages with that of the pages.
 fn check_hash(file: &File, pages: u64, pace: &mut ProgressReporter<'_>) -> Result<(), String> {
-    let failed = |why: std::io::Error| format!("it cannot be read: {why}");
+    let failed = |why: io::Error| format!("it cannot be read: {why}");
     let hash = hash_of(file, pages, pace).map_err(failed)?;
     let mut expected = [0; TRAILER_BYTES as usize];
     file.read_exact_at(&mut expected, pages).map_err(failed)?;

@@ -8,6 +8,7 @@
 pub(crate) mod diff;
 pub(crate) mod etcd_files;
 pub(crate) mod import;
+pub(crate) mod replace;
 pub(crate) mod reshard;
 pub(crate) mod salvage;
 pub(crate) mod save;

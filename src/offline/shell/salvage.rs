@@ -8,7 +8,7 @@ use crate::node::{Disks, Loss};
 use crate::offline::salvage::{self, SalvageReport, SalvageSource};
 use crate::offline::shell::{OfflineEvent, ProgressReporter};
 use crate::offline::store::OfflineProgress;
-use crate::runtime::storage::datadir::DataDir;
+use crate::runtime::storage::datadir::{DataDir, Servers};
 use crate::runtime::storage::page_files::PageDir;
 use crate::runtime::storage::recovery;
 use crate::runtime::storage::segments::SegmentDir;
@@ -47,7 +47,7 @@ pub fn salvage(
 fn open_all(roots: &[&Path], pace: &mut ProgressReporter<'_>) -> Result<Vec<DataDir>, String> {
     let mut dirs = Vec::<DataDir>::new();
     for root in roots {
-        let dir = DataDir::open_to_salvage(root)?;
+        let dir = DataDir::open_unchanged(root, Servers::KeptOut)?;
         let (name, marks) = (root.display(), dir.marks(0));
         if marks.lacks_store {
             pace.note(&format!("{name} is not used, because it has not copied a store yet"));

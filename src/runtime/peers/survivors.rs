@@ -12,9 +12,12 @@ use crate::runtime::storage::datadir::{Identity, set_aside_command};
 /// Time for the others to answer. Most of them are expected to be gone.
 const ANSWERS_MS: u64 = 1_000;
 
-/// Logs each member of the same history that has a newer log, or a leader. The start goes on, since
-/// scripts rely on the flag.
+/// At a forced start, logs each member of the same history that may have a newer log, or has a
+/// leader. The start goes on, since scripts rely on the flag.
 pub(in crate::runtime) fn warn_of_survivors(config: &Config, identity: &Identity, boot: &Boot) {
+    if !config.membership.is_forced {
+        return;
+    }
     let own = &identity.member;
     let urls: Vec<&Vec<String>> = match &boot.marks.roster {
         Some(roster) => {
@@ -32,36 +35,30 @@ pub(in crate::runtime) fn warn_of_survivors(config: &Config, identity: &Identity
         (theirs.cluster, theirs.birth) == (own.cluster_id, identity.birth)
             && !histories_differ(theirs.history, history)
     };
-    let last = last_entry(boot);
+    let last = boot.point_at(boot.recovered.last().index);
     for theirs in ask_at(config, urls.collect(), ANSWERS_MS, |_, _| ()).iter().filter(is_fellow) {
         let their_last =
             theirs.standing.as_ref().and_then(|it| it.last).map(|it| LogPoint::decode(&it));
-        let is_newer = match their_last {
-            Some(theirs) => (theirs.term, theirs.index) > (last.term, last.index),
-            // Release 0.2.0 tells only its revision.
-            None => last.revision.is_some_and(|own| theirs.revision > own.0),
+        let text = match their_last {
+            _ if theirs.has_leader => {
+                "another member still has a leader, so the cluster had a quorum and needed no \
+                 recovery; this member now stops the others"
+            }
+            Some(theirs) if (theirs.term, theirs.index) <= (last.term, last.index) => continue,
+            Some(_) => "another survivor has a newer log, so acknowledged writes may be lost",
+            None => {
+                "another survivor may have a newer log: its release does not tell its last entry, \
+                 and `ringbolt ctl doctor --data-dir` reads that from its directory"
+            }
         };
-        if is_newer {
-            log!(Error, "--force-new-cluster was given to this member, but another survivor has a \
-                         newer log, so acknowledged writes may be lost",
-                 "survivor" => theirs.name.as_str(), "survivor-id" => format!("{:x}", theirs.from),
-                 "survivor-last-entry" => their_last.map_or_else(String::new, shown),
-                 "survivor-revision" => theirs.revision, "last-entry" => shown(last),
-                 "remedy" => format!("keep the data of that survivor; to go on with it instead, \
-                     stop this member, run `{}` here, and force that one",
-                     set_aside_command(&config.data_dir)));
-        } else if theirs.has_leader {
-            log!(Error, "--force-new-cluster was given to this member, but another one still has \
-                         a leader, so there may be two clusters now; run `ringbolt ctl doctor`",
-                 "survivor" => theirs.name.as_str(), "survivor-id" => format!("{:x}", theirs.from));
-        }
+        let others = if theirs.has_leader { "start the others as usual" } else { "force that one" };
+        log!(Error, &format!("--force-new-cluster was given to this member, but {text}"),
+             "survivor" => theirs.name.as_str(), "survivor-id" => format!("{:x}", theirs.from),
+             "survivor-last-entry" => their_last.map_or_else(String::new, shown),
+             "survivor-revision" => theirs.revision, "last-entry" => shown(last),
+             "remedy" => format!("keep the data of that survivor; to go on with it instead, stop \
+                 this member, run `{}` here, and {others}", set_aside_command(&config.data_dir)));
     }
-}
-
-fn last_entry(boot: &Boot) -> LogPoint {
-    let state = boot.oldest().state;
-    let base = LogPoint::unknown(state.applied.index, state.applied.term);
-    boot.entries.iter().fold(LogPoint { revision: Some(state.revision), ..base }, LogPoint::then)
 }
 
 fn shown(last: LogPoint) -> String {

@@ -108,24 +108,21 @@ pub fn serve(
     let connections = rlimits::connections_max(cores)?.min(config.limits.connections);
     // The operator meant the flag for one start. The cluster may have grown since.
     let is_restarted = std::env::var_os(signals::RESTARTED).is_some();
-    config.membership.is_forced &= !is_restarted;
     if is_restarted {
+        config.membership.is_forced = false;
         signals::restore_name();
     }
 
     let boot = store::open(&config, data_dir, is_restarted)?;
     data_dir.settle_lineage(config.membership.is_forced, Clock::unix_ms())?;
-    let identity = &data_dir.identity;
-    let router = Router::new(identity.key_hash_seed, identity.member.shards);
+    let router = Router::new(data_dir.identity.key_hash_seed, data_dir.identity.member.shards);
     let topology = Arc::new(Topology::new(cores, router));
     let credentials = credentials(&config)?;
     let tokens = TokenProvider::load(&config.tokens)?;
     let ClientPorts(clients) = clients.map_or_else(|| ClientPorts::bind(&config), Ok)?;
     let [metrics, peers] = listeners(&config)?;
     signals::block().map_err(|error| format!("cannot wait for signals: {error}"))?;
-    if config.membership.is_forced {
-        warn_of_survivors(&config, identity, &boot);
-    }
+    warn_of_survivors(&config, &data_dir.identity, &boot);
     let clock = Clock::new();
     let logins = Logins::new(clock, config.bcrypt_cost, tokens);
     let passwords = PasswordHasher::open(logins, cores, config.limits.waiting_logins)

@@ -173,6 +173,8 @@ fn halt(start: &ServerContext, why: &str, damage: Option<Damage>) -> signals::Pr
     start.mailboxes.end();
     let why = &name_data_dir(why, &start.data_dir);
     let Some(damage) = damage.filter(|_| start.shared.status.has_others()) else {
+        // Only `ctl doctor` reads the mark of a lone member.
+        drop(damage.map(|damage| mark_damaged(&start.data_dir, damage)));
         log!(Fatal, "the member stops", "error" => why);
         return signals::ProcessEnd::Code(EXIT_FAULT);
     };

@@ -34,7 +34,7 @@ pub(crate) fn recover(
 }
 
 /// Why a data directory is refused, in a sentence.
-pub(in crate::runtime) fn refusal(data_dir: &DataDir, refused: &Refused) -> String {
+pub(crate) fn refusal(data_dir: &DataDir, refused: &Refused) -> String {
     let text = match refused {
         Refused::Log(corrupt) => {
             format!("the log in {} is refused: {corrupt}", data_dir.wal().display())

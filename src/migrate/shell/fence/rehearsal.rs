@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-use super::{Fence, NEW, etcd_files, is_segment, keep, link, remove_file};
+use super::{Fence, NEW_FOLDER, etcd_files, is_segment, keep, link, remove_file};
 use crate::runtime::storage::datadir::{STORE, failed, make_folder, sync_folder};
 
 /// The name of all that a rehearsal makes.
@@ -30,7 +30,7 @@ impl Fence<'_> {
             }
         }
         // A fence that was given up leaves copies until its store is discarded.
-        let copies = self.0.wal_dir.filter(|_| !self.at(NEW).join(super::LOG_END).exists());
+        let copies = self.0.wal_dir.filter(|_| !self.at(NEW_FOLDER).join(super::LOG_END).exists());
         let mut files = copies.into_iter().flat_map(fs::read_dir).flatten().flatten();
         match files.find(|file| is_segment(&file.path())) {
             Some(file) => Err(format!(
@@ -42,7 +42,8 @@ impl Fence<'_> {
     }
 
     fn try_steps(&self) -> Result<(), String> {
-        let new = fs::metadata(self.at(NEW)).map_err(|why| failed("find", &self.at(NEW), &why))?;
+        let new = fs::metadata(self.at(NEW_FOLDER))
+            .map_err(|why| failed("find", &self.at(NEW_FOLDER), &why))?;
         self.refuse_obstacles(new.uid())?;
         let (store, twin) = (self.bolt_file(), self.snapshot_folder().join(TRIAL));
         link(&store, &twin).map_err(|why| {
@@ -58,7 +59,7 @@ impl Fence<'_> {
             let moved = self.try_to_move_files(&folder);
             moved.map_err(|why| failed("move etcd's files out of", &folder, &why))?;
         }
-        let (from, to) = (self.at(NEW).join(TRIAL), self.at("member").join(TRIAL));
+        let (from, to) = (self.at(NEW_FOLDER).join(TRIAL), self.at("member").join(TRIAL));
         let placed =
             make_folder(&from).and_then(|()| remove(&to)).and_then(|()| fs::rename(from, to));
         placed.map_err(|why| failed("make", &self.at(STORE), &why))?;
@@ -87,7 +88,7 @@ impl Fence<'_> {
     pub(super) fn clear_rehearsal(&self) {
         let folders = self.etcd_folders();
         let kept: Vec<_> = folders.iter().flat_map(|folder| self.kept_folders(folder)).collect();
-        let others = [self.0.root.to_owned(), self.at("member"), self.at(NEW)];
+        let others = [self.0.root.to_owned(), self.at("member"), self.at(NEW_FOLDER)];
         for folder in folders.iter().chain(&kept).chain(&others) {
             for ending in ["", ".file", ".tmp"] {
                 // What cannot be removed was not made, or fails the next rehearsal.

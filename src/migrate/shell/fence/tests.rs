@@ -99,7 +99,7 @@ fn after_a_crash_at_any_step_only_one_of_the_two_servers_starts() {
         let (fence, before) = (site.fence(), site.names());
         let open = || DataDir::open(fence.0, || Err("the store is gone".to_owned()));
         assert_eq!((fence.rehearse(), &site.names()), (Ok(()), &before), "{place:?}");
-        fence.0.replace_file(NEW, LOG_END, b"7").expect("a file");
+        fence.0.replace_file(NEW_FOLDER, LOG_END, b"7").expect("a file");
         steps[..done].iter().for_each(|step| fence.take(*step).expect("a step"));
         let stage = fence.stage().expect("a stage").expect("a takeover");
         assert!(stage == FenceStage::Crossed || open().is_err(), "{place:?} {done}");

@@ -58,8 +58,14 @@ impl DataDir {
         Ok(())
     }
 
+    /// The lineage in the directory's file, if that can be read.
+    #[must_use]
+    pub fn saved_lineage(&self) -> Option<Lineage> {
+        read(&Folders::new(&self.root).read_mark(LINEAGE)?)
+    }
+
     fn lineage(&self, now_ms: u64) -> Result<Lineage, String> {
-        if let Some(saved) = Folders::new(&self.root).read_mark(LINEAGE).and_then(|it| read(&it)) {
+        if let Some(saved) = self.saved_lineage() {
             return Ok(saved);
         }
         let id = random().map(|bytes| u64::from_le_bytes(std::array::from_fn(|at| bytes[at])))?;

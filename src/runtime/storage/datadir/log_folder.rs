@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
+use super::advice::{path_word, set_aside_command};
 use super::aside::ASIDE;
 use super::takeover::BEFORE;
 use super::{DataDir, Folders, Identity, failed, make_folder, sync_folder, used_mark};
@@ -75,10 +76,15 @@ impl Folders<'_> {
         let Some(wal_dir) = self.wal_dir.filter(|wal_dir| !is_empty(wal_dir)) else {
             return Ok(());
         };
+        // A store that is there already was restored, and has to stay.
+        let only = if self.at("ringbolt/identity").exists() { " --log-only" } else { "" };
         Err(format!(
-            "--wal-dir {} is not empty: name a folder that is empty or not there yet; a new or \
-             restored store cannot use the log of an old one, and does not delete it",
-            wal_dir.display()
+            "--wal-dir {} is not empty: name a folder that is empty or not there yet, or run `{} \
+             --wal-dir {}{only}`; a new or restored store cannot use the log of an old one, and \
+             does not delete it",
+            wal_dir.display(),
+            set_aside_command(self.root),
+            path_word(wal_dir)
         ))
     }
 
@@ -125,6 +131,14 @@ impl Folders<'_> {
             log = log.display(),
         ))
     }
+}
+
+/// Whether Ringbolt or etcd has made what has this name in the folder of `--wal-dir`.
+#[must_use]
+pub fn is_log_entry(name: &str) -> bool {
+    [LOG_ID, BEFORE].contains(&name)
+        || name.starts_with(ASIDE)
+        || [".seg", ".wal", ".tmp", ".broken"].iter().any(|ending| name.ends_with(ending))
 }
 
 fn is_empty(folder: &Path) -> bool {

@@ -47,6 +47,7 @@ mod layout;
 mod lineage;
 mod log_folder;
 mod marks;
+mod purge;
 mod refusals;
 mod rejoin;
 mod staging;
@@ -65,15 +66,19 @@ pub use copied::{CopyFolder, discard_copy, mark_switch};
 pub use identity::{Identity, NewMember};
 pub(crate) use layout::STORE;
 pub use lineage::{Inheritance, save_lineage};
-pub use log_folder::DataLocation;
+pub use log_folder::{DataLocation, is_log_entry};
 pub use marks::{mark_damaged, save_mark};
+pub use purge::purge_warning;
 pub use rejoin::mark_rejoin;
 pub use staging::Staged;
-pub use takeover::{BEFORE, BOLT, MOVE_FOLDER, end_move};
+pub use takeover::{BEFORE, BOLT, MOVE_FOLDER, NEW_FOLDER, end_move};
 
 use crate::base::ShardId;
 use crate::peers::Lineage;
 use crate::shard::pages::{FileId, HEAD_BYTES};
+
+/// Begins the name of a folder into which the operator has moved `member`.
+pub const MEMBER_ASIDE: &str = "member.aside-";
 
 /// Stands in our folder while a store from elsewhere is written to its page files.
 const UNSEALED: &str = "unsealed";
@@ -85,6 +90,15 @@ const IMPORTED: &str = "imported";
 const DECOY: &str = "This directory belongs to Ringbolt, not to etcd. The data is in the folder\n\
     \"ringbolt\" beside \"member\". This file is here so that an etcd that is started on this\n\
     directory stops instead of beginning an empty store. Do not remove it.\n";
+
+/// Whether a server may run on a directory while a tool reads it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Servers {
+    /// None does.
+    KeptOut,
+    /// One may, so what is read may be torn.
+    Allowed,
+}
 
 /// An open data directory. The lock is held until it is dropped.
 #[derive(Debug)]
@@ -165,17 +179,18 @@ impl DataDir {
     /// # Errors
     /// A sentence: it holds no store, or a server runs on it.
     pub fn open_to_read(root: &Path) -> Result<DataDir, String> {
-        let dir = DataDir::open_to_salvage(root)?;
+        let dir = DataDir::open_unchanged(root, Servers::KeptOut)?;
         Folders::new(root).refuse_lost_log().map(|()| dir)
     }
 
     /// The same, even if the folder of the log is gone.
     ///
     /// # Errors
-    /// A sentence.
-    pub fn open_to_salvage(root: &Path) -> Result<DataDir, String> {
+    /// The directory holds no store that can be read, or a server runs that is to be kept out.
+    pub fn open_unchanged(root: &Path, servers: Servers) -> Result<DataDir, String> {
         let places = Folders::new(root);
         places.refuse_foreign()?;
+        places.refuse_unsealed()?;
         if !places.identity_exists()? {
             return Err(format!(
                 "{} holds no store: --data-dir names the server's",
@@ -184,7 +199,7 @@ impl DataDir {
         }
         let tail = "ringbolt/lock";
         let lock = File::open(places.at(tail)).map_err(|why| places.failed("open", tail, &why))?;
-        if lock.try_lock_shared().is_err() {
+        if servers == Servers::KeptOut && lock.try_lock_shared().is_err() {
             return Err(format!(
                 "a server runs on {}: stop it, or use `etcdctl snapshot save`",
                 root.display()
@@ -208,6 +223,19 @@ impl DataDir {
             warnings: Vec::new(),
             _lock: lock,
         })
+    }
+
+    /// Whether a server runs on a directory, or a tool writes it.
+    #[must_use]
+    pub fn is_in_use(root: &Path) -> bool {
+        File::open(Folders::new(root).at("ringbolt/lock"))
+            .is_ok_and(|it| it.try_lock_shared().is_err())
+    }
+
+    /// The identity in a directory, if it has one that can be read. A server may run there.
+    #[must_use]
+    pub fn peek_identity(root: &Path) -> Option<Identity> {
+        Folders::new(root).read_identity().ok()
     }
 
     /// Makes a directory for a store that comes from elsewhere. No member starts from it before
@@ -537,8 +565,7 @@ impl<'a> Folders<'a> {
     fn note_strangers(&self, warnings: &mut Vec<String>) {
         let known = ["member", "ringbolt", "fixtures", "lost+found"];
         for name in self.names("").unwrap_or_default() {
-            // Our own messages advise that name.
-            if !known.contains(&name.as_str()) && !name.starts_with("member.aside-") {
+            if !known.contains(&name.as_str()) && !name.starts_with(MEMBER_ASIDE) {
                 warnings.push(format!("found invalid file under data directory: {name}"));
             }
         }

@@ -16,6 +16,8 @@ pub const BOLT: &str = "member/snap/db";
 pub const BEFORE: &str = "etcd-before";
 /// Exists from the start of a live move, or from the fence, until the member serves.
 pub const MOVE_FOLDER: &str = "member/ringbolt.move";
+/// A whole data directory, in which a takeover makes the new store.
+pub const NEW_FOLDER: &str = "member/ringbolt.new";
 /// In the store: what members compare that take over later.
 const DIGESTS: &str = "digests";
 
