@@ -5,6 +5,7 @@ use std::os::unix::fs::{MetadataExt as _, chroot};
 use std::path::{Path, PathBuf};
 
 use super::local_etcd::Environment;
+use super::once_settled;
 use crate::runtime::storage::datadir::BOLT;
 
 /// An etcd that runs.
@@ -24,23 +25,24 @@ pub(super) struct EtcdProcess {
 impl EtcdProcess {
     /// The one that has locked the store of this data directory, or else the only one.
     pub(super) fn find(data_dir: Option<&Path>) -> Result<EtcdProcess, String> {
-        let store = data_dir.map(|dir| dir.join(BOLT)).map(|path| {
-            fs::metadata(&path).map_err(|why| {
-                format!(
-                    "cannot find {}: {why}; name etcd's --data-dir, and run as root",
-                    path.display()
-                )
-            })
-        });
-        let store = store.transpose()?;
-        let pids: Vec<u32> = all_pids().filter(|pid| holds_store(*pid, store.as_ref())).collect();
-        match pids[..] {
-            [pid] => {
-                EtcdProcess::read(pid).map_err(|why| format!("cannot read process {pid}: {why}"))
+        // A defragmentation closes the store, and opens another file in its place.
+        let pid = once_settled(|| {
+            let store = data_dir.map(|dir| dir.join(BOLT)).map(|path| {
+                fs::metadata(&path).map_err(|why| {
+                    let remedy = "name etcd's --data-dir, and run as root";
+                    format!("cannot find {}: {why}; {remedy}", path.display())
+                })
+            });
+            let store = store.transpose()?;
+            match Vec::from_iter(all_pids().filter(|pid| holds_store(*pid, store.as_ref())))[..] {
+                [pid] => Ok(pid),
+                [] => {
+                    Err("no etcd runs there: start it, and run this as root on its node".to_owned())
+                }
+                _ => Err("several etcds run on this machine: name one with --data-dir".to_owned()),
             }
-            [] => Err("no etcd runs there: start it, and run this as root on its node".to_owned()),
-            _ => Err("several etcds run on this machine: name one with --data-dir".to_owned()),
-        }
+        })?;
+        EtcdProcess::read(pid).map_err(|why| format!("cannot read process {pid}: {why}"))
     }
 
     fn read(pid: u32) -> std::io::Result<EtcdProcess> {
@@ -143,4 +145,26 @@ fn holds_store(pid: u32, store: Option<&Metadata>) -> bool {
         let is_etcds = || fs::read_link(file.path()).is_ok_and(|path| path.ends_with(BOLT));
         store.map_or_else(is_etcds, is_meant) && is_locked()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_that_is_replacing_its_store_is_found() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let (store, next) = (dir.path().join(BOLT), dir.path().join("next"));
+        fs::create_dir_all(store.parent().expect("a parent")).expect("a folder");
+        fs::write(&store, "").expect("a file");
+        let defragmentation = std::thread::spawn(move || {
+            crate::runtime::clock::pause(std::time::Duration::from_millis(50));
+            let file = fs::File::create(&next).expect("a file");
+            fs::rename(next, store).expect("a rename");
+            file.lock().map(|()| file)
+        });
+        let found = EtcdProcess::find(Some(dir.path())).expect("this process");
+        assert_eq!(found.pid, std::process::id());
+        defragmentation.join().expect("a thread").expect("a lock");
+    }
 }

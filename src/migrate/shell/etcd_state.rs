@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::fence::Fence;
 use super::log_files::LogFiles;
+use super::once_settled;
 use crate::base::members::{MemberChange, Members};
 use crate::bolt::read::BoltSource;
 use crate::config::EtcdRelease;
@@ -73,7 +74,8 @@ impl RaftState {
         let is_3_5 = EtcdRelease::of(&version) == Some(EtcdRelease::V3_5);
         // etcd deletes the log before its newest snapshot, so the files are opened first.
         let files = LogFiles::open(fence.log_folder())?;
-        let (snap, mut v2_store) = read_snap(&fence.snapshot_folder())?;
+        // etcd writes a snapshot under its final name.
+        let (snap, mut v2_store) = once_settled(|| read_snap(&fence.snapshot_folder()))?;
         if is_3_5 {
             let counts = |entry: &&EtcdEntry| !entry.changes_members || entry.index.0 <= applied;
             let mut reader = files.reader(EtcdLog::after(snap.last))?;

@@ -32,10 +32,12 @@ mod translator;
 pub(crate) use translator::translate_if_assigned;
 
 use std::fs::File;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::config::{Config, TakeOver};
+use crate::runtime::clock::pause;
 use crate::runtime::serve::ClientPorts;
 use fence::Fence;
 use folder::MoveFolder;
@@ -57,6 +59,18 @@ pub struct Handover {
     pub clients: Option<ClientPorts>,
     /// Shows `utl move` that this member runs.
     lock: Option<File>,
+}
+
+/// Repeats a look at what a running etcd may be in the middle of changing. Only a failure that
+/// lasts for about two seconds counts.
+fn once_settled<T, E>(mut look: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+    for _ in 0..10 {
+        match look() {
+            Ok(found) => return Ok(found),
+            Err(_) => pause(Duration::from_millis(200)),
+        }
+    }
+    look()
 }
 
 /// Runs the live move or the takeover that the flags ask for, or finishes one that was interrupted.
