@@ -28,6 +28,7 @@ mod backup;
 pub mod bench;
 pub mod client;
 mod console;
+mod doctor;
 pub mod migrate;
 pub mod offline;
 pub mod sim;

@@ -26,7 +26,7 @@ type Habit = (&'static str, fn(&Source) -> usize, &'static str, usize);
 
 const HABITS: [Habit; 3] = [
     ("tuples as parameters", tuple_parameters, "pass each value, or a struct", 119),
-    ("`# Errors` that says only \"A sentence.\"", empty_error_docs, "say when it fails", 25),
+    ("`# Errors` that says only \"A sentence.\"", empty_error_docs, "say when it fails", 24),
     ("`Result<_, String>`", string_errors, "return an error type", 534),
 ];
 
@@ -55,7 +55,7 @@ const RANKS: [&[&str]; 11] = [
     &["runtime"],
     &["client", "offline"],
     &["console"],
-    &["migrate", "backup", "bench"],
+    &["migrate", "backup", "bench", "doctor"],
     &["sim"],
     &["cli"],
 ];
@@ -72,8 +72,13 @@ struct Reserved {
 }
 
 /// The folders that do the file operations for code that only decides.
-const SHELLS: [&str; 4] =
-    ["src/runtime/", "src/offline/shell/", "src/migrate/shell/", "src/backup/shell/"];
+const SHELLS: [&str; 5] = [
+    "src/runtime/",
+    "src/offline/shell/",
+    "src/migrate/shell/",
+    "src/backup/shell/",
+    "src/doctor/shell/",
+];
 
 const RESERVED: [Reserved; 9] = [
     Reserved { word: "raft::", homes: &["src/orderer/driver.rs"], except: &[] },
@@ -496,6 +501,23 @@ fn links_between_pages_lead_somewhere() {
     }
     assert!(count > 10, "the links were not found");
     fail_if_any("links that lead nowhere", &found);
+}
+
+/// Messages send the operator to sections of the manual.
+#[test]
+fn the_doctor_names_sections_that_exist() {
+    let mut found = Vec::new();
+    for source in sources(&["src/doctor"]) {
+        let links = source.text.split('"').filter(|text| text.starts_with("docs/"));
+        for (page, heading) in links.filter_map(|link| link.split_once('#')) {
+            let text = fs::read_to_string(root().join(page)).unwrap_or_default();
+            found.extend(
+                (!has_heading(&text, heading))
+                    .then(|| format!("{}: {page}#{heading}", source.path)),
+            );
+        }
+    }
+    fail_if_any("sections that are not there", &found);
 }
 
 #[test]

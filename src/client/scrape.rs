@@ -1,7 +1,7 @@
-//! One GET of a small page, such as a server's /metrics. It blocks: for before and after a
-//! measurement, not for within one.
+//! One request on a connection of its own, such as the GET of a server's /metrics. It blocks: for
+//! before and after a measurement, not for within one.
 
-use std::io::{Read, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,12 +9,13 @@ use std::time::Duration;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use crate::client::endpoint::Endpoint;
+use crate::client::{CallFailure, ClientError};
 use crate::runtime::net::tls::{self, TlsSide};
 
 /// Longest that connecting, and each read, may take.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest page.
-const PAGE_BYTES_MAX: u64 = 16 << 20;
+/// Longest answer.
+const ANSWER_BYTES_MAX: u64 = 16 << 20;
 
 /// The body of `path` at a server, over HTTP, encrypted if `tls` says how.
 ///
@@ -26,42 +27,83 @@ pub fn get(
     tls: Option<&Arc<ClientConfig>>,
 ) -> Result<String, String> {
     let scheme = if tls.is_some() { "https" } else { "http" };
-    let failed =
-        |what: &str| format!("{scheme}://{}{path} was not read: {what}", endpoint.authority());
-    let socket = endpoint.connect(TIMEOUT).map_err(|why| failed(&why))?;
-    let page = fetch(socket, endpoint.authority(), path, tls);
-    let page = page.map_err(|error| failed(&tls::reason_of_io(&error, TlsSide::Server)))?;
-    let text = String::from_utf8(page).map_err(|_| failed("it is no text"))?;
-    let (head, body) = text.split_once("\r\n\r\n").ok_or_else(|| failed("it has no end"))?;
-    let status = head.split_whitespace().nth(1).unwrap_or("nothing");
-    if !head.starts_with("HTTP/1.") || status != "200" {
-        return Err(failed(&format!("the answer is {status}")));
+    let page = ShortCall::new(endpoint, tls, TIMEOUT).page(path);
+    page.map_err(|why| format!("{scheme}://{}{path} was not read: {why}", endpoint.authority()))
+}
+
+/// Requests to a server that closes the connection after its answer.
+pub(crate) struct ShortCall<'a> {
+    endpoint: &'a Endpoint,
+    tls: Option<&'a Arc<ClientConfig>>,
+    time: Duration,
+    /// When the first of the certificates expires that the server has shown, in seconds since 1970.
+    pub(crate) expiry_s: Option<u64>,
+}
+
+impl<'a> ShortCall<'a> {
+    /// `time` limits connecting, and each read.
+    pub(crate) fn new(
+        endpoint: &'a Endpoint,
+        tls: Option<&'a Arc<ClientConfig>>,
+        time: Duration,
+    ) -> ShortCall<'a> {
+        ShortCall { endpoint, tls, time: time.max(Duration::from_millis(1)), expiry_s: None }
     }
-    Ok(body.to_owned())
+
+    /// The text of a page of status 200.
+    pub(crate) fn page(&mut self, path: &str) -> Result<String, ClientError> {
+        // 1.0: the page ends with the connection, and nothing comes in chunks.
+        let request = format!("GET {path} HTTP/1.0\r\nHost: {}\r\n\r\n", self.endpoint.authority());
+        let failed = |what: &str| ClientError::new(CallFailure::Other, what);
+        let text = String::from_utf8(self.ask(request.as_bytes())?)
+            .map_err(|_| failed("it is no text"))?;
+        let (head, body) = text.split_once("\r\n\r\n").ok_or_else(|| failed("it has no end"))?;
+        let status = head.split_whitespace().nth(1).unwrap_or("nothing");
+        if !head.starts_with("HTTP/1.") || status != "200" {
+            return Err(failed(&format!("the answer is {status}")));
+        }
+        Ok(body.to_owned())
+    }
+
+    /// All that the server answers to these bytes.
+    pub(crate) fn ask(&mut self, request: &[u8]) -> Result<Vec<u8>, ClientError> {
+        let socket = self.endpoint.connect(self.time);
+        let socket = socket.map_err(|why| ClientError::new(CallFailure::Unavailable, why))?;
+        self.exchange(socket, request).map_err(|error| {
+            let is_tls = error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>());
+            let failure = match error.kind() {
+                ErrorKind::WouldBlock | ErrorKind::TimedOut => CallFailure::TimedOut,
+                _ if is_tls => CallFailure::TlsRefused,
+                _ => CallFailure::Other,
+            };
+            ClientError::new(failure, tls::reason_of_io(&error, TlsSide::Server))
+        })
+    }
+
+    fn exchange(&mut self, mut socket: TcpStream, request: &[u8]) -> io::Result<Vec<u8>> {
+        socket.set_read_timeout(Some(self.time))?;
+        socket.set_write_timeout(Some(self.time))?;
+        let Some(config) = self.tls else { return read_answer(&mut socket, request) };
+        let mut config = ClientConfig::clone(config);
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        let name = tls::client::server_name(self.endpoint.authority())?;
+        let session = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
+        let mut stream = StreamOwned::new(session, socket);
+        let answer = read_answer(&mut stream, request);
+        let shown = stream.conn.peer_certificates().into_iter().flatten();
+        self.expiry_s = shown.filter_map(|it| tls::expiry_s(it)).min().or(self.expiry_s);
+        answer
+    }
 }
 
-fn fetch(
-    stream: TcpStream,
-    host: &str,
-    path: &str,
-    tls: Option<&Arc<ClientConfig>>,
-) -> std::io::Result<Vec<u8>> {
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    stream.set_write_timeout(Some(TIMEOUT))?;
-    // 1.0: the page ends with the connection, and nothing comes in chunks.
-    let request = format!("GET {path} HTTP/1.0\r\nHost: {host}\r\n\r\n");
-    let Some(tls) = tls else { return exchange(stream, &request) };
-    let mut config = ClientConfig::clone(tls);
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    let tls = ClientConnection::new(Arc::new(config), tls::client::server_name(host)?);
-    exchange(StreamOwned::new(tls.map_err(std::io::Error::other)?, stream), &request)
-}
-
-fn exchange(mut stream: impl Read + Write, request: &str) -> std::io::Result<Vec<u8>> {
-    stream.write_all(request.as_bytes())?;
-    let mut page = Vec::new();
-    stream.take(PAGE_BYTES_MAX).read_to_end(&mut page)?;
-    Ok(page)
+fn read_answer(stream: &mut (impl Read + Write), request: &[u8]) -> io::Result<Vec<u8>> {
+    stream.write_all(request)?;
+    let mut answer = Vec::new();
+    match stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer) {
+        // A member closes its peer connections without a last word of TLS.
+        Err(why) if why.kind() == ErrorKind::UnexpectedEof && !answer.is_empty() => Ok(answer),
+        read => read.map(|_| answer),
+    }
 }
 
 #[cfg(test)]

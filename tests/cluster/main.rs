@@ -8,6 +8,7 @@ mod member;
 mod busy_links;
 mod discovery;
 mod divergence;
+mod doctor;
 mod faults;
 mod membership;
 mod peer_tls;

@@ -8,6 +8,7 @@ pub mod damage;
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
+use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -42,6 +43,51 @@ pub fn tool(words: &[&str]) -> Result<String, String> {
 /// The same for `ringbolt ctl`.
 pub fn ctl(endpoints: &str, words: &[&str]) -> Result<String, String> {
     tool(&[&["ctl", "--endpoints", endpoints], words].concat())
+}
+
+/// Pastes commands into an interactive shell, which has to outlive them. Returns their output, or
+/// what they say if they fail. `prepare` sets the shell's folder and its variables.
+pub fn paste(commands: &str, prepare: impl FnOnce(&mut Command)) -> Result<String, String> {
+    let mut shell = Command::new("/usr/bin/setsid");
+    shell.args(["--wait", "/bin/bash", "--norc", "-i"]).env_clear().env("HISTFILE", "/dev/null");
+    prepare(shell.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()));
+    let mut shell = shell.spawn().expect("a shell");
+    let typed = format!("{commands}\necho \"exit code $?\"\n");
+    shell.stdin.take().expect("a pipe").write_all(typed.as_bytes()).expect("the shell reads");
+    let done = shell.wait_with_output().expect("the shell ends");
+    let [out, err] =
+        [done.stdout, done.stderr].map(|bytes| String::from_utf8(bytes).expect("text"));
+    match out.rsplit_once("exit code ") {
+        Some((out, "0\n")) => Ok(out.to_owned()),
+        Some((out, _)) => Err(format!("{out}{err}")),
+        None => panic!("the commands have closed the shell:\n{err}"),
+    }
+}
+
+/// What `ctl doctor` finds, as JSON. Its exit code has to agree with that.
+pub fn doctor(words: &[&str]) -> serde_json::Value {
+    let mut command = Command::new(binary());
+    let done = command.env_clear().args(["ctl", "doctor", "-w", "json"]).args(words).output();
+    let done = done.expect("the binary");
+    let said = String::from_utf8_lossy(&done.stderr);
+    let report: serde_json::Value = serde_json::from_slice(&done.stdout).expect(&said);
+    assert_eq!(report["healthy"], done.status.success(), "{report:#}");
+    report
+}
+
+/// Asks the doctor until a finding has this text in a field, and returns the finding.
+pub fn diagnosed(words: &[&str], field: &str, text: &str) -> serde_json::Value {
+    let began = Instant::now();
+    loop {
+        let report = doctor(words);
+        let mut findings = report["findings"].as_array().expect("a list").iter();
+        if let Some(found) =
+            findings.find(|it| it[field].as_str().is_some_and(|it| it.contains(text)))
+        {
+            return found.clone();
+        }
+        assert!(began.elapsed() < START_LIMIT, "no {field} has {text}: {report:#}");
+    }
 }
 
 /// A folder of its own for one test, on the disk that the build is on. Removed on success only.

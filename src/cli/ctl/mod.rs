@@ -16,6 +16,7 @@ mod auth;
 mod backup;
 mod check;
 mod connect;
+mod doctor;
 mod endpoint;
 mod insight;
 mod kv;
@@ -52,13 +53,14 @@ const CLOSED: i32 = 141;
 type CtlCommand = program::Command<fn(&mut Ctl<'_>) -> Result<(), CtlError>>;
 
 /// All commands, by what they are about.
-const GROUPS: [(&str, &[CtlCommand]); 13] = [
+const GROUPS: [(&str, &[CtlCommand]); 14] = [
     ("Keys", &kv::COMMANDS),
     ("Watches", &[watch::COMMAND]),
     ("Leases", &lease::COMMANDS),
     ("Locks and elections", &lock::COMMANDS),
     ("Cluster", &member::COMMANDS),
     ("Servers", &endpoint::COMMANDS),
+    ("Emergencies", &[doctor::COMMAND]),
     ("Load and space", &insight::COMMANDS),
     ("Storage", &storage::COMMANDS),
     ("Back to etcd", &[move_back::COMMAND]),

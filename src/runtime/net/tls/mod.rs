@@ -272,6 +272,16 @@ fn trust_anchors(tls: &Tls) -> Result<TrustAnchors, String> {
     Ok(anchors)
 }
 
+/// When a certificate expires, in seconds since 1970.
+pub(crate) fn expiry_s(certificate: &[u8]) -> Option<u64> {
+    Some(Certificate::read(certificate)?.not_after.try_into().unwrap_or(0))
+}
+
+/// When the first of the certificates in a file expires.
+pub(crate) fn first_expiry_s(path: &Path) -> Option<u64> {
+    files::certificates("", path).ok()?.iter().filter_map(|it| expiry_s(it)).min()
+}
+
 /// Now, as the dates of certificates are read: seconds since 1970.
 fn now_seconds() -> i64 {
     i64::try_from(Clock::unix_ms() / 1_000).unwrap_or(i64::MAX)
