@@ -11,7 +11,8 @@ use std::process::Command;
 use ringbolt::wire::etcdserverpb as pb;
 
 use crate::member::{
-    Folder, Member, Ports, READY, STOP_LIMIT, binary, ctl, list, put, real_etcd, run, wait_for,
+    Folder, Member, Ports, READY, STOP_LIMIT, binary, ctl, diagnosed, list, paste, put, real_etcd,
+    run, wait_for,
 };
 
 const PAGE: &str = include_str!("../../docs/runbooks.md");
@@ -43,7 +44,7 @@ fn commands(heading: &str) -> String {
     let commands = Vec::from_iter(lines.filter(|line| line.starts_with("    ")));
     assert!(!commands.is_empty(), "{heading} has no commands");
     let typed = Vec::from_iter(commands.iter().filter_map(|line| line.trim().strip_prefix("$ ")));
-    if typed.is_empty() { commands } else { typed }.join("\n")
+    if typed.is_empty() { commands.join("\n") } else { typed.join(" &&\n") }
 }
 
 struct Machine {
@@ -64,6 +65,8 @@ struct Site {
     written: i64,
     /// Counts the runbooks, so that they act on changing members.
     turns: usize,
+    /// Whether the next runbook checks that the doctor names it. That takes seconds.
+    asks_doctor: bool,
 }
 
 impl Site {
@@ -73,7 +76,8 @@ impl Site {
         for name in ["etcdctl", "ringbolt"] {
             symlink(binary(), tools.path.join(name)).expect("a link");
         }
-        let mut site = Site { machines: BTreeMap::new(), tools, written: 0, turns: 0 };
+        let mut site =
+            Site { machines: BTreeMap::new(), tools, written: 0, turns: 0, asks_doctor: false };
         let first = Vec::from_iter((0..if is_grown { 1 } else { 3 }).map(|_| site.new_machine()));
         let flags = vec![format!("--initial-cluster={}", site.initial_cluster())];
         site.machines.values_mut().for_each(|machine| machine.flags.clone_from(&flags));
@@ -157,31 +161,50 @@ impl Site {
 
     /// Types the commands of a section for a member, and returns their output.
     fn type_in(&self, heading: &str, number: usize, id: u64) -> String {
-        let script = commands(heading)
-            .replace("https://10.0.0.1:2379", &self.machines[&number].ports.client)
+        let script = self.adapted(&commands(heading), number, id);
+        self.shell(&script).unwrap_or_else(|why| panic!("{script}\n{why}"))
+    }
+
+    fn adapted(&self, script: &str, number: usize, id: u64) -> String {
+        let Ports { client, peer } = &self.machines[&number].ports;
+        script
+            .replace("https://10.0.0.1:2379", client)
             .replace(EXAMPLE_CLUSTER, "MEMBERS")
             .replace("add m2 ", &format!("add m{number} "))
             .replace("--name m2 ", &format!("--name m{number} "))
-            .replace(
-                "https://10.0.0.2:2380",
-                &format!("http://{}", self.machines[&number].ports.peer),
-            )
+            .replace("https://10.0.0.2:2380", &format!("http://{peer}"))
             .replace("MEMBERS", &self.initial_cluster())
             .replace(" ID", &format!(" {id:x}"))
-            .replace("/var/lib/etcd", &self.data_dir(number).to_string_lossy());
-        self.shell(&script)
+            .replace("/var/lib/etcd", &self.data_dir(number).to_string_lossy())
     }
 
-    fn shell(&self, script: &str) -> String {
-        let mut shell = Command::new("bash");
-        shell.args(["-e", "-c", script]).current_dir(&self.tools.path).env_clear();
-        shell.env("PATH", format!("{}:/usr/bin:/bin", self.tools.path.display()));
-        if !self.endpoints().is_empty() && !script.contains("--endpoints") {
-            shell.env("ETCDCTL_ENDPOINTS", self.endpoints());
+    fn shell(&self, script: &str) -> Result<String, String> {
+        paste(script, |shell| {
+            shell.current_dir(&self.tools.path);
+            shell.env("PATH", format!("{}:/usr/bin:/bin", self.tools.path.display()));
+            if !self.endpoints().is_empty() && !script.contains("--endpoints") {
+                shell.env("ETCDCTL_ENDPOINTS", self.endpoints());
+            }
+        })
+    }
+
+    /// The doctor has to name a section. It gets the directories of these members.
+    fn expect_runbook(&self, section: &str, directories: &[usize]) {
+        let mut words = Vec::from_iter(
+            directories.iter().map(|it| format!("--data-dir={}", self.data_dir(*it).display())),
+        );
+        words.extend(
+            Some(self.endpoints())
+                .filter(|it| !it.is_empty())
+                .map(|it| format!("--endpoints={it}")),
+        );
+        if self.asks_doctor {
+            diagnosed(
+                &Vec::from_iter(words.iter().map(String::as_str)),
+                "see",
+                &format!("runbooks.md#{section}"),
+            );
         }
-        let done = shell.output().expect("a shell");
-        assert!(done.status.success(), "{script}\n{}", String::from_utf8_lossy(&done.stderr));
-        String::from_utf8(done.stdout).expect("text")
     }
 
     /// Every member takes a write, and has all keys.
@@ -203,6 +226,7 @@ impl Site {
 
     fn add_a_member(&mut self) {
         let number = self.announce_a_member();
+        self.expect_runbook("add-a-member", &[]);
         self.start(&[number], &[]);
     }
 
@@ -233,6 +257,7 @@ impl Site {
         let number = self.any();
         let id = self.id(number);
         self.stop(number);
+        self.expect_runbook("the-machine-is-lost", &[]);
         self.type_in("### The machine is lost", number, id);
         self.machines.remove(&number);
     }
@@ -248,12 +273,12 @@ impl Site {
     }
 
     fn move_aside(&mut self, number: usize) {
+        let script = self.adapted(&commands(MOVE_ASIDE), number, 0);
+        assert!(self.shell(&script).is_err_and(|why| why.contains("a server runs")));
         self.stop(number);
         self.type_in(MOVE_ASIDE, number, 0);
-        // A member that joins needs one running member in its flags.
-        if self.machines[&number].flags.iter().any(|flag| flag.ends_with("=existing")) {
-            self.machine(number).flags[0] = format!("--initial-cluster={}", self.initial_cluster());
-        }
+        assert!(self.type_in(MOVE_ASIDE, number, 0).contains("has no data"));
+        self.expect_runbook("move-a-members-data-aside", &[number]);
         self.start(&[number], &[]);
     }
 
@@ -266,6 +291,7 @@ impl Site {
         let old = std::mem::replace(&mut machine.ports.peer, new.clone());
         machine.flags[0] = machine.flags[0].replace(&old, &new);
         self.start(&[number], &[]);
+        self.expect_runbook("the-address-changes", &[]);
         self.type_in("### The address changes", number, id);
     }
 
@@ -280,6 +306,7 @@ impl Site {
         let raised: Result<pb::AlarmResponse, _> =
             run(async { self.process(number).client().await.unary(path, alarm).await });
         raised.expect("an alarm");
+        self.expect_runbook("the-corrupt-alarm-names-it", &[]);
         self.move_aside(number);
         self.type_in("### The CORRUPT alarm names it", number, 0);
     }
@@ -291,8 +318,19 @@ impl Site {
 
     fn force(&mut self) -> usize {
         let survivor = self.any();
+        let gone = self.all().into_iter().filter(|it| *it != survivor).map(|it| format!("m{it}"));
+        let script =
+            commands("## Recover a quorum").replace("NAMES", &Vec::from_iter(gone).join(","));
         self.machines.retain(|number, _| *number == survivor);
-        assert!(self.type_in("## Recover a quorum", survivor, 0).contains("RAFT INDEX"));
+        self.expect_runbook("recover-a-quorum", &[]);
+        if self.asks_doctor {
+            let (first, second) = script.split_once(" &&\n").expect("two commands");
+            assert!(self.shell(first).is_err_and(|said| !said.contains("--force-new-cluster")));
+            assert!(
+                self.shell(second)
+                    .is_err_and(|said| said.contains(&format!("start m{survivor} once")))
+            );
+        }
         for flags in [&["--force-new-cluster"][..], &[]] {
             self.stop(survivor);
             self.start(&[survivor], flags);
@@ -312,6 +350,9 @@ impl Site {
         for number in self.all() {
             self.type_in("## Restore a backup", number, 0);
         }
+        self.expect_runbook("restore-a-backup", &self.all());
+        let again = self.adapted(&commands("## Restore a backup"), self.all()[0], 0);
+        assert!(self.shell(&again).is_err_and(|why| why.contains("nothing was changed")));
         self.start(&self.all(), &[]);
     }
 
@@ -331,7 +372,7 @@ impl Site {
         self.process(number).wait_logged_after("applied snapshot", READY);
         let log = self.process(number).log_text();
         let advice = log.split('`').find(|words| words.starts_with("ringbolt utl snapshot save"));
-        self.shell(advice.expect("a command that reads the old data"));
+        self.shell(advice.expect("a command that reads the old data")).expect("a snapshot");
     }
 
     fn upgrade(&mut self) {
@@ -341,6 +382,7 @@ impl Site {
         }
         // The leader has to hear from each member which formats it reads.
         self.check();
+        self.expect_runbook("upgrade-the-storage-format", &[]);
         let printed = self.type_in("## Upgrade the storage format", self.all()[0], 0);
         assert!(printed.ends_with("Storage format 3, the newest\n"), "{printed}");
     }
@@ -353,6 +395,11 @@ impl Site {
         let dead = self.any();
         let late = self.announce_a_member();
         self.stop(dead);
+        if self.asks_doctor {
+            self.launch(late, &[]);
+            self.expect_runbook("start-an-initial-member-late", &[]);
+            self.stop(late);
+        }
         self.start(&[late], &["--first-start"]);
         self.start(&[dead], &[]);
     }
@@ -361,25 +408,38 @@ impl Site {
         self.stop_all();
         for (at, number) in self.all().into_iter().take(3).enumerate() {
             let (data, copy) = (self.data_dir(number), format!("m{}", at + 1));
-            self.shell(&format!("rm -rf {copy} etcd.db; cp -a {} {copy}", data.display()));
+            self.shell(&format!("rm -rf {copy} etcd.db; cp -a {} {copy}", data.display()))
+                .expect("a copy");
         }
         self.type_in("## Salvage damaged stores", self.all()[0], 0);
+        for pages in self.all().into_iter().map(|it| self.data_dir(it).join("ringbolt/shards")) {
+            self.shell(&format!("truncate -s 100 {}/*", pages.display())).expect("damage");
+        }
+        self.expect_runbook("salvage-damaged-stores", &self.all());
         self.restore();
     }
 
     fn move_back_and_take_over(&mut self) {
         let Some(etcd) = real_etcd() else { return };
-        self.shell("rm -f back.db");
+        self.shell("rm -f back.db").expect("no file");
         let steps = self.type_in("## Move back to etcd", self.all()[0], 0);
+        self.expect_runbook("move-back-to-etcd", &[]);
         self.stop_all();
+        let others =
+            steps.lines().find(|line| line.contains(&format!("--name m{} ", self.all()[1])));
+        let misplaced = format!(
+            "DATA_DIR={}; {}",
+            self.data_dir(self.all()[0]).display(),
+            others.expect("a command")
+        );
+        assert!(self.shell(&misplaced).is_err_and(|why| why.contains("is another member")));
+        let stale = misplaced.replace("--expect-checksum ", "--expect-checksum 1");
+        assert!(self.shell(&stale).is_err_and(|why| why.contains("copy the right snapshot")));
         for number in self.all() {
             let name = format!("--name m{number} ");
             let restore = steps.lines().find(|line| line.contains(&name)).expect("a command");
-            let (data, tools) = (self.data_dir(number), etcd.with_file_name(""));
-            let (data, tools) = (data.display(), tools.display());
-            self.shell(&format!(
-                "DATA_DIR={data}; mv {data} {data}.$RANDOM; PATH={tools}; {restore}"
-            ));
+            self.shell(&format!("ETCDUTL={}; {restore}", etcd.with_file_name("etcdutl").display()))
+                .expect("a restore");
             let Machine { process, folder, ports, .. } = self.machine(number);
             *process = Some(Member::launch_etcd(&etcd, &folder.path, ports, &format!("m{number}")));
         }
@@ -388,10 +448,29 @@ impl Site {
             // A cluster whose members start apart has version 3.0 for a few seconds.
             self.process(number).wait_logged(r#"capabilities for version","cluster-version":"3.7"#);
         }
+        let proof = steps.lines().find(|line| line.contains("--verify")).expect("a last step");
+        self.shell(proof).expect("a proof");
         self.check();
-        self.type_in("## Take over from etcd", self.all()[0], 0);
+        let first = self.all()[0];
+        self.type_in("## Take over from etcd", first, 0);
         self.stop_all();
+        let cancel = self.adapted(&commands("### Cancel a takeover"), first, 0);
+        if self.asks_doctor {
+            self.launch(first, &["--take-over"]);
+            self.process(first).wait_logged("the takeover waits");
+            diagnosed(&["--endpoints", &self.endpoints()], "name", "TakeoverWaits");
+            assert!(self.shell(&cancel).is_err_and(|why| why.contains("stop it")));
+            self.stop(first);
+            self.expect_runbook("take-over-from-etcd", &[first]);
+            assert!(
+                self.shell(&format!("{cancel}/.."))
+                    .is_err_and(|why| why.contains("no data of etcd"))
+            );
+            self.shell(&cancel).expect("etcd can start");
+            assert!(!self.data_dir(first).join("member/ringbolt.new").exists());
+        }
         self.start(&self.all(), &["--take-over"]);
+        assert!(self.shell(&cancel).is_err_and(|why| why.contains("too late")));
     }
 }
 
@@ -399,7 +478,8 @@ impl Site {
 fn pairs_with(first: usize) {
     let mut site = Site::new(first.is_multiple_of(2));
     let others = (first + 1..RUNBOOKS.len()).flat_map(|other| [other, first]);
-    for runbook in [first, first].into_iter().chain(others) {
+    for (turn, runbook) in [first, first].into_iter().chain(others).enumerate() {
+        site.asks_doctor = turn == 0;
         RUNBOOKS[runbook](&mut site);
         site.check();
     }
@@ -475,6 +555,9 @@ fn the_only_member_with_data_outlives_an_empty_cluster_of_the_others() {
     for number in site.all() {
         sizes.iter().for_each(|words| site.process(number).wait_logged(words));
     }
+    site.asks_doctor = true;
+    site.expect_runbook("choose-between-two-histories", &[]);
+    site.asks_doctor = false;
     site.machines.retain(|number, _| *number == 3);
     for flags in [&["--force-new-cluster"][..], &[]] {
         site.stop(3);

@@ -15,6 +15,7 @@ mod large;
 mod limits;
 mod machine;
 mod operator;
+mod paste;
 mod power_cut;
 mod released;
 mod reshard;
