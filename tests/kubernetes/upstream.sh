@@ -76,6 +76,7 @@ failed=() has_passed_any=0
 for suite; do
 	read -r module version <<<"${modules[$suite]}"
 	source=$lab/$suite-$version
+	rm -f "$lab/logs/$suite"-*.log
 	"$here/fetch.sh" "$module" "$version" "$source"
 	[[ $suite != vitess ]] || go build -C "$source" -o "$lab/bin/" ./go/cmd/vtctldclient
 	# shellcheck disable=SC2086 # Several packages.
@@ -83,6 +84,7 @@ for suite; do
 	for folder in $folders; do
 		try "$suite" "$folder" || failed+=("$suite-${folder##*/}")
 	done
+	[[ -n ${RUN:-} ]] || grep -aqs '^--- PASS' "$lab/logs/$suite"-*.log || failed+=("$suite (no test has passed)")
 done
 ((${#failed[@]} == 0)) || { echo "=== FAILED: ${failed[*]}" >&2 && exit 1; }
 ((has_passed_any)) || { echo "=== FAILED: no test has run" >&2 && exit 1; }

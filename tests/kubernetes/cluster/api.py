@@ -14,6 +14,7 @@ from nodes import NODES, Node
 
 Json = Any
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
+PAUSE_MAX_S = 60
 WRITE_EVERY_S = 0.2
 # kubeadm's certificate for that purpose belongs to the cluster's administrators.
 CLIENT = "/etc/kubernetes/pki/apiserver-kubelet-client"
@@ -81,7 +82,7 @@ class Writer:
 
 
 @contextmanager
-def writes(readers: Sequence[Node] = NODES) -> Iterator[Writer]:
+def writes(readers: Sequence[Node] = NODES, pause_max_s: int = PAUSE_MAX_S) -> Iterator[Writer]:
     """Writes meanwhile. Afterwards these nodes must show every write that was acknowledged."""
     writer = Writer()
     thread = threading.Thread(target=writer.work)
@@ -100,3 +101,4 @@ def writes(readers: Sequence[Node] = NODES) -> Iterator[Writer]:
         f"{len(writer.acknowledged)} writes meanwhile, none lost; {writer.failed} calls failed, "
         f"and the longest pause was {writer.longest_pause:.1f} s"
     )
+    expect(writer.longest_pause < pause_max_s, f"writes have paused for over {pause_max_s} s")
