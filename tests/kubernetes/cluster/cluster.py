@@ -156,6 +156,16 @@ def leader(nodes: Sequence[Node] = NODES) -> Node:
     return until("the store has a leader", find)
 
 
+def expect_finding(node: Node, name: str, flags: str = "") -> dict[str, str]:
+    def find() -> dict[str, str] | None:
+        report = json.loads(node.run(f"ringbolt ctl doctor -w json {flags} || true"))
+        return next((found for found in report["findings"] if found["name"] == name), None)
+
+    finding = until(f"the doctor on {node.name} finds {name}", find, 120)
+    say(f"the doctor says: {finding['evidence']}")
+    return finding
+
+
 def stop_pods(program: str) -> None:
     """The kubelet stops a static pod when its manifest is gone."""
     for node in NODES:

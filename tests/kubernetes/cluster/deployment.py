@@ -26,7 +26,7 @@ def prepare(node: Node, binary: Path, image: str) -> None:
     archive = supplies.image_archive(image).name
     type_in(node, PAGE, "install -D -m 644 docs/deploy/seccomp.json")
     type_in(node, PAGE, "images import", {"target/ringbolt_*.oci.tar": f"/lab/{archive}"})
-    type_in(node, PAGE, "mkdir -p /etc/kubernetes/patches", {"localhost/ringbolt:0.2.0": image})
+    type_in(node, PAGE, "patch=/etc/kubernetes/patches", {"localhost/ringbolt:0.2.0": image})
 
 
 def create(version: str, binary: Path, image: str, count: int = len(NODES)) -> None:
@@ -152,6 +152,7 @@ def failover() -> None:
         dead.kill()
         say(f"{dead.name} is dead, and {cluster.leader(others).name} leads")
         writer.expect_progress()
+        cluster.expect_finding(others[0], "MemberIsDown")
         path = f"/api/v1/nodes/{dead.name}"
         until("the controllers miss it", lambda: not cluster.is_ready(api.call(others[0], path)))
         dead.start()
@@ -173,6 +174,22 @@ def reset() -> None:
         cluster.expect_healthy()
     expect_image(node, supplies.new_ringbolt(), NEW_IMAGE)
     cluster.expect_web(node)
+
+
+def lose_quorum() -> None:
+    """Two nodes die. The doctor finds the survivor, also after a restart without a quorum."""
+    until("the doctor finds all well", lambda: FIRST.run("ringbolt ctl doctor"), 60)
+    for node in NODES[1:]:
+        node.kill()
+    cluster.expect_finding(FIRST, "NoQuorum")
+    FIRST.run("kill -KILL $(pidof etcd)")
+    until("the member runs again", lambda: FIRST.run("sleep 5; pidof etcd"))
+    gone = ",".join(node.name for node in NODES[1:])
+    finding = cluster.expect_finding(FIRST, "RecoverFromSurvivor", f"--gone={gone}")
+    expect(finding["survivor"] == FIRST.name, f"the doctor says {finding}")
+    for node in NODES[1:]:
+        node.start()
+    cluster.expect_healthy()
 
 
 def start_backup(more_flags: str = "") -> None:

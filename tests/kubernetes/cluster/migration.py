@@ -64,10 +64,9 @@ def swap(node: Node) -> None:
 
 def put_etcd_back(node: Node) -> None:
     say(f"putting etcd back on {node.name}")
-    type_in(node, PAGE, "cp /root/etcd.yaml")
+    type_in(node, PAGE, "etcd-ringbolt.yaml")
     until("etcd runs alone", lambda: node.run("! pgrep -f 'move-fro[m]' && pidof etcd"))
     until(f"{node.name} is healthy", lambda: type_in(node, PAGE, "endpoint health\n") or True)
-    node.run("rm -rf /var/lib/etcd/member/ringbolt.{new,move}")
 
 
 def move() -> None:
@@ -86,7 +85,7 @@ def move() -> None:
         for node in NODES:
             swap(node)
         say("switching")
-        type_in(FIRST, PAGE, "--wait\n")
+        type_in(FIRST, PAGE, "--wait --switch")
         until("all are healthy", lambda: type_in(FIRST, PAGE, "endpoint health --cluster") or True)
         expect(all(map(is_ringbolt, NODES)), "etcd still serves")
         cluster.expect_healthy()
@@ -98,17 +97,20 @@ def move() -> None:
 def move_back() -> None:
     """The way back to etcd, by the runbook and the steps that the program prints."""
     before = web_containers()
-    with api.writes():
+    # The way back is an outage, and the kubelet waits before it restarts an API server.
+    with api.writes(pause_max_s=300):
         steps = type_in(FIRST, "runbooks.md", "move-back --to 3.6")
         cluster.stop_pods("etcd")
         for node in NODES:
             if node != FIRST:
                 node.install([FIRST.file("/src/back.db")], "/src")
-            commands = re.findall(rf"etcdutl snapshot restore .* --name {node.name} .*", steps)
+            commands = re.findall(rf"ringbolt utl snapshot restore .* --name {node.name} .*", steps)
             expect(len(commands) == 1, f"no step restores {node.name}:\n{steps}")
-            node.run(f"mv /var/lib/etcd /var/lib/etcd.ringbolt\n{commands[0]}")
+            node.run(commands[0])
         for node in NODES:
-            type_in(node, PAGE, "cp /root/etcd.yaml")
+            type_in(node, PAGE, "etcd-ringbolt.yaml")
+        proof = re.findall(r"ringbolt ctl move-back --verify .*", steps)[0]
+        say(until("the last step succeeds", lambda: FIRST.run(proof)))
         cluster.expect_healthy()
         expect(not any(map(is_ringbolt, NODES)), "Ringbolt still serves")
     expect(web_containers() == before, "pods of the Deployment have restarted")
