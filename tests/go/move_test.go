@@ -66,7 +66,6 @@ func TestMoveBack(t *testing.T) {
 			t.Errorf("the proof says %s", said)
 		}
 		moveBack(t, s, "another move back", "--verify", file, "--expect-checksum=1")
-		goesOn(t, s)
 		written, err := s.client().Put(s.context(), "later", "")
 		must(t, err)
 		_, err = s.client().Compact(s.context(), written.Header.Revision)
@@ -74,6 +73,7 @@ func TestMoveBack(t *testing.T) {
 		if said := moveBack(t, s, "", "--verify", file); strings.Count(said, "the cluster ID of this restore") != 3 {
 			t.Errorf("after a compaction the proof says %s", said)
 		}
+		goesOn(t, s)
 
 		// An ordinary backup does as well.
 		alone := newServer(t, filepath.Join(folder, "etcd"), "alone", nil)
