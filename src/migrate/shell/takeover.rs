@@ -26,7 +26,7 @@ use crate::offline::shell::import::{Bytes, fill, memory_of_shard};
 use crate::offline::shell::{OfflineEvent, ProgressReporter, run};
 use crate::offline::store::{Memory, OfflineWork};
 use crate::runtime::process::memory::MemoryGauge;
-use crate::runtime::process::{notify, signals};
+use crate::runtime::process::notify;
 use crate::runtime::serve::ClientPorts;
 use crate::runtime::storage::datadir::{DataDir, NewMember, end_move, mark_used, save_mark};
 use crate::runtime::storage::{disk, recovery, segments};
@@ -55,8 +55,6 @@ pub(super) fn take_over(
         if move_lock.is_none() {
             *move_lock = Some(MoveFolder::of(root).make()?);
         }
-        // A signal to stop waits for the server, so that it does not leave half of a fence.
-        signals::block().map_err(|why| format!("cannot wait for signals: {why}"))?;
         fence.cross(checksum)
     });
     crossed.map_err(|why| {
