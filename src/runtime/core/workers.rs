@@ -7,7 +7,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use crate::runtime::process::affinity;
+use crate::runtime::process::{affinity, signals};
 
 /// A thread other than the first ends after so long without work.
 const IDLE_TIME: Duration = Duration::from_secs(10);
@@ -58,6 +58,9 @@ impl Workers {
         let (pool, is_first) = (Arc::clone(&self.pool), queue.threads == 0);
         thread::Builder::new().name(self.name.to_owned()).spawn(move || {
             affinity::unpin();
+            // This thread may outlive its reactor. It must not take a signal that the server waits
+            // for later. The call fails only for an invalid signal.
+            let _ = signals::block();
             pool.work(is_first);
         })?;
         (queue.threads, queue.idle) = (queue.threads + 1, queue.idle + 1);
@@ -113,5 +116,14 @@ mod tests {
         }
         assert_eq!(ended.iter().take(9).filter(|is_leader| *is_leader).count(), 3);
         assert_eq!(workers.pool.lock().threads, 3);
+    }
+
+    #[test]
+    fn a_worker_takes_no_signal_to_stop() {
+        use nix::sys::signal::{SigSet, Signal};
+        let (sender, masks) = channel();
+        let workers = Workers::start("test", 1).expect("a thread");
+        workers.run(move || sender.send(SigSet::thread_get_mask()).expect("a receiver"));
+        assert!(masks.recv().expect("an answer").expect("a mask").contains(Signal::SIGTERM));
     }
 }
