@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -79,6 +80,22 @@ func TestTakeOver(t *testing.T) {
 				t.Errorf("%s holds\n%s\nand not\n%s", s.name, got, want)
 			}
 		}
+	})
+}
+
+// TestTakeOverFinishesItsFence stops a takeover at the point of no return.
+func TestTakeOverFinishesItsFence(t *testing.T) {
+	eachEtcd(t, func(t *testing.T, folder, _ string) {
+		s := startBinary(t, filepath.Join(folder, "etcd"))
+		s.terminate(time.Minute)
+		s.path, s.flags = executable, []string{"--take-over"}
+		s.onLine = func(line string) {
+			if strings.Contains(line, "fenced etcd") {
+				_ = s.process.Process.Signal(syscall.SIGTERM)
+			}
+		}
+		s.launch()
+		s.awaitLog("took over from etcd")
 	})
 }
 

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use crate::config::Config;
 use crate::log;
 use crate::migrate::fence::{FenceFacts, FenceStage, FenceStep};
+use crate::runtime::process::signals;
 use crate::runtime::storage::datadir::{
     BEFORE, BOLT, DataLocation, NEW_FOLDER, STORE, failed, is_decoy, is_used, make_folder,
     sync_folder,
@@ -143,8 +144,12 @@ impl<'a> Fence<'a> {
         self.finish(FenceStage::Open)
     }
 
-    /// Takes the steps that are left.
+    /// Takes the steps that are left. A signal to stop waits for their end.
     pub(super) fn finish(&self, stage: FenceStage) -> Result<(), String> {
+        signals::uninterrupted(|| self.take_all(stage))
+    }
+
+    fn take_all(&self, stage: FenceStage) -> Result<(), String> {
         for step in stage.steps() {
             self.take(*step).map_err(|why| match self.has_decoy() {
                 true => format!(

@@ -146,6 +146,17 @@ pub(crate) fn block() -> io::Result<()> {
     glommio::signal::block(&STOP_SIGNALS).map_err(|error| io::Error::other(error.to_string()))
 }
 
+/// Does work that a signal to stop must not interrupt. Such a signal takes effect afterwards. All
+/// other threads have to block it.
+pub(crate) fn uninterrupted<T>(work: impl FnOnce() -> T) -> T {
+    use nix::sys::signal::SigmaskHow::SIG_BLOCK;
+    // These calls fail only for an invalid argument.
+    let before = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT]).thread_swap_mask(SIG_BLOCK);
+    let outcome = work();
+    let _ = before.and_then(|mask| mask.thread_set_mask());
+    outcome
+}
+
 /// The next stop signal, for a task of the core with this bell.
 pub(in crate::runtime) async fn next(bell: Arc<Bell>) -> i32 {
     let signal = Promise::new(&bell);
@@ -347,6 +358,12 @@ pub fn random_seed() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_signal_to_stop_waits_only_while_the_work_lasts() {
+        let is_blocked = || SigSet::thread_get_mask().expect("a mask").contains(Signal::SIGTERM);
+        assert_eq!((uninterrupted(is_blocked), is_blocked()), (true, false));
+    }
 
     #[test]
     fn a_fault_tells_more_than_a_signal() {
