@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use aws_lc_rs::digest::{Context, SHA256};
 
 use super::etcd_files::read_log;
+use crate::base::members::Members;
 use crate::base::{RaftIndex, Revision};
 use crate::bolt::read::{BoltError, BoltSource};
 use crate::config::offline_memtable_by_rule;
@@ -85,6 +86,16 @@ pub fn status(path: &Path) -> Result<FileStatus, String> {
 /// A sentence that names the file.
 pub fn hash_kv(path: &Path, at: Option<Revision>) -> Result<FileHash, String> {
     read(path, |file| import::hash_kv(file, at))
+}
+
+/// The hash of a file's history, the number of its keys, and its members. As [`status`].
+///
+/// # Errors
+/// A sentence that names the file.
+pub fn fingerprint(path: &Path) -> Result<(FileHash, u64, Members), String> {
+    read(path, |file| {
+        Ok((import::hash_kv(file, None)?, import::status(file)?.keys, file.members()?))
+    })
 }
 
 /// The beginning of the checksum that a snapshot ends with. It tells apart snapshots of one

@@ -11,7 +11,7 @@ use crate::config::{InitialCluster, Url};
 use crate::migrate::back_proof::{BackVerdict, ServedState, judge};
 use crate::migrate::back_steps::cluster_token;
 use crate::offline::import::FileHash;
-use crate::offline::shell::import::{hash_kv, saved_state, short_checksum, status};
+use crate::offline::shell::import::{fingerprint, short_checksum};
 use crate::wire::client::message::path;
 use crate::wire::etcdserverpb as pb;
 use crate::wire::ringbolt::{FormatRequest, FormatResponse};
@@ -29,12 +29,10 @@ pub(super) fn verify(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let expected = ctl.args.is_given("expect-checksum").then(|| ctl.args.text("expect-checksum"));
     let checksum = short_checksum(file, expected).map_err(|why| failed(why.to_string()))?;
     ctl.warn(&format!("Reading {}", file.display()));
-    let (snapshot, keys) =
-        (hash_kv(file, None).map_err(failed)?, status(file).map_err(failed)?.keys);
+    let (snapshot, keys, saved) = fingerprint(file).map_err(failed)?;
     let has_restored_id = header.map(|it| it.cluster_id) == restored_id(&members, &checksum);
     let mut is_proven = true;
     let listed = |url: &String| members.iter().any(|member| member.peer_ur_ls.contains(url));
-    let saved = saved_state(file).map_err(failed)?.members;
     let voters = saved.voters().filter_map(|id| saved.get(id));
     for url in voters.flat_map(|member| &member.peer_urls).filter(|url| !listed(url)) {
         is_proven = false;
