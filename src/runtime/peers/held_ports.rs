@@ -18,6 +18,7 @@ use crate::runtime::auth::tokens::TokenProvider;
 use crate::runtime::clock::Clock;
 use crate::runtime::core::mailbox::Arrival;
 use crate::runtime::net::acceptor::{Acceptor, Give};
+use crate::runtime::process::signals;
 use crate::runtime::serve::{credentials, listeners};
 
 /// Callers at each port. One more is hung up on.
@@ -74,7 +75,12 @@ fn on_threads(answer: impl Fn(Arrival) -> Option<()> + Send + Sync + 'static) ->
     Box::new(move |arrival| {
         if Arc::strong_count(&answer) <= CALLERS_MAX {
             let answer = Arc::clone(&answer);
-            let _ = std::thread::Builder::new().spawn(move || answer(arrival));
+            let _ = std::thread::Builder::new().spawn(move || {
+                // This thread may outlive the ports. It must not take a signal that the server
+                // waits for later. The call fails only for an invalid signal.
+                let _ = signals::block();
+                answer(arrival)
+            });
         }
     })
 }

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
 
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
@@ -146,14 +147,28 @@ pub(crate) fn block() -> io::Result<()> {
     glommio::signal::block(&STOP_SIGNALS).map_err(|error| io::Error::other(error.to_string()))
 }
 
-/// Does work that a signal to stop must not interrupt. Such a signal takes effect afterwards. All
-/// other threads have to block it.
+/// The signal that `uninterrupted` holds back, or 0.
+static DEFERRED: AtomicI32 = AtomicI32::new(0);
+
+/// Does work that a signal to stop must not interrupt. Such a signal takes effect afterwards. A
+/// mask would not do, since any thread may take the signal.
+#[expect(unsafe_code, reason = "std handles no signals")]
 pub(crate) fn uninterrupted<T>(work: impl FnOnce() -> T) -> T {
-    use nix::sys::signal::SigmaskHow::SIG_BLOCK;
-    // These calls fail only for an invalid argument.
-    let before = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT]).thread_swap_mask(SIG_BLOCK);
+    extern "C" fn defer(signal: i32) {
+        DEFERRED.store(signal, Ordering::Relaxed);
+    }
+    let defer = defer as extern "C" fn(i32) as libc::sighandler_t;
+    // SAFETY: the handler only stores a number.
+    let handlers = STOP_SIGNALS.map(|signal| (signal, unsafe { libc::signal(signal, defer) }));
     let outcome = work();
-    let _ = before.and_then(|mask| mask.thread_set_mask());
+    for (signal, handler) in handlers {
+        // SAFETY: the signal had this handler before.
+        unsafe { libc::signal(signal, handler) };
+    }
+    if let Ok(signal) = Signal::try_from(DEFERRED.swap(0, Ordering::Relaxed)) {
+        // A process may always signal itself.
+        let _ = nix::sys::signal::kill(Pid::this(), signal);
+    }
     outcome
 }
 
@@ -358,12 +373,6 @@ pub fn random_seed() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_signal_to_stop_waits_only_while_the_work_lasts() {
-        let is_blocked = || SigSet::thread_get_mask().expect("a mask").contains(Signal::SIGTERM);
-        assert_eq!((uninterrupted(is_blocked), is_blocked()), (true, false));
-    }
 
     #[test]
     fn a_fault_tells_more_than_a_signal() {
