@@ -7,6 +7,7 @@
 //! The segments keep their envelopes. So they keep their keys and their times, and damage to a
 //! merged object spoils only the segments that it hits, unless it hits the index.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 
@@ -146,7 +147,45 @@ impl ArchiveWorker<'_> {
                 }
             }
         }
-        Ok(report)
+        self.delete_duplicates(now_ms).map(|()| report)
+    }
+
+    /// Runners that merge at the same time each store a copy. All of them rank the copies alike,
+    /// and delete one only if intact copies of a higher rank have all of its segments.
+    fn delete_duplicates(&self, now_ms: u64) -> Result<(), ArchiveError> {
+        let catalog = Catalog::outline(self.reader.archive, now_ms)?;
+        for objects in catalog.timelines.values() {
+            let mut merged = Vec::from_iter(objects.runs.iter().filter(|run| run.is_merged()));
+            merged.sort_by_key(|run| (Reverse(run.bytes), run.front));
+            for (rank, copy) in merged.iter().enumerate() {
+                let better = merged[..rank].iter().filter(|it| overlap(it, copy));
+                match self.is_duplicate(&copy.front, &Vec::from_iter(better.map(|it| it.front))) {
+                    Ok(true) => self.delete(&[copy.front])?,
+                    Err(why) if !why.is_of_object() => return Err(why),
+                    Ok(false) | Err(_) => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether other merged objects are intact, and have all segments of this one.
+    fn is_duplicate(&self, copy: &Object, others: &[Object]) -> Result<bool, ArchiveError> {
+        if others.is_empty() {
+            return Ok(false);
+        }
+        let index = |merged: &Object| {
+            let (segments, _) = self.reader.merged_index(merged)?;
+            Ok::<_, ArchiveError>(BTreeSet::from_iter(segments.into_iter().map(|it| it.segment)))
+        };
+        let mut own = index(copy)?;
+        for other in others {
+            own = &own - &index(other)?;
+        }
+        if own.is_empty() {
+            others.iter().try_for_each(|other| self.reader.read_back(other).map(drop))?;
+        }
+        Ok(own.is_empty())
     }
 
     fn merge_run(

@@ -371,6 +371,27 @@ fn a_restore_survives_a_merge_at_any_request() {
 }
 
 #[test]
+fn of_two_runners_merged_copies_one_intact_copy_stays() {
+    for is_first_damaged in [false, true] {
+        let (mut world, _) = World::small(0);
+        let unmerged = world.bucket.objects().clone();
+        world.merge();
+        let first = std::mem::replace(&mut *world.bucket.objects(), unmerged);
+        let merge = |worker: &ArchiveWorker<'_>| {
+            ArchiveWorker { writer: 2, ..*worker }.run(ArchiveJob::Merge).map(drop)
+        };
+        world.work(merge).expect("no fault");
+        world.bucket.objects().extend(first);
+        if is_first_damaged {
+            world.spoil(&world.names(".merged")[0]);
+        }
+        world.merge();
+        assert_eq!(world.names(".merged").len(), 1 + usize::from(is_first_damaged));
+        assert_eq!(world.restore(Target::Newest), world.state(11));
+    }
+}
+
+#[test]
 fn retention_needs_the_time_to_have_passed_on_two_clocks() {
     let (mut world, mut runner) = World::small(0);
     world.take_base(TIMELINE);
