@@ -41,7 +41,8 @@ struct SideState {
 
 impl SideState {
     fn add(&mut self, segment: Segment, is_current: bool) {
-        let named = segment.leases.iter().chain(&segment.granted);
+        // The TTL of an event's lease was asked for after the event, so it is the newer one.
+        let named = segment.granted.iter().chain(&segment.leases);
         self.ttls.extend(named.filter(|(_, ttl_s)| **ttl_s > 0));
         if is_current {
             self.access = segment.access.or(self.access);

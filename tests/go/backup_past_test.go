@@ -71,6 +71,22 @@ func TestBackupStoresAllWhenItStops(t *testing.T) {
 	}
 }
 
+func TestBackupOfALeaseIDThatIsUsedAgain(t *testing.T) {
+	s, a := start(t), newArchive(t)
+	a.run([]*server{s})
+	for _, ttl := range []string{"600", "3600"} {
+		s.call("LeaseRevoke", "ID:7")
+		s.call("LeaseGrant", "ID:7 TTL:"+ttl)
+		s.call("Put", `key:"leased" lease:7`)
+		putAndAwait(a, s.client(), "k")
+	}
+	lease, err := restoredByUtl(t, a.restore()).client().TimeToLive(t.Context(), 7)
+	must(t, err)
+	if lease.GrantedTTL != 3600 {
+		t.Errorf("the lease has a TTL of %d s", lease.GrantedTTL)
+	}
+}
+
 func TestBackupHealsALostSegment(t *testing.T) {
 	s, a := start(t), newArchive(t)
 	a.run([]*server{s})

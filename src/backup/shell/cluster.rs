@@ -37,8 +37,17 @@ type SettingsSource = dyn Fn() -> Result<ApiSettings, ClientError> + Send + Sync
 /// How the cluster is reached.
 pub struct ClusterAccess {
     settings: Box<SettingsSource>,
-    /// The granted TTLs of the leases that were alive at the last look, or were named since.
-    ttls: Mutex<BTreeMap<i64, i64>>,
+    /// The leases that were alive at the last look, or were named since.
+    ttls: Mutex<BTreeMap<i64, KnownTtl>>,
+}
+
+/// The cluster's answer about a lease.
+#[derive(Clone, Copy)]
+struct KnownTtl {
+    /// 0 if it was gone.
+    granted_s: i64,
+    /// The cluster had reached this revision by then.
+    revision: i64,
 }
 
 impl ClusterAccess {
@@ -50,18 +59,21 @@ impl ClusterAccess {
         Api::connect((self.settings)()?).map(BackupConnection)
     }
 
-    fn ttls(&self) -> MutexGuard<'_, BTreeMap<i64, i64>> {
+    fn ttls(&self) -> MutexGuard<'_, BTreeMap<i64, KnownTtl>> {
         self.ttls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The granted TTL of a lease; 0 if it is gone.
-    pub(super) fn ttl_of(&self, api: &Api, id: i64) -> Result<i64, ClientError> {
-        if let Some(ttl_s) = self.ttls().get(&id) {
-            return Ok(*ttl_s);
+    /// The granted TTL of a lease; 0 if it is gone. A client may grant an ID again, with another
+    /// TTL, so an answer from before `revision` does not count.
+    pub(super) fn ttl_of(&self, api: &Api, id: i64, revision: i64) -> Result<i64, ClientError> {
+        if let Some(known) = self.ttls().get(&id).filter(|known| known.revision >= revision) {
+            return Ok(known.granted_s);
         }
         let request = pb::LeaseTimeToLiveRequest { id, keys: false };
         let lease: pb::LeaseTimeToLiveResponse = api.ask(path::LEASE_TIME_TO_LIVE, &request)?;
-        Ok(*self.ttls().entry(id).or_insert(lease.granted_ttl))
+        let revision = revision.max(lease.header.unwrap_or_default().revision);
+        self.ttls().insert(id, KnownTtl { granted_s: lease.granted_ttl, revision });
+        Ok(lease.granted_ttl)
     }
 
     pub(super) fn observe(&self, api: &Api, cluster: u64) -> Result<Observation, ClientError> {
@@ -73,11 +85,12 @@ impl ClusterAccess {
             return Err(another_cluster());
         }
         // A lease that was gone may have been granted again.
-        self.ttls().retain(|_, ttl_s| *ttl_s > 0);
-        let leases = listed.leases.iter().map(|lease| Ok((lease.id, self.ttl_of(api, lease.id)?)));
+        self.ttls().retain(|_, known| known.granted_s > 0);
+        let leases =
+            listed.leases.iter().map(|lease| Ok((lease.id, self.ttl_of(api, lease.id, 0)?)));
         let mut leases = leases.collect::<Result<BTreeMap<_, _>, ClientError>>()?;
         leases.retain(|_, ttl_s| *ttl_s > 0);
-        self.ttls().clone_from(&leases);
+        self.ttls().retain(|id, _| leases.contains_key(id));
         let access = AccessState { is_enabled: status.enabled, revision: status.auth_revision };
         Ok(Observation { revision: header.revision, access, leases })
     }

@@ -228,8 +228,8 @@ impl ChangeFeed<'_> {
                 continue;
             }
             let leases = own.iter().filter_map(|event| Some(event.kv.as_ref()?.lease));
-            let leases =
-                leases.filter(|id| *id != 0).map(|id| Ok((id, self.access.ttl_of(self.side, id)?)));
+            let with_ttl = |id| Ok((id, self.access.ttl_of(self.side, id, revision)?));
+            let leases = leases.filter(|id| *id != 0).map(with_ttl);
             let leases = leases.collect::<Result<_, ClientError>>()?;
             (self.report)(ClusterReport::Changes(own, leases));
             self.next = revision + 1;
