@@ -27,6 +27,8 @@ type mockBucket struct {
 	sync.Mutex
 	objects map[string][]byte
 	parts   map[int][]byte
+	// isUnordered reverses each page of a listing.
+	isUnordered atomic.Bool
 	// before sees each request first, and may answer it.
 	before atomic.Pointer[func(http.ResponseWriter, *http.Request) bool]
 }
@@ -83,7 +85,11 @@ func (b *mockBucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (b *mockBucket) list(w io.Writer, after string) {
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(b.objects)), func(name string) bool { return name <= after })
 	fmt.Fprint(w, "<ListBucketResult>")
-	for _, name := range names[:min(len(names), 7)] {
+	page := slices.Clone(names[:min(len(names), 7)])
+	if b.isUnordered.Load() {
+		slices.Reverse(page)
+	}
+	for _, name := range page {
 		fmt.Fprintf(w, "<Contents><Key>%s</Key><Size>%d</Size><LastModified>2030-01-01T00:00:00Z</LastModified></Contents>",
 			name, len(b.objects[name]))
 	}
@@ -147,6 +153,40 @@ func TestBackupOnAStrictBucket(t *testing.T) {
 	if err == nil || !bytes.Contains(said, []byte("403 ExpiredToken")) || bytes.Contains(said, []byte("top-secret")) ||
 		bytes.Contains(said, []byte("Damage")) {
 		t.Errorf("verify has ended with %v: %s", err, said)
+	}
+}
+
+func TestBackupRefusesAnUnorderedBucket(t *testing.T) {
+	s, a := start(t), newArchive(t)
+	bucket := a.mockS3()
+	a.run([]*server{s})
+	putAndAwait(a, s.client(), "k")
+	bucket.isUnordered.Store(true)
+	a.refuses("in order", "status")
+}
+
+func TestBackupFindsAnUploadWhoseAnswerWasLost(t *testing.T) {
+	s, a := start(t), newArchive(t)
+	bucket, c := a.mockS3(), s.client()
+	for i := range 10 {
+		_, err := c.Put(t.Context(), fmt.Sprint("big", i), string(noise(1_000_000)))
+		must(t, err)
+	}
+	var completions atomic.Int64
+	bucket.intercept(func(w http.ResponseWriter, r *http.Request) bool {
+		if r.Method != "POST" || !r.URL.Query().Has("uploadId") || completions.Add(1) == 2 {
+			return false
+		}
+		// The second call in here is this one, which completes the upload.
+		if completions.Load() == 1 {
+			bucket.ServeHTTP(httptest.NewRecorder(), r)
+		}
+		return refuseRequest(w, r, 404, "NoSuchUpload")
+	})
+	a.run([]*server{s})
+	a.awaitLog("verified a base")
+	if strings.Contains(a.log.text(), "NoSuchUpload") {
+		t.Errorf("the upload has failed: %s", a.log.text())
 	}
 }
 

@@ -24,7 +24,7 @@ use tokio::runtime::Runtime;
 
 pub use settings::S3Settings;
 
-use crate::backup::{Archive, ArchiveError, ArchiveFault, NameVisit, in_parallel};
+use crate::backup::{Archive, ArchiveError, ArchiveFault, NameVisit, Object, in_parallel};
 use crate::log;
 use crate::runtime::clock::{Clock, pause};
 use crate::runtime::process::signals::random_seed;
@@ -43,6 +43,9 @@ const WARN_EVERY_MS: u64 = 30_000;
 /// A request has this time, and a second for each MiB. Both double after each time-out.
 const REQUEST_MS: u64 = 10_000;
 const DOUBLINGS_MAX: u32 = 6;
+const UNORDERED: &str = "S3: the bucket does not list its names in order, so it cannot hold an \
+                         archive: name a general purpose bucket in --archive, and copy any \
+                         objects there";
 
 pub(super) struct S3 {
     /// Without and with checksums on uploads. Object Lock needs them, and some servers refuse them.
@@ -178,8 +181,11 @@ impl S3 {
                 }
             }
             // The server may put the parts together before it answers.
-            self.request(len / 32, || store.complete_multipart(path, &id, parts.clone()))?;
-            Ok(())
+            match self.request(len / 32, || store.complete_multipart(path, &id, parts.clone())) {
+                // If the answer was lost, the repetition finds no upload, but the object is there.
+                Err(_) if self.request(0, || store.get_range(path, len - 1..len)).is_ok() => Ok(()),
+                completed => Ok(completed.map(drop)?),
+            }
         };
         finish().inspect_err(|_| abort(&store, &id))
     }
@@ -222,14 +228,22 @@ impl Archive for S3 {
         let prefix = Some(&self.prefix[..]).filter(|it| !it.is_empty());
         let offset = (!after.is_empty()).then(|| format!("{}{after}", self.prefix));
         let mut next = PaginatedListOptions { offset, ..Default::default() };
+        let mut last = String::new();
         loop {
             let page = self.request(0, || self.stores[0].list_paginated(prefix, next.clone()));
             // A bucket that is not there is no object that has gone.
             let page = page.map_err(|why| ArchiveError::from(why).text)?;
-            for object in &page.result.objects {
-                let name = object.location.as_ref().strip_prefix(&self.prefix);
-                // Without a name it is the folder that a console has made for the prefix.
-                if name.is_some_and(|name| name > after && found(name, object.size).is_break()) {
+            // Without a name it is the folder that a console has made for the prefix.
+            let objects = page.result.objects.iter().filter_map(|object| {
+                Some((object.location.as_ref().strip_prefix(&self.prefix)?, object.size))
+            });
+            for (name, _) in objects.clone().filter(|(name, _)| Object::parse(name, 0).is_some()) {
+                if *name < *std::mem::replace(&mut last, name.to_owned()) {
+                    return Err(ArchiveFault::Unavailable.because(UNORDERED));
+                }
+            }
+            for (name, bytes) in objects.filter(|(name, _)| *name > after) {
+                if found(name, bytes).is_break() {
                     return Ok(());
                 }
             }
