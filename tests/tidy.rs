@@ -27,7 +27,7 @@ type Habit = (&'static str, fn(&Source) -> usize, &'static str, usize);
 const HABITS: [Habit; 3] = [
     ("tuples as parameters", tuple_parameters, "pass each value, or a struct", 119),
     ("`# Errors` that says only \"A sentence.\"", empty_error_docs, "say when it fails", 24),
-    ("`Result<_, String>`", string_errors, "return an error type", 534),
+    ("`Result<_, String>`", string_errors, "return an error type", 515),
 ];
 
 /// Functions above the bar, each with its reason.

@@ -91,17 +91,26 @@ impl ArchiveReader<'_> {
         base: &OpenBase,
         visitor: &mut ReplayVisitor<'_>,
     ) -> Result<(), ArchiveError> {
-        let damaged = |why| Damaged.because(why).of(&route.base);
-        let (mut records, reached) = (base.records().map_err(damaged)?, route.base.mark.revision);
+        self.each_of_base(&route.base, base, visitor.record)?;
+        self.replay_after(route.base.mark.revision, route, visitor)
+    }
+
+    /// Visits each record of a base, in the order of their revisions.
+    pub(super) fn each_of_base(
+        &self,
+        base: &Object,
+        file: &OpenBase,
+        visit: &mut RecordVisit<'_>,
+    ) -> Result<(), ArchiveError> {
+        let damaged = |why| Damaged.because(why).of(base);
+        let mut records = file.records().map_err(damaged)?;
         while let Some((revision, record)) = records.next_record().map_err(damaged)? {
-            if revision.0 > reached {
-                return Err(Damaged
-                    .because("it has later revisions than its name")
-                    .of(&route.base));
+            if revision.0 > base.mark.revision {
+                return Err(Damaged.because("it has later revisions than its name").of(base));
             }
-            record.iter().try_for_each(|record| (visitor.record)(record))?;
+            record.iter().try_for_each(|record| visit(record))?;
         }
-        self.replay_after(reached, route, visitor)
+        Ok(())
     }
 
     /// Reads the changes of a route that follow a revision, to see that they are intact.

@@ -14,11 +14,13 @@ use super::program::{Program, Verb};
 use crate::config::go;
 
 /// Flags with a short form.
-const SHORT: [(char, &str); 5] = [
+const SHORT: [(char, &str); 7] = [
+    ('A', "all-namespaces"),
     ('d', "discovery-srv"),
     ('h', "help"),
     ('i', "interactive"),
     ('l', "listen"),
+    ('n', "namespace"),
     ('w', "write-out"),
 ];
 /// Commands that etcd's tools lack. They cannot be cut short, so `t` stays `txn` and `d` `defrag`.
@@ -231,7 +233,7 @@ fn unknown(flag: &str) -> String {
 }
 
 /// The edit distance: letters to add, remove or change to turn one word into the other.
-fn typos(a: &str, b: &str) -> usize {
+pub(crate) fn typos(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (at, left) in a.chars().enumerate() {

@@ -92,6 +92,9 @@ func (a *apiserver) open(method, path string, body any) (io.ReadCloser, error) {
 	request, err := http.NewRequestWithContext(a.t.Context(), method, a.url+path, text)
 	must(a.t, err)
 	request.Header = http.Header{"Authorization": {"Bearer secret"}, "Content-Type": {"application/json"}}
+	if method == "PATCH" {
+		request.Header.Set("Content-Type", "application/merge-patch+json")
+	}
 	response, err := a.client.Do(request)
 	if err != nil {
 		return nil, err

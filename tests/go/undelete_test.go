@@ -1,23 +1,15 @@
 package contract
 
 import (
-	"encoding/json"
-	"errors"
-	"flag"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
-	"syscall"
 	"testing"
-	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
-
-var kubeControllers = flag.String("kube.controllers", "", "a kube-controller-manager, for TestUndeleteNamespace")
 
 // says runs a command that has to succeed, and returns its standard output.
 func (a *archive) says(words ...string) string {
@@ -41,9 +33,22 @@ func momentBefore(t *testing.T, log string) string {
 	return "--revision=" + found[1]
 }
 
+func expectParts(t *testing.T, text string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			t.Errorf("%q is not in\n%s", part, text)
+		}
+	}
+}
+
 func TestUndeletePrefix(t *testing.T) {
-	s, a := start(t), newArchive(t)
-	c, endpoint := s.client(), "--endpoints="+s.address
+	t.Run("ringbolt", func(t *testing.T) { undeletePrefix(t, start(t)) })
+	eachEtcd(t, func(t *testing.T, folder, _ string) { undeletePrefix(t, startBinary(t, filepath.Join(folder, "etcd"))) })
+}
+
+func undeletePrefix(t *testing.T, s *server) {
+	a, c, endpoint := newArchive(t), s.client(), "--endpoints="+s.address
 	a.run([]*server{s})
 	value := "top-secret\x00\xff\n"
 	for i := range 8 {
@@ -82,98 +87,69 @@ func TestUndeletePrefix(t *testing.T) {
 	}
 }
 
-func startControllers(t *testing.T, api *apiserver) {
-	config := filepath.Join(t.TempDir(), "kubeconfig")
-	must(t, os.WriteFile(config, fmt.Appendf(nil, `{"apiVersion": "v1", "kind": "Config", "current-context": "c",
-		"clusters": [{"name": "c", "cluster": {"server": %q, "insecure-skip-tls-verify": true}}],
-		"users": [{"name": "c", "user": {"token": "secret"}}],
-		"contexts": [{"name": "c", "context": {"cluster": "c", "user": "c"}}]}`, api.url), 0o600))
-	process := exec.CommandContext(t.Context(), *kubeControllers, "--kubeconfig="+config, "--secure-port=0", "--leader-elect=false")
-	process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	must(t, process.Start())
-	t.Cleanup(func() { _ = process.Wait() })
-}
-
-const (
-	widgetDefinition = `{"metadata": {"name": "widgets.example.com"}, "spec": {"group": "example.com", "scope": "Namespaced",
-		"names": {"plural": "widgets", "kind": "Widget"},
-		"versions": [{"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": {"type": "object"}}}]}}`
-	shopPods = "/api/v1/namespaces/shop/pods"
-)
-
-// The objects of the namespace shop, all named web, by their collections.
-var shopObjects = map[string]string{
-	"/apis/apps/v1/namespaces/shop/deployments": `"spec": {"replicas": 3, "selector": {"matchLabels": {"a": "b"}},
-		"template": {"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"name": "main", "image": "pause"}]}}}`,
-	"/api/v1/namespaces/shop/services":             `"spec": {"type": "NodePort", "selector": {"a": "b"}, "ports": [{"port": 80}]}`,
-	"/api/v1/namespaces/shop/secrets":              `"stringData": {"password": "top-secret"}`,
-	"/apis/example.com/v1/namespaces/shop/widgets": `"apiVersion": "example.com/v1", "kind": "Widget"`,
-}
-
-// TestUndeleteNamespace follows docs/undelete.md with Kubernetes' own controllers, on both servers.
-func TestUndeleteNamespace(t *testing.T) {
-	if needAPIServer(t); *kubeControllers == "" {
-		notChecked(t, "give -kube.controllers")
-	}
-	eachEtcd(t, func(t *testing.T, folder, _ string) {
-		for name, path := range map[string]string{"ringbolt": executable, "etcd": filepath.Join(folder, "etcd")} {
-			t.Run(name, func(t *testing.T) { undeleteNamespace(t, startBinary(t, path)) })
-		}
-	})
-}
-
-func undeleteNamespace(t *testing.T, s *server) {
-	a, api := newArchive(t), startAPIServer(t, s)
+func TestUndeleteOverwrites(t *testing.T) {
+	s, a := start(t), newArchive(t)
+	c, key, saved := s.client(), "/registry/configmaps/shop/settings", filepath.Join(t.TempDir(), "saved")
 	a.run([]*server{s})
-	must(t, api.call("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", json.RawMessage(widgetDefinition), nil))
-	api.createNamespace("shop")
-	api.createNamespace("other")
-	for collection, fields := range shopObjects {
-		eventually(t, func() error {
-			return api.call("POST", collection, json.RawMessage(`{"metadata": {"name": "web"}, `+fields+"}"), nil)
-		})
-	}
-	startControllers(t, api)
-	type object struct{ Metadata struct{ UID string } }
-	count := func(collection string) int {
-		var list struct{ Items []object }
-		must(t, api.call("GET", collection, nil, &list))
-		return len(list.Items)
-	}
-	uids := func() string {
-		found := map[string]object{}
-		for collection := range shopObjects {
-			var it object
-			must(t, api.call("GET", collection+"/web", nil, &it))
-			found[collection] = it
-		}
-		return fmt.Sprint(found)
-	}
-	others := 0
-	await := func(what string, holds func() bool) {
-		eventually(t, func() error {
-			must(t, api.createPod("other", fmt.Sprint("pod-", others)))
-			if others++; !holds() {
-				return errors.New("waiting for " + what)
-			}
-			return nil
-		})
-	}
-	await("pods", func() bool { return count(shopPods) == 3 })
-	want := uids()
-	must(t, api.call("DELETE", "/api/v1/namespaces/shop", nil, nil))
-	await("the deletion", func() bool { return api.call("GET", "/api/v1/namespaces/shop", nil, nil) != nil })
-	putAndAwait(a, s.client(), "last")
+	versions := []string{`{"metadata": {"uid": "1"}, "data": {"a": "right"}}`, `{"metadata": {"uid": "1"}}`}
+	first, err := c.Put(t.Context(), key, versions[0])
+	must(t, err)
+	_, err = c.Put(t.Context(), key, versions[1])
+	must(t, err)
+	putAndAwait(a, c, "k")
 
-	log := a.says("log", "--namespace=shop", "--deletions")
-	t.Log(log, a.says("undelete", "--namespace=shop", momentBefore(t, log), "--endpoints="+s.address, "--confirm"))
-	for _, pause := range []time.Duration{0, time.Minute} {
-		time.Sleep(pause)
-		if got := uids(); got != want {
-			t.Errorf("after %v the objects are %s, and were %s", pause, got, want)
+	words := []string{"undelete", "-n", "shop", "--overwrite", fmt.Sprint("--revision=", first.Header.Revision), "--endpoints=" + s.address, "--wait=0s"}
+	a.refuses("-n shop configmap/settings", append(words, "cm/setings")...)
+	a.refuses("--save-to", append(words, "cm/settings", "--confirm", "--save-to="+saved+"/missing")...)
+	a.says(append(words, "cm/settings")...)
+	holds := func(want string) {
+		t.Helper()
+		got, err := c.Get(t.Context(), key)
+		if must(t, err); string(got.Kvs[0].Value) != want {
+			t.Fatalf("the value is %s", got.Kvs[0].Value)
 		}
 	}
-	if count(shopPods) != 3 || count("/api/v1/namespaces/other/pods") != others {
-		t.Errorf("there are %d pods in shop, and not all %d in the other namespace", count(shopPods), others)
+	holds(versions[1])
+	a.says(append(words, "cm/settings", "--confirm", "--save-to="+saved)...)
+	holds(versions[0])
+	if value, _ := os.ReadFile(saved); string(value) != versions[1] {
+		t.Errorf("the saved value is %q", value)
 	}
+}
+
+func TestUndeleteLogGoesOnAfterDamageAndGaps(t *testing.T) {
+	s, a := start(t), newArchive(t)
+	c := s.client()
+	remove := func(key string) int64 {
+		deleted, err := c.Delete(t.Context(), key)
+		must(t, err)
+		return deleted.Header.Revision
+	}
+	a.run([]*server{s})
+	for _, key := range []string{"in-damage", "in-gap", "late"} {
+		putAndAwait(a, c, key)
+	}
+	damaged := remove("in-damage")
+	putAndAwait(a, c, "k")
+	a.kill()
+	remove("in-gap")
+	put, err := c.Put(t.Context(), "k", "2")
+	must(t, err)
+	_, err = c.Compact(t.Context(), put.Header.Revision)
+	must(t, err)
+	a.run([]*server{s})
+	a.await(put.Header.Revision)
+	late := remove("late")
+	a.await(late)
+	segments, _ := filepath.Glob(fmt.Sprintf("%s/*/*/%013d-*.segment", a.folder, damaged))
+	for _, segment := range segments {
+		must(t, os.Truncate(segment, 60))
+	}
+
+	said, err := a.command("log", "--deletions").CombinedOutput()
+	must(t, err)
+	lastKnown := fmt.Sprintf("  (in a gap; the archive last has it at --revision %d)", damaged-1)
+	expectParts(t, string(said), ".segment: ", "are missing", "in-damage"+lastKnown, "in-gap"+lastKnown,
+		fmt.Sprintf("late  (before it: --revision %d)", late-1))
+	a.says("undelete", "in-gap", fmt.Sprint("--revision=", damaged-1), "--endpoints="+s.address, "--confirm")
 }

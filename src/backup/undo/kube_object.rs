@@ -1,124 +1,132 @@
-//! The few fields of a stored Kubernetes object that decide whether it may come back.
+//! A stored Kubernetes object, and the fields that all kinds have.
 
-use prost::Message;
 use serde_json::Value;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::field::{StoredField, is_message};
+use super::registry::ObjectKey;
 
 /// What precedes an object in protobuf. Custom resources are JSON.
 const PROTOBUF_MAGIC: &[u8] = b"k8s\0";
+const ENCRYPTION_MAGIC: &[u8] = b"k8s:enc:";
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct KubeObject {
-    pub(super) uid: String,
-    pub(super) is_being_deleted: bool,
-    pub(super) owners: Vec<StoredOwner>,
-    /// Of a Service: its cluster IPs and node ports, as people are told them.
-    pub(super) addresses: Vec<String>,
+pub(super) struct KubeObject<'a> {
+    pub(super) key: ObjectKey<'a>,
+    stored: StoredObject<'a>,
 }
 
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct StoredEnvelope {
-    #[prost(bytes = "vec", tag = "2")]
-    pub(super) object: Vec<u8>,
+enum StoredObject<'a> {
+    Protobuf { type_meta: StoredField<'a>, object: &'a [u8] },
+    Json(Value),
 }
 
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct StoredObject {
-    #[prost(message, optional, tag = "1")]
-    pub(super) metadata: Option<StoredMetadata>,
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OwnerReference<'a> {
+    pub(super) api_version: &'a str,
+    pub(super) kind: &'a str,
+    pub(super) name: &'a str,
+    pub(super) uid: &'a str,
+    pub(super) is_controller: bool,
 }
 
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct StoredMetadata {
-    #[prost(string, tag = "5")]
-    pub(super) uid: String,
-    #[prost(bytes = "vec", optional, tag = "9")]
-    pub(super) deletion_timestamp: Option<Vec<u8>>,
-    #[prost(message, repeated, tag = "13")]
-    pub(super) owners: Vec<StoredOwner>,
+/// A UID in few bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct UidHash(u64);
+
+impl UidHash {
+    pub(super) fn of(uid: &str) -> UidHash {
+        UidHash(xxh3_64(uid.as_bytes()))
+    }
 }
 
-#[derive(Clone, PartialEq, Eq, Message)]
-pub(super) struct StoredOwner {
-    #[prost(string, tag = "1")]
-    pub(super) kind: String,
-    #[prost(string, tag = "3")]
-    pub(super) name: String,
-    #[prost(string, tag = "4")]
-    pub(super) uid: String,
+/// Whether the API server has encrypted a value.
+pub(super) fn is_encrypted(value: &[u8]) -> bool {
+    value.starts_with(ENCRYPTION_MAGIC)
 }
 
-#[derive(Clone, PartialEq, Message)]
-struct StoredService {
-    #[prost(message, optional, tag = "2")]
-    spec: Option<StoredServiceSpec>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct StoredServiceSpec {
-    #[prost(message, repeated, tag = "1")]
-    ports: Vec<StoredServicePort>,
-    #[prost(string, tag = "3")]
-    cluster_ip: String,
-    #[prost(int32, tag = "12")]
-    health_check_node_port: i32,
-    #[prost(string, repeated, tag = "18")]
-    cluster_ips: Vec<String>,
-}
-
-#[derive(Clone, Copy, PartialEq, Message)]
-struct StoredServicePort {
-    #[prost(int32, tag = "5")]
-    node_port: i32,
-}
-
-impl KubeObject {
+impl<'a> KubeObject<'a> {
     /// `None`: the value is encrypted, or no object.
-    pub(super) fn read(value: &[u8], is_service: bool) -> Option<KubeObject> {
-        let Some(envelope) = value.strip_prefix(PROTOBUF_MAGIC) else {
-            return KubeObject::of_json(&serde_json::from_slice(value).ok()?, is_service);
+    pub(super) fn read(key: ObjectKey<'a>, value: &'a [u8]) -> Option<KubeObject<'a>> {
+        let stored = match value.strip_prefix(PROTOBUF_MAGIC).map(StoredField::Bytes) {
+            Some(envelope) => match envelope.get(2, "") {
+                StoredField::Bytes(object) if is_message(object) => {
+                    StoredObject::Protobuf { type_meta: envelope.get(1, ""), object }
+                }
+                _ => return None,
+            },
+            None => StoredObject::Json(serde_json::from_slice(value).ok()?),
         };
-        let object = StoredEnvelope::decode(envelope).ok()?.object;
-        let metadata = StoredObject::decode(&object[..]).ok()?.metadata?;
-        let spec = if is_service { StoredService::decode(&object[..]).ok()?.spec } else { None };
-        let spec = spec.unwrap_or_default();
-        let ports = spec.ports.iter().map(|it| it.node_port).chain([spec.health_check_node_port]);
-        let ips = spec.cluster_ips.iter().chain([&spec.cluster_ip]).map(String::as_str);
-        Some(KubeObject {
-            uid: metadata.uid,
-            is_being_deleted: metadata.deletion_timestamp.is_some_and(|time| !time.is_empty()),
-            owners: metadata.owners,
-            addresses: addresses(ips, ports.map(i64::from)),
-        })
+        Some(KubeObject { key, stored }).filter(|it| !it.metadata().get(5, "uid").text().is_empty())
     }
 
-    fn of_json(object: &Value, is_service: bool) -> Option<KubeObject> {
-        fn items(list: &Value) -> impl Iterator<Item = &Value> {
-            list.as_array().into_iter().flatten()
+    pub(super) fn root(&self) -> StoredField<'_> {
+        match &self.stored {
+            StoredObject::Protobuf { object, .. } => StoredField::Bytes(object),
+            StoredObject::Json(object) => StoredField::Json(object),
         }
-        let (metadata, spec) =
-            (&object["metadata"], if is_service { &object["spec"] } else { &Value::Null });
-        let ports =
-            items(&spec["ports"]).map(|it| &it["nodePort"]).chain([&spec["healthCheckNodePort"]]);
-        let ips = items(&spec["clusterIPs"]).chain([&spec["clusterIP"]]).filter_map(Value::as_str);
-        let owners = items(&metadata["ownerReferences"]).map(|owner| {
-            let text = |field: &str| owner[field].as_str().unwrap_or_default().to_owned();
-            StoredOwner { kind: text("kind"), name: text("name"), uid: text("uid") }
-        });
-        Some(KubeObject {
-            uid: metadata["uid"].as_str()?.to_owned(),
-            is_being_deleted: metadata["deletionTimestamp"].is_string(),
-            owners: owners.collect(),
-            addresses: addresses(ips, ports.filter_map(Value::as_i64)),
+    }
+
+    fn type_meta(&self) -> StoredField<'_> {
+        match &self.stored {
+            StoredObject::Protobuf { type_meta, .. } => *type_meta,
+            StoredObject::Json(object) => StoredField::Json(object),
+        }
+    }
+
+    fn metadata(&self) -> StoredField<'_> {
+        self.root().get(1, "metadata")
+    }
+
+    pub(super) fn spec(&self) -> StoredField<'_> {
+        self.root().get(2, "spec")
+    }
+
+    pub(super) fn status(&self) -> StoredField<'_> {
+        self.root().get(3, "status")
+    }
+
+    pub(super) fn api_version(&self) -> &str {
+        self.type_meta().get(1, "apiVersion").text()
+    }
+
+    pub(super) fn kind(&self) -> &str {
+        self.type_meta().get(2, "kind").text()
+    }
+
+    pub(super) fn uid(&self) -> UidHash {
+        UidHash::of(self.metadata().get(5, "uid").text())
+    }
+
+    /// It rises with each change of the spec. 0 for the kinds that do not count those.
+    pub(super) fn generation(&self) -> u64 {
+        self.metadata().get(7, "generation").number()
+    }
+
+    pub(super) fn label(&self, name: &str) -> &str {
+        self.metadata().entry(11, "labels", name)
+    }
+
+    pub(super) fn annotation(&self, name: &str) -> &str {
+        self.metadata().entry(12, "annotations", name)
+    }
+
+    /// Helm does not use the API server's mark. It labels its record of the release.
+    pub(super) fn is_being_deleted(&self) -> bool {
+        self.metadata().get(9, "deletionTimestamp").is_set()
+            || self.key.release_record().is_some() && self.label("status").starts_with("uninstall")
+    }
+
+    pub(super) fn owners(&self) -> impl Iterator<Item = OwnerReference<'_>> {
+        self.metadata().all(13, "ownerReferences").map(|owner| OwnerReference {
+            api_version: owner.get(5, "apiVersion").text(),
+            kind: owner.get(1, "kind").text(),
+            name: owner.get(3, "name").text(),
+            uid: owner.get(4, "uid").text(),
+            is_controller: owner.get(6, "controller").is_true(),
         })
     }
-}
 
-/// A headless Service has the IP `None`.
-fn addresses<'a>(
-    ips: impl Iterator<Item = &'a str>,
-    ports: impl Iterator<Item = i64>,
-) -> Vec<String> {
-    let ips =
-        ips.filter(|ip| !["", "None"].contains(ip)).map(|ip| format!("IP {}", ip.escape_debug()));
-    ips.chain(ports.filter(|port| *port != 0).map(|port| format!("node port {port}"))).collect()
+    pub(super) fn owner_uids(&self) -> Vec<UidHash> {
+        self.owners().map(|owner| UidHash::of(owner.uid)).collect()
+    }
 }

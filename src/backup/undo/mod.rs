@@ -1,98 +1,64 @@
 //! Finds a deletion in the archive, and decides which objects go back into a running cluster.
 //!
-//! Invariants:
-//! - No key is overwritten or deleted, and each gets a revision of its own.
-//! - A value is written as it was. It is read only to decide whether and when.
+//! ```text
+//! what is meant     selection, registry, hints
+//! what a value is   field, kube_object, kinds
+//! `log`             journal/
+//! `undelete`        state + live ──▶ plan ──▶ writing;  overwrite
+//! parts of a plan   readability, hazards, needs, forecast, order
+//! ```
 //!
-//! Tests: tests.rs; tests/go/undelete_test.go, with Kubernetes in TestUndeleteNamespace.
+//! Invariants:
+//! - No key is deleted. Only `overwrite` replaces a value.
+//! - A value is written as it was. It is read only to decide whether and when.
+//! - No revision has two keys of one resource, since a watcher could miss the second.
+//!
+//! Tests: tests/, journal/tests.rs; tests/go/undelete_test.go, and undelete_kube_test.go with
+//! Kubernetes; tests/kubernetes/cluster/undelete.py with kubelets.
 
+mod field;
+mod forecast;
+mod hazards;
+mod hints;
 mod journal;
+mod kinds;
 mod kube_object;
+mod live;
+mod needs;
 mod order;
+mod overwrite;
 mod plan;
+mod readability;
+mod registry;
+mod selection;
 mod state;
 #[cfg(test)]
 mod tests;
+mod writing;
 
-pub use journal::{ChangeKind, Journal, JournalLine};
-pub use plan::{LiveCluster, LiveKey, UndeletePlan};
+pub use journal::{ChangeKind, Journal, JournalEvent, JournalLine, Suggestion};
+pub use live::{GuardedPut, LiveCluster, LiveKey};
+pub use overwrite::OverwritePlan;
+pub use plan::UndeletePlan;
+pub use selection::{KeySelection, SelectionFlags};
 pub use state::SelectedState;
+pub use writing::WriteEvent;
 
-use crate::base::kube_key::KubeKey;
+use super::ArchiveError;
 
-const DEFINITIONS: &str = "apiextensions.k8s.io/customresourcedefinitions";
-
-/// The keys that a command is about.
+/// Why an undelete does not go on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KeyChoice {
-    Key(Vec<u8>),
-    Prefix(Vec<u8>),
-    /// Its objects, and the Namespace itself.
-    Namespace(String),
+pub enum UndeleteError {
+    /// The archive or the scratch file cannot be read.
+    Archive(ArchiveError),
+    /// A call to the cluster has failed. A write may have happened nevertheless.
+    Cluster(String),
+    /// What the operator asks for is not done, or has not lasted. The text has the remedy.
+    Failed(String),
 }
 
-/// Such keys, in the store of an API server with this `--etcd-prefix`.
-#[derive(Clone, Debug)]
-pub struct KeySelection {
-    pub choice: KeyChoice,
-    pub registry: String,
-}
-
-impl KeySelection {
-    fn has(&self, key: &[u8]) -> bool {
-        match &self.choice {
-            KeyChoice::Key(own) => key == own,
-            KeyChoice::Prefix(prefix) => key.starts_with(prefix),
-            KeyChoice::Namespace(name) => self.namespace_of(key) == Some(name.as_bytes()),
-        }
-    }
-
-    /// One of the selected keys, which need not exist.
-    #[must_use]
-    pub fn some_key(&self) -> Vec<u8> {
-        match &self.choice {
-            KeyChoice::Key(key) => key.clone(),
-            KeyChoice::Prefix(prefix) => [prefix, &b"\0"[..]].concat(),
-            KeyChoice::Namespace(name) => self.key("namespaces", name.as_bytes()),
-        }
-    }
-
-    /// A key of the API server.
-    fn key(&self, path: &str, name: &[u8]) -> Vec<u8> {
-        [self.registry.trim_end_matches('/').as_bytes(), b"/", path.as_bytes(), b"/", name].concat()
-    }
-
-    /// Such as `pods` or `example.com/widgets`; empty for a key that is not of Kubernetes.
-    fn resource_of<'k>(&self, key: &'k [u8]) -> &'k [u8] {
-        KubeKey::parse(&self.registry, key).map_or(&[], |parsed| parsed.resource)
-    }
-
-    /// Whether a key is that of a PersistentVolumeClaim.
-    #[must_use]
-    pub fn is_claim(&self, key: &[u8]) -> bool {
-        self.resource_of(key) == b"persistentvolumeclaims"
-    }
-
-    /// Whether Kubernetes always begins to delete such an object with an update.
-    fn is_deleted_in_steps(&self, key: &[u8]) -> bool {
-        self.is_namespace(key) || self.is_claim(key) || self.is_definition(key)
-    }
-
-    fn is_definition(&self, key: &[u8]) -> bool {
-        self.resource_of(key) == DEFINITIONS.as_bytes()
-    }
-
-    fn is_namespace(&self, key: &[u8]) -> bool {
-        self.resource_of(key) == b"namespaces"
-    }
-
-    /// The namespace that a key is in, or that it is.
-    fn namespace_of<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
-        match self.is_namespace(key) {
-            true => key.rsplit(|byte| *byte == b'/').next(),
-            false => {
-                Some(KubeKey::parse(&self.registry, key)?.namespace).filter(|it| !it.is_empty())
-            }
-        }
+impl From<ArchiveError> for UndeleteError {
+    fn from(why: ArchiveError) -> UndeleteError {
+        UndeleteError::Archive(why)
     }
 }

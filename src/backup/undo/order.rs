@@ -1,99 +1,148 @@
 //! The order of an undelete's writes. Controllers react to each write at once: the garbage
-//! collector deletes an object whose owners are missing, and a StatefulSet creates an empty claim
-//! in place of one that is missing.
+//! collector deletes an object whose owners are missing, a StatefulSet creates an empty claim, and
+//! an operator makes a new password.
+//!
+//! A namespace comes after its objects. Until then the API server refuses to create anything in
+//! it, so no controller can win a race. Where the namespace exists, data comes as early as its
+//! owner allows, and in the owner's transaction if possible.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::KeySelection;
-use super::kube_object::KubeObject;
+use super::registry::{API_SERVICES, CLAIMS, DEFINITIONS, NAMESPACES, VOLUMES, WEBHOOKS};
+use super::registry::{KubeRegistry, ObjectKey};
+use super::state::ArchivedKey;
 
+/// Bytes of a transaction with several keys. A server takes 1.5 MiB by default.
+const STEP_BYTES_MAX: usize = 1 << 20;
+
+#[derive(Clone, Debug)]
 pub(super) struct PlannedWrite {
     pub(super) key: Vec<u8>,
-    /// `None`: the value is encrypted, or no object.
-    pub(super) object: Option<KubeObject>,
-}
-
-/// The place of each object by its UID.
-fn places(writes: &[PlannedWrite]) -> BTreeMap<&str, usize> {
-    let objects = writes.iter().enumerate();
-    objects.filter_map(|(at, it)| Some((&it.object.as_ref()?.uid[..], at))).collect()
+    /// Its owners and prerequisites, as far as they are written too.
+    pub(super) needs: Vec<Vec<u8>>,
+    /// Other keys that precede it. A new object under such a key will do as well.
+    pub(super) follows: Vec<Vec<u8>>,
+    create_revision: i64,
+    is_encrypted: bool,
+    bytes: usize,
 }
 
 impl PlannedWrite {
-    /// The places of its owners, as far as they are among the writes.
-    fn owners(&self, places: &BTreeMap<&str, usize>) -> Vec<usize> {
-        let owners = self.object.iter().flat_map(|object| &object.owners);
-        owners.filter_map(|owner| places.get(&owner.uid[..]).copied()).collect()
+    pub(super) fn new(key: &[u8], archived: &ArchivedKey) -> PlannedWrite {
+        let ArchivedKey { create_revision, is_encrypted, place: (_, bytes), .. } = *archived;
+        let (key, needs, follows) = (key.to_vec(), Vec::new(), Vec::new());
+        PlannedWrite { key, needs, follows, create_revision, is_encrypted, bytes }
+    }
+
+    fn predecessors(&self) -> impl Iterator<Item = &Vec<u8>> {
+        self.needs.iter().chain(&self.follows)
     }
 }
 
-/// Takes the writes in the order of their creation.
-pub(super) fn in_safe_order(
-    selection: &KeySelection,
-    mut writes: Vec<PlannedWrite>,
-) -> Vec<Vec<u8>> {
-    let is_free_claim = |write: &PlannedWrite| {
-        selection.is_claim(&write.key)
-            && write.object.as_ref().is_some_and(|it| it.owners.is_empty())
-    };
-    writes.sort_by_key(|it| (!selection.is_namespace(&it.key), !is_free_claim(it)));
-    let writes = owners_first(selection, writes);
-    let (places, mut sets) = (places(&writes), BTreeMap::new());
-    for (at, write) in writes.iter().enumerate() {
-        if selection.resource_of(&write.key) == b"statefulsets" {
-            sets.insert((selection.namespace_of(&write.key), name_of(&write.key)), at);
+/// Of the writes whose predecessors are done, that of the first stage is next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum WriteStage {
+    Definitions,
+    Accounts,
+    Data,
+    Others,
+    /// A volume whose claim is missing would be released.
+    Volumes,
+    Namespaces,
+    /// They may block requests until their pods run.
+    Webhooks,
+}
+
+impl WriteStage {
+    fn of(key: ObjectKey<'_>) -> WriteStage {
+        match key.resource {
+            DEFINITIONS => WriteStage::Definitions,
+            "serviceaccounts" => WriteStage::Accounts,
+            VOLUMES => WriteStage::Volumes,
+            NAMESPACES => WriteStage::Namespaces,
+            resource if resource == API_SERVICES || WEBHOOKS.contains(&resource) => {
+                WriteStage::Webhooks
+            }
+            _ if key.is_data() => WriteStage::Data,
+            _ => WriteStage::Others,
         }
     }
-    // A claim moves up to directly behind its owner.
-    let rank = |at: &usize| {
-        let write = &writes[*at];
-        let anchor = match &write.object {
-            _ if !selection.is_claim(&write.key) => None,
-            Some(_) => write.owners(&places).into_iter().max(),
-            // Its StatefulSet may own it.
-            None => {
-                let namespace = selection.namespace_of(&write.key);
-                let names = set_names(name_of(&write.key));
-                names.filter_map(|name| sets.get(&(namespace, name))).min().copied()
-            }
-        };
-        anchor.filter(|owner| owner < at).map_or((*at, false), |owner| (owner, true))
-    };
-    let mut order: Vec<usize> = (0..writes.len()).collect();
-    order.sort_by_cached_key(rank);
-    order.into_iter().map(|at| writes[at].key.clone()).collect()
 }
 
-fn name_of(key: &[u8]) -> &[u8] {
-    key.rsplit(|byte| *byte == b'/').next().unwrap_or_default()
+/// Returns the transactions.
+pub(super) fn in_safe_order(
+    registry: &KubeRegistry,
+    mut writes: Vec<PlannedWrite>,
+) -> Vec<Vec<PlannedWrite>> {
+    writes.sort_by_key(|write| write.create_revision);
+    guess_owners(registry, &mut writes);
+    writes.sort_by_cached_key(|write| WriteStage::of(registry.parse(&write.key)));
+    let mut steps: Vec<Vec<PlannedWrite>> = Vec::new();
+    for write in predecessors_first(&writes).into_iter().map(|at| writes[at].clone()) {
+        match steps.last_mut().filter(|step| may_join(registry, step, &write)) {
+            Some(step) => step.push(write),
+            None => steps.push(vec![write]),
+        }
+    }
+    steps
+}
+
+/// Encrypted data hides its owner. That was most likely created before it.
+fn guess_owners(registry: &KubeRegistry, writes: &mut [PlannedWrite]) {
+    let (mut last, mut sets) = (None, BTreeSet::new());
+    for write in writes {
+        let it = registry.parse(&write.key);
+        if WriteStage::of(it) == WriteStage::Others {
+            sets.extend((it.resource == "statefulsets").then(|| write.key.clone()));
+            last = Some(write.key.clone());
+        } else if write.is_encrypted && it.is_data() {
+            let names = set_names(it.name).filter(|_| it.resource == CLAIMS);
+            let mut keys =
+                names.map(|name| registry.key(ObjectKey { resource: "statefulsets", name, ..it }));
+            write.follows.extend(keys.find(|key| sets.contains(key)).or_else(|| last.clone()));
+        }
+    }
 }
 
 /// The names of the StatefulSets that would call a claim so: TEMPLATE-SET-NUMBER.
-fn set_names(claim: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let end = claim.iter().rposition(|byte| !byte.is_ascii_digit());
-    let stem = &claim[..end.filter(|end| claim[*end] == b'-').unwrap_or(0)];
-    (0..stem.len()).filter(move |at| stem[*at] == b'-').map(move |at| &stem[at + 1..])
+fn set_names(claim: &str) -> impl Iterator<Item = &str> {
+    let numbered = claim.rsplit_once('-').filter(|(_, number)| number.parse::<u32>().is_ok());
+    let stem = numbered.map_or("", |(stem, _)| stem);
+    stem.match_indices('-').map(move |(at, _)| &stem[at + 1..])
 }
 
-/// Keeps the order, but moves each owner before its first dependent.
-fn owners_first(selection: &KeySelection, writes: Vec<PlannedWrite>) -> Vec<PlannedWrite> {
-    let (places, mut seen, mut order) = (places(&writes), BTreeSet::new(), Vec::new());
-    // Each place with whether its owners are done. Owners may form a cycle.
-    let mut open: Vec<_> = (0..writes.len()).rev().map(|at| (at, false)).collect();
-    while let Some((at, is_ready)) = open.pop() {
-        if is_ready {
-            order.push(at);
-        } else if seen.insert(at) {
-            open.push((at, true));
-            let (write, owners) = (&writes[at], writes[at].owners(&places));
-            // No object may precede its own namespace.
-            let may_precede = |owner: &usize| {
-                !selection.is_namespace(&write.key)
-                    || selection.namespace_of(&writes[*owner].key) != Some(name_of(&write.key))
-            };
-            open.extend(owners.into_iter().filter(may_precede).map(|owner| (owner, false)));
+/// The places of the writes. Each time the first one is taken that waits for no other.
+fn predecessors_first(writes: &[PlannedWrite]) -> Vec<usize> {
+    let places: BTreeMap<_, _> = writes.iter().map(|write| &write.key).zip(0..).collect();
+    let (mut waits, mut successors) = (vec![0_usize; writes.len()], vec![Vec::new(); writes.len()]);
+    for (at, write) in writes.iter().enumerate() {
+        for earlier in write.predecessors().filter_map(|key| places.get(key).copied()) {
+            waits[at] += 1;
+            Vec::push(&mut successors[earlier], at);
         }
     }
-    let mut writes: Vec<_> = writes.into_iter().map(Some).collect();
-    order.into_iter().filter_map(|at| writes[at].take()).collect()
+    // Owners may form a cycle, so a write that still waits is taken if there is no other.
+    let mut left: BTreeSet<_> = (0..writes.len()).map(|at| (waits[at] > 0, at)).collect();
+    let mut order = Vec::new();
+    while let Some((_, at)) = left.pop_first() {
+        order.push(at);
+        for &later in &successors[at] {
+            waits[later] -= 1;
+            if waits[later] == 0 && left.remove(&(true, later)) {
+                left.insert((false, later));
+            }
+        }
+    }
+    order
+}
+
+/// Whether data goes into the transaction of its owner.
+fn may_join(registry: &KubeRegistry, step: &[PlannedWrite], write: &PlannedWrite) -> bool {
+    let it = registry.parse(&write.key);
+    let bytes = step.iter().chain([write]).map(|write| write.bytes).sum::<usize>();
+    WriteStage::of(it) <= WriteStage::Data
+        && WriteStage::of(registry.parse(&step[0].key)) == WriteStage::Others
+        && write.predecessors().any(|key| *key == step[0].key)
+        && step.iter().all(|other| registry.parse(&other.key).resource != it.resource)
+        && bytes <= STEP_BYTES_MAX
 }

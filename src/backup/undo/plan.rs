@@ -1,281 +1,276 @@
 //! Decides which keys go back, and what the operator has to know about them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::kube_object::KubeObject;
+use super::forecast::Forecast;
+use super::hazards::{hidden_hazard, repeated_work};
+use super::kube_object::{KubeObject, UidHash};
+use super::live::{ClusterView, LiveCluster, LiveKey};
 use super::order::{PlannedWrite, in_safe_order};
-use super::{DEFINITIONS, KeyChoice, SelectedState};
-
-const SERVICES: &str = "services/specs";
-/// The kinds of owners that are looked up, with their resources.
-const OWNER_KINDS: [(&str, &str); 7] = [
-    ("CronJob", "cronjobs"),
-    ("DaemonSet", "daemonsets"),
-    ("Deployment", "deployments"),
-    ("Job", "jobs"),
-    ("ReplicaSet", "replicasets"),
-    ("Service", SERVICES),
-    ("StatefulSet", "statefulsets"),
-];
-/// The groups that the API server names in its keys although they are built in.
-const BUILT_IN_GROUPS: [&[u8]; 2] = [b"apiextensions.k8s.io", b"apiregistration.k8s.io"];
-
-/// A key of the running cluster.
-#[derive(Clone, Debug)]
-pub struct LiveKey {
-    pub key: Vec<u8>,
-    pub value: Vec<u8>,
-    pub create_revision: i64,
-    pub version: i64,
-}
-
-/// Reads the running cluster.
-pub trait LiveCluster {
-    fn get(&mut self, key: &[u8]) -> Result<Option<LiveKey>, String>;
-
-    /// Visits all keys with a prefix.
-    fn scan(&mut self, prefix: &[u8], visit: &mut dyn FnMut(LiveKey)) -> Result<(), String>;
-}
+use super::readability::Readability;
+use super::registry::{NAMESPACES, ObjectKey, defined_resource};
+use super::{SelectedState, UndeleteError};
 
 /// What an undelete does.
 #[derive(Debug, Default)]
 pub struct UndeletePlan {
-    /// The keys to write, in their order.
-    pub writes: Vec<Vec<u8>>,
-    /// Their numbers by resource.
-    pub resources: BTreeMap<Vec<u8>, usize>,
-    /// Those of them whose values are encrypted, or no objects of Kubernetes.
-    pub unread: usize,
-    /// Keys that were not deleted, or are back already.
+    /// The transactions, in their order.
+    pub(super) steps: Vec<Vec<PlannedWrite>>,
+    /// Keys that were not deleted.
     pub present: usize,
+    /// Keys that an earlier run has written.
+    pub back: usize,
     pub leased: usize,
-    /// PersistentVolumeClaims that are, or may be, other objects now.
-    pub recreated_claims: usize,
+    /// The objects that their controllers replace, by resource.
+    pub replaced: BTreeMap<String, usize>,
     /// Keys that are left alone, each with the reason.
     pub skipped: Vec<(Vec<u8>, String)>,
-    /// Why Kubernetes may delete again what is written.
-    pub warnings: Vec<String>,
+    /// Whether `--force` would write some of them.
+    pub has_hazards: bool,
+    /// Objects are missing, none of them comes back, and none did in an earlier run.
+    pub is_futile: bool,
+    pub forecast: Forecast,
 }
 
-/// What the decision about one key needs.
-struct UndeleteJudge<'j> {
-    state: &'j SelectedState,
-    cluster: &'j mut dyn LiveCluster,
-    /// Whether each namespace or definition exists now, or is about to.
-    parents: BTreeMap<Vec<u8>, bool>,
-    /// The key of the Service that has each address; `None` until it is needed.
-    addresses: Option<BTreeMap<String, Vec<u8>>>,
-    warnings: Vec<String>,
-}
-
-enum KeyVerdict {
-    Write(Option<KubeObject>),
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum KeyVerdict {
+    Write,
     Present,
-    /// Another object has the key, or may have.
-    Taken(&'static str),
-    Skip(String),
+    Back,
+    /// The key exists, and its value does not tell whether it is the old object.
+    MaybeBack,
+    Leased,
+    /// Its controller makes a new one, or has done without it.
+    Replaced,
+    /// Another object has the key.
+    Taken,
+    /// The object exists, but its deletion has begun.
+    Terminating,
+    Impossible(String),
+    /// `--force` overrides this.
+    Hazard(String),
+}
+
+/// The decisions so far.
+pub(super) struct UndeleteJudge<'j> {
+    pub(super) view: ClusterView<'j>,
+    pub(super) verdicts: BTreeMap<&'j [u8], KeyVerdict>,
+    pub(super) forced: BTreeSet<&'j [u8]>,
+    /// The harm that forced keys may do.
+    pub(super) overridden: BTreeMap<&'j [u8], String>,
+    /// Why the API server may be unable to read a key.
+    pub(super) doubts: BTreeMap<&'j [u8], String>,
 }
 
 impl UndeletePlan {
+    /// `forced` names the keys that are written in spite of a hazard.
+    ///
     /// # Errors
-    /// The cluster cannot be read, or a namespace is or was terminating.
+    /// The cluster cannot be read, the selection is empty, or its namespace is or was terminating.
     pub fn make(
         state: &SelectedState,
         cluster: &mut dyn LiveCluster,
-    ) -> Result<UndeletePlan, String> {
-        let (selection, mut plan) = (&state.selection, UndeletePlan::default());
-        let mut keys: Vec<_> = state.keys.iter().filter(|(key, _)| selection.has(key)).collect();
-        if keys.is_empty() {
-            let what = if matches!(selection.choice, KeyChoice::Namespace(_)) {
-                "namespace"
-            } else {
-                "key"
-            };
-            return Err(format!(
-                "the archive has no such {what} at that moment: `backup log` shows its changes"
-            ));
-        }
-        keys.sort_by_key(|(key, it)| {
-            (!selection.is_namespace(key), !selection.is_definition(key), it.create_revision)
-        });
-        let (parents, warnings) = (BTreeMap::new(), Vec::new());
-        let mut judge = UndeleteJudge { state, cluster, parents, addresses: None, warnings };
-        let mut writes = Vec::new();
-        for (key, archived) in keys {
-            if archived.has_lease {
-                plan.leased += 1;
-                continue;
-            }
-            match judge.judge(key)? {
-                KeyVerdict::Present => plan.present += 1,
-                KeyVerdict::Taken(why) => {
-                    plan.recreated_claims += usize::from(selection.is_claim(key));
-                    plan.skipped.push((key.clone(), why.to_owned()));
-                }
-                KeyVerdict::Skip(why) => plan.skipped.push((key.clone(), why)),
-                KeyVerdict::Write(object) => {
-                    if selection.is_namespace(key) || selection.is_definition(key) {
-                        judge.parents.insert(key.clone(), true);
-                    }
-                    *plan.resources.entry(selection.resource_of(key).to_vec()).or_default() += 1;
-                    plan.unread += usize::from(object.is_none());
-                    writes.push(PlannedWrite { key: key.clone(), object });
-                }
+        forced: &[String],
+    ) -> Result<UndeletePlan, UndeleteError> {
+        let selected = state.selected()?;
+        let forced = forced.iter().map(|word| state.find(word)).collect::<Result<_, _>>()?;
+        let (view, (verdicts, overridden, doubts)) =
+            (ClusterView::new(state, cluster), Default::default());
+        let mut judge = UndeleteJudge { view, verdicts, forced, overridden, doubts };
+        for name in state.selection.namespaces() {
+            if let Some(why) = judge.termination(name)? {
+                return Err(UndeleteError::Failed(why));
             }
         }
-        judge.warn_of_orphans(&writes)?;
-        (plan.writes, plan.warnings) = (in_safe_order(selection, writes), judge.warnings);
+        judge.judge_all(selected)?;
+        if let Some(key) = judge.forced.iter().find(|key| !judge.verdicts.contains_key(*key)) {
+            let name = state.selection.label(key);
+            return Err(UndeleteError::Failed(format!(
+                "--force names {name}, which is not selected"
+            )));
+        }
+        let writes = judge.check_needs()?;
+        let forecast = judge.forecast()?;
+        let steps = in_safe_order(&state.selection.registry, writes);
+        let mut plan = UndeletePlan { steps, forecast, ..UndeletePlan::default() };
+        plan.count(state, judge.verdicts);
         Ok(plan)
+    }
+
+    fn count(&mut self, state: &SelectedState, verdicts: BTreeMap<&[u8], KeyVerdict>) {
+        let (mut has_missing, mut was_run) = (false, false);
+        for (key, verdict) in verdicts {
+            let (it, fate) = (state.selection.registry.parse(key), state.keys[key].fate);
+            let is_named = state.selection.names(key);
+            was_run |= [KeyVerdict::Back, KeyVerdict::MaybeBack].contains(&verdict)
+                || fate.came_back && fate.has_finished;
+            self.has_hazards |= matches!(verdict, KeyVerdict::Hazard(_));
+            let why = match verdict {
+                KeyVerdict::Leased if is_named => "it had a lease".to_owned(),
+                KeyVerdict::MaybeBack => "it exists, and may be the old object or a new one".into(),
+                KeyVerdict::Taken => "it was created again since".to_owned(),
+                KeyVerdict::Terminating => "it still exists, but is being deleted".to_owned(),
+                KeyVerdict::Impossible(why) | KeyVerdict::Hazard(why) => why,
+                counted => {
+                    self.present += usize::from(counted == KeyVerdict::Present);
+                    self.back += usize::from(counted == KeyVerdict::Back);
+                    self.leased += usize::from(counted == KeyVerdict::Leased);
+                    if counted == KeyVerdict::Replaced {
+                        *self.replaced.entry(it.resource.to_owned()).or_default() += 1;
+                    }
+                    continue;
+                }
+            };
+            has_missing = true;
+            self.skipped.push((key.to_vec(), why));
+        }
+        self.is_futile = has_missing && !was_run && self.steps.is_empty();
+    }
+
+    /// The keys to write, in their order.
+    pub fn writes(&self) -> impl Iterator<Item = &[u8]> {
+        self.steps.iter().flatten().map(|write| &write.key[..])
     }
 }
 
-impl UndeleteJudge<'_> {
-    fn judge(&mut self, key: &[u8]) -> Result<KeyVerdict, String> {
-        let (selection, value) =
-            (&self.state.selection, self.state.value(key)?.unwrap_or_default());
-        let resource = selection.resource_of(key);
-        let object = KubeObject::read(&value, resource == SERVICES.as_bytes());
-        let (live, is_namespace) = (self.cluster.get(key)?, selection.is_namespace(key));
-        let namespace = selection.namespace_of(key).map(|name| selection.key("namespaces", name));
-        // A prefix may span namespaces whose deletion the operator does not want to undo.
-        let is_asked =
-            live.is_none() && !is_namespace || matches!(selection.choice, KeyChoice::Namespace(_));
-        let has_namespace = match &namespace {
-            Some(namespace) if is_asked => self.has_namespace(namespace)?,
-            _ => true,
-        };
-        if let Some(live) = live {
-            let archived = self.state.keys[key];
-            let is_same = live.value == value || live.create_revision == archived.create_revision;
-            let why = match KubeObject::read(&live.value, false).zip(object) {
-                Some((now, then)) if now.uid == then.uid => return Ok(KeyVerdict::Present),
-                None if is_same => return Ok(KeyVerdict::Present),
-                // An earlier run may have written it, and a controller may have updated it since.
-                None if live.version > 1 => "it exists, and may be the old object or a new one",
-                _ => "it was created again since",
-            };
-            return Ok(KeyVerdict::Taken(why));
+impl<'j> UndeleteJudge<'j> {
+    /// Judges the selected keys, and those that come back with them.
+    fn judge_all(&mut self, selected: Vec<&'j [u8]>) -> Result<(), UndeleteError> {
+        let state = self.view.state;
+        let (registry, by_name) =
+            (&state.selection.registry, !state.selection.patterns().is_empty());
+        let archived = |key: Vec<u8>| state.keys.get_key_value(&key).map(|(key, _)| &key[..]);
+        let mut dependents: BTreeMap<UidHash, Vec<&[u8]>> = BTreeMap::new();
+        for (key, owner) in
+            state.keys.iter().flat_map(|(key, it)| it.owners.iter().map(move |owner| (key, owner)))
+        {
+            dependents.entry(*owner).or_default().push(key);
         }
-        let skip = |why: &str| Ok(KeyVerdict::Skip(why.to_owned()));
-        if object.as_ref().is_some_and(|it| it.is_being_deleted) {
-            return skip(
-                "it was being deleted at that moment: `backup log KEY` shows when that began",
-            );
-        } else if !has_namespace && !is_namespace {
-            return skip("its namespace is gone: undelete that with --namespace");
-        } else if !self.has_definition(resource)? {
-            return skip("its CustomResourceDefinition is gone: undelete that first");
-        }
-        for address in object.iter().flat_map(|it| &it.addresses) {
-            if let Some(holder) = self.addresses()?.get(address) {
-                return skip(&format!("{} has its {address} now", holder.escape_ascii()));
+        // Each key with whether its dependents come back too.
+        let mut open = Vec::from_iter(selected.into_iter().map(|key| (key, by_name)));
+        while let Some((key, has_dependents)) = open.pop() {
+            if self.verdicts.contains_key(key) {
+                continue;
             }
-        }
-        Ok(KeyVerdict::Write(object))
-    }
-
-    /// Fails if the namespace controller would delete what comes back.
-    fn has_namespace(&mut self, key: &[u8]) -> Result<bool, String> {
-        if let Some(exists) = self.parents.get(key) {
-            return Ok(*exists);
-        }
-        let is_terminating =
-            |value: &[u8]| KubeObject::read(value, false).is_some_and(|it| it.is_being_deleted);
-        let name = self.state.selection.namespace_of(key).unwrap_or_default().escape_ascii();
-        if self.state.value(key)?.is_some_and(|value| is_terminating(&value)) {
-            return Err(format!(
-                "the namespace {name} was terminating at that moment: name an earlier one; `backup \
-                 log --namespace {name} --deletions` shows when its deletion began"
-            ));
-        }
-        let live = self.cluster.get(key)?;
-        if live.as_ref().is_some_and(|live| is_terminating(&live.value)) {
-            return Err(format!(
-                "the namespace {name} is still terminating, so Kubernetes would delete its objects \
-                 again: wait until it is gone; `kubectl describe namespace {name}` shows what \
-                 holds it"
-            ));
-        }
-        // The deletion begins with an update, and of an encrypted namespace we see no more.
-        let is_opaque = |value: &[u8]| KubeObject::read(value, false).is_none();
-        let was_updated = self.state.keys.get(key).is_some_and(|it| it.version > 1);
-        if live.as_ref().is_some_and(|live| is_opaque(&live.value) && live.version > 1) {
-            self.warnings.push(format!(
-                "the namespace {name} is encrypted, and may be terminating. Kubernetes would then \
-                 delete its objects again: check it with `kubectl get namespace {name}`"
-            ));
-        } else if was_updated && self.state.value(key)?.is_some_and(|value| is_opaque(&value)) {
-            self.warnings.push(format!(
-                "the namespace {name} is encrypted, and may have been terminating at that moment. \
-                 Kubernetes would then delete it again: `backup log --namespace {name} \
-                 --deletions` shows the revision before each of its updates"
-            ));
-        }
-        Ok(*self.parents.entry(key.to_vec()).or_insert(live.is_some()))
-    }
-
-    /// Names the objects whose owners neither exist nor come back.
-    fn warn_of_orphans(&mut self, writes: &[PlannedWrite]) -> Result<(), String> {
-        let objects = || writes.iter().filter_map(|it| Some((&it.key, it.object.as_ref()?)));
-        let mut exists: BTreeMap<&str, bool> =
-            objects().map(|(_, it)| (&it.uid[..], true)).collect();
-        let (selection, mut orphans) = (&self.state.selection, Vec::new());
-        for (key, object) in objects().filter(|(_, it)| !it.owners.is_empty()) {
-            for owner in &object.owners {
-                let known = OWNER_KINDS.iter().find(|(kind, _)| *kind == owner.kind);
-                let Some((_, resource)) = known.filter(|_| !exists.contains_key(&owner.uid[..]))
-                else {
-                    continue;
-                };
-                let namespace = selection.namespace_of(key).unwrap_or_default();
-                let name = [namespace, b"/", owner.name.as_bytes()].concat();
-                let live = self.cluster.get(&selection.key(resource, &name))?;
-                let is_owner = |live: LiveKey| {
-                    KubeObject::read(&live.value, false).is_none_or(|it| it.uid == owner.uid)
-                };
-                exists.insert(&owner.uid, live.is_some_and(is_owner));
+            let (verdict, it) = (self.judge(key)?, registry.parse(key));
+            let returns =
+                [KeyVerdict::Write, KeyVerdict::Back, KeyVerdict::MaybeBack].contains(&verdict);
+            let is_written = verdict == KeyVerdict::Write;
+            self.verdicts.insert(key, verdict);
+            let mut more = Vec::new();
+            if let Some(resource) = defined_resource(it).filter(|_| returns) {
+                let folder = registry.folder(&resource);
+                let keys = state.keys.range(folder.clone()..).map(|(key, _)| &key[..]);
+                more.extend(keys.take_while(|key| key.starts_with(&folder)));
             }
-            if object.owners.iter().all(|owner| exists.get(&owner.uid[..]) == Some(&false)) {
-                orphans.push(key);
+            let owned = state.keys[key].uid.and_then(|uid| dependents.get(&uid));
+            more.extend(owned.into_iter().flatten().filter(|_| has_dependents && returns));
+            // An object needs its namespace, and a new namespace would get an empty account.
+            if is_written && state.selection.namespaces().contains(&it.namespace) {
+                more.extend(archived(registry.key(ObjectKey::of_namespace(it.namespace))));
+            } else if is_written && by_name && it.resource == NAMESPACES {
+                let account =
+                    ObjectKey { resource: "serviceaccounts", namespace: it.name, name: "default" };
+                more.extend(archived(registry.key(account)));
             }
+            open.extend(more.into_iter().map(|key| (key, true)));
         }
-        self.warnings.extend(orphans.first().map(|first| {
-            format!(
-                "the garbage collector will delete objects whose owners are gone or were created \
-                 again: {} in all, such as {}. To keep them, undelete their owners too",
-                orphans.len(),
-                first.escape_ascii()
-            )
-        }));
         Ok(())
     }
 
-    /// True for a resource that is built in.
-    fn has_definition(&mut self, resource: &[u8]) -> Result<bool, String> {
-        let Some(slash) = resource.iter().position(|byte| *byte == b'/') else { return Ok(true) };
-        let (group, plural) = (&resource[..slash], &resource[slash + 1..]);
-        if !group.contains(&b'.') || BUILT_IN_GROUPS.contains(&group) {
-            return Ok(true);
+    fn judge(&mut self, key: &'j [u8]) -> Result<KeyVerdict, UndeleteError> {
+        let (state, archived) = (self.view.state, &self.view.state.keys[key]);
+        if archived.has_lease && !state.selection.names(key) {
+            return Ok(KeyVerdict::Leased);
         }
-        let key = self.state.selection.key(DEFINITIONS, &[plural, b".", group].concat());
-        if let Some(exists) = self.parents.get(&key) {
-            return Ok(*exists);
+        let (it, value) = (state.selection.registry.parse(key), state.value(key)?);
+        let object = KubeObject::read(it, &value);
+        let is_made_again = object.as_ref().map_or(it.is_transient(), KubeObject::is_made_again);
+        if let Some(live) = self.view.cluster.get(key)? {
+            let is_routine = is_made_again || object.is_some_and(|it| it.is_history());
+            return Ok(match self.compare(&live, &value) {
+                KeyVerdict::Taken | KeyVerdict::Terminating | KeyVerdict::MaybeBack
+                    if is_routine && !state.selection.names(key) =>
+                {
+                    KeyVerdict::Replaced
+                }
+                verdict => verdict,
+            });
+        } else if archived.has_lease {
+            return Ok(KeyVerdict::Leased);
+        } else if is_made_again && let Some(verdict) = self.leave_to_controller(key) {
+            return Ok(verdict);
+        } else if object.as_ref().is_some_and(KubeObject::is_being_deleted) {
+            let why = "it was being deleted at that moment: `backup log` shows when that began";
+            return Ok(KeyVerdict::Impossible(why.to_owned()));
         }
-        let stays = |live: LiveKey| {
-            KubeObject::read(&live.value, false).is_none_or(|it| !it.is_being_deleted)
-        };
-        let exists = self.cluster.get(&key)?.is_some_and(stays);
-        Ok(*self.parents.entry(key).or_insert(exists))
+        let hazard =
+            if it.is_kubernetes() { self.hazard(key, &value, object.as_ref())? } else { None };
+        Ok(hazard.and_then(|why| self.unless_forced(key, why)).unwrap_or(KeyVerdict::Write))
     }
 
-    fn addresses(&mut self) -> Result<&BTreeMap<String, Vec<u8>>, String> {
-        let mut taken = BTreeMap::new();
-        if self.addresses.is_none() {
-            self.cluster.scan(&self.state.selection.key(SERVICES, b""), &mut |live| {
-                let own = KubeObject::read(&live.value, true).unwrap_or_default().addresses;
-                taken.extend(own.into_iter().map(|address| (address, live.key.clone())));
-            })?;
+    /// The verdict for a key that exists.
+    fn compare(&self, live: &LiveKey, value: &[u8]) -> KeyVerdict {
+        let (state, archived) = (self.view.state, &self.view.state.keys[&live.key]);
+        let now = KubeObject::read(state.selection.registry.parse(&live.key), &live.value);
+        let is_untouched = live.create_revision == archived.create_revision;
+        match now.zip(archived.uid) {
+            Some((now, uid)) if now.uid() != uid => KeyVerdict::Taken,
+            Some((now, _)) if now.is_being_deleted() && live.value != value => {
+                KeyVerdict::Terminating
+            }
+            _ if is_untouched => KeyVerdict::Present,
+            Some(_) => KeyVerdict::Back,
+            None if live.value == value => KeyVerdict::Back,
+            // An earlier run may have written it, and a controller may have updated it since.
+            None if live.version > 1 && archived.uid.is_none() => KeyVerdict::MaybeBack,
+            None => KeyVerdict::Taken,
         }
-        Ok(self.addresses.get_or_insert(taken))
+    }
+
+    fn hazard(
+        &mut self,
+        key: &'j [u8],
+        value: &[u8],
+        object: Option<&KubeObject<'_>>,
+    ) -> Result<Option<String>, UndeleteError> {
+        let state = self.view.state;
+        let (it, archived) = (state.selection.registry.parse(key), &state.keys[key]);
+        match self.view.readability(it, value)? {
+            Readability::Readable => {}
+            Readability::Doubtful(why) => drop(self.doubts.insert(key, why)),
+            Readability::Unreadable(why) => {
+                return Ok(Some(format!("the API server is unlikely to read it any more: {why}")));
+            }
+        }
+        let hidden = hidden_hazard(it).filter(|_| archived.is_encrypted);
+        match (repeated_work(it, archived, object).or(hidden), object) {
+            (None, Some(object)) => self.view.conflict(object),
+            (why, _) => Ok(why.map(str::to_owned)),
+        }
+    }
+
+    /// `None`: the operator wants the key nevertheless.
+    pub(super) fn unless_forced(&mut self, key: &'j [u8], why: String) -> Option<KeyVerdict> {
+        if !self.forced.contains(key) {
+            return Some(KeyVerdict::Hazard(why));
+        }
+        self.overridden.entry(key).or_insert(why);
+        None
+    }
+
+    pub(super) fn leave_to_controller(&self, key: &[u8]) -> Option<KeyVerdict> {
+        match (self.forced.contains(key), self.view.state.selection.names(key)) {
+            (true, _) => None,
+            (_, true) => {
+                Some(KeyVerdict::Hazard("a controller makes and deletes such objects".into()))
+            }
+            _ => Some(KeyVerdict::Replaced),
+        }
+    }
+
+    /// The keys with a verdict.
+    pub(super) fn keys_with(&self, verdict: &KeyVerdict) -> Vec<&'j [u8]> {
+        self.verdicts.iter().filter(|(_, own)| *own == verdict).map(|(key, _)| *key).collect()
     }
 }

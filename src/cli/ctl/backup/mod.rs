@@ -165,6 +165,12 @@ impl StageProgress {
         *state = (what, 0, bytes, Tick(0).plus_ms(1_000));
     }
 
+    /// No line follows until the next `begin`.
+    fn stop(&self) {
+        self.state.lock().unwrap_or_else(std::sync::PoisonError::into_inner).3 = Tick(u64::MAX);
+        self.with_line(|line| line.end());
+    }
+
     fn add(&self, bytes: u64) {
         let mut state = self.state.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let (what, done, all, due) = &mut *state;
