@@ -152,4 +152,14 @@ func TestUndeleteLogGoesOnAfterDamageAndGaps(t *testing.T) {
 	expectParts(t, string(said), ".segment: ", "are missing", "in-damage"+lastKnown, "in-gap"+lastKnown,
 		fmt.Sprintf("late  (before it: --revision %d)", late-1))
 	a.says("undelete", "in-gap", fmt.Sprint("--revision=", damaged-1), "--endpoints="+s.address, "--confirm")
+
+	// No full backup follows this hole.
+	putAndAwait(a, c, "k")
+	a.kill()
+	segments, _ = filepath.Glob(fmt.Sprintf("%s/*/*/%013d-*.segment", a.folder, late))
+	for _, segment := range segments {
+		must(t, os.Remove(segment))
+	}
+	said, _ = a.command("log", "--deletions").CombinedOutput()
+	expectParts(t, string(said), fmt.Sprintf("the segment from revision %d on is missing", late))
 }

@@ -6,9 +6,9 @@ use super::UndeleteError;
 use super::kube_object::KubeObject;
 use super::needs::ObjectPresence;
 use super::plan::{KeyVerdict, UndeleteJudge};
-use super::registry::{CLAIMS, DEFINITIONS, NODES, ObjectKey, SERVICES, printable};
+use super::registry::{CLAIMS, DEFINITIONS, NAMESPACES, NODES, ObjectKey, SERVICES, printable};
 use super::selection::KeySelection;
-use super::state::{CONTROLLERS_LEASE, holder_of};
+use super::state::{ArchivedKey, CONTROLLERS_LEASE, holder_of};
 
 /// The controllers get this time to delete an object again: usually, if the garbage collector may
 /// take an owner for absent, and if it also has to discover a resource, which it tries every 30 s.
@@ -52,6 +52,11 @@ pub(super) fn loss_by_replacement(key: ObjectKey<'_>) -> Option<&'static str> {
         ),
         _ => None,
     }
+}
+
+/// Whether a key is data that may have an owner which the command cannot see.
+fn hides_owner(key: ObjectKey<'_>, archived: &ArchivedKey) -> bool {
+    archived.is_encrypted && key.is_data() && !key.is_transient() && key.release_record().is_none()
 }
 
 /// Keys by the sentence that is said of them.
@@ -114,6 +119,15 @@ impl<'j> UndeleteJudge<'j> {
             warnings.add("this is not below --etcd-prefix, so nothing was checked", key);
         } else if archived.is_encrypted && [SERVICES, NODES, CLAIMS].contains(&it.resource) {
             warnings.add("this is encrypted. Another object may have its address or volume", key);
+        } else if archived.is_encrypted && it.is_custom() && archived.fate.was_updated {
+            warnings
+                .add("this is encrypted and has changed since. Finished work may run again", key);
+        } else if it.resource == NAMESPACES && !state.selection.has_all_of(it.name) {
+            let name = it.name.escape_debug();
+            warnings.add(
+                format!("only the listed objects come back. For all, use -n {name} alone"),
+                key,
+            );
         }
         let is_balancer = |it: &KubeObject<'_>| it.spec().get(4, "type").text() == "LoadBalancer";
         let effect = match it.resource {
@@ -143,13 +157,21 @@ impl<'j> UndeleteJudge<'j> {
 
     fn warn_of_skipped(&self, warnings: &mut Remarks<'j>) {
         let state = self.view.state;
-        let has_custom = self.verdicts.iter().any(|(key, verdict)| {
-            *verdict == KeyVerdict::Write && state.selection.registry.parse(key).is_custom()
-        });
+        let writes = self.keys_with(&KeyVerdict::Write);
+        let custom = writes.iter().filter(|key| state.selection.registry.parse(key).is_custom());
+        let first_deletion = custom.map(|key| state.keys[*key].fate.deleted).min();
         for (key, archived) in &state.keys {
             let it = state.selection.registry.parse(key);
             let text = match self.verdicts.get(&key[..]) {
                 Some(KeyVerdict::Taken) => loss_by_replacement(it),
+                Some(KeyVerdict::MaybeTerminating) if it.release_record().is_some() => Some(
+                    "this record is encrypted and has changed. If `helm history` says that the \
+                     release is uninstalled, set the record back with --overwrite",
+                ),
+                Some(KeyVerdict::MaybeTerminating) if it.resource == CLAIMS => Some(
+                    "this claim is encrypted and has changed. If kubectl says that it is \
+                     terminating, see \"First, keep the volumes\" in docs/undelete.md",
+                ),
                 Some(KeyVerdict::Terminating) if it.release_record().is_some() => Some(
                     "Helm takes this release for uninstalled. Set the record back with --overwrite",
                 ),
@@ -163,7 +185,10 @@ impl<'j> UndeleteJudge<'j> {
                 Some(KeyVerdict::Hazard(_)) if it.resource == CLAIMS => {
                     Some("this claim stays away, so a StatefulSet would create an empty one")
                 }
-                None if has_custom && archived.is_encrypted && archived.fate.deleted.is_some() => {
+                None if hides_owner(it, archived)
+                    && first_deletion.is_some_and(|first| archived.fate.deleted > first)
+                    && !archived.fate.came_back =>
+                {
                     Some(
                         "this was deleted too, and encryption hides its owner. If it belongs to \
                          the objects that come back, name it as well",
@@ -205,13 +230,20 @@ impl<'j> UndeleteJudge<'j> {
     fn foresee_collector(&mut self, forecast: &mut Forecast) -> Result<(), UndeleteError> {
         let (state, registry) = (self.view.state, &self.view.state.selection.registry);
         let returned = [KeyVerdict::Write, KeyVerdict::Back].map(|it| self.keys_with(&it)).concat();
-        let has_encrypted = returned.iter().any(|key| state.keys[*key].is_encrypted);
-        // Whether a key is an owner, and if so, whether it is known to own something lasting.
+        let hidden = state.keys.iter().filter(|(key, it)| hides_owner(registry.parse(key), it));
+        let last_hidden = hidden.filter_map(|(_, it)| it.fate.deleted).max();
+        // Whether a key is an owner, and if so, whether it is likely to own something lasting.
         let ownership = |key: &[u8]| {
             let (it, archived) = (registry.parse(key), &state.keys[key]);
-            let is_workload = archived.is_encrypted && WORKLOADS.contains(&it.resource);
             let known = archived.uid.and_then(|uid| state.owners.get(&uid)).copied();
-            known.or((is_workload || has_encrypted && it.is_custom()).then_some(false))
+            let has_hidden = last_hidden > archived.fate.deleted;
+            let guessed = match it.resource {
+                _ if it.is_custom() && has_hidden => Some(true),
+                "configmaps" if has_hidden => Some(false),
+                _ if !archived.is_encrypted => None,
+                resource => (it.is_custom() || WORKLOADS.contains(&resource)).then_some(false),
+            };
+            known.max(guessed)
         };
         let owners =
             Vec::from_iter(returned.iter().copied().filter(|key| ownership(key).is_some()));

@@ -6,7 +6,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::field::StoredField;
 use super::kube_object::{KubeObject, OwnerReference};
 use super::registry::{API_SERVICES, CLAIMS, DEFINITIONS, ENDPOINTS, NODES, SERVICES, VOLUMES};
-use super::registry::{ObjectKey, WEBHOOKS};
+use super::registry::{KubeRegistry, ObjectKey, WEBHOOKS};
 
 /// Controllers that are part of Kubernetes, and replace what they own. A Node owns static pods.
 const CONTROLLERS: [(&str, &str); 10] = [
@@ -21,8 +21,9 @@ const CONTROLLERS: [(&str, &str); 10] = [
     ("v1", "ReplicationController"),
     ("v1", "Service"),
 ];
-/// Fields of a status by which custom resources, such as workflows, say that they have ended.
-const END_TIMES: [&str; 3] = ["completionTime", "completionTimestamp", "finishedAt"];
+/// Fields of a status by which custom resources say that they have ended. The first two are those
+/// of workflows, which are deleted all the time.
+const END_TIMES: [&str; 4] = ["completionTime", "finishedAt", "completionTimestamp", "stoppedAt"];
 
 /// How far some work is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -39,6 +40,14 @@ pub(super) struct Prerequisite<'a> {
     /// Empty if any object of that name will do.
     pub(super) uid: &'a str,
     pub(super) consequence: &'static str,
+}
+
+impl Prerequisite<'_> {
+    /// What its absence means.
+    pub(super) fn absence(&self, registry: &KubeRegistry) -> String {
+        let name = registry.name(&registry.key(self.key));
+        format!("{name} is gone or was created again, so {}", self.consequence)
+    }
 }
 
 impl ObjectKey<'_> {
@@ -108,12 +117,12 @@ impl KubeObject<'_> {
     pub(super) fn is_spent(&self) -> bool {
         match self.key.resource {
             "jobs" | "pods" => self.progress().is_finished,
-            _ => self.key.is_custom() && self.has_end_time(),
+            _ => self.key.is_custom() && self.has_any_of(&END_TIMES[..2]),
         }
     }
 
-    fn has_end_time(&self) -> bool {
-        END_TIMES.iter().any(|name| self.status().get(0, name).is_set())
+    fn has_any_of(&self, fields: &[&str]) -> bool {
+        fields.iter().any(|name| self.status().get(0, name).is_set())
     }
 
     fn has_condition(&self, names: &[&str]) -> bool {
@@ -139,9 +148,9 @@ impl KubeObject<'_> {
             "pods" => (["Failed", "Succeeded"].contains(&phase), 0),
             VOLUMES => (phase == "Released" && self.is_reclaimed_by_deletion(), 0),
             _ if self.key.is_custom() => {
-                let has_succeeded = ["Completed", "Succeeded"].contains(&phase)
+                let has_succeeded = ["completed", "succeeded"].contains(&&phase.to_lowercase()[..])
                     || self.has_condition(&["Complete", "Succeeded"]);
-                (has_succeeded || self.has_end_time(), 0)
+                (has_succeeded || self.has_any_of(&END_TIMES), 0)
             }
             _ => (false, 0),
         };
@@ -150,6 +159,15 @@ impl KubeObject<'_> {
 
     fn is_reclaimed_by_deletion(&self) -> bool {
         ["Delete", "Recycle"].contains(&self.spec().get(5, "persistentVolumeReclaimPolicy").text())
+    }
+
+    /// Of a StatefulSet: whether going to it from another version deletes claims.
+    pub(super) fn deletes_claims_of(&self, other: &KubeObject<'_>) -> bool {
+        let replicas = |set: &KubeObject<'_>| set.spec().get(1, "replicas").number();
+        let policy = self.spec().get(10, "persistentVolumeClaimRetentionPolicy");
+        self.key.resource == "statefulsets"
+            && policy.get(2, "whenScaled").text() == "Delete"
+            && replicas(self) < replicas(other)
     }
 
     /// Of a volume: the claim for which it is reserved, and its UID.
@@ -191,6 +209,16 @@ impl KubeObject<'_> {
                 let bound = self.claim().filter(|(_, uid)| !uid.is_empty());
                 Vec::from_iter(bound.map(|(key, uid)| Prerequisite { key, uid, consequence }))
             }
+            DEFINITIONS => {
+                // The first form is that of the beta version, in which definitions are stored.
+                let conversion = self.spec().get(9, "conversion");
+                let clients = [
+                    conversion.get(2, "webhookClientConfig"),
+                    conversion.get(0, "webhook").get(0, "clientConfig"),
+                ];
+                let consequence = "the resource could not be listed, nor any namespace be deleted";
+                clients.map(|client| service(client.get(1, "service"), consequence)).into()
+            }
             API_SERVICES => {
                 vec![service(self.spec().get(1, "service"), "the discovery of APIs would fail")]
             }
@@ -231,6 +259,9 @@ impl KubeObject<'_> {
                 };
                 devices.filter(|it| !is_shared(it)).map(path).collect()
             }
+            "priorityclasses" if self.root().get(3, "globalDefault").is_true() => {
+                vec!["place as the default".to_owned()]
+            }
             DEFINITIONS => {
                 let what = format!("kind in {},", spec.get(1, "group").text());
                 described(&what, spec.get(3, "names").all(4, "kind")).collect()
@@ -253,7 +284,8 @@ impl KubeObject<'_> {
         all.extend(node_ports.map(|port| format!("node port {port}")));
         // Services may share an outer address, each with its own ports.
         let balancers = self.status().get(1, "loadBalancer").all(1, "ingress");
-        for ip in balancers.map(|it| it.get(1, "ip")).chain(spec.all(5, "externalIPs")) {
+        let balancers = balancers.flat_map(|it| [it.get(1, "ip"), it.get(2, "hostname")]);
+        for ip in balancers.chain(spec.all(5, "externalIPs")) {
             for port in ports() {
                 let (number, protocol) = (port.get(3, "port"), port.get(2, "protocol"));
                 let what = format!("{} port {} of", protocol.text(), number.number());

@@ -116,6 +116,10 @@ impl<'a> KubeObject<'a> {
             || self.key.release_record().is_some() && self.label("status").starts_with("uninstall")
     }
 
+    pub(super) fn finalizers(&self) -> impl Iterator<Item = &str> {
+        self.metadata().all(14, "finalizers").map(StoredField::text)
+    }
+
     pub(super) fn owners(&self) -> impl Iterator<Item = OwnerReference<'_>> {
         self.metadata().all(13, "ownerReferences").map(|owner| OwnerReference {
             api_version: owner.get(5, "apiVersion").text(),

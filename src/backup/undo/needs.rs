@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 
 use super::UndeleteError;
 use super::kube_object::{KubeObject, OwnerReference, UidHash};
+use super::live::ClusterView;
 use super::order::PlannedWrite;
 use super::plan::{KeyVerdict, UndeleteJudge};
+use super::readability::ANY_DEFINITION;
 use super::registry::ObjectKey;
 
 /// Whether an object is there after the undelete, from the worst to the best.
@@ -20,6 +22,30 @@ pub(super) enum ObjectPresence {
         is_untouched: bool,
     },
     Written(Vec<u8>),
+}
+
+/// Whether an object may have a UID. An empty one stands for any.
+fn fits(own: Option<UidHash>, uid: &str) -> bool {
+    uid.is_empty() || own.is_none_or(|own| own == UidHash::of(uid))
+}
+
+impl ClusterView<'_> {
+    /// Whether an object is there now.
+    pub(super) fn presence(
+        &mut self,
+        key: &[u8],
+        uid: &str,
+    ) -> Result<ObjectPresence, UndeleteError> {
+        Ok(match self.summary(key)? {
+            Some(live) if fits(live.uid, uid) && !live.is_being_deleted => {
+                ObjectPresence::Live { is_untouched: live.create_revision <= self.state.revision }
+            }
+            None if !self.has_resource(self.state.selection.registry.parse(key).resource)? => {
+                ObjectPresence::Unknown
+            }
+            _ => ObjectPresence::Gone,
+        })
+    }
 }
 
 impl<'j> UndeleteJudge<'j> {
@@ -46,27 +72,16 @@ impl<'j> UndeleteJudge<'j> {
         }
     }
 
-    /// An empty `uid` stands for any.
     pub(super) fn presence(
         &mut self,
         key: &[u8],
         uid: &str,
     ) -> Result<ObjectPresence, UndeleteError> {
-        let state = self.view.state;
-        let fits =
-            |own: Option<UidHash>| uid.is_empty() || own.is_none_or(|it| it == UidHash::of(uid));
-        if self.verdicts.get(key) == Some(&KeyVerdict::Write) && fits(state.keys[key].uid) {
-            return Ok(ObjectPresence::Written(key.to_vec()));
+        let is_written = self.verdicts.get(key) == Some(&KeyVerdict::Write);
+        match is_written && fits(self.view.state.keys[key].uid, uid) {
+            true => Ok(ObjectPresence::Written(key.to_vec())),
+            false => self.view.presence(key, uid),
         }
-        Ok(match self.view.summary(key)? {
-            Some(live) if fits(live.uid) && !live.is_being_deleted => {
-                ObjectPresence::Live { is_untouched: live.create_revision <= state.revision }
-            }
-            None if !self.view.has_resource(state.selection.registry.parse(key).resource)? => {
-                ObjectPresence::Unknown
-            }
-            _ => ObjectPresence::Gone,
-        })
     }
 
     /// Why Kubernetes would delete what comes back into a namespace.
@@ -102,22 +117,28 @@ impl<'j> UndeleteJudge<'j> {
             if let Some(why) = self.termination(it.namespace)? {
                 return Ok(Some(why));
             } else if self.presence(&namespace, "")? == ObjectPresence::Gone {
-                let name = it.namespace.escape_debug();
-                return Ok(Some(format!(
-                    "its namespace is gone: undelete that with --namespace {name}"
-                )));
+                let advice = format!("--namespace {}", it.namespace.escape_debug());
+                return Ok(Some(self.without("namespace", &namespace, &advice)));
             }
         }
         let Some(definition) = registry.definition_of(it.resource) else { return Ok(None) };
         match self.presence(&definition, "")? {
             ObjectPresence::Gone => {
-                let name = registry.parse(&definition).name.escape_debug();
-                return Ok(Some(format!("its definition is gone: undelete crd/{name} instead")));
+                let advice = format!("crd/{}", registry.parse(&definition).name.escape_debug());
+                return Ok(Some(self.without("definition", &definition, &advice)));
             }
             ObjectPresence::Written(key) => write.follows.push(key),
             ObjectPresence::Unknown | ObjectPresence::Live { .. } => {}
         }
         Ok(None)
+    }
+
+    /// The reason for an object whose parent is gone. `words` would select that.
+    fn without(&self, parent: &str, key: &[u8], words: &str) -> String {
+        match self.verdicts.contains_key(key) {
+            true => format!("its {parent} is left alone"),
+            false => format!("its {parent} is gone: undelete that with {words}"),
+        }
     }
 
     /// The verdict for an object that lacks its owners or a prerequisite.
@@ -153,13 +174,13 @@ impl<'j> UndeleteJudge<'j> {
                 owner.escape_debug()
             ));
         }
-        for needed in object.prerequisites() {
-            let other = registry.key(needed.key);
-            presences.push(self.presence(&other, needed.uid)?);
+        // A custom resource needs the webhook of its definition.
+        let definition = self.view.definition(object.key.resource)?.to_vec();
+        let definition = KubeObject::read(ANY_DEFINITION, &definition);
+        for needed in definition.iter().chain([&object]).flat_map(KubeObject::prerequisites) {
+            presences.push(self.presence(&registry.key(needed.key), needed.uid)?);
             if presences.last() == Some(&ObjectPresence::Gone) {
-                let name = registry.name(&other);
-                hazard =
-                    Some(format!("{name} is gone or was created again, so {}", needed.consequence));
+                hazard = Some(needed.absence(registry));
             }
         }
         write.needs.extend(presences.into_iter().filter_map(|presence| match presence {

@@ -3,6 +3,7 @@
 use super::forecast::WAIT_MS;
 use super::kube_object::{KubeObject, is_encrypted};
 use super::live::ClusterView;
+use super::needs::ObjectPresence;
 use super::readability::Readability;
 use super::registry::{CLAIMS, DEFINITIONS, NAMESPACES, NODES, VOLUMES, printable};
 use super::writing::has_stayed;
@@ -63,7 +64,7 @@ impl OverwritePlan {
                     format!("{name} is being deleted. What its controller has removed stays away")
                 }));
             }
-            None if live.create_revision != archived.create_revision => {
+            None if archived.is_held_by(&live) != Some(true) => {
                 return Err(refusal("it was created again since, so it may be another object"));
             }
             None => {
@@ -76,8 +77,13 @@ impl OverwritePlan {
             }
         }
         let is_object = then.is_some() || is_encrypted(&value);
+        let mut view = ClusterView::new(state, cluster);
+        for needed in then.iter().flat_map(KubeObject::prerequisites) {
+            let presence = view.presence(&registry.key(needed.key), needed.uid)?;
+            hazards.extend((presence == ObjectPresence::Gone).then(|| needed.absence(registry)));
+        }
         if it.is_kubernetes() {
-            match ClusterView::new(state, cluster).readability(it, &value)? {
+            match view.readability(it, &value)? {
                 Readability::Readable => {}
                 Readability::Doubtful(why) => {
                     warnings.push(format!("the API server may be unable to read {name}: {why}"));
@@ -154,6 +160,12 @@ fn hazard(then: &KubeObject<'_>, now: &KubeObject<'_>) -> Option<&'static str> {
         Some("it has run since, and would repeat that")
     } else if then.owner_uids().iter().any(|owner| !owners.contains(owner)) {
         Some("it had another owner, so the garbage collector may delete it")
+    } else if !now.is_being_deleted()
+        && now.finalizers().any(|it| !then.finalizers().any(|own| own == it))
+    {
+        Some("it would lose a finalizer, so its controller may never clean up")
+    } else if then.deletes_claims_of(now) {
+        Some("it had fewer replicas, and Kubernetes would delete the claims of the others")
     } else {
         None
     }

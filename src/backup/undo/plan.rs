@@ -46,6 +46,8 @@ pub(super) enum KeyVerdict {
     Taken,
     /// The object exists, but its deletion has begun.
     Terminating,
+    /// The object exists, and encryption hides how it has changed since.
+    MaybeTerminating,
     Impossible(String),
     /// `--force` overrides this.
     Hazard(String),
@@ -102,17 +104,20 @@ impl UndeletePlan {
         for (key, verdict) in verdicts {
             let (it, fate) = (state.selection.registry.parse(key), state.keys[key].fate);
             let is_named = state.selection.names(key);
-            was_run |= [KeyVerdict::Back, KeyVerdict::MaybeBack].contains(&verdict)
-                || fate.came_back && fate.has_finished;
+            was_run |= verdict == KeyVerdict::Back || fate.came_back && fate.has_finished;
             self.has_hazards |= matches!(verdict, KeyVerdict::Hazard(_));
             let why = match verdict {
                 KeyVerdict::Leased if is_named => "it had a lease".to_owned(),
                 KeyVerdict::MaybeBack => "it exists, and may be the old object or a new one".into(),
+                KeyVerdict::MaybeTerminating if is_named => {
+                    "it exists, but is encrypted and has changed, so it may be terminating".into()
+                }
                 KeyVerdict::Taken => "it was created again since".to_owned(),
                 KeyVerdict::Terminating => "it still exists, but is being deleted".to_owned(),
                 KeyVerdict::Impossible(why) | KeyVerdict::Hazard(why) => why,
                 counted => {
-                    self.present += usize::from(counted == KeyVerdict::Present);
+                    let present = [KeyVerdict::Present, KeyVerdict::MaybeTerminating];
+                    self.present += usize::from(present.contains(&counted));
                     self.back += usize::from(counted == KeyVerdict::Back);
                     self.leased += usize::from(counted == KeyVerdict::Leased);
                     if counted == KeyVerdict::Replaced {
@@ -155,10 +160,11 @@ impl<'j> UndeleteJudge<'j> {
             let (verdict, it) = (self.judge(key)?, registry.parse(key));
             let returns =
                 [KeyVerdict::Write, KeyVerdict::Back, KeyVerdict::MaybeBack].contains(&verdict);
-            let is_written = verdict == KeyVerdict::Write;
+            // A definition that was applied again still lacks its resources.
+            let was_deleted = returns || verdict == KeyVerdict::Taken;
             self.verdicts.insert(key, verdict);
             let mut more = Vec::new();
-            if let Some(resource) = defined_resource(it).filter(|_| returns) {
+            if let Some(resource) = defined_resource(it).filter(|_| was_deleted) {
                 let folder = registry.folder(&resource);
                 let keys = state.keys.range(folder.clone()..).map(|(key, _)| &key[..]);
                 more.extend(keys.take_while(|key| key.starts_with(&folder)));
@@ -166,9 +172,9 @@ impl<'j> UndeleteJudge<'j> {
             let owned = state.keys[key].uid.and_then(|uid| dependents.get(&uid));
             more.extend(owned.into_iter().flatten().filter(|_| has_dependents && returns));
             // An object needs its namespace, and a new namespace would get an empty account.
-            if is_written && state.selection.namespaces().contains(&it.namespace) {
+            if returns && state.selection.namespaces().contains(&it.namespace) {
                 more.extend(archived(registry.key(ObjectKey::of_namespace(it.namespace))));
-            } else if is_written && by_name && it.resource == NAMESPACES {
+            } else if returns && by_name && it.resource == NAMESPACES {
                 let account =
                     ObjectKey { resource: "serviceaccounts", namespace: it.name, name: "default" };
                 more.extend(archived(registry.key(account)));
@@ -219,12 +225,18 @@ impl<'j> UndeleteJudge<'j> {
             Some((now, _)) if now.is_being_deleted() && live.value != value => {
                 KeyVerdict::Terminating
             }
+            None if is_untouched && archived.is_encrypted && live.value != value => {
+                KeyVerdict::MaybeTerminating
+            }
             _ if is_untouched => KeyVerdict::Present,
             Some(_) => KeyVerdict::Back,
-            None if live.value == value => KeyVerdict::Back,
-            // An earlier run may have written it, and a controller may have updated it since.
-            None if live.version > 1 && archived.uid.is_none() => KeyVerdict::MaybeBack,
-            None => KeyVerdict::Taken,
+            None => match archived.is_held_by(live) {
+                Some(true) => KeyVerdict::Back,
+                _ if live.value == value => KeyVerdict::Back,
+                // An earlier run may have written it, and a controller may have updated it since.
+                None if live.version > 1 => KeyVerdict::MaybeBack,
+                _ => KeyVerdict::Taken,
+            },
         }
     }
 

@@ -11,6 +11,9 @@ use super::registry::{API_SERVICES, DEFINITIONS, ObjectKey, printable};
 
 /// Bytes in which the name of an encryption key is looked for.
 const PREFIX_BYTES_MAX: usize = 256;
+/// A key with which a definition is read.
+pub(super) const ANY_DEFINITION: ObjectKey<'static> =
+    ObjectKey { resource: DEFINITIONS, namespace: "", name: "" };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Readability {
@@ -101,10 +104,8 @@ impl ClusterView<'_> {
             EncodingEvidence::OnlyOthers => {
                 Readability::Unreadable(format!("{it_is}, and none of the live {plural} is"))
             }
-            // Every cluster has ConfigMaps. If those are encrypted, all resources may be.
             EncodingEvidence::None
-                if *encoding == ValueEncoding::Plain
-                    && self.evidence("configmaps", encoding)? != EncodingEvidence::OnlyOthers =>
+                if *encoding == ValueEncoding::Plain && !self.may_be_encrypted(resource)? =>
             {
                 Readability::Readable
             }
@@ -112,6 +113,19 @@ impl ClusterView<'_> {
                 Readability::Doubtful(format!("{it_is}, and there are no {plural} to compare with"))
             }
         })
+    }
+
+    /// Whether the API server may take only encrypted values of a resource that has none now. If it
+    /// encrypts anything, that includes Secrets or ConfigMaps.
+    fn may_be_encrypted(&mut self, resource: &str) -> Result<bool, UndeleteError> {
+        let mut may_be = resource == "secrets";
+        for usual in ["secrets", "configmaps"] {
+            self.cluster.scan(&self.state.selection.registry.folder(usual), &mut |live| {
+                may_be |= is_encrypted(&live.value);
+                Break(())
+            })?;
+        }
+        Ok(may_be)
     }
 
     fn evidence(
@@ -136,16 +150,19 @@ impl ClusterView<'_> {
         Ok(best)
     }
 
-    /// Compares a custom resource with its live definition, or else with the archived one.
-    fn fits_definition(&mut self, object: &KubeObject<'_>) -> Result<Readability, UndeleteError> {
-        let (registry, resource) = (&self.state.selection.registry, object.key.resource);
-        let key = registry.definition_of(resource).expect("it is a custom resource");
-        if !self.definitions.contains_key(resource) {
+    /// The live definition of a custom resource, or else the archived one. Empty if there is none.
+    pub(super) fn definition(&mut self, resource: &str) -> Result<&[u8], UndeleteError> {
+        let key = self.state.selection.registry.definition_of(resource);
+        if let Some(key) = key.filter(|_| !self.definitions.contains_key(resource)) {
             let live = self.cluster.get(&key)?.map(|live| Ok(live.value));
             let value = live.unwrap_or_else(|| self.state.value(&key))?;
             self.definitions.insert(resource.to_owned(), value);
         }
-        let definition = KubeObject::read(registry.parse(&key), &self.definitions[resource]);
+        Ok(self.definitions.get(resource).map_or(&[], Vec::as_slice))
+    }
+
+    fn fits_definition(&mut self, object: &KubeObject<'_>) -> Result<Readability, UndeleteError> {
+        let definition = KubeObject::read(ANY_DEFINITION, self.definition(object.key.resource)?);
         Ok(definition.map_or(Readability::Readable, |definition| fit(object, &definition)))
     }
 }

@@ -27,6 +27,19 @@ const IRREGULAR: [(&str, &str); 7] = [
     ("replicationcontrollers", "controllers"),
     ("services", SERVICES),
 ];
+/// What kubectl means by `all`.
+const ALL: [&str; 10] = [
+    "controllers",
+    "cronjobs",
+    "daemonsets",
+    "deployments",
+    "horizontalpodautoscalers",
+    "jobs",
+    "pods",
+    "replicasets",
+    SERVICES,
+    "statefulsets",
+];
 /// Built-in resources with their short names. A custom resource of such a name needs its group.
 const WELL_KNOWN: [(&str, &[&str]); 29] = [
     ("certificatesigningrequests", &["csr"]),
@@ -156,6 +169,13 @@ impl KubeRegistry {
     /// Whether kubectl takes a word for a resource, such as `svc` or `widget.example.com`.
     pub(super) fn is_called(&self, resource: &str, word: &str) -> bool {
         let (name, group) = word.split_once('.').unwrap_or((word, ""));
+        // A version may precede the group.
+        let (version, rest) = group.split_once('.').unwrap_or((group, ""));
+        let is_version = matches!(version.as_bytes(), [b'v', b'0'..=b'9', ..]);
+        let group = if is_version { rest } else { group };
+        if word == "all" {
+            return ALL.contains(&resource);
+        }
         let is_own = |plural: &str| name == plural || name == singular(plural);
         let known =
             WELL_KNOWN.iter().find(|(plural, short)| is_own(plural) || short.contains(&name));

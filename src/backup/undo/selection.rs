@@ -1,5 +1,7 @@
 //! The keys that a command is about: a key, a prefix, or objects as kubectl names them.
 
+use std::fmt;
+
 use super::registry::{DEFINITIONS, KubeRegistry, NAMESPACES, ObjectKey, printable};
 
 /// What the command line says beside its words.
@@ -47,7 +49,7 @@ pub(super) enum NamespaceScope {
 }
 
 /// `KIND` or `KIND/NAME`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ObjectPattern {
     pub(super) kind: String,
     pub(super) name: Option<String>,
@@ -83,6 +85,13 @@ impl ObjectPattern {
 
     pub(super) fn matches(&self, registry: &KubeRegistry, it: ObjectKey<'_>) -> bool {
         self.has_name(it.name) && it.is_kubernetes() && registry.is_called(it.resource, &self.kind)
+    }
+}
+
+impl fmt::Display for ObjectPattern {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.kind.escape_debug())?;
+        self.name.iter().try_for_each(|name| write!(f, "/{}", name.escape_debug()))
     }
 }
 
@@ -171,6 +180,17 @@ impl KeySelection {
                 || self.registry.definition_of(it.resource).is_some_and(is_defined))
     }
 
+    /// Whether all objects of a namespace are selected, as one of no real kind then is.
+    pub(super) fn has_all_of(&self, namespace: &str) -> bool {
+        self.has(&self.registry.key(ObjectKey { resource: "-", namespace, name: "-" }))
+    }
+
+    /// Whether a key is selected because of one of the patterns.
+    pub(super) fn is_matched(&self, pattern: &ObjectPattern, key: &[u8]) -> bool {
+        let KeyChoice::Objects(objects) = &self.choice else { return false };
+        objects.matching(&self.registry, self.registry.parse(key)).any(|own| own == pattern)
+    }
+
     /// Whether the operator has named this very key.
     pub(super) fn names(&self, key: &[u8]) -> bool {
         match &self.choice {
@@ -246,12 +266,14 @@ impl KeySelection {
         }
     }
 
+    /// Whether the command line has a key or a prefix.
+    pub(super) fn has_key(&self) -> bool {
+        matches!(&self.choice, KeyChoice::Key(own) | KeyChoice::Prefix(own) if !own.is_empty())
+    }
+
     /// A key in the operator's terms: as a key if the command line has one, and else by its name.
     #[must_use]
     pub fn label(&self, key: &[u8]) -> String {
-        match &self.choice {
-            KeyChoice::Key(own) | KeyChoice::Prefix(own) if !own.is_empty() => printable(key),
-            _ => self.registry.name(key),
-        }
+        if self.has_key() { printable(key) } else { self.registry.name(key) }
     }
 }

@@ -4,12 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use super::hints::SelectionHints;
 use super::kinds::WorkProgress;
 use super::kube_object::{KubeObject, UidHash, is_encrypted};
 use super::registry::{DEFINITIONS, NAMESPACES, ObjectKey, printable};
 use super::selection::ObjectPattern;
-use super::{KeySelection, UndeleteError};
+use super::{KeySelection, LiveKey, UndeleteError};
 use crate::backup::replay::ReplayVisitor;
 use crate::backup::restore::Restoration;
 use crate::backup::{ArchiveError, ArchiveFault, ArchiveReader, Catalog, Object, Plan};
@@ -32,6 +34,7 @@ pub(super) struct ArchivedKey {
     pub(super) owners: Vec<UidHash>,
     pub(super) progress: WorkProgress,
     pub(super) fate: KeyFate,
+    value_hash: u64,
     /// The offset and the length of its value.
     pub(super) place: (u64, usize),
 }
@@ -46,8 +49,17 @@ pub(super) struct KeyFate {
     pub(super) deleted: Option<i64>,
     /// An earlier undelete has written it.
     pub(super) came_back: bool,
-    /// Another object has the key.
-    is_replaced: bool,
+    /// The revision at which its key was last created, and whether it got another object then.
+    recreated: Option<(i64, bool)>,
+}
+
+impl ArchivedKey {
+    /// Whether a live key holds this object, as far as revisions tell.
+    pub(super) fn is_held_by(&self, live: &LiveKey) -> Option<bool> {
+        let recreated =
+            self.fate.recreated.filter(|(revision, _)| *revision == live.create_revision);
+        (live.create_revision == self.create_revision).then_some(true).or(recreated.map(|it| !it.1))
+    }
 }
 
 /// The selected keys, and those that the decision about them may need.
@@ -179,6 +191,7 @@ impl SelectedState {
             owners: object.iter().flat_map(KubeObject::owner_uids).collect(),
             progress: object.as_ref().map(KubeObject::progress).unwrap_or_default(),
             fate: KeyFate::default(),
+            value_hash: xxh3_64(value),
             place: (self.bytes, value.len()),
         };
         self.keys.insert(key.to_vec(), archived);
@@ -204,14 +217,14 @@ impl SelectedState {
 
     pub(super) fn add_later(&mut self, record: &Record) {
         let object = self.observe(record, self.keys.contains_key(record.key()));
-        let Some(ArchivedKey { fate, uid, progress, .. }) = self.keys.get_mut(record.key()) else {
-            return;
-        };
-        if !record.is_tombstone() {
-            let now = object.as_ref().map(KubeObject::uid);
-            fate.is_replaced = now.zip(*uid).is_some_and(|(now, then)| now != then);
+        let Some(archived) = self.keys.get_mut(record.key()) else { return };
+        let ArchivedKey { fate, uid, value_hash, progress, .. } = archived;
+        if record.version == 1 {
+            let has_uid = uid.is_some() && *uid == object.as_ref().map(KubeObject::uid);
+            let is_other = !has_uid && xxh3_64(record.value()) != *value_hash;
+            fate.recreated = Some((record.revision.0, is_other));
         }
-        if fate.is_replaced {
+        if fate.recreated.is_some_and(|(_, is_other)| is_other) {
             return;
         } else if record.is_tombstone() {
             fate.deleted = Some(record.revision.0);
@@ -240,12 +253,21 @@ impl SelectedState {
     pub(super) fn selected(&self) -> Result<Vec<&[u8]>, UndeleteError> {
         let keys = self.keys.keys().map(Vec::as_slice).filter(|key| self.selection.has(key));
         let keys = Vec::from_iter(keys);
-        if !keys.is_empty() {
-            return Ok(keys);
-        }
+        let (selection, revision) = (&self.selection, self.revision);
+        let is_missing = |pattern: &&ObjectPattern| match pattern.name {
+            Some(_) => !keys.iter().any(|key| selection.is_matched(pattern, key)),
+            None => {
+                !self.resources.iter().any(|it| selection.registry.is_called(it, &pattern.kind))
+            }
+        };
+        let mut patterns = selection.patterns().iter().filter(|_| selection.patterns().len() > 1);
+        let what = match patterns.find(is_missing) {
+            Some(pattern) => pattern.to_string(),
+            None if keys.is_empty() => "that".to_owned(),
+            None => return Ok(keys),
+        };
         let mut lines = vec![format!(
-            "that did not exist at revision {}: `backup log` shows its changes",
-            self.revision
+            "{what} did not exist at revision {revision}: `backup log` shows its changes"
         )];
         lines.extend(self.hints.texts(&self.selection));
         Err(UndeleteError::Failed(lines.join("\n")))

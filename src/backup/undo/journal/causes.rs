@@ -7,18 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::lines::{ChangeKind, Suggestion};
+use super::releases::Uninstallations;
 use crate::backup::undo::kube_object::{KubeObject, UidHash, is_encrypted};
 use crate::backup::undo::registry::{CLAIMS, DEFINITIONS, KubeRegistry, NAMESPACES, ObjectKey};
+use crate::backup::undo::registry::{SERVICES, VOLUMES};
 use crate::backup::{TimeMark, Timeline};
 use crate::base::record::Record;
 
 /// So long after an update of an encrypted object, that update may have begun its deletion.
 const SUSPICION_MS: u64 = 600_000;
-/// So long after Helm's mark, the objects of a release are taken to go because of it.
-const UNINSTALL_MS: u64 = 3_600_000;
-/// Helm creates the record of a release, and updates it when it is deployed. If no newer record
-/// exists, the next update begins the uninstallation.
-const UNINSTALLING_VERSION: i64 = 3;
+/// Encrypted objects of these resources often have finalizers, so there is no such limit.
+const FINALIZED: [&str; 4] = ["ingress", "jobs", SERVICES, VOLUMES];
 
 /// The beginning of a deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,8 +70,9 @@ pub(super) struct DeletionCauses {
     owners: BTreeSet<UidHash>,
     /// Those of them that are or were being deleted, and whether that is routine.
     ending: BTreeMap<UidHash, (Onset, bool)>,
-    /// The releases that are being uninstalled, each until a time.
-    releases: BTreeMap<(String, String), (Onset, u64)>,
+    /// The objects that exist and can be read.
+    alive: BTreeSet<UidHash>,
+    releases: Uninstallations,
 }
 
 /// Whether Kubernetes always begins to delete such an object with an update.
@@ -83,13 +83,13 @@ fn is_deleted_in_steps(it: ObjectKey<'_>) -> bool {
 impl DeletionCauses {
     /// For the keys of a base with this mark.
     pub(super) fn new(timeline: Timeline, reached: TimeMark) -> DeletionCauses {
-        let (keys, owners, ending, releases) = Default::default();
-        DeletionCauses { timeline, reached, keys, owners, ending, releases }
+        let (keys, owners, ending, alive, releases) = Default::default();
+        DeletionCauses { timeline, reached, keys, owners, ending, alive, releases }
     }
 
     /// Takes a record of the base.
     pub(super) fn load(&mut self, registry: &mut KubeRegistry, record: &Record) {
-        let earlier = self.keys.remove(record.key());
+        let earlier = self.forget(record.key());
         if !record.is_tombstone() {
             let mut tracked = self.track(registry, record, earlier.as_ref());
             // The base does not say when the update was.
@@ -104,22 +104,31 @@ impl DeletionCauses {
         registry: &KubeRegistry,
         earlier: Option<&DeletionCauses>,
     ) -> Vec<ExplainedChange> {
-        let is_same = |old: &TrackedKey, new: &TrackedKey| old.uid == new.uid;
         let mut changes = Vec::new();
-        for (earlier, (key, old)) in
-            earlier.iter().flat_map(|it| it.keys.iter().map(move |key| (it, key)))
-        {
-            let kind = match self.keys.get(key).filter(|new| is_same(old, new)) {
-                None => ChangeKind::Deleted,
-                Some(new) if new.is_terminating => ChangeKind::Terminating,
-                Some(_) => continue,
+        let old_keys = earlier.iter().flat_map(|it| it.keys.iter().map(move |key| (it, key)));
+        for (earlier, (key, old)) in old_keys {
+            let is_same = |new: &&TrackedKey| {
+                old.uid == new.uid && (old.uid.is_some() || old.created == new.created)
             };
             let suggestion = Suggestion::LastKnown(earlier.timeline, earlier.reached.revision);
             let unseen = Onset { revision: self.reached.revision, suggestion, root: key.clone() };
+            let kind = match self.keys.get(key).filter(is_same) {
+                None => ChangeKind::Deleted,
+                Some(new) if new.is_terminating => ChangeKind::Terminating,
+                Some(new) => {
+                    let is_updated = new.specified != old.specified || old.onset.is_some();
+                    if is_updated && new.is_encrypted && is_deleted_in_steps(registry.parse(key)) {
+                        let suggestion = Suggestion::Encrypted;
+                        self.begin_deletion(registry, key, Onset { suggestion, ..unseen });
+                    }
+                    continue;
+                }
+            };
             let (cause, is_routine) = earlier.cause(registry, key, old);
             let onset = cause.unwrap_or(unseen);
-            if kind == ChangeKind::Terminating {
-                self.begin_deletion(registry, key, onset.clone());
+            match kind {
+                ChangeKind::Terminating => self.begin_deletion(registry, key, onset.clone()),
+                _ => self.end_owner(old.uid, &onset, is_routine),
             }
             changes.extend((kind == ChangeKind::Deleted || !old.is_terminating).then(|| {
                 ExplainedChange {
@@ -154,54 +163,54 @@ impl DeletionCauses {
         record: &Record,
     ) -> ExplainedChange {
         let (key, revision) = (Bytes::copy_from_slice(record.key()), record.revision.0);
-        let (it, earlier) = (registry.parse(record.key()), self.keys.remove(&key));
+        let earlier = self.forget(&key);
         let was_terminating = earlier.as_ref().is_some_and(|it| it.is_terminating);
+        let is_routine = registry.parse(&key).is_transient();
         let tracked = match record.is_tombstone() {
-            true => earlier
-                .unwrap_or(TrackedKey { is_routine: it.is_transient(), ..Default::default() }),
+            true => earlier.unwrap_or(TrackedKey { is_routine, ..TrackedKey::default() }),
             false => self.track(registry, record, earlier.as_ref()),
         };
-        let own = |suggestion| Onset { revision, suggestion, root: key.clone() };
-        let exact = own(Suggestion::Exact(self.timeline, revision - 1));
-        let is_suspect = tracked.suspect_until_ms > self.reached.time_ms;
         let may_end = record.is_tombstone() || tracked.is_terminating || tracked.is_encrypted;
         let (cause, is_routine) =
             if may_end { self.cause(registry, &key, &tracked) } else { (None, false) };
-        let (uid, specified, is_terminating) =
-            (tracked.uid, tracked.specified, tracked.is_terminating);
-        let is_uninstalled = tracked.is_encrypted && record.version >= UNINSTALLING_VERSION;
-        if !is_terminating || record.is_tombstone() {
-            self.releases.retain(|_, (onset, _)| onset.root != key);
-        }
+        let (it, now_ms) = (registry.parse(&key), self.reached.time_ms);
+        let own = |suggestion| Onset { revision, suggestion, root: key.clone() };
+        let exact = own(Suggestion::Exact(self.timeline, revision - 1));
+        let doubt = self.doubt(registry, it, &tracked).map(own);
+        let TrackedKey { uid, specified, is_terminating, is_encrypted, .. } = tracked;
         if !record.is_tombstone() {
             self.keep(registry, key.clone(), tracked);
         }
         let (kind, onset) = if record.is_tombstone() {
-            let onset =
-                cause.unwrap_or(if is_suspect { own(Suggestion::Encrypted) } else { exact });
+            let onset = cause.or(doubt).unwrap_or(exact);
             self.end_owner(uid, &onset, is_routine);
+            self.releases.end(it, &key);
             (ChangeKind::Deleted, Some(onset))
         } else if is_terminating && !was_terminating {
-            let onset = cause.unwrap_or(exact);
+            let onset = cause.or(doubt).unwrap_or(exact);
             self.begin_deletion(registry, &key, onset.clone());
             (ChangeKind::Terminating, Some(onset))
-        } else if is_suspect && is_deleted_in_steps(it) {
-            self.begin_deletion(
-                registry,
-                &key,
-                cause.clone().unwrap_or(own(Suggestion::Encrypted)),
-            );
+        } else if record.version == 1 {
+            self.releases.install(it, now_ms);
+            (ChangeKind::Created, None)
+        } else if is_encrypted && self.is_newest_record(registry, it) {
+            self.releases.suspect(it, record.version, &exact, now_ms);
+            (ChangeKind::Updated, Some(exact))
+        } else if let Some(doubt) = doubt.filter(|_| is_encrypted) {
+            if is_deleted_in_steps(it) {
+                self.begin_deletion(registry, &key, cause.clone().unwrap_or(doubt));
+            }
             (
                 ChangeKind::Updated,
                 Some(cause.filter(|it| it.suggestion.is_exact()).unwrap_or(exact)),
             )
         } else {
-            if is_uninstalled && self.is_newest_record(registry, it) {
-                self.begin_uninstall(it, exact, SUSPICION_MS);
+            if !is_terminating {
+                self.releases.end(it, &key);
             }
-            (if record.version == 1 { ChangeKind::Created } else { ChangeKind::Updated }, None)
+            (ChangeKind::Updated, None)
         };
-        let value_bytes = record.value().len();
+        let (value_bytes, is_in_gap) = (record.value().len(), false);
         ExplainedChange {
             key,
             revision,
@@ -210,7 +219,27 @@ impl DeletionCauses {
             onset,
             is_routine,
             specified,
-            is_in_gap: false,
+            is_in_gap,
+        }
+    }
+
+    /// Why the deletion of a key may have begun with something that was not seen.
+    fn doubt(
+        &self,
+        registry: &KubeRegistry,
+        it: ObjectKey<'_>,
+        tracked: &TrackedKey,
+    ) -> Option<Suggestion> {
+        let is_orphan = !tracked.owners.is_empty()
+            && !tracked.owners.iter().any(|uid| self.alive.contains(uid));
+        // A second store has neither namespaces nor owners.
+        let has_namespace =
+            || self.keys.contains_key(&registry.key(ObjectKey::of_namespace(it.namespace))[..]);
+        if tracked.suspect_until_ms > self.reached.time_ms {
+            Some(Suggestion::Encrypted)
+        } else {
+            (is_orphan && (it.namespace.is_empty() || has_namespace()))
+                .then_some(Suggestion::OwnerUnseen)
         }
     }
 
@@ -224,7 +253,12 @@ impl DeletionCauses {
         let it = registry.parse(record.key());
         let is_encrypted = is_encrypted(record.value());
         let suspect_until_ms = match is_encrypted && record.version > 1 {
-            true if is_deleted_in_steps(it) => u64::MAX,
+            true if is_deleted_in_steps(it)
+                || it.is_custom()
+                || FINALIZED.contains(&it.resource) =>
+            {
+                u64::MAX
+            }
             // Secrets and ConfigMaps hardly ever have finalizers.
             true if !it.is_data() => self.reached.time_ms + SUSPICION_MS,
             _ => 0,
@@ -273,8 +307,15 @@ impl DeletionCauses {
     fn keep(&mut self, registry: &KubeRegistry, key: Bytes, tracked: TrackedKey) {
         // They may be most of the store, and there is nothing to know about them.
         if registry.parse(&key).resource != "events" {
+            self.alive.extend(tracked.uid);
             self.keys.insert(key, tracked);
         }
+    }
+
+    fn forget(&mut self, key: &[u8]) -> Option<TrackedKey> {
+        let tracked = self.keys.remove(key)?;
+        tracked.uid.inspect(|uid| _ = self.alive.remove(uid));
+        Some(tracked)
     }
 
     fn begin_deletion(&mut self, registry: &KubeRegistry, key: &[u8], onset: Onset) {
@@ -282,19 +323,12 @@ impl DeletionCauses {
         tracked.onset = Some(Box::new(onset.clone()));
         let (uid, is_routine) = (tracked.uid, tracked.is_routine);
         self.end_owner(uid, &onset, is_routine);
-        self.begin_uninstall(registry.parse(key), onset, UNINSTALL_MS);
+        self.releases.begin(registry.parse(key), onset, self.reached.time_ms);
     }
 
     fn end_owner(&mut self, uid: Option<UidHash>, onset: &Onset, is_routine: bool) {
         if let Some(uid) = uid.filter(|uid| self.owners.contains(uid)) {
             self.ending.insert(uid, (onset.clone(), is_routine));
-        }
-    }
-
-    fn begin_uninstall(&mut self, record: ObjectKey<'_>, onset: Onset, ms: u64) {
-        if let Some((name, _)) = record.release_record() {
-            let release = (record.namespace.to_owned(), name.to_owned());
-            self.releases.insert(release, (onset, self.reached.time_ms + ms));
         }
     }
 
@@ -321,18 +355,19 @@ impl DeletionCauses {
             (!it.namespace.is_empty()).then(|| registry.key(ObjectKey::of_namespace(it.namespace)));
         let parents = namespace.into_iter().chain(registry.definition_of(it.resource));
         let parents = parents.filter_map(|key| self.keys.get(&key[..])?.onset.as_deref());
-        let releases = self.releases.iter().filter(|(release, (_, until_ms))| {
-            let is_part = match &tracked.release {
-                Some(own) => **own == **release,
-                None => tracked.is_encrypted && release.0 == it.namespace,
-            };
-            is_part && *until_ms > self.reached.time_ms
+        // Encryption hides the release of an object. One that has changed since is no part of it.
+        let own = tracked.release.as_deref().map(|(namespace, name)| (&namespace[..], &name[..]));
+        let release = own.or(tracked.is_encrypted.then_some((it.namespace, "")));
+        let releases = release.into_iter().flat_map(|(namespace, name)| {
+            self.releases.onsets(namespace, name, self.reached.time_ms)
         });
+        let releases = releases
+            .filter(|onset| tracked.specified <= onset.revision || it.release_record().is_some());
         // The garbage collector waits for the last owner.
         let owners: Option<Vec<_>> =
             tracked.owners.iter().map(|uid| self.ending.get(uid)).collect();
         let owner = owners.into_iter().flatten().max_by_key(|(onset, _)| onset.revision);
-        let others = parents.chain(releases.map(|(_, (onset, _))| onset));
+        let others = parents.chain(releases);
         // An object that was created later has not gone with that deletion.
         let others = others.filter(|onset| tracked.created <= onset.revision);
         let onsets =
@@ -341,8 +376,7 @@ impl DeletionCauses {
         let is_pruned = onset.is_none()
             && it.release_record().is_some()
             && !self.is_newest_record(registry, it);
-        let is_routine =
-            tracked.is_routine || is_pruned || owner.is_some_and(|(_, is_routine)| *is_routine);
-        (onset, is_routine)
+        let follows_routine = !it.is_data() && owner.is_some_and(|(_, is_routine)| *is_routine);
+        (onset, tracked.is_routine || is_pruned || follows_routine)
     }
 }

@@ -36,6 +36,8 @@ pub enum Suggestion {
     Encrypted,
     /// The deletion has begun before the first base that was read.
     BeganEarlier,
+    /// No owner of the object is there, and the deletion of none was seen.
+    OwnerUnseen,
 }
 
 impl Suggestion {

@@ -12,6 +12,7 @@
 
 mod causes;
 mod lines;
+mod releases;
 #[cfg(test)]
 mod tests;
 

@@ -121,6 +121,34 @@ fn an_uninstallation_begins_with_the_update_of_its_record() {
 }
 
 #[test]
+fn the_hooks_of_an_encrypted_release_do_not_move_its_revision() {
+    let (secret, hidden) = ("secrets/shop/db", || encrypted("k"));
+    let mut changes = vec![(secret, hidden())];
+    changes.extend([(); 5].map(|()| (RECORD, hidden())));
+    changes.push((secret, GONE));
+    // Right after the installation, its own hooks look the same.
+    assert_eq!(all_deletions("-n shop", &changes), ["8 secret/db: Encrypted"]);
+    assert_eq!(deletions("-n shop", &changes, std::slice::from_ref(&(0..3))), ["8 secret/db: 4"]);
+    changes.insert(6, (secret, hidden()));
+    assert_eq!(all_deletions("-n shop", &changes), ["9 secret/db: 8"]);
+}
+
+#[test]
+fn an_owner_that_went_unseen_leaves_no_exact_revision() {
+    let (owner, secret) = ("configmaps/shop/c", "secrets/shop/s");
+    let changes = [
+        (SHOP, plain("n")),
+        (owner, plain("c")),
+        (secret, owned("s", "ConfigMap", "c")),
+        (owner, GONE),
+        (secret, GONE),
+    ];
+    let (line, late) = ("-n shop secrets", std::slice::from_ref(&(0..4)));
+    assert_eq!(deletions(line, &changes, late), ["6 secret/s: OwnerUnseen"]);
+    assert_eq!(deletions(line, &changes, &[0..0, 3..4]), ["6 secret/s: last 4"]);
+}
+
+#[test]
 fn routine_deletions_have_no_line_unless_they_are_asked_for() {
     let finished = json!({"status": {"conditions": [{"type": "Complete", "status": "True"}]}});
     let objects = [
@@ -130,10 +158,14 @@ fn routine_deletions_have_no_line_unless_they_are_asked_for() {
         ("jobs/shop/done", object("j", finished)),
         ("pods/shop/bare", plain("b")),
         ("jobs/shop/running", plain("k")),
+        ("persistentvolumeclaims/shop/c", owned("c", "Pod", "p")),
     ];
     let changes = [objects.clone(), objects.map(|(path, _)| (path, GONE))].concat();
-    assert_eq!(all_deletions("", &changes), ["12 pod/bare: 11", "13 job/running: 12"]);
-    assert_eq!(all_deletions("-n shop pods", &changes), ["8 pod/p: 7", "12 pod/bare: 11"]);
+    assert_eq!(
+        all_deletions("", &changes),
+        ["13 pod/bare: 12", "14 job/running: 13", "15 persistentvolumeclaim/c: 8"]
+    );
+    assert_eq!(all_deletions("-n shop pods", &changes), ["9 pod/p: 8", "13 pod/bare: 12"]);
 }
 
 #[test]

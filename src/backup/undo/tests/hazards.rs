@@ -23,7 +23,8 @@ fn live_values_tell_whether_an_old_one_can_be_read() {
         (encrypted("old"), None, Some(encrypted("old")), "", "another key of the same name"),
         (encrypted("old"), None, None, "", "no secrets to compare with"),
         (plain("s"), None, Some(encrypted("new")), "unencrypted", ""),
-        (plain("s"), None, None, "", ""),
+        (plain("s"), None, None, "", "no secrets to compare with"),
+        (plain("s"), None, Some(plain("o")), "", ""),
         (b"junk".to_vec(), Some(plain("o")), None, "no known format", ""),
         (version("flow/v1beta3"), None, Some(version("flow/v1")), "flow/v1beta3", ""),
         (version("flow/v1"), None, Some(version("flow/v2")), "", ""),
@@ -33,8 +34,10 @@ fn live_values_tell_whether_an_old_one_can_be_read() {
         assert_has(reason(&plan, lost), why);
         assert_has(&warnings(&plan), warning);
     }
-    let plan = plan_for(&(lost, plain("s")), &[], &[("configmaps/shop/c", encrypted("new"))]);
-    assert_has(&warnings(&plan), "no secrets to compare with");
+    for (secret, warning) in [(plain("s"), ""), (encrypted("k"), "no roles to compare with")] {
+        let plan = plan_for(&("roles/shop/r", plain("r")), &[], &[(other, secret)]);
+        assert_has(&warnings(&plan), warning);
+    }
 }
 
 #[test]
@@ -70,7 +73,6 @@ fn work_is_not_done_twice() {
         (job, plain("u"), status(complete.clone()), "finished since"),
         (job, plain("u"), status(json!({"succeeded": 1})), "has run since"),
         (job, status(complete.clone()), status(complete.clone()), ""),
-        (job, plain("u"), object("other", json!({"status": complete})), "not have its deletion"),
         (job, expiring.clone(), expiring, "delete it again"),
         (job, encrypted("k"), encrypted("k"), "has changed since"),
         (
@@ -91,6 +93,14 @@ fn work_is_not_done_twice() {
     ] {
         assert_has(reason(&plan_for(&(path, then), &[], &[(path, later)]), path), why);
     }
+}
+
+#[test]
+fn a_job_whose_end_is_unknown_is_left_alone() {
+    let job = "jobs/shop/j";
+    let mut store = ModelStore::emptied(&[(job, plain("j"))]);
+    store.records.pop();
+    assert_has(reason(&store.plan("-n shop"), job), "not have its deletion");
 }
 
 #[test]
@@ -145,7 +155,10 @@ fn an_object_needs_its_prerequisites() {
     let volume = json!({"spec": {"persistentVolumeReclaimPolicy": "Delete", "claimRef": claim}});
     let token = json!({"type": "kubernetes.io/service-account-token",
         "metadata": {"annotations": {"kubernetes.io/service-account.name": "ci"}}});
+    let client = json!({"service": {"namespace": "shop", "name": "s"}});
+    let converted = json!({"spec": {"conversion": {"webhookClientConfig": client}}});
     for (path, fields, needed, why) in [
+        (WIDGETS, converted, "services/specs/shop/s", "could not be listed"),
         ("mutatingwebhookconfigurations/h", hook, "services/specs/shop/s", "would fail"),
         ("persistentvolumes/v", volume, "persistentvolumeclaims/shop/c", "delete its disk"),
         ("secrets/shop/t", token, "serviceaccounts/shop/ci", "would delete it"),

@@ -10,7 +10,19 @@ fn only_the_same_object_with_the_same_addresses_is_set_back() {
     let service = |port: u16| object("u", json!({"spec": {"ports": [{"nodePort": port}]}}));
     let endpoints = |ip: &str| object("u", json!({"subsets": [{"addresses": [{"ip": ip}]}]}));
     let (map, changed) = ("configmaps/shop/c", object("u", json!({"data": {"a": "b"}})));
+    let finalized = object("u", json!({"metadata": {"finalizers": ["example.com/clean-up"]}}));
+    let set = |replicas: u8| {
+        let policy = json!({"whenScaled": "Delete"});
+        let spec = json!({"replicas": replicas, "persistentVolumeClaimRetentionPolicy": policy});
+        object("u", json!({"spec": spec}))
+    };
+    let service_of_hook = json!({"clientConfig": {"service": {"namespace": "a", "name": "gone"}}});
+    let hook = object("u", json!({"webhooks": [service_of_hook]}));
     let mut cases = vec![
+        (map, plain("u"), finalized, "lose a finalizer"),
+        ("statefulsets/shop/s", set(1), set(3), "delete the claims"),
+        ("statefulsets/shop/s", set(3), set(1), ""),
+        ("validatingwebhookconfigurations/h", hook, plain("u"), "service/gone is gone"),
         (map, plain("u"), changed.clone(), ""),
         (map, plain("old"), changed.clone(), "another UID"),
         (map, terminating("u"), changed.clone(), "was being deleted"),
@@ -30,7 +42,7 @@ fn only_the_same_object_with_the_same_addresses_is_set_back() {
     ];
     cases.extend(refused.map(|path| (path, plain("u"), changed.clone(), "is not for")));
     for (path, then, now, why) in cases {
-        let mut store = ModelStore::with(&[(path, then)]);
+        let mut store = ModelStore::with(&[("services/specs/a/other", plain("s")), (path, then)]);
         store.set(path, now);
         assert_has(&plan(&mut store, path).err().unwrap_or_default(), why);
     }

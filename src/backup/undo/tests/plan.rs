@@ -57,7 +57,7 @@ fn what_cannot_come_back_is_named() {
     assert_eq!((writes(&plan), plan.leased, plan.replaced.len()), (vec![SHOP], 1, 2));
     assert_has(reason(&plan, "configmaps/shop/going"), "was being deleted");
     assert_has(reason(&plan, "secrets/shop/new"), "created again");
-    assert_has(reason(&plan, "example.com/widgets/shop/w"), "crd/widgets.example.com");
+    assert_has(reason(&plan, "example.com/widgets/shop/w"), "with crd/widgets.example.com");
     assert_has(reason(&plan, "secrets/shop/of-widget"), "its owner widget/w is gone");
     assert_has(&warnings(&plan), "-n shop secret/new: these objects were created again");
 }
@@ -97,6 +97,37 @@ fn a_named_object_brings_its_namespace_and_a_key_does_not() {
     assert_eq!(writes(&store.plan("-n shop secret/s")), [account, secret, SHOP]);
     assert_eq!(writes(&store.plan("ns/shop")).len(), 4);
     assert_has(reason(&store.plan("/registry/secrets/shop/s"), secret), "--namespace shop");
+}
+
+#[test]
+fn a_second_run_brings_the_namespace_that_the_first_has_not_reached() {
+    let secret = "secrets/shop/s";
+    let mut store = ModelStore::emptied(&[(SHOP, plain("n")), (secret, plain("s"))]);
+    store.set(secret, plain("s"));
+    let plan = store.plan("-n shop secret/s");
+    assert_eq!(writes(&plan), [SHOP]);
+    assert_has(&warnings(&plan), "only the listed objects");
+}
+
+#[test]
+fn a_definition_that_was_applied_again_gets_its_resources() {
+    let widget = "example.com/widgets/shop/w";
+    let mut store = ModelStore::emptied(&[(WIDGETS, plain("d")), (widget, plain("w"))]);
+    store.set(WIDGETS, plain("new"));
+    assert_eq!(writes(&store.plan("crd/widgets.example.com")), [widget]);
+}
+
+#[test]
+fn the_archive_tells_an_encrypted_object_from_a_new_one() {
+    let (secret, value) = ("secrets/shop/s", |end: &str| [encrypted("k"), end.into()].concat());
+    for (first, is_futile) in [("old", false), ("new", true)] {
+        let mut store = ModelStore::emptied(&[(secret, value("old"))]);
+        [first, "updated"].into_iter().for_each(|end| store.set(secret, value(end)));
+        assert_eq!(store.plan("-n shop").is_futile, is_futile, "{first}");
+    }
+    let mut store = ModelStore::with(&[(secret, value("old"))]);
+    store.set(secret, value("updated"));
+    assert_has(reason(&store.plan("-n shop secret/s"), secret), "may be terminating");
 }
 
 #[test]

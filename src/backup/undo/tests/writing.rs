@@ -86,6 +86,20 @@ fn the_lease_tells_whether_the_garbage_collector_has_restarted() {
 }
 
 #[test]
+fn an_encrypted_secret_may_have_an_owner() {
+    for (owner, is_overdue) in [("example.com/widgets/shop/w", true), ("configmaps/shop/c", false)]
+    {
+        let objects = [(owner, plain("o")), ("secrets/shop/s", encrypted("k"))];
+        let mut store = ModelStore::with(&objects);
+        store.set(CONTROLLERS_LEASE, lease("a"));
+        objects.iter().for_each(|(path, _)| store.delete(path));
+        let plan = store.plan("-n shop");
+        assert_has(&warnings(&plan), "restart kube-controller-manager");
+        assert_eq!(plan.forecast.is_restart_overdue, is_overdue);
+    }
+}
+
+#[test]
 fn a_workload_does_not_fail_for_want_of_a_restart() {
     let (web, set) = ("deployments/shop/web", "replicasets/shop/r");
     let objects = [

@@ -89,7 +89,9 @@ fn log(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     }
     let last = reached.map(|(timeline, mark)| printer.flags(timeline, mark.revision));
     outcome.map_err(|why| with_last_state(why, last))?;
-    printer.conclude(since_ms, now_ms, !folded.is_empty());
+    if !printer.warn_of_last_hole(&catalog) {
+        printer.conclude(since_ms, now_ms, !folded.is_empty());
+    }
     hints.iter().for_each(|hint| ctl.warn(hint));
     Ok(())
 }
@@ -134,6 +136,22 @@ impl JournalPrinter<'_, '_> {
             }
         }
         Ok(())
+    }
+
+    /// True if segments are missing after the archive's last state, and later ones are there.
+    fn warn_of_last_hole(&mut self, catalog: &Catalog) -> bool {
+        let Some(last) = self.spans.last().copied() else { return false };
+        let end = (last.timeline, last.to.revision);
+        let mut holes = catalog.holes().into_iter();
+        let hole = holes.find(|it| (it.before.timeline, it.before.revisions().1) == end);
+        hole.inspect(|hole| {
+            let flags = self.flags(last.timeline, last.to.revision);
+            self.ctl.warn(&format!(
+                "Warning: {hole}. Unless it is still on its way, the log shows no later change \
+                 until the next full backup. The last state before it is {flags}."
+            ));
+        })
+        .is_some()
     }
 
     /// Says which part of the period the archive does not cover.
@@ -226,7 +244,12 @@ fn reason_of(suggestion: Suggestion) -> Option<&'static str> {
     match suggestion {
         Suggestion::Exact(..) | Suggestion::LastKnown(..) => None,
         Suggestion::Encrypted => Some(
-            "encryption hides which update began the deletion; choose one from the object's log",
+            "encryption hides which update began the deletion; choose one from the log of the \
+             object or its cause",
+        ),
+        Suggestion::OwnerUnseen => Some(
+            "its owner is encrypted, or went before the changes that were read; see the owner's \
+             log",
         ),
         Suggestion::BeganEarlier => {
             Some("the deletion began before the changes that were read; try a longer --since")
@@ -251,7 +274,7 @@ fn json_of(selection: &KeySelection, line: &JournalLine) -> String {
         Suggestion::Exact(timeline, revision) | Suggestion::LastKnown(timeline, revision) => {
             Some((timeline.to_string(), revision))
         }
-        Suggestion::Encrypted | Suggestion::BeganEarlier => None,
+        Suggestion::Encrypted | Suggestion::BeganEarlier | Suggestion::OwnerUnseen => None,
     });
     let (timeline_before, revision_before) = before.unzip();
     let line = json!({

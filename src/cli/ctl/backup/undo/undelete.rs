@@ -90,7 +90,7 @@ fn undelete(ctl: &mut Ctl<'_>) -> Result<(), CtlError> {
     let step = || progress.add(1);
     let cluster = RunningCluster::new(Api::connect(settings)?, &step)?;
     let id = Some(cluster.id()).filter(|_| !ctl.args.is_on("other-cluster"));
-    let (state, moment) = read_state(ctl, selection, id, !is_overwrite)?;
+    let (state, moment) = read_state(ctl, selection, id, true)?;
     progress.begin("comparing with the cluster", state.len() as u64);
     let run = UndeleteRun { state, moment, cluster, progress, wait_ms };
     if is_overwrite { run.overwrite(ctl) } else { run.create(ctl) }
