@@ -206,13 +206,20 @@ def wait_for_backup(revision: str) -> None:
     until(f"the backup has revision {revision}", lambda: stored() >= int(revision))
 
 
-def restore() -> None:
-    """The shipped pod keeps a backup. The cluster goes back to it, by the runbook."""
+def backup_variables() -> str:
     variables = manual.block("backup.md", "export RINGBOLT_ARCHIVE")
-    variables = variables.replace("s3://backups/prod", "/backup/archive")
-    FIRST.run(f"mkdir -p /backup\n{variables}{manual.block('backup.md', 'backup keygen')}")
+    return variables.replace("s3://backups/prod", "/backup/archive")
+
+
+def set_up_backup() -> None:
+    FIRST.run(f"mkdir -p /backup\n{backup_variables()}{manual.block('backup.md', 'backup keygen')}")
     start_backup()
     wait_for_backup(api.create_config_map(FIRST, "backed-up")[1])
+
+
+def restore() -> None:
+    """The shipped pod keeps a backup. The cluster goes back to it, by the runbook."""
+    set_up_backup()
     wait_for_backup(revision := api.create_config_map(FIRST, "last")[1])
     wanted = api.config_maps(FIRST)
     FIRST.run("kubectl delete deployment web --cascade=foreground")
@@ -220,7 +227,7 @@ def restore() -> None:
 
     say(f"going back to revision {revision}")
     command = manual.block("backup.md", "backup restore --ago 5s")
-    FIRST.run(variables + command.replace("--ago 5s", f"--revision {revision}"))
+    FIRST.run(backup_variables() + command.replace("--ago 5s", f"--revision {revision}"))
     for program in ["kube-apiserver", "etcd"]:
         cluster.stop_pods(program)
     for node in NODES:

@@ -17,6 +17,7 @@ PAUSE = f"{REPOSITORY}/pause:3.10"
 OLD_RELEASE = "9c34ee7"
 OLD_IMAGE, NEW_IMAGE = "localhost/ringbolt:0.2.0", "localhost/ringbolt:999.0.0"
 WEB_IMAGE = f"{REPOSITORY}/web:1"
+CHANNEL = ["--override-channels", "-c", "conda-forge"]
 PACKAGES = (
     "systemd,systemd-sysv,dbus,containerd,runc,containernetworking-plugins,podman,haproxy,"
     "nftables,iptables,iproute2,procps,curl,jq,busybox-static"
@@ -68,10 +69,16 @@ def kubernetes(version: str) -> Path:
 
     def make(prefix: Path) -> None:
         packages = [f"kubernetes-{part}={version}" for part in ("server", "node", "client")]
-        channel = ["--override-channels", "-c", "conda-forge"]
-        run("micromamba", "create", "-q", "-y", "-p", prefix, *channel, *packages)
+        run("micromamba", "create", "-q", "-y", "-p", prefix, *CHANNEL, *packages)
 
     return once(LAB / f"kubernetes-{version}", f"downloading Kubernetes {version}", make) / "bin"
+
+
+def helm() -> Path:
+    def make(prefix: Path) -> None:
+        run("micromamba", "create", "-q", "-y", "-p", prefix, *CHANNEL, "kubernetes-helm")
+
+    return once(LAB / "helm", "downloading Helm", make) / "bin/helm"
 
 
 def etcd() -> Path:
