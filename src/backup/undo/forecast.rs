@@ -225,41 +225,57 @@ impl<'j> UndeleteJudge<'j> {
         })
     }
 
+    /// The keys that own or may own another, each with whether no controller would replace that.
+    fn owners_among(&self, returned: &[&'j [u8]]) -> BTreeMap<&'j [u8], bool> {
+        let (state, registry) = (self.view.state, &self.view.state.selection.registry);
+        let returned = BTreeSet::from_iter(returned.iter().copied());
+        // By namespace: the last deletion of data that hides its owner, and of such that returns.
+        let mut hidden: BTreeMap<&str, (Option<i64>, Option<i64>)> = BTreeMap::new();
+        for (key, archived) in &state.keys {
+            let (it, deleted) = (registry.parse(key), archived.fate.deleted);
+            let namespace = registry.key(ObjectKey::of_namespace(it.namespace));
+            // What has gone with its namespace gives no sign of an owner.
+            let is_sign = returned.contains(&key[..]) && !returned.contains(&namespace[..]);
+            for scope in [it.namespace, ""].into_iter().filter(|_| hides_owner(it, archived)) {
+                let last = hidden.entry(scope).or_default();
+                *last = (last.0.max(deleted), last.1.max(deleted.filter(|_| is_sign)));
+            }
+        }
+        let ownership = |key: &'j [u8]| {
+            let (it, archived) = (registry.parse(key), &state.keys[key]);
+            let (any, sign) = hidden.get(it.namespace).copied().unwrap_or_default();
+            let deleted = archived.fate.deleted;
+            let guessed = match it.resource {
+                _ if it.is_custom() && any > deleted => Some(sign > deleted),
+                "configmaps" if sign > deleted => Some(false),
+                _ if !archived.is_encrypted => None,
+                resource => (it.is_custom() || WORKLOADS.contains(&resource)).then_some(false),
+            };
+            let known = archived.uid.and_then(|uid| state.owners.get(&uid)).copied();
+            Some((key, known.max(guessed)?))
+        };
+        returned.into_iter().filter_map(ownership).collect()
+    }
+
     /// The garbage collector remembers the UID of a deleted owner as absent, and does not ask the
     /// API server again. Only a new process forgets it.
     fn foresee_collector(&mut self, forecast: &mut Forecast) -> Result<(), UndeleteError> {
         let (state, registry) = (self.view.state, &self.view.state.selection.registry);
         let returned = [KeyVerdict::Write, KeyVerdict::Back].map(|it| self.keys_with(&it)).concat();
-        let hidden = state.keys.iter().filter(|(key, it)| hides_owner(registry.parse(key), it));
-        let last_hidden = hidden.filter_map(|(_, it)| it.fate.deleted).max();
-        // Whether a key is an owner, and if so, whether it is likely to own something lasting.
-        let ownership = |key: &[u8]| {
-            let (it, archived) = (registry.parse(key), &state.keys[key]);
-            let known = archived.uid.and_then(|uid| state.owners.get(&uid)).copied();
-            let has_hidden = last_hidden > archived.fate.deleted;
-            let guessed = match it.resource {
-                _ if it.is_custom() && has_hidden => Some(true),
-                "configmaps" if has_hidden => Some(false),
-                _ if !archived.is_encrypted => None,
-                resource => (it.is_custom() || WORKLOADS.contains(&resource)).then_some(false),
-            };
-            known.max(guessed)
-        };
-        let owners =
-            Vec::from_iter(returned.iter().copied().filter(|key| ownership(key).is_some()));
+        let owners = self.owners_among(&returned);
         if owners.is_empty() {
             return Ok(());
         }
         let involved = returned
             .iter()
-            .filter(|key| ownership(key).is_some() || !state.keys[**key].owners.is_empty());
+            .filter(|key| owners.contains_key(**key) || !state.keys[**key].owners.is_empty());
         let deleted = involved.map(|key| state.keys[*key].fate.deleted.unwrap_or(i64::MAX)).max();
         let then = state.leaders.iter().rfind(|(revision, _)| Some(*revision) <= deleted);
         let lease = self.view.cluster.get(&registry.key(CONTROLLERS_LEASE))?;
         let lease = lease.as_ref().and_then(|it| KubeObject::read(CONTROLLERS_LEASE, &it.value));
         let first = match then.zip(lease.as_ref().map(holder_of)) {
             Some(((_, then), now)) if *then == now && !now.is_empty() => {
-                forecast.is_restart_overdue = owners.iter().any(|key| ownership(key) == Some(true));
+                forecast.is_restart_overdue = owners.values().any(|is_lasting| *is_lasting);
                 let node = now.rsplit_once('_').map_or(&now[..], |(node, _)| node);
                 format!("restart kube-controller-manager on {} first", printable(node.as_bytes()))
             }
@@ -276,7 +292,7 @@ impl<'j> UndeleteJudge<'j> {
         forecast.warnings.push(format!(
             "{first}. Until then its garbage collector may take these owners for absent, and \
              delete their dependents now or later: {}. {RESTART}",
-            listed(&state.selection, &owners)
+            listed(&state.selection, &Vec::from_iter(owners.into_keys()))
         ));
         let has_definition = returned.iter().any(|key| registry.parse(key).resource == DEFINITIONS);
         forecast.wait_ms = WAIT_MS[1 + usize::from(has_definition)];

@@ -115,13 +115,14 @@ impl ClusterView<'_> {
         })
     }
 
-    /// Whether the API server may take only encrypted values of a resource that has none now. If it
-    /// encrypts anything, that includes Secrets or ConfigMaps.
+    /// Whether the API server may take only encrypted values of a resource that has none now.
+    /// Encrypted ConfigMaps suggest that all resources are. And after a change of the settings,
+    /// operators rewrite the Secrets.
     fn may_be_encrypted(&mut self, resource: &str) -> Result<bool, UndeleteError> {
         let mut may_be = resource == "secrets";
-        for usual in ["secrets", "configmaps"] {
+        for (usual, since) in [("configmaps", 0), ("secrets", self.state.revision)] {
             self.cluster.scan(&self.state.selection.registry.folder(usual), &mut |live| {
-                may_be |= is_encrypted(&live.value);
+                may_be |= is_encrypted(&live.value) && live.mod_revision > since;
                 Break(())
             })?;
         }

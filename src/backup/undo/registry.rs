@@ -255,6 +255,13 @@ impl KubeRegistry {
     }
 }
 
+/// The resources that every cluster has, although it may have no such object.
+pub(super) fn well_known<'r>() -> impl Iterator<Item = &'r str> {
+    WELL_KNOWN.iter().map(|(plural, _)| {
+        IRREGULAR.iter().find(|(own, _)| own == plural).map_or(*plural, |(_, resource)| resource)
+    })
+}
+
 /// The resource that a definition defines.
 pub(super) fn defined_resource(key: ObjectKey<'_>) -> Option<String> {
     let (plural, group) = key.name.split_once('.').filter(|_| key.resource == DEFINITIONS)?;

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::hints::SelectionHints;
 use super::kinds::WorkProgress;
 use super::kube_object::{KubeObject, UidHash, is_encrypted};
-use super::registry::{DEFINITIONS, NAMESPACES, ObjectKey, printable};
+use super::registry::{DEFINITIONS, NAMESPACES, ObjectKey, printable, well_known};
 use super::selection::ObjectPattern;
 use super::{KeySelection, LiveKey, UndeleteError};
 use crate::backup::replay::ReplayVisitor;
@@ -257,7 +257,8 @@ impl SelectedState {
         let is_missing = |pattern: &&ObjectPattern| match pattern.name {
             Some(_) => !keys.iter().any(|key| selection.is_matched(pattern, key)),
             None => {
-                !self.resources.iter().any(|it| selection.registry.is_called(it, &pattern.kind))
+                let mut resources = self.resources.iter().map(String::as_str).chain(well_known());
+                !resources.any(|it| selection.registry.is_called(it, &pattern.kind))
             }
         };
         let mut patterns = selection.patterns().iter().filter(|_| selection.patterns().len() > 1);

@@ -62,6 +62,15 @@ struct TrackedKey {
     onset: Option<Box<Onset>>,
 }
 
+impl TrackedKey {
+    /// Whether its last put looks like the work of a person or a pipeline, and not of a controller.
+    fn is_edited_by(&self, it: ObjectKey<'_>, put: &Record) -> bool {
+        let may_be_status = self.is_encrypted && put.version > 1 && !it.is_data();
+        self.specified == put.revision.0
+            && !(may_be_status || self.is_routine || it.release_record().is_some())
+    }
+}
+
 pub(super) struct DeletionCauses {
     pub(super) timeline: Timeline,
     pub(super) reached: TimeMark,
@@ -179,6 +188,9 @@ impl DeletionCauses {
         let doubt = self.doubt(registry, it, &tracked).map(own);
         let TrackedKey { uid, specified, is_terminating, is_encrypted, .. } = tracked;
         if !record.is_tombstone() {
+            if tracked.is_edited_by(it, record) {
+                self.releases.see_edit(it.namespace);
+            }
             self.keep(registry, key.clone(), tracked);
         }
         let (kind, onset) = if record.is_tombstone() {
@@ -285,7 +297,8 @@ impl DeletionCauses {
         tracked.is_routine = record.lease.0 != 0
             || object.is_made_again()
             || object.is_history()
-            || object.is_spent();
+            || object.is_spent()
+            || !object.annotation("helm.sh/hook").is_empty();
         self.owners.extend(&tracked.owners);
         match earlier {
             Some(earlier) if tracked.is_terminating => {
@@ -367,11 +380,11 @@ impl DeletionCauses {
         let owners: Option<Vec<_>> =
             tracked.owners.iter().map(|uid| self.ending.get(uid)).collect();
         let owner = owners.into_iter().flatten().max_by_key(|(onset, _)| onset.revision);
-        let others = parents.chain(releases);
         // An object that was created later has not gone with that deletion.
-        let others = others.filter(|onset| tracked.created <= onset.revision);
-        let onsets =
-            tracked.onset.as_deref().into_iter().chain(others).chain(owner.map(|it| &it.0));
+        let is_earlier = |onset: &&Onset| tracked.created <= onset.revision;
+        let parent = parents.filter(is_earlier).min_by_key(|onset| onset.revision);
+        let other = parent.or_else(|| releases.filter(is_earlier).min_by_key(|it| it.revision));
+        let onsets = [tracked.onset.as_deref(), other, owner.map(|it| &it.0)].into_iter().flatten();
         let onset = onsets.min_by_key(|onset| onset.revision).cloned();
         let is_pruned = onset.is_none()
             && it.release_record().is_some()

@@ -19,6 +19,8 @@ struct ReleaseState {
     installing_until_ms: u64,
     /// The beginning of its uninstallation, and the time until which that counts.
     uninstalling: Option<(Onset, u64)>,
+    /// That is a single encrypted update, which may as well have been something else.
+    is_tentative: bool,
 }
 
 /// By namespace and name.
@@ -36,14 +38,15 @@ impl Uninstallations {
     pub(super) fn install(&mut self, record: ObjectKey<'_>, now_ms: u64) {
         if let Some(release) = self.of(record) {
             *release =
-                ReleaseState { installing_until_ms: now_ms + COMMAND_MS, uninstalling: None };
+                ReleaseState { installing_until_ms: now_ms + COMMAND_MS, ..Default::default() };
         }
     }
 
     /// The deletion of a key has begun.
     pub(super) fn begin(&mut self, record: ObjectKey<'_>, onset: Onset, now_ms: u64) {
         if let Some(release) = self.of(record) {
-            release.uninstalling = Some((onset, now_ms + COMMAND_MS));
+            (release.uninstalling, release.is_tentative) =
+                (Some((onset, now_ms + COMMAND_MS)), false);
         }
     }
 
@@ -57,7 +60,9 @@ impl Uninstallations {
     ) {
         let Some(release) = self.of(record).filter(|_| version >= MARK_VERSION_MIN) else { return };
         let is_installing = release.installing_until_ms > now_ms;
-        let onset = match release.uninstalling.take().filter(|(_, until_ms)| *until_ms > now_ms) {
+        let earlier = release.uninstalling.take().filter(|(_, until_ms)| *until_ms > now_ms);
+        release.is_tentative = earlier.is_none();
+        let onset = match earlier {
             Some(_) if is_installing => {
                 Onset { suggestion: Suggestion::Encrypted, ..update.clone() }
             }
@@ -65,6 +70,15 @@ impl Uninstallations {
             None => update.clone(),
         };
         release.uninstalling = Some((onset, now_ms + COMMAND_MS));
+    }
+
+    /// An object of a namespace was created or edited. An uninstallation does that only in a hook,
+    /// and before a hook Helm updates the record a second time.
+    pub(super) fn see_edit(&mut self, namespace: &str) {
+        let releases = self.0.range_mut((namespace.to_owned(), String::new())..);
+        for (_, release) in releases.take_while(|(own, _)| own.0 == namespace) {
+            release.uninstalling.take_if(|_| release.is_tentative);
+        }
     }
 
     /// A key is gone, or is no longer being deleted.

@@ -134,6 +134,18 @@ fn the_hooks_of_an_encrypted_release_do_not_move_its_revision() {
 }
 
 #[test]
+fn the_last_update_of_an_encrypted_installation_is_no_uninstallation() {
+    let (secret, hidden) = ("secrets/shop/db", || encrypted("k"));
+    let mut changes = vec![(SHOP, plain("n")), (secret, hidden())];
+    changes.extend([(); 3].map(|()| (RECORD, hidden())));
+    for next in [("configmaps/shop/later", plain("c")), (SHOP, terminating("n"))] {
+        let expected = if next.0 == SHOP { "8 secret/db: 6" } else { "8 secret/db: 7" };
+        let changes = [&changes[..], &[next, (secret, GONE)]].concat();
+        assert_eq!(all_deletions("-n shop secret/db", &changes), [expected]);
+    }
+}
+
+#[test]
 fn an_owner_that_went_unseen_leaves_no_exact_revision() {
     let (owner, secret) = ("configmaps/shop/c", "secrets/shop/s");
     let changes = [

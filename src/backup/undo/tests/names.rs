@@ -30,6 +30,7 @@ fn objects_are_selected_as_kubectl_names_them() {
         ("-n shop service/web", &[0][..]),
         ("-n shop svc web", &[0]),
         ("-n shop all", &[0]),
+        ("-n shop svc,sts,rc", &[0]),
         ("-n shop widgets.v1.example.com/w", &[3]),
         ("svc/web", &[1]),
         ("-A Services", &[1, 0]),

@@ -100,6 +100,21 @@ fn an_encrypted_secret_may_have_an_owner() {
 }
 
 #[test]
+fn an_encrypted_secret_that_is_unrelated_causes_no_failure() {
+    let objects = [
+        (SHOP, plain("n")),
+        ("example.com/widgets/shop/w", plain("w")),
+        ("secrets/shop/s", encrypted("k")),
+    ];
+    for (first, line) in [(1, "-n shop widget/w"), (0, "-n shop")] {
+        let mut store = ModelStore::with(&objects);
+        store.set(CONTROLLERS_LEASE, lease("a"));
+        objects[first..].iter().for_each(|(path, _)| store.delete(path));
+        assert_eq!(store.undelete(line), Ok(()), "{line}");
+    }
+}
+
+#[test]
 fn a_workload_does_not_fail_for_want_of_a_restart() {
     let (web, set) = ("deployments/shop/web", "replicasets/shop/r");
     let objects = [
