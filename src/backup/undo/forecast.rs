@@ -233,9 +233,7 @@ impl<'j> UndeleteJudge<'j> {
         let mut hidden: BTreeMap<&str, (Option<i64>, Option<i64>)> = BTreeMap::new();
         for (key, archived) in &state.keys {
             let (it, deleted) = (registry.parse(key), archived.fate.deleted);
-            let namespace = registry.key(ObjectKey::of_namespace(it.namespace));
-            // What has gone with its namespace gives no sign of an owner.
-            let is_sign = returned.contains(&key[..]) && !returned.contains(&namespace[..]);
+            let is_sign = returned.contains(&key[..]);
             for scope in [it.namespace, ""].into_iter().filter(|_| hides_owner(it, archived)) {
                 let last = hidden.entry(scope).or_default();
                 *last = (last.0.max(deleted), last.1.max(deleted.filter(|_| is_sign)));

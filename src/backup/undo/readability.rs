@@ -119,14 +119,18 @@ impl ClusterView<'_> {
     /// Encrypted ConfigMaps suggest that all resources are. And after a change of the settings,
     /// operators rewrite the Secrets.
     fn may_be_encrypted(&mut self, resource: &str) -> Result<bool, UndeleteError> {
+        let (registry, moment) = (&self.state.selection.registry, self.state.revision);
         let mut may_be = resource == "secrets";
-        for (usual, since) in [("configmaps", 0), ("secrets", self.state.revision)] {
-            self.cluster.scan(&self.state.selection.registry.folder(usual), &mut |live| {
-                may_be |= is_encrypted(&live.value) && live.mod_revision > since;
-                Break(())
-            })?;
-        }
-        Ok(may_be)
+        self.cluster.scan(&registry.folder("configmaps"), &mut |live| {
+            may_be |= is_encrypted(&live.value);
+            Break(())
+        })?;
+        let mut are_rewritten = false;
+        self.cluster.scan(&registry.folder("secrets"), &mut |live| {
+            are_rewritten = is_encrypted(&live.value) && live.mod_revision > moment;
+            if are_rewritten { Continue(()) } else { Break(()) }
+        })?;
+        Ok(may_be || are_rewritten)
     }
 
     fn evidence(

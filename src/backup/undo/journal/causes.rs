@@ -26,6 +26,14 @@ pub(super) struct Onset {
     pub(super) suggestion: Suggestion,
     /// The key whose deletion was asked for.
     pub(super) root: Bytes,
+    /// An earlier uninstallation that may turn out to be the real beginning.
+    pub(super) suspicion: Option<i64>,
+}
+
+impl Onset {
+    fn new(revision: i64, suggestion: Suggestion, root: &Bytes) -> Onset {
+        Onset { revision, suggestion, root: root.clone(), suspicion: None }
+    }
 }
 
 /// A change, and what is known about it.
@@ -63,6 +71,12 @@ struct TrackedKey {
 }
 
 impl TrackedKey {
+    /// The namespace and the name of its release. The name is empty if encryption hides it.
+    fn release<'t>(&'t self, it: ObjectKey<'t>) -> Option<(&'t str, &'t str)> {
+        let own = self.release.as_deref().map(|(namespace, name)| (&namespace[..], &name[..]));
+        own.or(self.is_encrypted.then_some((it.namespace, "")))
+    }
+
     /// Whether its last put looks like the work of a person or a pipeline, and not of a controller.
     fn is_edited_by(&self, it: ObjectKey<'_>, put: &Record) -> bool {
         let may_be_status = self.is_encrypted && put.version > 1 && !it.is_data();
@@ -81,7 +95,7 @@ pub(super) struct DeletionCauses {
     ending: BTreeMap<UidHash, (Onset, bool)>,
     /// The objects that exist and can be read.
     alive: BTreeSet<UidHash>,
-    releases: Uninstallations,
+    pub(super) releases: Uninstallations,
 }
 
 /// Whether Kubernetes always begins to delete such an object with an update.
@@ -98,9 +112,8 @@ impl DeletionCauses {
 
     /// Takes a record of the base.
     pub(super) fn load(&mut self, registry: &mut KubeRegistry, record: &Record) {
-        let earlier = self.forget(record.key());
+        let mut tracked = self.take(registry, record);
         if !record.is_tombstone() {
-            let mut tracked = self.track(registry, record, earlier.as_ref());
             // The base does not say when the update was.
             tracked.suspect_until_ms *= u64::from(tracked.suspect_until_ms == u64::MAX);
             self.keep(registry, Bytes::copy_from_slice(record.key()), tracked);
@@ -120,7 +133,7 @@ impl DeletionCauses {
                 old.uid == new.uid && (old.uid.is_some() || old.created == new.created)
             };
             let suggestion = Suggestion::LastKnown(earlier.timeline, earlier.reached.revision);
-            let unseen = Onset { revision: self.reached.revision, suggestion, root: key.clone() };
+            let unseen = Onset::new(self.reached.revision, suggestion, key);
             let kind = match self.keys.get(key).filter(is_same) {
                 None => ChangeKind::Deleted,
                 Some(new) if new.is_terminating => ChangeKind::Terminating,
@@ -156,11 +169,7 @@ impl DeletionCauses {
             self.keys.iter().filter(|(_, it)| it.is_terminating && it.onset.is_none());
         for root in Vec::from_iter(unexplained.map(|(key, _)| key.clone())) {
             let (revision, suggestion) = (self.reached.revision, Suggestion::BeganEarlier);
-            self.begin_deletion(
-                registry,
-                &root,
-                Onset { revision, suggestion, root: root.clone() },
-            );
+            self.begin_deletion(registry, &root, Onset::new(revision, suggestion, &root));
         }
         changes
     }
@@ -172,18 +181,16 @@ impl DeletionCauses {
         record: &Record,
     ) -> ExplainedChange {
         let (key, revision) = (Bytes::copy_from_slice(record.key()), record.revision.0);
-        let earlier = self.forget(&key);
-        let was_terminating = earlier.as_ref().is_some_and(|it| it.is_terminating);
-        let is_routine = registry.parse(&key).is_transient();
-        let tracked = match record.is_tombstone() {
-            true => earlier.unwrap_or(TrackedKey { is_routine, ..TrackedKey::default() }),
-            false => self.track(registry, record, earlier.as_ref()),
-        };
+        let was_terminating = self.keys.get(&key).is_some_and(|it| it.is_terminating);
+        let tracked = self.take(registry, record);
         let may_end = record.is_tombstone() || tracked.is_terminating || tracked.is_encrypted;
         let (cause, is_routine) =
             if may_end { self.cause(registry, &key, &tracked) } else { (None, false) };
         let (it, now_ms) = (registry.parse(&key), self.reached.time_ms);
-        let own = |suggestion| Onset { revision, suggestion, root: key.clone() };
+        let suspicion = tracked.release(it).filter(|_| may_end).and_then(|(namespace, name)| {
+            self.releases.suspicion(namespace, name, tracked.specified, now_ms)
+        });
+        let own = |suggestion| Onset { suspicion, ..Onset::new(revision, suggestion, &key) };
         let exact = own(Suggestion::Exact(self.timeline, revision - 1));
         let doubt = self.doubt(registry, it, &tracked).map(own);
         let TrackedKey { uid, specified, is_terminating, is_encrypted, .. } = tracked;
@@ -194,9 +201,9 @@ impl DeletionCauses {
             self.keep(registry, key.clone(), tracked);
         }
         let (kind, onset) = if record.is_tombstone() {
+            self.releases.end(it, &key, cause.is_none());
             let onset = cause.or(doubt).unwrap_or(exact);
             self.end_owner(uid, &onset, is_routine);
-            self.releases.end(it, &key);
             (ChangeKind::Deleted, Some(onset))
         } else if is_terminating && !was_terminating {
             let onset = cause.or(doubt).unwrap_or(exact);
@@ -206,19 +213,18 @@ impl DeletionCauses {
             self.releases.install(it, now_ms);
             (ChangeKind::Created, None)
         } else if is_encrypted && self.is_newest_record(registry, it) {
-            self.releases.suspect(it, record.version, &exact, now_ms);
-            (ChangeKind::Updated, Some(exact))
+            let update = Onset { suspicion: None, ..exact };
+            self.releases.suspect(it, record.version, &update, now_ms);
+            (ChangeKind::Updated, Some(update))
         } else if let Some(doubt) = doubt.filter(|_| is_encrypted) {
             if is_deleted_in_steps(it) {
                 self.begin_deletion(registry, &key, cause.clone().unwrap_or(doubt));
             }
-            (
-                ChangeKind::Updated,
-                Some(cause.filter(|it| it.suggestion.is_exact()).unwrap_or(exact)),
-            )
+            let cause = cause.filter(|it| it.suggestion.is_exact());
+            (ChangeKind::Updated, cause.or(Some(exact)))
         } else {
             if !is_terminating {
-                self.releases.end(it, &key);
+                self.releases.end(it, &key, false);
             }
             (ChangeKind::Updated, None)
         };
@@ -233,6 +239,17 @@ impl DeletionCauses {
             specified,
             is_in_gap,
         }
+    }
+
+    /// Forgets a key. Returns what is known of it after a put, or before its deletion.
+    fn take(&mut self, registry: &mut KubeRegistry, record: &Record) -> TrackedKey {
+        let earlier = self.keys.remove(record.key());
+        earlier.as_ref().and_then(|it| it.uid).inspect(|uid| _ = self.alive.remove(uid));
+        if !record.is_tombstone() {
+            return self.track(registry, record, earlier.as_ref());
+        }
+        let is_routine = registry.parse(record.key()).is_transient();
+        earlier.unwrap_or(TrackedKey { is_routine, ..TrackedKey::default() })
     }
 
     /// Why the deletion of a key may have begun with something that was not seen.
@@ -325,12 +342,6 @@ impl DeletionCauses {
         }
     }
 
-    fn forget(&mut self, key: &[u8]) -> Option<TrackedKey> {
-        let tracked = self.keys.remove(key)?;
-        tracked.uid.inspect(|uid| _ = self.alive.remove(uid));
-        Some(tracked)
-    }
-
     fn begin_deletion(&mut self, registry: &KubeRegistry, key: &[u8], onset: Onset) {
         let Some(tracked) = self.keys.get_mut(key) else { return };
         tracked.onset = Some(Box::new(onset.clone()));
@@ -368,12 +379,10 @@ impl DeletionCauses {
             (!it.namespace.is_empty()).then(|| registry.key(ObjectKey::of_namespace(it.namespace)));
         let parents = namespace.into_iter().chain(registry.definition_of(it.resource));
         let parents = parents.filter_map(|key| self.keys.get(&key[..])?.onset.as_deref());
-        // Encryption hides the release of an object. One that has changed since is no part of it.
-        let own = tracked.release.as_deref().map(|(namespace, name)| (&namespace[..], &name[..]));
-        let release = own.or(tracked.is_encrypted.then_some((it.namespace, "")));
-        let releases = release.into_iter().flat_map(|(namespace, name)| {
+        let releases = tracked.release(it).into_iter().flat_map(|(namespace, name)| {
             self.releases.onsets(namespace, name, self.reached.time_ms)
         });
+        // An object that has changed since is not going with its release.
         let releases = releases
             .filter(|onset| tracked.specified <= onset.revision || it.release_record().is_some());
         // The garbage collector waits for the last owner.

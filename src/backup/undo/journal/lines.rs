@@ -91,7 +91,7 @@ struct OpenBurst {
 
 pub(super) struct OpenLines {
     since_ms: u64,
-    only_deletions: bool,
+    pub(super) only_deletions: bool,
     is_brief: bool,
     timeline: Timeline,
     mark: TimeMark,

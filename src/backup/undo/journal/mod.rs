@@ -17,8 +17,9 @@ mod releases;
 mod tests;
 
 use std::cell::RefCell;
+use std::collections::VecDeque;
 
-use causes::DeletionCauses;
+use causes::{DeletionCauses, ExplainedChange};
 use lines::OpenLines;
 pub use lines::{ChangeKind, JournalLine, Suggestion};
 
@@ -30,6 +31,14 @@ use crate::base::record::Record;
 
 /// The journal begins at least so long before its period, to see the start of deletions in it.
 const LOOK_BACK_MS: u64 = 600_000;
+
+/// Changes that wait until a suspicion is settled. With more, it counts as refuted.
+const HELD_MAX: usize = 200_000;
+
+enum HeldEvent {
+    Change(ExplainedChange),
+    Mark(TimeMark),
+}
 
 /// What the operator is told.
 #[derive(Debug)]
@@ -52,6 +61,7 @@ pub struct Journal<'j> {
     tell: &'j mut JournalListener<'j>,
     is_stopped: bool,
     hints: SelectionHints,
+    held: VecDeque<HeldEvent>,
     lines: OpenLines,
     /// What is known at the end of the changes so far.
     causes: Option<DeletionCauses>,
@@ -67,8 +77,8 @@ impl<'j> Journal<'j> {
         tell: &'j mut JournalListener<'j>,
     ) -> Journal<'j> {
         let lines = OpenLines::new(since_ms, only_deletions, is_brief);
-        let hints = SelectionHints::default();
-        Journal { selection, since_ms, tell, is_stopped: false, hints, lines, causes: None }
+        let (hints, held) = Default::default();
+        Journal { selection, since_ms, tell, is_stopped: false, hints, held, lines, causes: None }
     }
 
     /// The spans that a journal reads. If its period begins in a gap, the first is the one before.
@@ -179,8 +189,8 @@ impl<'j> Journal<'j> {
         causes.reached.revision = record.revision.0;
         if is_tracked {
             let change = causes.apply(&mut self.selection.registry, record);
-            if is_selected {
-                self.lines.add(&self.selection, change);
+            if is_selected && (change.onset.is_some() || !self.lines.only_deletions) {
+                self.held.push_back(HeldEvent::Change(change));
             }
         }
     }
@@ -188,19 +198,38 @@ impl<'j> Journal<'j> {
     /// The cluster had reached a revision by a time.
     fn pass(&mut self, mark: TimeMark) {
         self.causes.as_mut().expect("a base was read").reached.time_ms = mark.time_ms;
-        self.lines.pass(mark);
-        self.flush();
+        self.held.push_back(HeldEvent::Mark(mark));
+        self.flush(HELD_MAX);
     }
 
     /// `end` is the end of the span, if it was reached.
     fn end(&mut self, end: Option<TimeMark>) {
         let reached = self.causes.as_ref().expect("a base was read").reached;
         self.pass(end.unwrap_or(reached));
+        self.flush(0);
         self.lines.close_bursts();
-        self.flush();
+        self.flush(0);
     }
 
-    fn flush(&mut self) {
+    /// Tells the lines that are ready. No more than so many events go on waiting.
+    fn flush(&mut self, held_max: usize) {
+        let causes = self.causes.as_ref().expect("a base was read");
+        while let Some(event) = self.held.pop_front() {
+            match event {
+                HeldEvent::Mark(mark) => self.lines.pass(mark),
+                HeldEvent::Change(mut change) => {
+                    let suspicion = change.onset.as_ref().and_then(|onset| onset.suspicion);
+                    let is_open = |it| causes.releases.is_open(it, causes.reached.time_ms);
+                    if suspicion.is_some_and(is_open) && self.held.len() < held_max {
+                        self.held.push_front(HeldEvent::Change(change));
+                        break;
+                    }
+                    let confirmed = suspicion.and_then(|it| causes.releases.confirmed(it));
+                    change.onset = confirmed.cloned().or(change.onset);
+                    self.lines.add(&self.selection, change);
+                }
+            }
+        }
         while let Some(line) = self.lines.take_line() {
             self.say(JournalEvent::Line(line));
         }

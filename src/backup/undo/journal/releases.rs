@@ -1,5 +1,8 @@
 //! The releases that Helm is uninstalling. Before it deletes anything, it marks its record of the
-//! release. If that is encrypted, the mark is an update like those of an installation.
+//! release, and in the end it deletes the record.
+//!
+//! If the record is encrypted, the mark is an update like any other. So it is only a suspicion
+//! until the record is deleted too, and the journal holds back the lines that depend on it.
 
 use std::collections::BTreeMap;
 
@@ -13,40 +16,52 @@ const COMMAND_MS: u64 = 3_600_000;
 /// least once until the release is deployed.
 const MARK_VERSION_MIN: i64 = 3;
 
+/// Updates of an encrypted record. The revision of the first stands for them.
+struct SuspectedMark {
+    onset: Onset,
+    last_update: i64,
+    /// Another object of the namespace was edited since, so a further update is another command.
+    has_edit: bool,
+}
+
 #[derive(Default)]
 struct ReleaseState {
     /// Until then, updates of its record may be those of the installation or upgrade.
     installing_until_ms: u64,
     /// The beginning of its uninstallation, and the time until which that counts.
     uninstalling: Option<(Onset, u64)>,
-    /// That is a single encrypted update, which may as well have been something else.
-    is_tentative: bool,
+    suspicion: Option<SuspectedMark>,
 }
 
-/// By namespace and name.
 #[derive(Default)]
-pub(super) struct Uninstallations(BTreeMap<(String, String), ReleaseState>);
+pub(super) struct Uninstallations {
+    /// By namespace and name.
+    releases: BTreeMap<(String, String), ReleaseState>,
+    /// The suspicions that are open, each until a time.
+    open: BTreeMap<i64, u64>,
+    confirmed: BTreeMap<i64, Onset>,
+}
+
+/// `None`: the key is no record of a release.
+fn release_of(record: ObjectKey<'_>) -> Option<(String, String)> {
+    record.release_record().map(|(name, _)| (record.namespace.to_owned(), name.to_owned()))
+}
 
 impl Uninstallations {
-    /// `None`: the key is no record of a release.
-    fn of(&mut self, record: ObjectKey<'_>) -> Option<&mut ReleaseState> {
-        let (name, _) = record.release_record()?;
-        Some(self.0.entry((record.namespace.to_owned(), name.to_owned())).or_default())
-    }
-
     /// A key was created.
     pub(super) fn install(&mut self, record: ObjectKey<'_>, now_ms: u64) {
-        if let Some(release) = self.of(record) {
-            *release =
-                ReleaseState { installing_until_ms: now_ms + COMMAND_MS, ..Default::default() };
+        let Some(release) = release_of(record) else { return };
+        let new = ReleaseState { installing_until_ms: now_ms + COMMAND_MS, ..Default::default() };
+        if let Some(refuted) = self.releases.insert(release, new).and_then(|old| old.suspicion) {
+            self.open.remove(&refuted.onset.revision);
         }
     }
 
     /// The deletion of a key has begun.
     pub(super) fn begin(&mut self, record: ObjectKey<'_>, onset: Onset, now_ms: u64) {
-        if let Some(release) = self.of(record) {
-            (release.uninstalling, release.is_tentative) =
-                (Some((onset, now_ms + COMMAND_MS)), false);
+        if let Some(release) = release_of(record) {
+            self.releases.entry(release).or_default().uninstalling =
+                Some((onset, now_ms + COMMAND_MS));
         }
     }
 
@@ -58,47 +73,85 @@ impl Uninstallations {
         update: &Onset,
         now_ms: u64,
     ) {
-        let Some(release) = self.of(record).filter(|_| version >= MARK_VERSION_MIN) else { return };
-        let is_installing = release.installing_until_ms > now_ms;
-        let earlier = release.uninstalling.take().filter(|(_, until_ms)| *until_ms > now_ms);
-        release.is_tentative = earlier.is_none();
-        let onset = match earlier {
-            Some(_) if is_installing => {
-                Onset { suggestion: Suggestion::Encrypted, ..update.clone() }
+        let Some(release) = release_of(record).filter(|_| version >= MARK_VERSION_MIN) else {
+            return;
+        };
+        let release = self.releases.entry(release).or_default();
+        let is_open = |it: &SuspectedMark| self.open.get(&it.onset.revision) > Some(&now_ms);
+        let onset = match release.suspicion.take().filter(is_open) {
+            Some(it) if it.has_edit || release.installing_until_ms > now_ms => {
+                Onset { suggestion: Suggestion::Encrypted, ..it.onset }
             }
-            Some((first, _)) => first,
+            Some(it) => it.onset,
             None => update.clone(),
         };
-        release.uninstalling = Some((onset, now_ms + COMMAND_MS));
+        self.open.insert(onset.revision, now_ms + COMMAND_MS);
+        release.suspicion =
+            Some(SuspectedMark { onset, last_update: update.revision, has_edit: false });
     }
 
-    /// An object of a namespace was created or edited. An uninstallation does that only in a hook,
-    /// and before a hook Helm updates the record a second time.
+    /// An object of a namespace was created or edited.
     pub(super) fn see_edit(&mut self, namespace: &str) {
-        let releases = self.0.range_mut((namespace.to_owned(), String::new())..);
+        let releases = self.releases.range_mut((namespace.to_owned(), String::new())..);
         for (_, release) in releases.take_while(|(own, _)| own.0 == namespace) {
-            release.uninstalling.take_if(|_| release.is_tentative);
+            release.suspicion.iter_mut().for_each(|it| it.has_edit = true);
         }
     }
 
-    /// A key is gone, or is no longer being deleted.
-    pub(super) fn end(&mut self, record: ObjectKey<'_>, key: &[u8]) {
-        if let Some(release) = self.of(record) {
-            release.uninstalling.take_if(|(onset, _)| onset.root == key);
+    /// A key is no longer being deleted, or is gone. `is_purged` says that it is gone, and not
+    /// because of another deletion.
+    pub(super) fn end(&mut self, record: ObjectKey<'_>, key: &[u8], is_purged: bool) {
+        let Some(release) = release_of(record).and_then(|it| self.releases.get_mut(&it)) else {
+            return;
+        };
+        release.uninstalling.take_if(|(onset, _)| onset.root == key);
+        if let Some(SuspectedMark { onset, .. }) =
+            release.suspicion.take_if(|it| it.onset.root == key)
+        {
+            self.open.remove(&onset.revision);
+            self.confirmed.extend(is_purged.then_some((onset.revision, onset)));
         }
     }
 
-    /// The uninstallation of a release. With an empty name, all of a namespace.
+    /// With an empty name, it is all releases of the namespace.
+    fn named(&self, namespace: &str, name: &str) -> impl Iterator<Item = &ReleaseState> {
+        let releases = self.releases.range((namespace.to_owned(), name.to_owned())..);
+        releases
+            .take_while(move |(own, _)| own.0 == namespace && (name.is_empty() || own.1 == name))
+            .map(|(_, it)| it)
+    }
+
+    /// The known uninstallations of such releases.
     pub(super) fn onsets(
         &self,
         namespace: &str,
         name: &str,
         now_ms: u64,
     ) -> impl Iterator<Item = &Onset> {
-        let releases = self.0.range((namespace.to_owned(), name.to_owned())..);
-        let releases = releases
-            .take_while(move |(own, _)| own.0 == namespace && (name.is_empty() || own.1 == name));
-        let current = releases.filter_map(|(_, release)| release.uninstalling.as_ref());
+        let current = self.named(namespace, name).filter_map(|it| it.uninstalling.as_ref());
         current.filter(move |(_, until_ms)| *until_ms > now_ms).map(|(onset, _)| onset)
+    }
+
+    /// The last suspicion about such releases, if a key has not changed since.
+    pub(super) fn suspicion(
+        &self,
+        namespace: &str,
+        name: &str,
+        changed: i64,
+        now_ms: u64,
+    ) -> Option<i64> {
+        let all = self.named(namespace, name).filter_map(|it| it.suspicion.as_ref());
+        let all =
+            all.filter(|it| changed <= it.last_update && self.is_open(it.onset.revision, now_ms));
+        all.max_by_key(|it| it.last_update).map(|it| it.onset.revision)
+    }
+
+    pub(super) fn is_open(&self, suspicion: i64, now_ms: u64) -> bool {
+        self.open.get(&suspicion) > Some(&now_ms)
+    }
+
+    /// The uninstallation that a suspicion has turned out to be.
+    pub(super) fn confirmed(&self, suspicion: i64) -> Option<&Onset> {
+        self.confirmed.get(&suspicion)
     }
 }

@@ -121,27 +121,28 @@ fn an_uninstallation_begins_with_the_update_of_its_record() {
 }
 
 #[test]
-fn the_hooks_of_an_encrypted_release_do_not_move_its_revision() {
+fn an_encrypted_update_begins_an_uninstallation_only_if_its_record_goes_too() {
     let (secret, hidden) = ("secrets/shop/db", || encrypted("k"));
-    let mut changes = vec![(secret, hidden())];
-    changes.extend([(); 5].map(|()| (RECORD, hidden())));
-    changes.push((secret, GONE));
-    // Right after the installation, its own hooks look the same.
-    assert_eq!(all_deletions("-n shop", &changes), ["8 secret/db: Encrypted"]);
-    assert_eq!(deletions("-n shop", &changes, std::slice::from_ref(&(0..3))), ["8 secret/db: 4"]);
-    changes.insert(6, (secret, hidden()));
-    assert_eq!(all_deletions("-n shop", &changes), ["9 secret/db: 8"]);
-}
-
-#[test]
-fn the_last_update_of_an_encrypted_installation_is_no_uninstallation() {
-    let (secret, hidden) = ("secrets/shop/db", || encrypted("k"));
-    let mut changes = vec![(SHOP, plain("n")), (secret, hidden())];
-    changes.extend([(); 3].map(|()| (RECORD, hidden())));
-    for next in [("configmaps/shop/later", plain("c")), (SHOP, terminating("n"))] {
-        let expected = if next.0 == SHOP { "8 secret/db: 6" } else { "8 secret/db: 7" };
-        let changes = [&changes[..], &[next, (secret, GONE)]].concat();
-        assert_eq!(all_deletions("-n shop secret/db", &changes), [expected]);
+    let (update, edit) = ((RECORD, hidden()), ("configmaps/shop/other", plain("c")));
+    let (deletion, purge) = ((secret, GONE), (RECORD, GONE));
+    let installed = [(SHOP, plain("n")), (secret, hidden()), update.clone(), update.clone()];
+    let doomed = (SHOP, terminating("n"));
+    // The suggestions right after the installation, and if that is long ago.
+    for (later, expected) in [
+        (&[&update, &deletion, &purge][..], ["5", "5"]),
+        (&[&update, &edit, &deletion, &purge], ["5", "5"]),
+        (&[&update, &update, &deletion, &purge], ["Encrypted", "5"]),
+        (&[&update, &edit, &update, &deletion, &purge], ["Encrypted", "Encrypted"]),
+        (&[&update, &edit, &deletion], ["7", "7"]),
+        (&[&update, &update, &deletion], ["7", "7"]),
+        (&[&update, &doomed, &deletion, &purge], ["6", "6"]),
+    ] {
+        let changes = Vec::from_iter(installed.iter().chain(later.iter().copied()).cloned());
+        let suggestions = [0..0, 0..4].map(|gap| {
+            let lines = deletions("-n shop secret/db", &changes, &[gap]);
+            lines[0].rsplit(' ').next().expect("a suggestion").to_owned()
+        });
+        assert_eq!(suggestions, expected, "{:?}", Vec::from_iter(later.iter().map(|it| it.0)));
     }
 }
 

@@ -100,17 +100,17 @@ fn an_encrypted_secret_may_have_an_owner() {
 }
 
 #[test]
-fn an_encrypted_secret_that_is_unrelated_causes_no_failure() {
+fn an_encrypted_secret_counts_as_a_dependent_only_if_it_comes_back() {
     let objects = [
         (SHOP, plain("n")),
         ("example.com/widgets/shop/w", plain("w")),
         ("secrets/shop/s", encrypted("k")),
     ];
-    for (first, line) in [(1, "-n shop widget/w"), (0, "-n shop")] {
+    for (line, is_overdue) in [("-n shop widget/w", false), ("-n shop", true)] {
         let mut store = ModelStore::with(&objects);
         store.set(CONTROLLERS_LEASE, lease("a"));
-        objects[first..].iter().for_each(|(path, _)| store.delete(path));
-        assert_eq!(store.undelete(line), Ok(()), "{line}");
+        objects.iter().for_each(|(path, _)| store.delete(path));
+        assert_eq!(store.plan(line).forecast.is_restart_overdue, is_overdue, "{line}");
     }
 }
 
