@@ -166,7 +166,8 @@ impl<'j> UndeleteJudge<'j> {
                 Some(KeyVerdict::Taken) => loss_by_replacement(it),
                 Some(KeyVerdict::MaybeTerminating) if it.release_record().is_some() => Some(
                     "this record is encrypted and has changed. If `helm history` says that the \
-                     release is uninstalled, set the record back with --overwrite",
+                     release is uninstalled, set the record back with --overwrite. `backup log` \
+                     lists its updates",
                 ),
                 Some(KeyVerdict::MaybeTerminating) if it.resource == CLAIMS => Some(
                     "this claim is encrypted and has changed. If kubectl says that it is \

@@ -196,16 +196,18 @@ impl DeletionCauses {
         let TrackedKey { uid, specified, is_terminating, is_encrypted, .. } = tracked;
         if !record.is_tombstone() {
             if tracked.is_edited_by(it, record) {
-                self.releases.see_edit(it.namespace);
+                self.releases.see_edit(it.namespace, now_ms);
             }
             self.keep(registry, key.clone(), tracked);
         }
         let (kind, onset) = if record.is_tombstone() {
-            self.releases.end(it, &key, cause.is_none());
+            self.releases.see_deletion(suspicion, now_ms);
+            self.releases.end(it, &key, cause.is_none(), now_ms);
             let onset = cause.or(doubt).unwrap_or(exact);
             self.end_owner(uid, &onset, is_routine);
             (ChangeKind::Deleted, Some(onset))
         } else if is_terminating && !was_terminating {
+            self.releases.see_deletion(suspicion, now_ms);
             let onset = cause.or(doubt).unwrap_or(exact);
             self.begin_deletion(registry, &key, onset.clone());
             (ChangeKind::Terminating, Some(onset))
@@ -224,7 +226,7 @@ impl DeletionCauses {
             (ChangeKind::Updated, cause.or(Some(exact)))
         } else {
             if !is_terminating {
-                self.releases.end(it, &key, false);
+                self.releases.end(it, &key, false, now_ms);
             }
             (ChangeKind::Updated, None)
         };

@@ -197,7 +197,9 @@ impl<'j> Journal<'j> {
 
     /// The cluster had reached a revision by a time.
     fn pass(&mut self, mark: TimeMark) {
-        self.causes.as_mut().expect("a base was read").reached.time_ms = mark.time_ms;
+        let causes = self.causes.as_mut().expect("a base was read");
+        causes.reached.time_ms = mark.time_ms;
+        causes.releases.pass(mark.time_ms);
         self.held.push_back(HeldEvent::Mark(mark));
         self.flush(HELD_MAX);
     }

@@ -108,20 +108,20 @@ fn an_uninstallation_begins_with_the_update_of_its_record() {
             (other, plain("c")),
             (old, GONE),
             (RECORD, uninstalling),
-            (other, GONE),
             (role, GONE),
+            (other, GONE),
             (RECORD, GONE),
         ];
         let mut lines = all_deletions("", &changes);
         lines.retain(|line| *line != "8 secret/sh.helm.release.v1.web.v2: 7");
         let expected =
-            ["9 configmap/c: 8", "10 clusterrole/web: 7", "11 secret/sh.helm.release.v1.web.v2: 7"];
+            ["9 clusterrole/web: 7", "10 configmap/c: 9", "11 secret/sh.helm.release.v1.web.v2: 7"];
         assert_eq!(lines, expected);
     }
 }
 
 #[test]
-fn an_encrypted_update_begins_an_uninstallation_only_if_its_record_goes_too() {
+fn an_encrypted_update_begins_an_uninstallation_only_if_that_comes_to_its_end() {
     let (secret, hidden) = ("secrets/shop/db", || encrypted("k"));
     let (update, edit) = ((RECORD, hidden()), ("configmaps/shop/other", plain("c")));
     let (deletion, purge) = ((secret, GONE), (RECORD, GONE));
@@ -130,7 +130,9 @@ fn an_encrypted_update_begins_an_uninstallation_only_if_its_record_goes_too() {
     // The suggestions right after the installation, and if that is long ago.
     for (later, expected) in [
         (&[&update, &deletion, &purge][..], ["5", "5"]),
-        (&[&update, &edit, &deletion, &purge], ["5", "5"]),
+        (&[&update, &deletion, &edit, &purge], ["5", "5"]),
+        (&[&update, &edit, &deletion, &purge], ["Encrypted", "5"]),
+        (&[&update, &deletion, &update], ["Encrypted", "5"]),
         (&[&update, &update, &deletion, &purge], ["Encrypted", "5"]),
         (&[&update, &edit, &update, &deletion, &purge], ["Encrypted", "Encrypted"]),
         (&[&update, &edit, &deletion], ["7", "7"]),
