@@ -9,7 +9,8 @@
 //! Invariants:
 //! - An object never changes, and the list of names is the only index.
 //! - A state comes from one base and all revisions after it. A hole or a contradiction is an error.
-//! - Memory does not grow with the store, except for a few bytes per key in a restore.
+//! - Memory does not grow with the store, except for a few bytes per key in a restore. `undo/` also
+//!   keeps a note of each key that is selected, or may explain one that is.
 //!
 //! Must not, outside `shell/`: do I/O except through `Archive` and `Scratch`, or read a clock.
 //!
