@@ -4,7 +4,7 @@ use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::field::{StoredField, is_message};
-use super::registry::ObjectKey;
+use super::registry::{DEFINITIONS, ObjectKey};
 
 /// What precedes an object in protobuf. Custom resources are JSON.
 const PROTOBUF_MAGIC: &[u8] = b"k8s\0";
@@ -57,6 +57,12 @@ impl<'a> KubeObject<'a> {
             None => StoredObject::Json(serde_json::from_slice(value).ok()?),
         };
         Some(KubeObject { key, stored }).filter(|it| !it.metadata().get(5, "uid").text().is_empty())
+    }
+
+    /// The same for a definition, which the API server stores as JSON.
+    pub(super) fn definition(value: &[u8]) -> Option<KubeObject<'static>> {
+        let key = ObjectKey { resource: DEFINITIONS, ..ObjectKey::default() };
+        Some(KubeObject { key, stored: StoredObject::Json(serde_json::from_slice(value).ok()?) })
     }
 
     pub(super) fn root(&self) -> StoredField<'_> {

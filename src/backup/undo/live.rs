@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow::{self, Break, Continue};
+use std::rc::Rc;
 
 use super::kube_object::{KubeObject, UidHash};
 use super::readability::{Readability, ValueEncoding};
@@ -63,8 +64,8 @@ pub(super) struct ClusterView<'v> {
     holders: BTreeMap<String, BTreeMap<String, Vec<u8>>>,
     /// By resource and encoding.
     pub(super) encodings: BTreeMap<(String, ValueEncoding), Readability>,
-    /// The values of definitions, by resource.
-    pub(super) definitions: BTreeMap<String, Vec<u8>>,
+    /// By resource.
+    pub(super) definitions: BTreeMap<String, Option<Rc<KubeObject<'static>>>>,
 }
 
 impl<'v> ClusterView<'v> {

@@ -8,7 +8,6 @@ use super::kube_object::{KubeObject, OwnerReference, UidHash};
 use super::live::ClusterView;
 use super::order::PlannedWrite;
 use super::plan::{KeyVerdict, UndeleteJudge};
-use super::readability::ANY_DEFINITION;
 use super::registry::ObjectKey;
 
 /// Whether an object is there after the undelete, from the worst to the best.
@@ -175,9 +174,9 @@ impl<'j> UndeleteJudge<'j> {
             ));
         }
         // A custom resource needs the webhook of its definition.
-        let definition = self.view.definition(object.key.resource)?.to_vec();
-        let definition = KubeObject::read(ANY_DEFINITION, &definition);
-        for needed in definition.iter().chain([&object]).flat_map(KubeObject::prerequisites) {
+        let definition = self.view.definition(object.key.resource)?;
+        let objects = definition.as_deref().into_iter().chain([&object]);
+        for needed in objects.flat_map(KubeObject::prerequisites) {
             presences.push(self.presence(&registry.key(needed.key), needed.uid)?);
             if presences.last() == Some(&ObjectPresence::Gone) {
                 hazard = Some(needed.absence(registry));

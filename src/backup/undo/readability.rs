@@ -3,6 +3,7 @@
 //! of the same resource serve as evidence.
 
 use std::ops::ControlFlow::{Break, Continue};
+use std::rc::Rc;
 
 use super::UndeleteError;
 use super::kube_object::{KubeObject, is_encrypted};
@@ -11,9 +12,6 @@ use super::registry::{API_SERVICES, DEFINITIONS, ObjectKey, printable};
 
 /// Bytes in which the name of an encryption key is looked for.
 const PREFIX_BYTES_MAX: usize = 256;
-/// A key with which a definition is read.
-pub(super) const ANY_DEFINITION: ObjectKey<'static> =
-    ObjectKey { resource: DEFINITIONS, namespace: "", name: "" };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Readability {
@@ -155,19 +153,24 @@ impl ClusterView<'_> {
         Ok(best)
     }
 
-    /// The live definition of a custom resource, or else the archived one. Empty if there is none.
-    pub(super) fn definition(&mut self, resource: &str) -> Result<&[u8], UndeleteError> {
+    /// The live definition of a custom resource, or else the archived one. It may have a schema of
+    /// hundreds of kilobytes, so it is parsed once for all of its resources.
+    pub(super) fn definition(
+        &mut self,
+        resource: &str,
+    ) -> Result<Option<Rc<KubeObject<'static>>>, UndeleteError> {
         let key = self.state.selection.registry.definition_of(resource);
         if let Some(key) = key.filter(|_| !self.definitions.contains_key(resource)) {
             let live = self.cluster.get(&key)?.map(|live| Ok(live.value));
             let value = live.unwrap_or_else(|| self.state.value(&key))?;
-            self.definitions.insert(resource.to_owned(), value);
+            self.definitions
+                .insert(resource.to_owned(), KubeObject::definition(&value).map(Rc::new));
         }
-        Ok(self.definitions.get(resource).map_or(&[], Vec::as_slice))
+        Ok(self.definitions.get(resource).cloned().flatten())
     }
 
     fn fits_definition(&mut self, object: &KubeObject<'_>) -> Result<Readability, UndeleteError> {
-        let definition = KubeObject::read(ANY_DEFINITION, self.definition(object.key.resource)?);
+        let definition = self.definition(object.key.resource)?;
         Ok(definition.map_or(Readability::Readable, |definition| fit(object, &definition)))
     }
 }
